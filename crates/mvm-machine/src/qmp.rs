@@ -127,8 +127,6 @@ pub enum StateMemory {
 
 /// What is tried when a state is saved.
 const SAVING: &str = "save the machine's state";
-/// What QEMU says to that while it still has the last one to tidy up.
-const STILL_BUSY: &str = "duplicate yank instance";
 /// What QEMU calls the descriptor a state is written to.
 const STATE_NAME: &str = "state";
 /// Bytes per second; as good as no bound, and within what every version takes.
@@ -223,6 +221,8 @@ impl Qmp {
     /// Writes the machine's state to `file`, without the memory that lies in a shared file if `memory` says
     /// so; returns once it is written. The processors must be stopped, and stay so.
     pub async fn save(&self, file: BorrowedFd<'_>, memory: StateMemory) -> Result<(), QmpError> {
+        // The machine's state may have been loaded a moment ago.
+        self.left_migration().await?;
         self.set_capabilities(memory).await?;
         // The default is a bound that suits a busy network.
         self.execute(
@@ -241,7 +241,8 @@ impl Qmp {
         self.execute_with("getfd", name, Some(pipe.as_fd())).await?;
         // QEMU alone has it now: when that closes it, the state is whole.
         drop(pipe);
-        self.begin_migration().await?;
+        let uri = format!("fd:{STATE_NAME}");
+        self.execute("migrate", json!({ "uri": uri })).await?;
         let saved = self.migrated(SAVING, &mut events).await;
         self.left_migration().await?;
         match timeout(self.migration_allowed, copying.done()).await {
@@ -339,32 +340,13 @@ impl Qmp {
         }
     }
 
-    /// Has QEMU write the state. It refuses while it is not over the last one, which it may have told the end of.
-    async fn begin_migration(&self) -> Result<(), QmpError> {
-        let begun = async {
-            loop {
-                let uri = format!("fd:{STATE_NAME}");
-                match self.execute("migrate", json!({ "uri": uri })).await {
-                    Err(QmpError::Refused { description, .. }) if description == STILL_BUSY => {
-                        tokio::time::sleep(LOOK_INTERVAL).await;
-                    }
-                    answered => return answered.map(drop),
-                }
-            }
-        };
-        timeout(self.allowed, begun).await.unwrap_or_else(|_| {
-            Err(QmpError::TimedOut {
-                command: "migrate".into(),
-                allowed: self.allowed,
-            })
-        })
-    }
-
-    /// Waits until QEMU would let the processors run on: a thread of its own tells of the end of a migration, and it takes
-    /// QEMU a moment more to be over it.
+    /// Waits until QEMU has cleaned up after its last migration, which happens a moment after it reports the end.
+    ///
+    /// Until then it refuses to run the processors. It also refuses another migration, and then stays in the state `setup` for
+    /// ever, so trying again does not help.
     async fn left_migration(&self) -> Result<(), QmpError> {
         let left = async {
-            while self.run_status().await?.migrating {
+            while self.has_migration().await? || self.run_status().await?.migrating {
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
             Ok(())
@@ -375,6 +357,13 @@ impl Qmp {
                 allowed: self.allowed,
             })
         })
+    }
+
+    /// Whether QEMU lists a migration among the connections that it could cut. Removing it is the last step of the clean-up.
+    async fn has_migration(&self) -> Result<bool, QmpError> {
+        let listed = self.execute("query-yank", json!({})).await?;
+        let mut connections = listed.as_array().into_iter().flatten();
+        Ok(connections.any(|connection| connection["type"] == "migration"))
     }
 
     /// Returns a stream of the events from now on.
@@ -547,131 +536,4 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ALLOWED: Duration = Duration::from_millis(300);
-
-    /// Plays QEMU: greets, then answers each line with what `answer` makes of it.
-    async fn fake(
-        greeting: &str,
-        answer: impl Fn(Value) -> Vec<String> + Send + 'static,
-    ) -> UnixStream {
-        let (ours, theirs) = UnixStream::pair().unwrap();
-        let greeting = format!("{greeting}\n");
-        tokio::spawn(async move {
-            let (read_half, mut write_half) = theirs.into_split();
-            write_half.write_all(greeting.as_bytes()).await.unwrap();
-            let mut lines = BufReader::new(read_half).lines();
-            while let Ok(Some(line)) = lines.next_line().await {
-                for reply in answer(serde_json::from_str(&line).unwrap()) {
-                    write_half
-                        .write_all(format!("{reply}\n").as_bytes())
-                        .await
-                        .unwrap();
-                }
-            }
-        });
-        ours
-    }
-
-    const GREETING: &str = r#"{"QMP": {"version": {}, "capabilities": []}}"#;
-
-    fn ok(request: &Value, value: Value) -> String {
-        json!({ "return": value, "id": request["id"] }).to_string()
-    }
-
-    #[tokio::test]
-    async fn answers_errors_and_events_reach_their_callers() {
-        let stream = fake(GREETING, |request| match request["execute"].as_str().unwrap() {
-            "query-status" => vec![ok(&request, json!({ "running": true, "status": "running" }))],
-            "cont" => vec![
-                json!({ "error": { "class": "GenericError", "desc": "no" }, "id": request["id"] }).to_string(),
-            ],
-            "stop" => vec![json!({ "event": "STOP", "timestamp": {} }).to_string(), ok(&request, json!({}))],
-            _ => vec![ok(&request, json!({}))],
-        })
-        .await;
-        let qmp = Qmp::connect(stream, ALLOWED).await.unwrap();
-        let mut events = qmp.events();
-        assert!(qmp.run_status().await.unwrap().running);
-        assert_eq!(
-            qmp.resume().await.unwrap_err().to_string(),
-            "could not run the QMP command cont: no (GenericError)"
-        );
-        qmp.stop().await.unwrap();
-        assert_eq!(events.recv().await.unwrap().name, "STOP");
-    }
-
-    #[tokio::test]
-    async fn silence_and_hang_up_end_the_wait() {
-        let silent = fake(GREETING, |request| {
-            match request["execute"].as_str().unwrap() {
-                "qmp_capabilities" => vec![ok(&request, json!({}))],
-                _ => vec![],
-            }
-        })
-        .await;
-        let qmp = Qmp::connect(silent, ALLOWED).await.unwrap();
-        assert!(matches!(qmp.stop().await, Err(QmpError::TimedOut { .. })));
-
-        let (ours, theirs) = UnixStream::pair().unwrap();
-        drop(theirs);
-        assert!(matches!(
-            Qmp::connect(ours, ALLOWED).await,
-            Err(QmpError::Closed { .. })
-        ));
-    }
-
-    #[tokio::test]
-    async fn a_state_may_take_as_long_as_a_boot() {
-        let stream = fake(GREETING, |request| vec![ok(&request, json!({}))]).await;
-        let mut qmp = Qmp::connect(stream, ALLOWED).await.unwrap();
-        // From here on nothing comes through the socket, for which this clock would not wait.
-        tokio::time::pause();
-        let slow = 3 * MIGRATION_ALLOWED;
-        for (boot_allowed, expected) in [(ALLOWED, MIGRATION_ALLOWED), (slow, slow)] {
-            qmp.be_patient(boot_allowed);
-            let saved = qmp.migrated(SAVING, &mut qmp.events()).await;
-            assert!(
-                matches!(saved, Err(QmpError::TimedOut { allowed, .. }) if allowed == expected),
-                "{saved:?}"
-            );
-        }
-    }
-
-    #[tokio::test]
-    async fn a_qemu_that_ends_while_it_loads_a_state_ends_the_wait() {
-        let stream = fake(GREETING, |request| {
-            let mut told = vec![ok(&request, json!({}))];
-            if request["execute"] == "migrate-incoming" {
-                // What is not QMP ends the connection, as the end of QEMU does.
-                told.push("killed".to_owned());
-            }
-            told
-        })
-        .await;
-        let qmp = Qmp::connect(stream, ALLOWED).await.unwrap();
-        // Only a hang takes this long.
-        let patience = Duration::from_secs(20);
-        let loaded = timeout(patience, qmp.load(0, StateMemory::InState)).await;
-        assert!(
-            matches!(loaded, Ok(Err(QmpError::Closed { .. }))),
-            "{loaded:?}"
-        );
-    }
-
-    #[tokio::test]
-    async fn what_is_not_qmp_is_refused() {
-        for greeting in ["hello", "{}", "[1]"] {
-            let stream = fake(greeting, |_| vec![]).await;
-            assert!(
-                matches!(
-                    Qmp::connect(stream, ALLOWED).await,
-                    Err(QmpError::Malformed { .. })
-                ),
-                "{greeting}"
-            );
-        }
-    }
-}
+mod tests;
