@@ -1,4 +1,4 @@
-# What scripts can have go wrong with a machine, and how it is put back. Run by tests/scripts.rs.
+# What scripts can have go wrong with a machine, and how it is put back. Run by tests/lab/scripts.rs.
 
 import time
 from datetime import timedelta

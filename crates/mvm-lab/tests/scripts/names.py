@@ -1,4 +1,4 @@
-# Each name that scripts of the NixOS test driver use, with what it must mean. Run by tests/scripts.rs.
+# Each name that scripts of the NixOS test driver use, with what it must mean. Run by tests/lab/scripts.rs.
 
 import json
 import re

@@ -1,0 +1,22 @@
+//! Labs of real machines. Tests that signal their own process, or count what it has, are in programs of their own.
+
+// Helpers of tests may unwrap as tests do.
+#![allow(clippy::unwrap_used)]
+
+mod captures;
+mod checkpoints;
+mod datagrams;
+mod debian;
+mod disks;
+mod faults;
+mod firewall;
+mod forwards;
+mod misfortunes;
+mod network;
+mod power;
+mod scripts;
+mod segments;
+mod shared;
+#[path = "../support/mod.rs"]
+mod support;
+mod warm;
