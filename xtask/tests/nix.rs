@@ -73,7 +73,8 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
 fn all_files_parse() {
     let mut arguments = vec![PathBuf::from("--parse"), root().join("flake.nix")];
     for folder in ["nix", "tests"] {
-        arguments.extend(files_in(&root().join(folder)));
+        let files = files_in(&root().join(folder)).into_iter();
+        arguments.extend(files.filter(|file| file.extension().is_some_and(|it| it == "nix")));
     }
     instantiate(&arguments);
 }

@@ -14,6 +14,8 @@ mod forwards;
 mod misfortunes;
 mod network;
 mod power;
+#[path = "../../../../tests/released/rust/forwards.rs"]
+mod released;
 mod scripts;
 mod segments;
 mod shared;

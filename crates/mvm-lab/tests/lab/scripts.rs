@@ -102,6 +102,13 @@ fn run_texts(name: &str, topology: &str, script: &str) -> Told {
 }
 
 #[test]
+fn a_released_script_passes_unchanged() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released/script");
+    let report = run(ScriptTest::load(&script).unwrap()).report;
+    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+}
+
+#[test]
 fn every_name_means_what_it_does_in_the_nixos_test_driver() {
     let told = run(ScriptTest::load(&folder().join("names.toml")).unwrap());
     assert_eq!(
