@@ -57,16 +57,17 @@ fn unless_refused(statement: Statement, before: RequestId) -> Statement {
         None => sql.into_owned(),
     };
     let place = parameters.len();
+    // With `IN`, SQLite would fill a temporary table with the verdicts each time.
     let text = format!(
-        "{sql} WHERE EXISTS (SELECT 1 FROM requests WHERE id = ?{place} AND verdict IN ({EFFECTIVE}))"
+        "{sql} WHERE (SELECT instr('{EFFECTIVE}', ' ' || verdict || ' ') FROM requests WHERE id = ?{place})"
     );
     Statement::new(text, parameters)
 }
 
 /// Verdicts after which a change goes on to the next one of [`Change::All`].
-const EFFECTIVE: &str = "'submitted', 'existing', 'claimed', 'started', 'renewed', 'logged', 'log_repeated', 'ended', \
-    'cancelled', 'retried', 'ready', 'due', 'settled', 'schedule_set', 'tick_skipped', 'schedule_removed', 'pruned', \
-    'paused', 'resumed', 'appended', 'sent', 'parked', 'chunk_put', 'deployed', 'deployed_before'";
+const EFFECTIVE: &str = " submitted existing claimed started renewed logged log_repeated ended cancelled retried ready \
+    due settled schedule_set tick_skipped schedule_removed pruned paused resumed appended sent parked chunk_put deployed \
+    deployed_before ";
 
 /// An upper bound of what the statements take in a log entry.
 ///

@@ -39,7 +39,7 @@ pub use self::{
     outcome::{interpret, outcomes, returning},
     read::{answer, select},
     schema::VERSION,
-    upgrade::{VERSION_QUERY, upgrade},
+    upgrade::{TooOld, VERSION_QUERY, check_version, upgrade},
 };
 
 /// A value for a parameter.

@@ -14,15 +14,15 @@ use crate::{
     refusal::Refusal,
 };
 
-/// What is read of a row of `requests`: one text, named `row`.
+/// What is read of a row of `requests`: a JSON list with the fields of [`Row`], in their order.
 macro_rules! row {
     () => {
-        "json_object('request', requests.id, 'digest', digest, 'verdict', verdict, 'job', job, \
-            'before', before, 'state', state, 'waits_for', waits_for, 'number', number, 'flag', flag, 'detail', detail, \
-            'claims', (SELECT json_group_array(json_object('job', jobs.id, 'token', json_extract(claim.value, '$[1]'), \
+        "json_array(requests.id, digest, verdict, job, before, state, waits_for, number, flag, detail, \
+            iif(claims IS NULL, json_array(), \
+                (SELECT json_group_array(json_object('job', jobs.id, 'token', json_extract(claim.value, '$[1]'), \
                     'submitted_on', jobs.submitted_on, 'spec', json(jobs.spec))) \
                 FROM json_each(requests.claims) AS claim \
-                CROSS JOIN jobs ON jobs.seq = json_extract(claim.value, '$[0]')))"
+                CROSS JOIN jobs ON jobs.seq = json_extract(claim.value, '$[0]'))))"
     };
 }
 

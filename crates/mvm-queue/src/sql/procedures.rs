@@ -1,6 +1,9 @@
 //! The procedures: one view with an `INSTEAD OF` trigger for each command. [`crate::sql`] tells how they work.
 //!
 //! `SELECT RAISE(IGNORE) WHERE ...` leaves a procedure and keeps what it has written.
+//!
+//! Each procedure begins with the `INSERT` into `requests`. After any read of that table, SQLite would pass the row through a
+//! temporary table, which takes longer than the rest of a short procedure.
 
 mod flow;
 
@@ -35,10 +38,7 @@ impl Procedure {
         let nulls = vec!["NULL"; columns.len()].join(", ");
         [
             format!("CREATE VIEW {name} ({names}) AS SELECT {nulls}"),
-            format!(
-                "CREATE TRIGGER {name}_do INSTEAD OF INSERT ON {name} BEGIN {} {body} END",
-                forget()
-            ),
+            format!("CREATE TRIGGER {name}_do INSTEAD OF INSERT ON {name} BEGIN {body} END"),
         ]
     }
 }
@@ -50,7 +50,7 @@ pub(super) fn all() -> Vec<String> {
 
 /// Every procedure.
 pub(super) fn list() -> Vec<Procedure> {
-    let mut procedures = vec![
+    vec![
         submit(),
         claim(),
         start(),
@@ -73,65 +73,43 @@ pub(super) fn list() -> Vec<Procedure> {
         flow::resume(),
         flow::put_chunk(),
         flow::deploy(),
-    ];
-    procedures.extend(of_earlier_versions());
-    procedures
-}
-
-/// What nodes of earlier versions call while they may lead: they do not know the last argument.
-fn of_earlier_versions() -> [Procedure; 4] {
-    let without_last = |name, version, arguments: &'static [&'static str]| {
-        let columns = [&COMMON[..], arguments].concat();
-        let values: Vec<String> = columns.iter().map(|name| format!("NEW.{name}")).collect();
-        Procedure {
-            name,
-            arguments,
-            body: format!(
-                "INSERT INTO {name}_{version} VALUES ({}, NULL);",
-                values.join(", ")
-            ),
-        }
-    };
-    [
-        without_last("call_cancel", 3, &["job"]),
-        without_last("call_retry", 3, &["job"]),
-        without_last("call_prune", 3, &["step", "keep", "before_ms"]),
-        without_last(
-            "call_claim",
-            4,
-            &["step", "node", "worker", "labels", "kinds"],
-        ),
     ]
 }
 
-/// Leaves if the request was applied before.
-const ONCE: &str =
-    "SELECT RAISE(IGNORE) WHERE EXISTS (SELECT 1 FROM requests WHERE id = NEW.request);";
+/// Leaves if the last statement changed no row.
+const IF_CHANGED: &str = "SELECT RAISE(IGNORE) WHERE changes() = 0;";
 
-/// Forgets the request that is too old when this one is there. No trigger of `requests` does it: what is inserted into a table with
-/// triggers goes through a temporary table.
-fn forget() -> String {
+/// Finds the request that was just recorded, until the procedure itself inserts into another table with row ids.
+const RECORDED: &str = "seq = last_insert_rowid()";
+
+/// Forgets the request that is too old once a new one is recorded. Requests are numbered without gaps.
+fn forget(is_new: &str) -> String {
+    format!("DELETE FROM requests WHERE {is_new} AND seq = last_insert_rowid() - {REQUESTS_KEPT};")
+}
+
+/// Ends the `INSERT` that records a request, and leaves if the request was applied before.
+fn once() -> String {
     format!(
-        "DELETE FROM requests WHERE seq <= (SELECT max(seq) FROM requests) + 1 - {REQUESTS_KEPT}
-            AND NOT EXISTS (SELECT 1 FROM requests WHERE id = NEW.request);"
+        "ON CONFLICT (id) DO NOTHING; {IF_CHANGED} {}",
+        forget("true")
     )
 }
 
 /// Leaves if the decision was a refusal.
 fn unless(verdict: &str) -> String {
-    format!(
-        "SELECT RAISE(IGNORE) WHERE EXISTS
-            (SELECT 1 FROM requests WHERE id = NEW.request AND verdict <> '{verdict}');"
-    )
+    format!("SELECT RAISE(IGNORE) FROM requests WHERE {RECORDED} AND verdict <> '{verdict}';")
 }
 
-/// Opens a request whose procedure is called in steps, and leaves unless this is its next step.
-fn step(verdict: &str) -> String {
+/// Records a step of a request and the job that it picks. Leaves unless this is the request's next step and `goes_on` holds for
+/// the step before.
+fn step(verdict: &str, picked: &str, goes_on: &str) -> String {
     format!(
-        "INSERT INTO requests (id, digest, verdict, step, number, claims)
-            VALUES (NEW.request, NEW.digest, '{verdict}', 0, 0, '[]') ON CONFLICT (id) DO NOTHING;
-         SELECT RAISE(IGNORE) WHERE NOT EXISTS (SELECT 1 FROM requests
-            WHERE id = NEW.request AND digest = NEW.digest AND verdict = '{verdict}' AND step = NEW.step);"
+        "INSERT INTO requests (id, digest, verdict, step, number, claims, picked)
+            VALUES (NEW.request, NEW.digest, '{verdict}', 1, 0, '[]', {picked})
+            ON CONFLICT (id) DO UPDATE SET step = step + 1, picked = excluded.picked
+                WHERE digest = NEW.digest AND verdict = '{verdict}' AND step = NEW.step AND {goes_on};
+         {IF_CHANGED} {}",
+        forget("NEW.step = 0")
     )
 }
 
@@ -157,22 +135,20 @@ fn decide(cases: &str) -> String {
     decide_with(cases, &[])
 }
 
-/// Each value is looked up by itself: with one `SELECT` for all of them SQLite would make a temporary table, which takes longer.
+/// `cases` and `columns` see the `job` and, if it is a workflow, its `execution`. SQLite leaves out a join that nothing uses.
 fn decide_with(cases: &str, columns: &[(&str, &str)]) -> String {
-    let of_job = |value: &str| format!("(SELECT {value} FROM jobs AS job WHERE job.id = NEW.job)");
-    let verdict = of_job(&format!("CASE {cases} END"));
-    let before = of_job("job.state");
-    let names: String = columns
+    let (names, values): (String, String) = columns
         .iter()
-        .map(|(name, _)| format!(", {name}"))
-        .collect();
-    let values: String = columns
-        .iter()
-        .map(|(_, value)| format!(", {}", of_job(value)))
-        .collect();
+        .map(|(name, value)| (format!(", {name}"), format!(", {value}")))
+        .unzip();
     format!(
         "INSERT INTO requests (id, digest, job, before, verdict{names})
-            VALUES (NEW.request, NEW.digest, NEW.job, {before}, coalesce({verdict}, 'unknown_job'){values});"
+            SELECT NEW.request, NEW.digest, NEW.job, job.state,
+                CASE WHEN job.seq IS NULL THEN 'unknown_job' {cases} END{values}
+            FROM (SELECT NULL) LEFT JOIN jobs AS job ON job.id = NEW.job
+                LEFT JOIN executions AS execution ON execution.job_seq = job.seq
+            WHERE true {}",
+        once()
     )
 }
 
@@ -184,7 +160,8 @@ const NOTE_DEPENDENTS: &str = "UPDATE requests SET flag =
 const TICK_TAKEN: &str = "NOT EXISTS (SELECT 1 FROM schedules
     WHERE name = NEW.schedule AND revision = NEW.revision AND next_ms = NEW.tick_ms)";
 
-const MOVE_TICK: &str = "UPDATE schedules SET next_ms = NEW.next_ms WHERE name = NEW.schedule;";
+const MOVE_TICK: &str = "UPDATE schedules SET next_ms = NEW.next_ms
+    WHERE NEW.schedule IS NOT NULL AND name = NEW.schedule;";
 
 fn submit() -> Procedure {
     Procedure {
@@ -213,8 +190,7 @@ fn submit() -> Procedure {
             "next_ms",
         ],
         body: format!(
-            "{ONCE}
-            INSERT INTO requests (id, digest, verdict, job, state, waits_for, detail)
+            "INSERT INTO requests (id, digest, verdict, job, state, waits_for, detail)
                 SELECT NEW.request, NEW.digest, CASE
                     WHEN known.spec_digest = NEW.spec_digest THEN 'existing'
                     WHEN known.seq IS NOT NULL THEN 'key_reused'
@@ -229,7 +205,8 @@ fn submit() -> Procedure {
                 FROM (SELECT iif({IS_FREE}, NULL, (SELECT named.value FROM json_each(NEW.dependencies) AS named
                         WHERE NOT EXISTS (SELECT 1 FROM jobs WHERE id = named.value)
                         ORDER BY named.key LIMIT 1)) AS missing)
-                LEFT JOIN jobs AS known ON known.idempotency_key = NEW.idempotency_key;
+                LEFT JOIN jobs AS known ON known.idempotency_key = NEW.idempotency_key
+                WHERE true {once}
             {unless_submitted}
             UPDATE requests SET
                 number = (SELECT count(*) FROM json_each(NEW.dependencies) AS named JOIN jobs AS it ON it.id = named.value
@@ -265,6 +242,7 @@ fn submit() -> Procedure {
                     (SELECT state, waits_for, NULL, NULL FROM jobs WHERE id = NEW.job)
                 WHERE id = NEW.request AND NOT ({IS_FREE} AND NEW.concurrency_key IS NULL);
             {MOVE_TICK}",
+            once = once(),
             unless_submitted = unless("submitted"),
             open = of_dependencies("0", "number"),
             doom = of_dependencies("NULL", "claims"),
@@ -300,21 +278,20 @@ fn claim() -> Procedure {
         (SELECT first.seq FROM jobs AS first
             WHERE first.lane = lane.id AND first.waits_for = 'worker'
             ORDER BY first.priority DESC, first.seq LIMIT 1))";
+    let picked = format!(
+        "(SELECT job.seq FROM lanes AS lane CROSS JOIN jobs AS job ON job.seq = {first}
+            WHERE {permitted}
+            ORDER BY job.priority DESC, job.submitted_on = NEW.node DESC, job.seq LIMIT 1)"
+    );
     Procedure {
         name: "call_claim_4",
         arguments: &["step", "node", "worker", "labels", "kinds", "start"],
         body: format!(
             "{step}
-            SELECT RAISE(IGNORE) WHERE NEW.step > 0 AND {PICKED} IS NULL;
-            UPDATE requests SET step = step + 1, picked = (
-                SELECT job.seq FROM lanes AS lane CROSS JOIN jobs AS job ON job.seq = {first}
-                WHERE {permitted}
-                ORDER BY job.priority DESC, job.submitted_on = NEW.node DESC, job.seq LIMIT 1)
-                WHERE id = NEW.request;
-            SELECT RAISE(IGNORE) WHERE {PICKED} IS NULL;
             UPDATE jobs SET state = iif(NEW.start, 'in_progress', 'claimed'), waits_for = NULL, token = token + 1, renewals = 0,
                 claimed_by = NEW.worker, claimed_on = NEW.node, updated_at_ms = NEW.at
                 WHERE seq = {PICKED};
+            {IF_CHANGED}
             INSERT INTO attempts (job_seq, token, worker, node, claimed_at_ms, started_at_ms, log_next, log_bytes,
                     log_dropped_bytes)
                 SELECT seq, token, NEW.worker, NEW.node, NEW.at, iif(NEW.start, NEW.at, NULL), 0, 0, 0
@@ -322,7 +299,7 @@ fn claim() -> Procedure {
             UPDATE requests SET claims = json_insert(claims, '$[#]',
                     json_array(picked, (SELECT token FROM jobs WHERE seq = picked)))
                 WHERE id = NEW.request;",
-            step = step("claimed"),
+            step = step("claimed", &picked, "picked IS NOT NULL"),
         ),
     }
 }
@@ -332,7 +309,7 @@ fn start() -> Procedure {
         name: "call_start",
         arguments: &["job", "token"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE attempts SET started_at_ms = NEW.at WHERE job_seq = {JOB} AND token = NEW.token;
             UPDATE jobs SET state = 'in_progress', updated_at_ms = NEW.at WHERE id = NEW.job;",
             decide = decide_held(
@@ -349,7 +326,7 @@ fn renew() -> Procedure {
         name: "call_renew",
         arguments: &["job", "token"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE jobs SET renewals = renewals + 1 WHERE id = NEW.job;",
             decide = decide_held(
                 "ELSE 'renewed'",
@@ -378,7 +355,7 @@ fn log() -> Procedure {
         name: "call_log",
         arguments: &["job", "token", "number", "stream", "bytes"],
         body: format!(
-            "{ONCE} {decide}
+            "{decide}
             UPDATE requests SET flag = (SELECT log_dropped_bytes FROM attempts WHERE {attempt}) WHERE id = NEW.request;
             {unless}
             INSERT INTO logs (job_seq, token, number, stream, at_ms, bytes)
@@ -413,7 +390,7 @@ fn finish() -> Procedure {
         name: "call_finish",
         arguments: &["job", "token", "outcome", "permanent", "error", "result", "cause", "renewals"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE attempts SET outcome = NEW.outcome, ended_at_ms = NEW.at, error = NEW.error
                 WHERE job_seq = {JOB} AND token = NEW.token;
             UPDATE jobs SET
@@ -429,12 +406,12 @@ fn finish() -> Procedure {
                     iif(ended.state = 'pending', NULL, NEW.at),
                     iif(ended.state = 'pending', paused, NULL),
                     coalesce(iif(ended.state = 'cancelled' AND cancel_requested, jobs.error, NULL), NEW.error)
-                    FROM requests AS ended WHERE ended.id = NEW.request)
+                    FROM requests AS ended WHERE ended.{RECORDED})
                 WHERE id = NEW.job;
             UPDATE requests SET (waits_for, number, detail, flag) =
                 (SELECT waits_for, failures, json_object('token', token, 'backoff', json(backoff)),
                     EXISTS (SELECT 1 FROM settling WHERE on_seq = jobs.seq) FROM jobs WHERE id = NEW.job)
-                WHERE id = NEW.request;",
+                WHERE {RECORDED} AND (state = 'pending' OR EXISTS (SELECT 1 FROM settling));",
             decide = decide_held(
                 "WHEN NEW.cause = 'lease' AND job.renewals <> NEW.renewals THEN 'renewed_since'
                 WHEN NEW.cause = 'timeout' AND (job.state <> 'in_progress' OR job.timeout_ms IS NULL) THEN 'not_due'
@@ -454,7 +431,7 @@ fn cancel() -> Procedure {
         name: "call_cancel_3",
         arguments: &["job", "reason"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE jobs SET updated_at_ms = NEW.at, cancel_requested = iif(state = 'pending', 0, 1),
                 error = coalesce(NEW.reason, iif(state = 'pending' OR cancel_requested, error, NULL)),
                 paused = iif(state = 'pending', NULL, paused),
@@ -484,7 +461,7 @@ fn retry() -> Procedure {
         name: "call_retry_3",
         arguments: &["job", "keep_frames"],
         body: format!(
-            "{ONCE} {decide} {unless} {cut}
+            "{decide} {unless} {cut}
             INSERT INTO lanes (kind, labels, ready, unfinished)
                 SELECT kind, labels, 0, 0 FROM jobs WHERE id = NEW.job
                 ON CONFLICT (kind, labels) DO NOTHING;
@@ -522,7 +499,7 @@ fn ready() -> Procedure {
         name: "call_ready",
         arguments: &["job", "token"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE jobs SET waits_for = {ELIGIBLE}, updated_at_ms = NEW.at WHERE id = NEW.job;",
             decide = decide(
                 "WHEN job.token <> NEW.token THEN 'token_stale'
@@ -534,20 +511,19 @@ fn ready() -> Procedure {
 }
 
 fn due() -> Procedure {
+    let picked = "(SELECT seq FROM jobs
+        WHERE waits_for IN ('run_after', 'message') AND run_after_ms <= NEW.now_ms
+        ORDER BY run_after_ms, seq LIMIT 1)";
     Procedure {
         name: "call_due",
         arguments: &["step", "now_ms"],
         body: format!(
             "{step}
-            UPDATE requests SET step = step + 1, picked = (SELECT seq FROM jobs
-                WHERE waits_for IN ('run_after', 'message') AND run_after_ms <= NEW.now_ms
-                ORDER BY run_after_ms, seq LIMIT 1)
-                WHERE id = NEW.request;
             UPDATE jobs SET waits_for = {ELIGIBLE}, updated_at_ms = NEW.at WHERE seq = {PICKED};
             UPDATE requests SET number = number + (picked IS NOT NULL),
                 flag = {NEXT_RUN_AFTER}
                 WHERE id = NEW.request;",
-            step = step("due"),
+            step = step("due", picked, "true"),
         ),
     }
 }
@@ -558,14 +534,15 @@ fn settle() -> Procedure {
     let helps = format!(
         "((SELECT state FROM jobs WHERE seq = {on}) = 'completed' OR on_dependency_failure = 'run')"
     );
+    let picked = format!(
+        "(SELECT waiting FROM dependencies
+        WHERE on_seq = {on} ORDER BY waiting LIMIT 1)"
+    );
     Procedure {
         name: "call_settle",
         arguments: &["step"],
         body: format!(
             "{step}
-            UPDATE requests SET step = step + 1, picked = (SELECT waiting FROM dependencies
-                WHERE on_seq = {on} ORDER BY waiting LIMIT 1)
-                WHERE id = NEW.request;
             UPDATE jobs SET
                 dependencies_open = dependencies_open - {helps},
                 error = iif({helps}, error,
@@ -585,7 +562,7 @@ fn settle() -> Procedure {
             UPDATE requests SET number = number + (picked IS NOT NULL), flag = EXISTS (SELECT 1 FROM settling),
                 detail = CAST({NEXT_RUN_AFTER} AS TEXT)
                 WHERE id = NEW.request;",
-            step = step("settled"),
+            step = step("settled", &picked, "true"),
         ),
     }
 }
@@ -594,20 +571,19 @@ fn settle() -> Procedure {
 fn prune() -> Procedure {
     let stray =
         "(SELECT hash FROM strays WHERE at_ms < NEW.chunks_before_ms ORDER BY at_ms, hash LIMIT 1)";
+    let picked = "coalesce((SELECT min(job_seq) FROM leftovers),
+        (SELECT seq FROM (
+            SELECT seq, finished_at_ms AS ended FROM jobs
+            WHERE finished_at_ms IS NOT NULL
+                AND NOT EXISTS (SELECT 1 FROM settling WHERE on_seq = jobs.seq)
+            ORDER BY finished_at_ms, seq LIMIT 1)
+        WHERE ended < NEW.before_ms OR NEW.keep < (SELECT sum(number) FROM state_counts
+            WHERE state IN ('completed', 'failed', 'cancelled', 'dead'))))";
     Procedure {
         name: "call_prune_3",
         arguments: &["step", "keep", "before_ms", "chunks_before_ms"],
         body: format!(
             "{step}
-            UPDATE requests SET step = step + 1, picked = coalesce((SELECT min(job_seq) FROM leftovers),
-                (SELECT seq FROM (
-                    SELECT seq, finished_at_ms AS ended FROM jobs
-                    WHERE finished_at_ms IS NOT NULL
-                        AND NOT EXISTS (SELECT 1 FROM settling WHERE on_seq = jobs.seq)
-                    ORDER BY finished_at_ms, seq LIMIT 1)
-                WHERE ended < NEW.before_ms OR NEW.keep < (SELECT sum(number) FROM state_counts
-                    WHERE state IN ('completed', 'failed', 'cancelled', 'dead'))))
-                WHERE id = NEW.request;
             DELETE FROM logs WHERE job_seq = {PICKED};
             DELETE FROM attempts WHERE job_seq = {PICKED};
             DELETE FROM messages WHERE job_seq = {PICKED};
@@ -626,7 +602,7 @@ fn prune() -> Procedure {
                 WHERE hash = {stray} ORDER BY number LIMIT {PRUNE_CHUNKS});
             DELETE FROM strays WHERE hash = {stray}
                 AND NOT EXISTS (SELECT 1 FROM chunks WHERE chunks.hash = strays.hash);",
-            step = step("pruned"),
+            step = step("pruned", picked, "true"),
         ),
     }
 }
@@ -636,11 +612,10 @@ fn set_schedule() -> Procedure {
         name: "call_set_schedule",
         arguments: &["schedule", "cron", "missed", "spec", "next_ms"],
         body: format!(
-            "{ONCE}
-            INSERT INTO requests (id, digest, verdict) SELECT NEW.request, NEW.digest, iif(
+            "INSERT INTO requests (id, digest, verdict) VALUES (NEW.request, NEW.digest, iif(
                 NOT EXISTS (SELECT 1 FROM schedules WHERE name = NEW.schedule)
                     AND (SELECT count(*) FROM schedules) >= {SCHEDULES_MAX},
-                'too_many_schedules', 'schedule_set');
+                'too_many_schedules', 'schedule_set')) {once}
             {unless}
             INSERT INTO schedules (name, revision, cron, missed, spec, next_ms)
                 SELECT NEW.schedule, seq, NEW.cron, NEW.missed, NEW.spec, NEW.next_ms
@@ -648,6 +623,7 @@ fn set_schedule() -> Procedure {
                 ON CONFLICT (name) DO UPDATE SET revision = excluded.revision, cron = excluded.cron,
                     missed = excluded.missed, spec = excluded.spec, next_ms = excluded.next_ms;
             UPDATE requests SET number = seq WHERE id = NEW.request;",
+            once = once(),
             unless = unless("schedule_set"),
         ),
     }
@@ -658,11 +634,11 @@ fn skip_tick() -> Procedure {
         name: "call_skip_tick",
         arguments: &["schedule", "revision", "tick_ms", "next_ms"],
         body: format!(
-            "{ONCE}
-            INSERT INTO requests (id, digest, verdict)
-                SELECT NEW.request, NEW.digest, iif({TICK_TAKEN}, 'tick_taken', 'tick_skipped');
+            "INSERT INTO requests (id, digest, verdict)
+                VALUES (NEW.request, NEW.digest, iif({TICK_TAKEN}, 'tick_taken', 'tick_skipped')) {once}
             {unless}
             {MOVE_TICK}",
+            once = once(),
             unless = unless("tick_skipped"),
         ),
     }
@@ -673,10 +649,10 @@ fn remove_schedule() -> Procedure {
         name: "call_remove_schedule",
         arguments: &["schedule"],
         body: format!(
-            "{ONCE}
-            INSERT INTO requests (id, digest, verdict) SELECT NEW.request, NEW.digest,
-                iif(EXISTS (SELECT 1 FROM schedules WHERE name = NEW.schedule), 'schedule_removed', 'unknown_schedule');
-            DELETE FROM schedules WHERE name = NEW.schedule;"
+            "INSERT INTO requests (id, digest, verdict) VALUES (NEW.request, NEW.digest,
+                iif(EXISTS (SELECT 1 FROM schedules WHERE name = NEW.schedule), 'schedule_removed', 'unknown_schedule')) {once}
+            DELETE FROM schedules WHERE name = NEW.schedule;",
+            once = once(),
         ),
     }
 }

@@ -4,8 +4,7 @@
 use super::procedures;
 use crate::{job::FLOW_KIND, limits::LOG_BYTES_MAX};
 
-/// The version of the schema. 1 is what the first release had: `jobs`, `requests` and `barriers`. 2 knew no workflows. 3 had the same
-/// tables and slower procedures.
+/// The version of the schema. The first release had 3, with the same tables and other procedures.
 pub const VERSION: i64 = 4;
 
 /// The tables and indexes.
@@ -60,7 +59,9 @@ pub(super) const TABLES: &[&str] = &[
     "CREATE INDEX jobs_admitted ON jobs (concurrency_key)
         WHERE concurrency_key IS NOT NULL AND waits_for = 'worker'",
     "CREATE INDEX jobs_resting ON jobs (seq) WHERE waits_for = 'backoff'",
-    JOBS_RUN_AFTER,
+    // Those that wait for a time, and perhaps for a message as well.
+    "CREATE INDEX jobs_run_after ON jobs (run_after_ms, seq)
+        WHERE waits_for IN ('run_after', 'message') AND run_after_ms IS NOT NULL",
     "CREATE INDEX jobs_finished ON jobs (finished_at_ms, seq) WHERE finished_at_ms IS NOT NULL",
     "CREATE TABLE lanes (
         id INTEGER PRIMARY KEY,
@@ -138,13 +139,11 @@ pub(super) const TABLES: &[&str] = &[
         picked INTEGER,
         claims TEXT
     ) STRICT",
+    // The first release marked its read barriers here.
+    "CREATE TABLE barriers (node INTEGER PRIMARY KEY, mark INTEGER NOT NULL) STRICT",
 ];
 
-/// Those that wait for a time, and perhaps for a message as well.
-pub(super) const JOBS_RUN_AFTER: &str = "CREATE INDEX jobs_run_after ON jobs (run_after_ms, seq)
-    WHERE waits_for IN ('run_after', 'message') AND run_after_ms IS NOT NULL";
-
-/// The tables and indexes of workflows, since version 3.
+/// The tables and indexes of workflows.
 pub(super) const FLOW_TABLES: &[&str] = &[
     // One for each job of the kind `flow`.
     "CREATE TABLE executions (
@@ -201,12 +200,6 @@ pub(super) const FLOW_TABLES: &[&str] = &[
 /// The next time that a job waits for.
 pub(super) const NEXT_RUN_AFTER: &str = "(SELECT run_after_ms FROM jobs
     WHERE waits_for IN ('run_after', 'message') AND run_after_ms IS NOT NULL ORDER BY run_after_ms LIMIT 1)";
-
-/// Marks of read barriers, as since version 1.
-pub(super) const BARRIERS: &str = "CREATE TABLE IF NOT EXISTS barriers (
-        node INTEGER PRIMARY KEY,
-        mark INTEGER NOT NULL
-    ) STRICT";
 
 const ELIGIBLE: &str = "('concurrency', 'worker')";
 

@@ -185,7 +185,6 @@ fn each_field_reaches_the_parameter_of_its_name() {
             }
         }
     }
-    // What builds of earlier versions call has a name with which a later one begins.
     let is_called = |name: &String| CALLS.iter().any(|(_, call)| call.contains(name.as_str()));
     let mut procedures = procedures(&database);
     procedures.retain(|name| !is_called(name));

@@ -1,7 +1,7 @@
 //! The procedures of workflows and their modules.
 
 use super::{
-    ELIGIBLE, JOB, NEXT_RUN_AFTER, NOTE_DEPENDENTS, ONCE, Procedure, decide, decide_held, unless,
+    ELIGIBLE, JOB, NEXT_RUN_AFTER, NOTE_DEPENDENTS, Procedure, decide, decide_held, once, unless,
 };
 use crate::{
     job::FLOW_KIND,
@@ -24,33 +24,33 @@ fn not_a_workflow() -> String {
 }
 
 pub(super) fn append() -> Procedure {
-    let of = |column: &str| format!("(SELECT {column} FROM executions WHERE job_seq = job.seq)");
-    let (next, bytes) = (of("frames"), of("bytes"));
+    let next =
+        "execution.frames + iif(execution.frames = NEW.first, json_array_length(NEW.places), 0)";
     Procedure {
         name: "call_append",
         arguments: &[
             "job", "token", "first", "places", "bytes", "consumed", "response",
         ],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             INSERT INTO frames (job_seq, number, bytes)
                 SELECT {JOB}, NEW.first + place.key, coalesce(
                     substr(NEW.bytes, 1 + json_extract(place.value, '$[0]'), json_extract(place.value, '$[1]')), x'')
-                FROM json_each(NEW.places) AS place ORDER BY place.key;
-            DELETE FROM messages WHERE job_seq = {JOB} AND number IN (SELECT value FROM json_each(NEW.consumed));
-            UPDATE executions SET frames = frames + json_array_length(NEW.places), bytes = bytes + length(NEW.bytes),
+                FROM json_each(NEW.places) AS place;
+            UPDATE executions SET frames = frames + changes(), bytes = bytes + length(NEW.bytes),
                 response = coalesce(response, NEW.response) WHERE job_seq = {JOB};
-            UPDATE requests SET number = number + json_array_length(NEW.places) WHERE id = NEW.request;",
+            DELETE FROM messages WHERE NEW.consumed <> '[]'
+                AND job_seq = {JOB} AND number IN (SELECT value FROM json_each(NEW.consumed));",
             decide = decide_held(
                 &format!(
                     "{not_a_workflow}
-                    WHEN {next} <> NEW.first THEN 'journal_gap'
-                    WHEN {bytes} + length(NEW.bytes) > {JOURNAL_BYTES_MAX}
-                        OR {next} + json_array_length(NEW.places) > {JOURNAL_FRAMES_MAX} THEN 'journal_full'
+                    WHEN execution.frames <> NEW.first THEN 'journal_gap'
+                    WHEN execution.bytes + length(NEW.bytes) > {JOURNAL_BYTES_MAX}
+                        OR execution.frames + json_array_length(NEW.places) > {JOURNAL_FRAMES_MAX} THEN 'journal_full'
                     ELSE 'appended'",
                     not_a_workflow = not_a_workflow(),
                 ),
-                &[("number", &next)]
+                &[("number", next)]
             ),
             unless = unless("appended"),
         ),
@@ -63,7 +63,7 @@ pub(super) fn send() -> Procedure {
         name: "call_send",
         arguments: &["job", "type", "data"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             INSERT INTO messages (job_seq, number, type, data, bytes, sent_at_ms)
                 SELECT job_seq, last_message + 1, NEW.type, NEW.data, {length}, NEW.at
                 FROM executions WHERE job_seq = {JOB};
@@ -94,7 +94,7 @@ pub(super) fn park() -> Procedure {
         name: "call_park",
         arguments: &["job", "token", "until_ms", "seen", "reason"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             DELETE FROM logs WHERE {of_attempt} AND {pending};
             DELETE FROM attempts WHERE {of_attempt} AND {pending};
             UPDATE attempts SET outcome = 'cancelled', ended_at_ms = NEW.at WHERE {of_attempt};
@@ -127,7 +127,7 @@ pub(super) fn pause() -> Procedure {
         name: "call_pause",
         arguments: &["job", "reason"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE jobs SET paused = NEW.reason, waits_for = iif(state = 'pending', 'paused', NULL),
                 updated_at_ms = NEW.at WHERE id = NEW.job;",
             decide = decide(&format!(
@@ -144,7 +144,7 @@ pub(super) fn resume() -> Procedure {
         name: "call_resume",
         arguments: &["job"],
         body: format!(
-            "{ONCE} {decide} {unless}
+            "{decide} {unless}
             UPDATE jobs SET paused = NULL, updated_at_ms = NEW.at, waits_for = CASE
                     WHEN state <> 'pending' THEN NULL
                     WHEN dependencies_open > 0 THEN 'dependencies'
@@ -165,12 +165,12 @@ pub(super) fn put_chunk() -> Procedure {
         name: "call_put_chunk",
         arguments: &["hash", "number", "bytes"],
         body: format!(
-            "{ONCE}
-            INSERT INTO requests (id, digest, verdict) VALUES (NEW.request, NEW.digest, 'chunk_put');
+            "INSERT INTO requests (id, digest, verdict) VALUES (NEW.request, NEW.digest, 'chunk_put') {once}
             INSERT INTO strays (hash, at_ms) SELECT NEW.hash, NEW.at WHERE {stray}
                 ON CONFLICT (hash) DO UPDATE SET at_ms = excluded.at_ms;
             INSERT INTO chunks (hash, number, bytes) SELECT NEW.hash, NEW.number, NEW.bytes WHERE {stray}
-                ON CONFLICT (hash, number) DO UPDATE SET bytes = excluded.bytes;"
+                ON CONFLICT (hash, number) DO UPDATE SET bytes = excluded.bytes;",
+            once = once(),
         ),
     }
 }
@@ -180,8 +180,7 @@ pub(super) fn deploy() -> Procedure {
         name: "call_deploy",
         arguments: &["name", "version", "hash", "bytes", "chunks"],
         body: format!(
-            "{ONCE}
-            INSERT INTO requests (id, digest, verdict, number, flag)
+            "INSERT INTO requests (id, digest, verdict, number, flag)
                 SELECT NEW.request, NEW.digest, CASE
                     WHEN known.hash = NEW.hash THEN 'deployed_before'
                     WHEN known.seq IS NOT NULL THEN 'version_taken'
@@ -190,11 +189,13 @@ pub(super) fn deploy() -> Procedure {
                     ELSE 'deployed' END, stored.chunks, stored.bytes
                 FROM (SELECT count(*) AS chunks, coalesce(sum(length(bytes)), 0) AS bytes FROM chunks
                     WHERE hash = NEW.hash AND number < NEW.chunks) AS stored
-                LEFT JOIN modules AS known ON known.name = NEW.name AND known.version = NEW.version;
+                LEFT JOIN modules AS known ON known.name = NEW.name AND known.version = NEW.version
+                WHERE true {once}
             {unless}
             DELETE FROM strays WHERE hash = NEW.hash;
             INSERT INTO modules (name, version, hash, bytes, chunks, deployed_at_ms)
                 VALUES (NEW.name, NEW.version, NEW.hash, NEW.bytes, NEW.chunks, NEW.at);",
+            once = once(),
             unless = unless("deployed"),
         ),
     }
