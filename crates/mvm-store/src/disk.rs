@@ -8,9 +8,11 @@ use std::{
     fs::{self, File},
     future::Future,
     io,
+    ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     pin::Pin,
+    sync::{Mutex, PoisonError},
 };
 
 use rustix::fs::{FallocateFlags, fallocate};
@@ -94,9 +96,9 @@ impl Disk for Folder {
             .create(true)
             .truncate(true)
             .open(self.0.join(name))?;
-        // With room of its own, a sync need not write where the file lies, and a full disk is met here and nowhere else.
+        // With room of its own, a full disk is met here and nowhere else.
         let made = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-            Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&file, bytes),
+            Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&file, 0..bytes),
             made => made.map_err(io::Error::from),
         };
         if let Err(error) = made.and_then(|()| file.sync_all()) {
@@ -104,7 +106,10 @@ impl Disk for Folder {
             return Err(error);
         }
         self.sync()?;
-        Ok(Box::new(file))
+        Ok(Box::new(NewFile {
+            file,
+            unwritten: Mutex::new(0..bytes),
+        }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -117,11 +122,50 @@ impl Disk for Folder {
     }
 }
 
-fn write_zeros(file: &File, bytes: u64) -> io::Result<()> {
+/// A file whose room is reserved. The file system records the first write to each of its blocks, which doubles the time of a sync.
+/// So zeros are written ahead, and most syncs write data alone.
+#[derive(Debug)]
+struct NewFile {
+    file: File,
+    /// The end of the file, to which nothing was written yet.
+    unwritten: Mutex<Range<u64>>,
+}
+
+/// Enough for hundreds of small entries, and little for a slow disk.
+const ZEROS_AHEAD: u64 = 256 * 1024;
+
+impl DiskFile for NewFile {
+    fn bytes(&self) -> io::Result<u64> {
+        self.file.bytes()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let end = offset + bytes.len() as u64;
+        let mut unwritten = self
+            .unwritten
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if end > unwritten.start {
+            unwritten.start = end.next_multiple_of(ZEROS_AHEAD);
+            write_zeros(&self.file, end..unwritten.start.min(unwritten.end))?;
+        }
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+}
+
+fn write_zeros(file: &File, range: Range<u64>) -> io::Result<()> {
     static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
-    let mut offset = 0;
-    while offset < bytes {
-        let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
+    let mut offset = range.start;
+    while offset < range.end {
+        let left = usize::try_from(range.end - offset).unwrap_or(usize::MAX);
         let piece = &ZEROS[..left.min(ZEROS.len())];
         file.write_all_at(piece, offset)?;
         offset += piece.len() as u64;
@@ -144,5 +188,25 @@ impl DiskFile for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Disk, Folder, ZEROS_AHEAD};
+
+    #[test]
+    fn zeros_ahead_overwrite_nothing_and_end_with_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let ahead = usize::try_from(ZEROS_AHEAD).unwrap();
+        let mut expected = vec![0; 3 * ahead + 100];
+        let disk = Folder::open(folder.path()).unwrap();
+        let file = disk.create("file", expected.len() as u64).unwrap();
+        for offset in [500, 0, 2 * ahead + 9, ahead - 2, 3 * ahead + 1, 2 * ahead] {
+            file.write_at(b"data", offset as u64).unwrap();
+            expected[offset..][..4].copy_from_slice(b"data");
+            let found = std::fs::read(folder.path().join("file")).unwrap();
+            assert!(found == expected, "after the write at {offset}");
+        }
     }
 }
