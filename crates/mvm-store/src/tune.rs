@@ -2,13 +2,13 @@
 //! take calls of SQLite's own interface.
 #![allow(unsafe_code)]
 
-use std::{ffi::c_int, sync::Once};
+use std::{ffi::c_int, ptr, sync::Once};
 
 use rusqlite::ffi;
 
 use crate::memory::METHODS;
 
-/// What it takes to undo an entry stays in memory, however much it is.
+/// What it takes to undo a statement stays in memory, however much it is.
 ///
 /// SQLite's default is 64 KiB, which is 15 pages, and a single command changes about so many: one more, and SQLite makes,
 /// writes and removes a file, which takes longer than all else it does. Any other bound is what it asks memory for each time.
@@ -27,6 +27,9 @@ pub fn tune() {
         if code != ffi::SQLITE_OK {
             tracing::warn!(code, "SQLite keeps its own memory; commands will be slower");
         }
+        // Otherwise each temporary table begins by taking memory for 20 pages. A refusal has the same cause as the one above.
+        // SAFETY: The option takes a pointer, which may be null, and two `int`s; for when it may be called see below.
+        unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_PAGECACHE, ptr::null_mut::<u8>(), 0, 0) };
         for (option, value) in [
             (ffi::SQLITE_CONFIG_STMTJRNL_SPILL, UNDO_IN_MEMORY),
             (ffi::SQLITE_CONFIG_MEMSTATUS, 0),

@@ -8,7 +8,7 @@ use openraft::CommittedLeaderId;
 
 use super::State;
 use crate::{
-    types::{Entry, LogId, Payload},
+    types::{Answer, Entry, LogId, Payload},
     write::Work,
 };
 
@@ -81,4 +81,27 @@ async fn copies_of_a_process_that_was_killed_are_removed() {
     drop(state);
     State::open(folder.path(), folder.path()).unwrap();
     copy.read(0, 1).unwrap_err();
+}
+
+#[tokio::test]
+async fn a_refused_entry_leaves_nothing_and_takes_nothing_from_others() {
+    let folder = tempfile::tempdir().unwrap();
+    let (state, _position) = State::open(folder.path(), folder.path()).unwrap();
+    let create = entry(1, "CREATE TABLE t (n INTEGER PRIMARY KEY)");
+    state.apply(vec![create]).await.unwrap();
+    state.settle().await.unwrap();
+    let open = entry(2, "INSERT INTO t VALUES (1)");
+    state.apply(vec![open]).await.unwrap();
+    let entries = vec![
+        entry(3, "INSERT INTO t VALUES (2)"),
+        entry(4, "INSERT OR FAIL INTO t VALUES (3), (1)"),
+        entry(5, "INSERT INTO t VALUES (4)"),
+        entry(6, "INSERT OR ROLLBACK INTO t VALUES (5), (4)"),
+    ];
+    let answers = state.apply(entries).await.unwrap();
+    let refused = answers.iter().map(|it| matches!(it, Answer::Refused(_)));
+    assert_eq!(refused.collect::<Vec<_>>(), [false, true, false, true]);
+    let all = statement("SELECT CAST(n AS TEXT) FROM t ORDER BY n");
+    assert_eq!(state.read(&all).await.unwrap(), ["1", "2", "4"]);
+    assert_eq!(state.position().await.applied.unwrap().index, 6);
 }

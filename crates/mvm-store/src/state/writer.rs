@@ -34,9 +34,10 @@ pub(super) struct Writer {
 }
 
 /// The transaction that is open.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Open {
-    entries: usize,
+    /// Those that were not refused.
+    entries: Vec<Entry>,
     bytes: usize,
 }
 
@@ -103,7 +104,7 @@ impl Writer {
             return Err(rusqlite::Error::InvalidQuery);
         }
         let applied = self.add(entries).inspect_err(|_error| self.give_up())?;
-        if self.open.entries >= ENTRIES_OPEN_MAX || self.open.bytes >= BYTES_OPEN_MAX {
+        if self.open.entries.len() >= ENTRIES_OPEN_MAX || self.open.bytes >= BYTES_OPEN_MAX {
             self.commit()?;
         }
         Ok(applied)
@@ -112,7 +113,7 @@ impl Writer {
     /// Whether these entries fill the transaction, which is then committed with them.
     pub(super) fn is_filled_by(&self, entries: &[Entry]) -> bool {
         let bytes: usize = entries.iter().map(bytes).sum();
-        self.open.entries + entries.len() >= ENTRIES_OPEN_MAX
+        self.open.entries.len() + entries.len() >= ENTRIES_OPEN_MAX
             || self.open.bytes + bytes >= BYTES_OPEN_MAX
     }
 
@@ -150,49 +151,51 @@ impl Writer {
         if self.connection.is_autocommit() {
             self.run("BEGIN IMMEDIATE")?;
         }
-        self.run("SAVEPOINT entries")?;
-        let refusals = match self.together(entries) {
-            Ok(()) => vec![None; entries.len()],
-            Err(error) if is_local(&error) => return Err(error),
-            Err(error) => {
-                self.run("ROLLBACK TO entries")?;
-                match entries {
-                    [_alone] => vec![Some(error.to_string())],
-                    entries => {
-                        self.run("RELEASE entries")?;
-                        let mut refusals = Vec::with_capacity(entries.len());
-                        for entry in entries {
-                            refusals.extend(self.add(std::slice::from_ref(entry))?);
-                        }
-                        return Ok(refusals);
-                    }
+        let mut refusals = Vec::with_capacity(entries.len());
+        for entry in entries {
+            refusals.push(match self.run_entry(entry) {
+                Ok(()) => {
+                    self.open.entries.push(entry.clone());
+                    self.open.bytes += bytes(entry);
+                    None
                 }
-            }
-        };
-        self.run("RELEASE entries")?;
+                Err(error) if is_local(&error) => return Err(error),
+                Err(error) => {
+                    self.undo_refused()?;
+                    Some(error.to_string())
+                }
+            });
+        }
         self.position = self.position.after(entries);
-        self.open.entries += entries.len();
-        self.open.bytes += entries.iter().map(bytes).sum::<usize>();
         Ok(refusals)
     }
 
-    fn together(&self, entries: &[Entry]) -> Result<(), rusqlite::Error> {
-        for entry in entries {
-            let Payload::Normal(data) = &entry.payload else {
-                continue;
-            };
-            if planted::strikes(Bug::Skips) {
-                continue;
-            }
-            // What no version knows changes nothing anywhere.
-            let Ok(Work::Write { statements, .. }) = Work::decode(data) else {
-                continue;
-            };
-            let times = 1 + u8::from(planted::strikes(Bug::AppliesTwice));
-            for _ in 0..times {
-                for statement in &statements {
-                    run(&self.connection, statement)?;
-                }
+    /// Takes back what a refused entry has written, by running the transaction again without it. That is rare, and a savepoint
+    /// would copy pages for every entry.
+    fn undo_refused(&self) -> Result<(), rusqlite::Error> {
+        if !self.connection.is_autocommit() {
+            self.run("ROLLBACK")?;
+        }
+        self.run("BEGIN IMMEDIATE")?;
+        let mut entries = self.open.entries.iter();
+        entries.try_for_each(|entry| self.run_entry(entry))
+    }
+
+    fn run_entry(&self, entry: &Entry) -> Result<(), rusqlite::Error> {
+        let Payload::Normal(data) = &entry.payload else {
+            return Ok(());
+        };
+        if planted::strikes(Bug::Skips) {
+            return Ok(());
+        }
+        // What no version knows changes nothing anywhere.
+        let Ok(Work::Write { statements, .. }) = Work::decode(data) else {
+            return Ok(());
+        };
+        let times = 1 + u8::from(planted::strikes(Bug::AppliesTwice));
+        for _ in 0..times {
+            for statement in &statements {
+                run(&self.connection, statement)?;
             }
         }
         Ok(())
