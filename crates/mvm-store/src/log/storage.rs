@@ -47,6 +47,8 @@ struct Shared {
     /// Up to where the disk has the log, or why it does not take it.
     synced: watch::Sender<Synced>,
     dirty: Notify,
+    /// The last entry that this node appended as leader.
+    proposed: watch::Sender<Option<LogId>>,
     /// Whether the disk is writing what a leader appended.
     is_syncing: AtomicBool,
     hang: Hang,
@@ -80,6 +82,7 @@ impl Shared {
         log.append(entries)?;
         if is_own {
             self.dirty.notify_one();
+            self.proposed.send_replace(log.last());
             return Ok(());
         }
         log.sync()?;
@@ -97,6 +100,7 @@ impl LogStore {
             hang: Hang::new(Arc::clone(&log.disk)),
             log: Arc::new(Mutex::new(log)),
             dirty: Notify::new(),
+            proposed: watch::Sender::default(),
             is_syncing: AtomicBool::new(false),
         }))
     }
@@ -140,6 +144,13 @@ impl LogStore {
             Ok(synced) => synced.clone().map(drop),
             Err(_) => Err("the log is closed".into()),
         }
+    }
+
+    /// Waits until this node, as leader, has appended an entry after this one.
+    pub(crate) async fn wait_proposed(&self, after: Option<LogId>) {
+        let mut proposed = self.0.proposed.subscribe();
+        // The sender lives as long as this.
+        let _ = proposed.wait_for(|last| *last > after).await;
     }
 
     /// Waits until the disk has refused something, and says what it said.

@@ -77,6 +77,8 @@ impl RaftStateMachine<Types> for Machine {
             let synced = self.log.wait_synced(last.log_id).await;
             synced.map_err(|detail| StorageIOError::write_logs(AnyError::error(detail)))?;
         }
+        // Answers and entries for other nodes go out first, so that those nodes work meanwhile.
+        tokio::task::yield_now().await;
         let applying = self.state.apply(entries);
         let applied = self.log.hang().watch(DATABASE_PATIENCE, applying).await;
         applied.map_err(|stuck| StorageIOError::write_state_machine(AnyError::new(&stuck)).into())

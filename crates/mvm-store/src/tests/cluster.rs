@@ -601,3 +601,20 @@ async fn a_database_that_differs_or_is_broken_comes_anew() {
     cluster.insert(2).await;
     cluster.wait_count(odd, 2).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn writes_in_a_row_take_one_round_trip_each_and_the_last_commit_is_told() {
+    let cluster = Cluster::formed(2).await;
+    let leader = cluster.leader().await;
+    let before = cluster.network.messages();
+    for _ in 0..100 {
+        let insert = statement("INSERT INTO t VALUES (NULL)", vec![]);
+        leader.write(vec![insert], None).await.unwrap();
+    }
+    let round_trips = (cluster.network.messages() - before) / 2;
+    assert!(round_trips < 110, "{round_trips}");
+    // By the simulated clock, and far less than a heartbeat.
+    let written = Instant::now();
+    cluster.wait_count(3 - leader.node(), 100).await;
+    assert!(written.elapsed() <= Duration::from_millis(20));
+}

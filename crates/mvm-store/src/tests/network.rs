@@ -34,6 +34,8 @@ struct Inner {
     taken: BTreeMap<(u64, u64), Instant>,
     /// What got from one node to another.
     carried: BTreeMap<(u64, u64), u64>,
+    /// Messages and answers, on all ways.
+    messages: u64,
 }
 
 impl Network {
@@ -47,6 +49,7 @@ impl Network {
             rate: None,
             taken: BTreeMap::new(),
             carried: BTreeMap::new(),
+            messages: 0,
         })))
     }
 
@@ -105,9 +108,14 @@ impl Network {
         ways.map(|(_, bytes)| bytes).sum()
     }
 
+    pub(super) fn messages(&self) -> u64 {
+        self.inner().messages
+    }
+
     /// When so many bytes are through, if they are sent now.
     fn carry(&self, from: u64, to: u64, bytes: usize) -> Instant {
         let mut inner = self.inner();
+        inner.messages += 1;
         *inner.carried.entry((from, to)).or_default() += bytes as u64;
         let Some(rate) = inner.rate else {
             return Instant::now();

@@ -26,7 +26,7 @@ use openraft::{
 };
 use tokio::{
     task::JoinHandle,
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep_until, timeout, timeout_at},
 };
 
 use super::{Envelope, NoAnswer, Progress, Request, Response, Wire};
@@ -49,6 +49,11 @@ const REOPENED: Duration = Duration::from_millis(300);
 const SILENCE: Duration = Duration::from_secs(2);
 /// A node that fetches a copy may be silent for so long.
 const FETCHING_SILENCE: Duration = Duration::from_secs(60);
+
+/// How long the news of a commit waits for the next entries, which carry it along.
+const COMMIT_LINGER: Duration = Duration::from_millis(2);
+/// For so long after the other node has accepted entries, its answer stands for the answer to a sign of life.
+const JUST_HEARD: Duration = Duration::from_millis(10);
 
 /// What goes at once follows from how long the last took, so that signs of life need not queue behind it for long.
 const BYTES_FIRST: usize = 256 * 1024;
@@ -93,6 +98,7 @@ impl RaftNetworkFactory<Types> for Links {
             silent: None,
             reopened: None,
             matched: None,
+            accepted: None,
             lost: 0,
             bytes_next: BYTES_FIRST,
         }
@@ -115,6 +121,8 @@ pub(crate) struct Link {
     reopened: Option<(Instant, Instant)>,
     /// Up to where the other node has said that it has the log.
     matched: Option<LogId>,
+    /// When it last accepted entries.
+    accepted: Option<Instant>,
     /// How often in a row entries had no answer.
     lost: u32,
     bytes_next: usize,
@@ -176,6 +184,16 @@ impl Link {
             to: Some(self.incarnation),
             asked,
         }
+    }
+
+    /// Whether an empty message can be left out, because the other node has just answered and gets more entries next.
+    ///
+    /// Raft sends one after each commit, and the next entries wait for its answer: that doubles the round trips under load.
+    /// Reads do not rest on these answers ([`crate::lead`]).
+    async fn entries_follow(&self, before: Option<LogId>) -> bool {
+        let has_answered = self.accepted.is_some_and(|at| at.elapsed() < JUST_HEARD);
+        let proposed = self.links.log.wait_proposed(self.matched);
+        has_answered && self.matched >= before && timeout(COMMIT_LINGER, proposed).await.is_ok()
     }
 
     /// Tells the other node that its leader lives. A sign that is still under way is as good, so success says nothing of the
@@ -263,6 +281,9 @@ impl RaftNetwork<Types> for Link {
         let began = Instant::now();
         let until = began + option.soft_ttl();
         if request.entries.is_empty() {
+            if self.entries_follow(request.prev_log_id).await {
+                return Ok(AppendEntriesResponse::Success);
+            }
             return self.live(request, until).await;
         }
         let (vote, before) = (request.vote, request.prev_log_id);
@@ -366,6 +387,7 @@ impl Link {
         self.pace(sending.began.elapsed());
         if matches!(response, AppendEntriesResponse::Success) {
             self.matched = self.matched.max(sending.last);
+            self.accepted = Some(Instant::now());
         }
         Ok(match response {
             AppendEntriesResponse::Success if sending.last != wanted => {
