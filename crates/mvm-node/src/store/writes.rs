@@ -1,22 +1,23 @@
 //! The leader's way into the log: commands that come at the same time share one entry.
 //!
 //! ```text
-//!   propose ──▶ waiting ──▶ writer: one batch at a time ──▶ replica ──▶ outcomes ──▶ answers, and the timekeeper
+//!   propose ──▶ waiting ──▶ writer: one or two batches ──▶ replica ──▶ outcomes ──▶ answers, and the timekeeper
 //!      └── its time is over: still waiting? then it is taken back, and was not handed over
 //! ```
 //!
-//! While a batch is on its way to a majority the next one gathers, so batches grow with the load. Several under way at once
-//! were slower: they are smaller, and each is synced.
+//! While a batch is on its way to a majority the next one gathers, so batches grow with the load. A second one follows once it
+//! is worth a sync of its own: the followers then write one batch while the leader applies the other.
 
 use std::{sync::Arc, time::Instant};
 
+use futures_util::{StreamExt, stream::FuturesOrdered};
 use mvm_queue::{
     Command, Outcome,
     sql::{self, Statement},
 };
 use mvm_store::{Answer, ENTRY_BYTES_MAX, Replica};
 use tokio::{
-    sync::{Mutex, mpsc, oneshot},
+    sync::{RwLock, mpsc, oneshot},
     task::JoinSet,
 };
 
@@ -34,6 +35,8 @@ use crate::{
 const WAITING_MAX: usize = 4_096;
 /// Commands in one batch.
 const BATCH_MAX: usize = 512;
+/// So many commands do not wait for the batch before them. Smaller batches, or a third one, cost more syncs than they save time.
+const SECOND_BATCH_MIN: usize = 12;
 /// What a batch takes in the log. A slow link takes an entry as a whole, so it is far below what an entry may have.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 const _: () = assert!(BATCH_BYTES_MAX >= 2 * mvm_queue::COMMAND_BYTES_MAX);
@@ -59,8 +62,8 @@ struct Write {
 /// The writer of a node. It only writes what it is given; whether the node leads is looked at before.
 pub(super) struct Writer {
     waiting: mpsc::Sender<Write>,
-    /// Held while a batch is under way.
-    busy: Arc<Mutex<()>>,
+    /// Read by each batch that is under way.
+    busy: Arc<RwLock<()>>,
     /// Drops, and so ends, the task with this.
     _task: JoinSet<()>,
 }
@@ -72,7 +75,7 @@ impl Writer {
         metrics: Arc<Metrics>,
     ) -> Self {
         let (waiting, writes) = mpsc::channel(WAITING_MAX);
-        let busy = Arc::<Mutex<()>>::default();
+        let busy = Arc::<RwLock<()>>::default();
         let mut task = JoinSet::new();
         task.spawn(write(replica, writes, Arc::clone(&busy), applied, metrics));
         Self {
@@ -82,9 +85,9 @@ impl Writer {
         }
     }
 
-    /// Waits until the batch that is under way has ended.
+    /// Waits until the batches that are under way have ended.
     pub(super) async fn idle(&self) {
-        drop(self.busy.lock().await);
+        drop(self.busy.write().await);
     }
 
     /// Hands a command to the log, with others that come at the same time.
@@ -117,27 +120,40 @@ impl Writer {
 async fn write(
     replica: Arc<Replica>,
     mut writes: mpsc::Receiver<Write>,
-    busy: Arc<Mutex<()>>,
+    busy: Arc<RwLock<()>>,
     applied: mpsc::UnboundedSender<Applied>,
     metrics: Arc<Metrics>,
 ) {
     let mut gathered: Vec<Write> = Vec::new();
+    // The timekeeper must hear of commands in the order of the log.
+    let mut under_way = FuturesOrdered::new();
     loop {
-        if gathered.is_empty() && writes.recv_many(&mut gathered, BATCH_MAX).await == 0 {
-            return;
+        let room = BATCH_MAX - gathered.len();
+        tokio::select! {
+            biased;
+            Some(committed) = under_way.next() => tell(committed, &applied),
+            count = writes.recv_many(&mut gathered, room), if room > 0 => if count == 0 {
+                return;
+            },
         }
         while gathered.len() < BATCH_MAX
             && let Ok(write) = writes.try_recv()
         {
             gathered.push(write);
         }
-        let batch = take_batch(&mut gathered);
-        if batch.is_empty() {
-            continue;
+        while matches!(
+            (under_way.len(), gathered.len()),
+            (0, 1..) | (1, SECOND_BATCH_MIN..)
+        ) {
+            let batch = take_batch(&mut gathered);
+            if !batch.is_empty() {
+                metrics.store.batch(batch.len());
+                under_way.push_back(async {
+                    let _busy = busy.read().await;
+                    commit(&replica, batch, &metrics).await
+                });
+            }
         }
-        let _busy = busy.lock().await;
-        metrics.store.batch(batch.len());
-        tell(commit(&replica, batch, &metrics).await, &applied);
     }
 }
 
