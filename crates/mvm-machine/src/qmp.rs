@@ -12,6 +12,7 @@ use std::{
     io::{self, IoSlice},
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, RawFd},
+    path::Path,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -87,6 +88,14 @@ pub enum QmpError {
     #[error("could not {SAVING}: {description}")]
     StateFile {
         /// What the system said.
+        description: String,
+    },
+    /// Work on the machine's disks failed.
+    #[error("could not {operation}: {description}")]
+    Job {
+        /// What was tried, as an infinitive.
+        operation: &'static str,
+        /// Why it failed.
         description: String,
     },
     /// What arrived is not QMP.
@@ -274,6 +283,18 @@ impl Qmp {
         )
         .await?;
         self.migrated("load the machine's state", &mut events).await
+    }
+
+    /// Puts a new, empty qcow2 file over the disk behind `drive`, which does not change any more.
+    #[deprecated(
+        note = "power losses and disk faults do not reach that file; use `DataDisk::overlay`"
+    )]
+    pub async fn put_overlay(&self, drive: &str, overlay: &Path) -> Result<(), QmpError> {
+        let file = overlay.to_string_lossy();
+        let arguments = json!({ "device": drive, "snapshot-file": file, "format": "qcow2" });
+        self.execute("blockdev-snapshot-sync", arguments)
+            .await
+            .map(drop)
     }
 
     /// Has the human monitor carry out a command; returns what it printed.

@@ -5,6 +5,7 @@
 use std::{
     ffi::OsString,
     fs::File,
+    io,
     os::unix::ffi::{OsStrExt as _, OsStringExt as _},
     path::{Path, PathBuf},
 };
@@ -47,6 +48,23 @@ pub enum RestoreError {
         "could not restore: the other nodes are a cluster; stop all nodes and empty their data directories first"
     )]
     ClusterExists,
+    /// Never returned: only the store of the first release read such variables.
+    #[error(
+        "could not start: the environment variable {variable} is set, with which the store {effect}"
+    )]
+    Environment {
+        /// The variable's name.
+        variable: &'static str,
+        /// What it would do.
+        effect: &'static str,
+    },
+}
+
+/// The environment variable that the first release needed to restore this file. Setting it does no harm.
+#[deprecated(note = "`serve_restored` needs no variable")]
+pub fn variable(backup: &Path) -> io::Result<(&'static str, String)> {
+    let path = std::path::absolute(backup)?;
+    Ok(("HQL_BACKUP_RESTORE", format!("file:{}", path.display())))
 }
 
 /// Looks at a backup from end to end. Writes nothing.
@@ -87,7 +105,7 @@ pub(crate) fn validate(backup: &Path) -> Result<(), RestoreError> {
             "it has version {version} of the tables, and this build knows {}",
             sql::VERSION
         ))),
-        Ok(_) => Ok(()),
+        Ok(version) => sql::check_version(version).map_err(|old| bad(old.to_string())),
     }
 }
 
@@ -133,7 +151,7 @@ mod tests {
             .execute_batch(
                 "PRAGMA journal_mode = WAL;
                  CREATE TABLE _position (id INTEGER);
-                 CREATE TABLE jobs (id TEXT);",
+                 CREATE VIEW schema_version_3 AS SELECT 3;",
             )
             .unwrap();
         validate(&backup).unwrap();

@@ -293,6 +293,7 @@ fn code(error: &anyhow::Error) -> u8 {
         Some(
             ServeError::DataDirectory { .. }
             | ServeError::DataDirectoryInUse { .. }
+            | ServeError::DataDirectoryName { .. }
             | ServeError::Directory(_)
             | ServeError::Restore(_)
             | ServeError::EarlierRelease { .. }

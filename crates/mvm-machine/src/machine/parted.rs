@@ -7,7 +7,7 @@ use mvm_agent::client::AgentError;
 
 use super::{MachineSpec, Memory, Running, Stopped, booting::connect, running::Parts};
 use crate::{
-    data_disk::{DataDisk, DataDiskError},
+    data_disk::DataDisk,
     process::Child,
     qmp::{Qmp, QmpError, StateMemory},
 };
@@ -57,10 +57,13 @@ impl Parted {
     pub async fn freeze_disks(
         &mut self,
         over: impl Fn(&str) -> PathBuf,
-    ) -> Result<Vec<(String, DataDisk)>, DataDiskError> {
+    ) -> Result<Vec<(String, DataDisk)>, QmpError> {
         let mut frozen = Vec::new();
         for (name, disk) in self.parts.spec.private_disks() {
-            let held = disk.overlay(&over(&name))?;
+            let held = disk.overlay(&over(&name)).map_err(|error| QmpError::Job {
+                operation: "freeze a disk",
+                description: error.to_string(),
+            })?;
             frozen.push((name, held));
         }
         Ok(frozen)

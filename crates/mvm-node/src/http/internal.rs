@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, body::Body, extract::State, http::HeaderMap};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{App, body, problem::Problem};
 use futures_util::future::join_all;
@@ -92,7 +92,10 @@ pub(super) async fn lead<S: Store>(
     body: Body,
 ) -> Answered<Result<u64, Unavailable>> {
     let () = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
-    Ok(Json(Versioned::new(app.store.lead().await)))
+    let raft = app.store.glance().await.raft;
+    let applied = raft.map_or(0, |raft| raft.applied_index);
+    let leads = app.store.lead().await;
+    Ok(Json(Versioned::new(leads.map(|()| applied))))
 }
 
 pub(super) async fn store<S: Store>(
@@ -137,13 +140,18 @@ async fn admit<S: Store, T: DeserializeOwned>(
 ) -> Result<T, Problem> {
     check_secret(app, headers)?;
     let bytes = body::read(headers, body, bytes_max).await?;
-    let Versioned { version, body } = body::parse_json::<Versioned<serde_json::Value>>(&bytes)?;
+    let parsed = body::parse_json::<Versioned<T>>(&bytes);
+    let version = match &parsed {
+        Ok(parsed) => parsed.version,
+        // The body of another version may have another form.
+        Err(_) => body::parse_json::<Versioned<IgnoredAny>>(&bytes)?.version,
+    };
     if version != WIRE_VERSION {
         return Err(Problem::bad_request(format!(
             "this node speaks version {WIRE_VERSION}, not {version}"
         )));
     }
-    serde_json::from_value(body).map_err(|error| Problem::bad_request(error.to_string()))
+    parsed.map(|parsed| parsed.body)
 }
 
 fn check_secret<S: Store>(app: &App<S>, headers: &HeaderMap) -> Result<(), Problem> {

@@ -18,6 +18,12 @@ pub enum ServeError {
         /// What the system said.
         source: io::Error,
     },
+    /// Never returned: only the first release needed a name in UTF-8.
+    #[error("could not use the data directory {path:?}: its name is not UTF-8")]
+    DataDirectoryName {
+        /// Which directory.
+        path: PathBuf,
+    },
     /// Another node uses the data directory.
     #[error("could not lock the data directory {path}: another node is using it")]
     DataDirectoryInUse {

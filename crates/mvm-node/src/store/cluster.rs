@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mvm_queue::{Command, Query};
+use mvm_queue::{Command, Query, sql};
 use mvm_store::{Ended, Replica, View, Wire};
 use tokio::sync::{mpsc, watch};
 
@@ -291,6 +291,11 @@ impl ClusterStore {
 
     async fn settle_schema(&self, local: &LocalRaft) {
         while !local.has_schema().await {
+            if let Some(Err(old)) = local.schema_version().await.map(sql::check_version) {
+                tracing::error!(node = self.node, "{old}");
+                self.wait_for(old.to_string());
+                std::future::pending::<()>().await;
+            }
             local
                 .create_schema(Instant::now() + super::GIVE_UP_AFTER)
                 .await;
@@ -555,10 +560,8 @@ impl Store for ClusterStore {
         }
     }
 
-    async fn lead(&self) -> Result<u64, Unavailable> {
-        let local = self.local()?;
-        local.lead()?;
-        Ok(local.view().applied_index)
+    async fn lead(&self) -> Result<(), Unavailable> {
+        self.local()?.lead()
     }
 
     async fn answer(&self, message: Bytes) -> Result<Bytes, String> {

@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use mvm_queue::{Answer, Command, Query, UnixMillis};
 use tokio::sync::watch;
 
@@ -234,12 +233,8 @@ impl Store for MemoryStore {
         above(self.applied.subscribe(), beyond).await
     }
 
-    async fn lead(&self) -> Result<u64, Unavailable> {
-        self.unavailable().map_or(Ok(*self.applied.borrow()), Err)
-    }
-
-    async fn answer(&self, _message: Bytes) -> Result<Bytes, String> {
-        Err("this store has no replicas".into())
+    async fn lead(&self) -> Result<(), Unavailable> {
+        self.unavailable().map_or(Ok(()), Err)
     }
 
     async fn back_up(&self) -> BackupMade {

@@ -142,12 +142,13 @@ pub trait Store: Send + Sync + 'static {
     /// What was applied need not have changed any job. Waits for ever on a node that applies nothing; may be dropped.
     fn applied(&self, beyond: u64) -> impl Future<Output = u64> + Send;
 
-    /// Says whether this node leads and has a quorum, for another node that asks, and what the last entry is that it has
-    /// applied.
-    fn lead(&self) -> impl Future<Output = Result<u64, Unavailable>> + Send;
+    /// Says whether this node leads and has a quorum, for another node that asks.
+    fn lead(&self) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
     /// Answers a message of another node's replica; an error says why it is turned away unread.
-    fn answer(&self, message: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
+    fn answer(&self, _message: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send {
+        async { Err("this store has no replicas".into()) }
+    }
 
     /// Makes a backup on every node. Takes as long as copying the database twice; writes wait meanwhile.
     fn back_up(&self) -> impl Future<Output = BackupMade> + Send;

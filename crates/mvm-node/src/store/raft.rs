@@ -229,7 +229,8 @@ impl LocalRaft {
             .is_some_and(|version| version >= sql::VERSION)
     }
 
-    async fn schema_version(&self) -> Option<i64> {
+    /// The version of the tables, if it can be read.
+    pub(super) async fn schema_version(&self) -> Option<i64> {
         let query = Statement {
             sql: sql::VERSION_QUERY.into(),
             parameters: Vec::new(),
