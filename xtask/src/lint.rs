@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::cargo::cargo;
+use crate::cargo::{cargo, root};
 use crate::guests;
 use crate::runner::Runner;
 use crate::stop::Stop;
@@ -61,7 +61,10 @@ pub(crate) fn need_components() -> Result<(), Stop> {
 /// Checks the workspace's formatting and lints; returns how long it took.
 pub(crate) async fn workspace(runner: &mut Runner) -> anyhow::Result<Duration> {
     let format = runner.run("format", cargo(FORMAT)).await?;
-    let clippy = runner.run("clippy", cargo(CLIPPY)).await?;
+    let mut clippy = cargo(CLIPPY);
+    // Clippy runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
+    clippy.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
+    let clippy = runner.run("clippy", clippy).await?;
     Ok(format + clippy)
 }
 
