@@ -15,13 +15,16 @@ use futures_util::future::join_all;
 use mvm_queue::{Query, Versioned, WIRE_VERSION};
 
 use crate::{
-    consensus::{Proposal, Reading, Unavailable},
+    consensus::{Reading, Unavailable},
     join::Standing,
     request,
-    store::{BackupMade, DEADLINE_HEADER, Deadline, FORWARDED_MAX, ForwardedCommand, Store},
+    store::{
+        BackupMade, DEADLINE_HEADER, Deadline, FORWARDED_MAX, ForwardedCommand, ForwardedOutcome,
+        Store,
+    },
 };
 
-/// Takes at most [`FORWARDED_MAX`] of [`ForwardedCommand`], answers a [`Proposal`] to each.
+/// Takes at most [`FORWARDED_MAX`] of [`ForwardedCommand`], answers a [`ForwardedOutcome`] to each.
 pub(crate) const PROPOSE: &str = "/internal/v1/propose";
 /// Takes a [`Query`], answers a [`Reading`].
 pub(crate) const READ: &str = "/internal/v1/read";
@@ -53,7 +56,7 @@ pub(super) async fn propose<S: Store>(
     State(app): Shared<S>,
     headers: HeaderMap,
     body: Body,
-) -> Answered<Vec<Proposal>> {
+) -> Answered<Vec<ForwardedOutcome>> {
     let forwarded: Vec<ForwardedCommand> = admit(&app, &headers, body, PROPOSED_BYTES_MAX).await?;
     let deadline = deadline(&headers)?;
     if forwarded.len() > FORWARDED_MAX {
@@ -71,7 +74,18 @@ pub(super) async fn propose<S: Store>(
                 None => proposing.await,
             }
         });
-    Ok(Json(Versioned::new(join_all(proposals).await)))
+    let proposals = join_all(proposals).await.into_iter();
+    let applied_index = applied_index(&app).await;
+    let outcomes = proposals.map(|proposal| ForwardedOutcome {
+        proposal,
+        applied_index,
+    });
+    Ok(Json(Versioned::new(outcomes.collect())))
+}
+
+async fn applied_index<S: Store>(app: &App<S>) -> u64 {
+    let raft = app.store.glance().await.raft;
+    raft.map_or(0, |raft| raft.applied_index)
 }
 
 pub(super) async fn read<S: Store>(
@@ -92,8 +106,7 @@ pub(super) async fn lead<S: Store>(
     body: Body,
 ) -> Answered<Result<u64, Unavailable>> {
     let () = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
-    let raft = app.store.glance().await.raft;
-    let applied = raft.map_or(0, |raft| raft.applied_index);
+    let applied = applied_index(&app).await;
     let leads = app.store.lead().await;
     Ok(Json(Versioned::new(leads.map(|()| applied))))
 }

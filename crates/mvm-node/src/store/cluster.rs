@@ -383,6 +383,18 @@ impl ClusterStore {
         }
     }
 
+    /// Reads this replica once it has the changes that this node has answered for. The leader's answer comes before its news of
+    /// the commit.
+    async fn read_local(&self, local: &LocalRaft, query: &Query) -> Reading {
+        // Workers look for ready jobs again after each entry.
+        if !matches!(query, Query::Ready { .. })
+            && let Some((index, at)) = self.forwarder.answered()
+        {
+            until(at + LAG_MAX, local.applied(index.saturating_sub(1))).await;
+        }
+        read_replica(local, query).await
+    }
+
     async fn read_linearizable(&self, query: &Query, refuse_at: Instant) -> Reading {
         loop {
             let local = match self.open() {
@@ -472,7 +484,7 @@ impl Store for ClusterStore {
         match barrier {
             Barrier::Linearizable => self.read_linearizable(&query, deadline.refuse_at).await,
             Barrier::Local => match self.local() {
-                Ok(local) => read_replica(&local, &query).await,
+                Ok(local) => self.read_local(&local, &query).await,
                 Err(cause) => Reading::Unavailable { cause },
             },
         }

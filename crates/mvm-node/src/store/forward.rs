@@ -49,6 +49,19 @@ pub(crate) struct ForwardedCommand {
     pub(crate) request: Option<String>,
 }
 
+/// What became of a [`ForwardedCommand`].
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct ForwardedOutcome {
+    #[serde(flatten)]
+    pub(crate) proposal: Proposal,
+    /// The last entry that the leader had applied when it answered.
+    #[serde(default)]
+    pub(crate) applied_index: u64,
+}
+
+/// The highest `applied_index` of all answers, and when it came.
+type Answered = Mutex<Option<(u64, Instant)>>;
+
 struct Forward {
     forwarded: ForwardedCommand,
     give_up_at: Instant,
@@ -59,6 +72,7 @@ struct Forward {
 /// The ways to all peers.
 pub(super) struct Forwarder {
     peers: Arc<Peers>,
+    answered: Arc<Answered>,
     lanes: Mutex<HashMap<u64, mpsc::Sender<Forward>>>,
     /// Drops, and so ends, the lanes with this.
     tasks: Mutex<JoinSet<()>>,
@@ -68,6 +82,7 @@ impl Forwarder {
     pub(super) fn new(peers: Arc<Peers>) -> Self {
         Self {
             peers,
+            answered: Arc::default(),
             lanes: Mutex::default(),
             tasks: Mutex::default(),
         }
@@ -112,12 +127,18 @@ impl Forwarder {
         }
     }
 
+    /// An index of the log up to which a replica has every command that was answered here, and when the last answer came.
+    pub(super) fn answered(&self) -> Option<(u64, Instant)> {
+        *self.answered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lane(&self, peer: u64) -> mpsc::Sender<Forward> {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         let lane = lanes.entry(peer).or_insert_with(|| {
             let (lane, waiting) = mpsc::channel(WAITING_MAX);
             let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-            tasks.spawn(forward(Arc::clone(&self.peers), peer, waiting));
+            let (peers, answered) = (Arc::clone(&self.peers), Arc::clone(&self.answered));
+            tasks.spawn(forward(peers, peer, waiting, answered));
             lane
         });
         lane.clone()
@@ -125,7 +146,12 @@ impl Forwarder {
 }
 
 /// Sends request after request.
-async fn forward(peers: Arc<Peers>, peer: u64, mut waiting: mpsc::Receiver<Forward>) {
+async fn forward(
+    peers: Arc<Peers>,
+    peer: u64,
+    mut waiting: mpsc::Receiver<Forward>,
+    answered: Arc<Answered>,
+) {
     let mut gathered = Vec::new();
     let mut under_way = FuturesUnordered::new();
     loop {
@@ -139,7 +165,7 @@ async fn forward(peers: Arc<Peers>, peer: u64, mut waiting: mpsc::Receiver<Forwa
                 let mut batch = std::mem::take(&mut gathered);
                 batch.retain(|forward| forward.waiting.hand_over());
                 if !batch.is_empty() {
-                    under_way.push(exchange(&peers, peer, batch));
+                    under_way.push(exchange(&peers, peer, batch, &answered));
                 }
             }
             Some(()) = under_way.next() => {}
@@ -147,7 +173,7 @@ async fn forward(peers: Arc<Peers>, peer: u64, mut waiting: mpsc::Receiver<Forwa
     }
 }
 
-async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>) {
+async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>, answered: &Answered) {
     let Some(give_up_at) = batch.iter().map(|forward| forward.give_up_at).max() else {
         return;
     };
@@ -155,9 +181,15 @@ async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>) {
         .into_iter()
         .map(|forward| (forward.forwarded, forward.answer))
         .unzip();
-    let exchanged = peers.call(peer, internal::PROPOSE, &commands, give_up_at);
+    let exchanged =
+        peers.call::<_, Vec<ForwardedOutcome>>(peer, internal::PROPOSE, &commands, give_up_at);
     let proposals = match exchanged.await {
-        Exchange::Answered(proposals) => proposals,
+        Exchange::Answered(outcomes) => {
+            let last = outcomes.last().map(|it| (it.applied_index, Instant::now()));
+            let mut answered = answered.lock().unwrap_or_else(PoisonError::into_inner);
+            *answered = last.max(*answered);
+            outcomes.into_iter().map(|it| it.proposal).collect()
+        }
         Exchange::NotSent { detail } => vec![unreachable(peer, detail); answers.len()],
         Exchange::Lost => Vec::new(),
     };

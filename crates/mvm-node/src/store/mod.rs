@@ -39,7 +39,7 @@ use self::applied::above;
 pub(crate) use self::{
     backups::FOLDER as BACKUPS,
     cluster::{ClusterStore, Role},
-    forward::{FORWARDED_MAX, ForwardedCommand},
+    forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
     peers::{DEADLINE_HEADER, Exchange, Peers, REQUEST_ID_HEADER, SECRET_HEADER},
 };
 pub use self::{

@@ -8,6 +8,7 @@ use std::{
     collections::HashSet,
     io::{Read, Write},
     net::TcpStream,
+    time::{Duration, Instant},
 };
 
 use serde_json::json;
@@ -18,6 +19,26 @@ use crate::{
     largest, step,
     support::{self, Answer, get, new_job, post_json, request},
 };
+
+#[test]
+fn a_local_read_on_a_follower_has_what_was_written_through_it() {
+    let cluster = Cluster::formed(3);
+    let follower = cluster.address(1 + cluster.leader() % 3);
+    for _ in 0..30 {
+        let job = wait("a job is accepted", || {
+            let answer = post_json(follower, "/api/v1/jobs", &json!({ "kind": "own" })).unwrap();
+            match answer.status {
+                201 => Ok(answer.json()["id"].as_str().unwrap().to_owned()),
+                _ => Err(answer.text()),
+            }
+        });
+        let answered = Instant::now();
+        let read = get(follower, &format!("/api/v1/jobs/{job}?consistency=local")).unwrap();
+        // On a host that stalls, the node gives up waiting for the entry.
+        let has_waited = answered.elapsed() > Duration::from_millis(100);
+        assert!(read.status == 200 || has_waited, "{}", read.text());
+    }
+}
 
 /// Everything in one test: forming takes most of the time.
 #[test]
@@ -51,6 +72,7 @@ fn a_cluster_keeps_its_promises() {
     let leader = cluster.leader();
     let follower = cluster.up().into_iter().find(|id| *id != leader).unwrap();
     let job = history.acknowledged.iter().next().unwrap().clone();
+    cluster.wait_ready(follower);
     let seen = follow(&cluster, follower, &job, || {
         let path = format!("/api/v1/jobs/{job}/cancel");
         let cancelled = post_json(cluster.address(leader), &path, &json!(null)).unwrap();
