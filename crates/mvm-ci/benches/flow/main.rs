@@ -56,8 +56,8 @@ use restate::Restate;
 const CLIENTS: [usize; 2] = [1, 64];
 /// What one engine should do at least, to what the peer does.
 const STANDALONE_MIN: f64 = 3.0;
-/// The same for three nodes, which do it twice.
-const REPLICATED_MIN: f64 = 1.0;
+/// The same for three nodes, which keep each step on two disks.
+const REPLICATED_MIN: f64 = 2.0;
 
 /// Workflows per second, for each number of clients.
 type Rates = Vec<f64>;

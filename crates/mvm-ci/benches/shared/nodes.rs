@@ -97,7 +97,7 @@ fn start(index: usize, members: &str, workflows: u16, folder: &Path) -> Child {
         .env("MVM_CI_FLOW_LISTEN", format!("127.0.0.1:{workflows}"))
         .env("MVM_CI_SECRET_RAFT", "raft-secret-of-the-bench")
         .env("MVM_CI_SECRET_STORE", "store-secret-of-the-bench")
-        .env("MVM_CI_LOG", "warn")
+        .env("MVM_CI_LOG", "warn,openraft=off")
         // Where no configuration file is.
         .current_dir(folder)
         .kill_on_drop(true)
