@@ -2,7 +2,6 @@
 //! workspace from here.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use crate::cargo::{cargo, root};
 use crate::guests;
@@ -22,7 +21,8 @@ const CLIPPY: [&str; 6] = [
 
 pub(crate) async fn lint(runner: &mut Runner) -> anyhow::Result<()> {
     need_components()?;
-    workspace(runner).await?;
+    format(runner).await?;
+    runner.run("clippy", clippy()).await?;
     runner
         .run("guests: format", guests::in_workspace(FORMAT))
         .await?;
@@ -58,14 +58,17 @@ pub(crate) fn need_components() -> Result<(), Stop> {
     Ok(())
 }
 
-/// Checks the workspace's formatting and lints; returns how long it took.
-pub(crate) async fn workspace(runner: &mut Runner) -> anyhow::Result<Duration> {
-    let format = runner.run("format", cargo(FORMAT)).await?;
-    let mut clippy = cargo(CLIPPY);
+/// Checks the workspace's formatting.
+pub(crate) async fn format(runner: &mut Runner) -> anyhow::Result<()> {
+    runner.run("format", cargo(FORMAT)).await.map(drop)
+}
+
+/// The command that lints the workspace.
+pub(crate) fn clippy() -> Command {
+    let mut command = cargo(CLIPPY);
     // Clippy runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
-    clippy.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
-    let clippy = runner.run("clippy", clippy).await?;
-    Ok(format + clippy)
+    command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
+    command
 }
 
 fn succeeds_silently(mut command: Command) -> bool {

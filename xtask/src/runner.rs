@@ -10,18 +10,22 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use rustix::process::{Pid, getpgrp, kill_process, kill_process_group};
+use rustix::process::{Pid, getpgrp, kill_process, kill_process_group, setpriority_process};
 use tokio::process::Child;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::stop::Stop;
 use crate::talk;
 
+const NICENESS_MAX: i32 = 19;
+
 /// Owns the signals of this process from its start to its end.
 pub(crate) struct Runner {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
+    /// Whether children get only the processor time that other processes leave.
+    is_idle: bool,
 }
 
 /// Where the child lives with respect to us.
@@ -37,6 +41,15 @@ impl Runner {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
+            is_idle: false,
+        })
+    }
+
+    /// A runner for work beside that of another one, at the lowest priority. Both hear every signal.
+    pub(crate) fn in_idle_time() -> io::Result<Self> {
+        Ok(Self {
+            is_idle: true,
+            ..Self::new()?
         })
     }
 
@@ -76,6 +89,12 @@ impl Runner {
         let mut child = tokio::process::Command::from(command)
             .spawn()
             .with_context(|| format!("could not start `{text}`"))?;
+        if self.is_idle
+            && let Some(pid) = pid(&child)
+        {
+            // It may have ended already.
+            let _ = setpriority_process(Some(pid), NICENESS_MAX);
+        }
         let (status, interrupted) = self.wait(&mut child, group).await?;
         if interrupted {
             return Err(Stop::Interrupted {
@@ -122,11 +141,7 @@ impl Runner {
 
 /// The terminal's own interrupts and hang-ups reach a shared group without us; only `kill` has to be passed on.
 fn pass_on(signal: rustix::process::Signal, child: &Child, group: Group) {
-    let Some(pid) = child
-        .id()
-        .and_then(|id| i32::try_from(id).ok())
-        .and_then(Pid::from_raw)
-    else {
+    let Some(pid) = pid(child) else {
         return;
     };
     // The child may have ended in this instant, which is what was asked for.
@@ -135,6 +150,10 @@ fn pass_on(signal: rustix::process::Signal, child: &Child, group: Group) {
         Group::Shared if signal == rustix::process::Signal::TERM => kill_process(pid, signal),
         Group::Shared => Ok(()),
     };
+}
+
+fn pid(child: &Child) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(child.id()?).ok()?)
 }
 
 /// Whether we are the foreground job of a terminal.

@@ -68,7 +68,7 @@ fn linters() -> Result<PathBuf, String> {
     run("python3", &[&environment[..], &[place]].concat())?;
     let python = folder.join("bin/python3");
     let install = ["--python", python.to_str().unwrap(), "install"];
-    let options = ["--quiet", "--retries=1", "--timeout=20"];
+    let options = ["--quiet", "--no-compile", "--retries=1", "--timeout=20"];
     run("pip3", &[&install[..], &options, &LINTERS].concat())?;
     fs::write(installed, wanted).unwrap();
     Ok(folder.join("bin"))

@@ -10,8 +10,8 @@ mod run;
 mod schedule;
 
 use std::env;
-use std::fs;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Context;
@@ -29,6 +29,7 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
     if is_all {
         // Before a long build.
         lint::need_components()?;
+        lint::format(runner).await?;
     }
     let mut required = vec![
         Purpose::Machines,
@@ -52,28 +53,46 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
     let program = program::path()?;
     setup::fetch(runner, &program).await?;
     setup::doctor(runner, &program).await?;
-    let linted = lint::workspace(runner).await?;
     let begin = Instant::now();
     let tests = programs::tests(programs);
     let tests = runner.until_interrupted("test", tests).await??;
-    let results = run::run(runner, tests, run::LIMITS, &folder).await?;
-    let examples = match results.interrupted {
-        Some(_) => Ok(()),
-        None => examples(runner).await,
+    let complaints = folder.join("clippy.log");
+    let (linted, results) = tokio::join!(
+        clippy(&complaints),
+        run::run(runner, tests, run::LIMITS, &folder)
+    );
+    let results = results?;
+    let rest = match (&results.interrupted, linted) {
+        (None, Ok(())) => examples(runner).await,
+        (_, linted) => linted,
     };
     talk::data(&report::summary(&results.ended, results.total))?;
-    let verdict = results.verdict().map_err(anyhow::Error::from).and(examples);
+    if rest.is_err() {
+        talk::say(fs::read_to_string(&complaints).unwrap_or_default());
+    }
+    let verdict = results.verdict().map_err(anyhow::Error::from).and(rest);
     let passed = match verdict {
         Ok(()) => "all tests passed; ",
         Err(_) => "",
     };
     talk::say(format_args!(
-        "xtask: {passed}build {:.1} s, lints {:.1} s, tests {:.1} s",
+        "xtask: {passed}build {:.1} s, tests and lints {:.1} s",
         built.as_secs_f64(),
-        linted.as_secs_f64(),
         begin.elapsed().as_secs_f64()
     ));
     verdict
+}
+
+/// Lints the workspace in the time in which tests wait. What clippy prints goes to a file, for the summary.
+async fn clippy(complaints: &Path) -> anyhow::Result<()> {
+    let file =
+        File::create(complaints).with_context(|| format!("could not write {complaints:?}"))?;
+    let mut command = lint::clippy();
+    command.env("CARGO_TERM_QUIET", "true").stderr(file);
+    Runner::in_idle_time()?
+        .run("clippy, beside the tests", command)
+        .await
+        .map(drop)
 }
 
 /// Runs the examples in the documentation, which are in no test program. Three crates have some; to name them would have cargo
