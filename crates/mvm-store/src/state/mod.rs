@@ -49,6 +49,9 @@ use crate::{
 /// Statements are prepared once; there are fewer than this.
 const STATEMENTS: usize = 256;
 
+/// More entries at once are applied on a thread of their own, so that a follower goes on answering its leader.
+const ENTRIES_HERE_MAX: usize = 4;
+
 /// A local failure: this database lacks what the others have, and applies nothing more.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("could not bring the database up to entry {index}: {detail}")]
@@ -238,11 +241,12 @@ impl State {
     pub(crate) async fn apply(self: &Arc<Self>, entries: Vec<Entry>) -> Result<Vec<Answer>, Stuck> {
         let index = entries.first().map_or(0, |entry| entry.log_id.index);
         let mut writer = self.open_writer(index).await?;
+        let entries_count = entries.len();
         let commits = writer.is_filled_by(&entries) || entries.iter().any(pins);
         let state = Arc::clone(self);
         let applying = move || state.apply_now(&mut writer, &entries);
         // Without a commit all of it is in memory.
-        match commits {
+        match commits || entries_count > ENTRIES_HERE_MAX {
             true => aside(applying).await,
             false => blocking(applying),
         }

@@ -51,7 +51,9 @@ const SILENCE: Duration = Duration::from_secs(2);
 const FETCHING_SILENCE: Duration = Duration::from_secs(60);
 
 /// How long the news of a commit waits for the next entries, which carry it along.
-const COMMIT_LINGER: Duration = Duration::from_millis(2);
+const COMMIT_LINGER: Duration = Duration::from_millis(4);
+/// While entries keep coming, the other node hears of commits this often. Many entries at once cost it less than each alone.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(50);
 /// For so long after the other node has accepted entries, its answer stands for the answer to a sign of life.
 const JUST_HEARD: Duration = Duration::from_millis(10);
 
@@ -99,6 +101,7 @@ impl RaftNetworkFactory<Types> for Links {
             reopened: None,
             matched: None,
             accepted: None,
+            commit_told: Instant::now(),
             lost: 0,
             bytes_next: BYTES_FIRST,
         }
@@ -123,6 +126,8 @@ pub(crate) struct Link {
     matched: Option<LogId>,
     /// When it last accepted entries.
     accepted: Option<Instant>,
+    /// When entries last carried the news of a commit.
+    commit_told: Instant,
     /// How often in a row entries had no answer.
     lost: u32,
     bytes_next: usize,
@@ -238,7 +243,14 @@ impl Link {
     }
 
     /// Sends as much of a request as goes at once.
-    fn send_portion(&self, mut request: AppendEntriesRequest<Types>) -> Sending {
+    fn send_portion(&mut self, mut request: AppendEntriesRequest<Types>) -> Sending {
+        // Raft asks for another message when the last of these entries is committed.
+        let is_told_later = request.leader_commit < request.entries.last().map(|it| it.log_id);
+        if is_told_later && self.commit_told.elapsed() < COMMIT_INTERVAL {
+            request.leader_commit = None;
+        } else {
+            self.commit_told = Instant::now();
+        }
         let mut bytes = 0;
         let fit = request.entries.iter().take_while(|entry| {
             bytes += entry_bytes(entry);
