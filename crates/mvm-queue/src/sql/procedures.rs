@@ -278,10 +278,13 @@ fn claim() -> Procedure {
         (SELECT first.seq FROM jobs AS first
             WHERE first.lane = lane.id AND first.waits_for = 'worker'
             ORDER BY first.priority DESC, first.seq LIMIT 1))";
+    // Ranks as a text, since `ORDER BY` would make a temporary table. `seq` comes from the row that has the minimum.
     let picked = format!(
-        "(SELECT job.seq FROM lanes AS lane CROSS JOIN jobs AS job ON job.seq = {first}
-            WHERE {permitted}
-            ORDER BY job.priority DESC, job.submitted_on = NEW.node DESC, job.seq LIMIT 1)"
+        "(SELECT seq FROM (SELECT job.seq,
+                min(printf('%010d%d%019d', {top} - job.priority, job.submitted_on <> NEW.node, job.seq))
+            FROM lanes AS lane CROSS JOIN jobs AS job ON job.seq = {first}
+            WHERE {permitted}))",
+        top = i32::MAX
     );
     Procedure {
         name: "call_claim_4",

@@ -44,11 +44,7 @@ fn what_a_guard_reads_matters() {
 
 #[test]
 fn order_matters() {
-    check(
-        1,
-        "ORDER BY job.priority DESC, job.submitted_on = NEW.node DESC, job.seq LIMIT 1",
-        "ORDER BY job.priority DESC, job.seq LIMIT 1",
-    );
+    check(1, "job.submitted_on <> NEW.node", "0");
     check(
         4,
         "ORDER BY first.priority DESC, first.seq LIMIT 1",
