@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::{
-    extract::{ConnectInfo, MatchedPath, Request, State},
+    extract::{ConnectInfo, MatchedPath, Request},
     http::{HeaderMap, HeaderValue, Method, header},
     middleware::Next,
     response::{IntoResponse, Response},
@@ -31,12 +31,8 @@ pub struct Guard {
 }
 
 /// Lets a request pass to its handler, or answers it.
-pub(super) async fn admit<S: Store>(
-    State(app): State<Arc<App<S>>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    match check(&app, &request) {
+pub(super) async fn admit<S: Store>(app: &App<S>, request: Request, next: Next) -> Response {
+    match check(app, &request) {
         Err(problem) => problem.into_response(),
         Ok(None) => next.run(request).await,
         Ok(Some(identity)) => {

@@ -164,11 +164,7 @@ impl<S: Store> App<S> {
             .method_not_allowed_fallback(method_not_allowed)
             .layer(middleware::from_fn_with_state(
                 Arc::clone(&self),
-                access::admit::<S>,
-            ))
-            .layer(middleware::from_fn_with_state(
-                Arc::clone(&self),
-                observe::observe::<S>,
+                observe::observe_client::<S>,
             ))
             .with_state(self)
     }

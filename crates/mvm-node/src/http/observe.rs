@@ -15,6 +15,7 @@ use tracing::{Instrument as _, debug, info, info_span};
 
 use super::{
     App,
+    access::admit,
     asking::{given_id, new_id},
     problem::REQUEST_ID_HEADER,
 };
@@ -29,8 +30,25 @@ const UNMATCHED: &str = "unmatched";
 /// Names the request, and tells what became of it.
 pub(super) async fn observe<S: Store>(
     State(app): State<Arc<App<S>>>,
-    mut request: Request,
+    request: Request,
     next: Next,
+) -> Response {
+    around(&app, request, |request| next.run(request)).await
+}
+
+/// The same for a client, which must also be admitted. One layer does both: each layer copies those below it for every request.
+pub(super) async fn observe_client<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    around(&app, request, |request| admit(&app, request, next)).await
+}
+
+async fn around<S: Store, F: Future<Output = Response>>(
+    app: &App<S>,
+    mut request: Request,
+    answer: impl FnOnce(Request) -> F,
 ) -> Response {
     let start = Instant::now();
     let method = word(request.method());
@@ -42,9 +60,9 @@ pub(super) async fn observe<S: Store>(
     let id = match given_id(request.headers()) {
         Some(Ok(id)) => id,
         // The handler turns a bad one away if it matters.
-        Some(Err(_)) => new_id(&app),
+        Some(Err(_)) => new_id(app),
         None => {
-            let id = new_id(&app);
+            let id = new_id(app);
             if let Ok(value) = HeaderValue::from_str(&id) {
                 request.headers_mut().insert(REQUEST_ID_HEADER, value);
             }
@@ -52,7 +70,7 @@ pub(super) async fn observe<S: Store>(
         }
     };
     let span = info_span!("request", id, method, route);
-    let mut response = request::within(id.clone(), next.run(request))
+    let mut response = request::within(id.clone(), answer(request))
         .instrument(span.clone())
         .await;
     let (status, duration) = (response.status().as_u16(), start.elapsed());
