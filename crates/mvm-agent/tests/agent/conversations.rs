@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use mvm_agent::{
-    client::{Agent, AgentError},
+    client::{Agent, AgentError, ChannelEnd},
     protocol::{self, Hello, HelloBack, Nonce, Packet, ToGuest, ToHost, VERSION},
     wire::Decoder,
 };
@@ -21,7 +21,8 @@ async fn a_new_conversation_kills_what_the_old_one_ran_except_what_is_detached()
     let guest = Guest::start();
     let folder = tempfile::tempdir().unwrap();
     let note = folder.path().join("pid");
-    let first = guest.connect().await.unwrap();
+    let [old, new] = guest.sockets_for_two();
+    let first = Agent::connect(old, HANG).await.unwrap();
     let script = format!("echo $$ > {}; exec sleep 1000", note.display());
     let _running = first.shell(script).spawn().await.unwrap();
     let detached = first.command("sleep").arg("1000").detached();
@@ -33,14 +34,13 @@ async fn a_new_conversation_kills_what_the_old_one_ran_except_what_is_detached()
         }
     };
 
-    let second = guest.connect().await.unwrap();
+    let second = Agent::connect(new, HANG).await.unwrap();
     wait_gone(attached).await;
     assert!(is_alive(detached));
     second.ping(HANG).await.unwrap();
-    // Both read the one channel here: the first hears that it is forgotten, or nothing at all.
-    let error = first.ping(Duration::from_millis(500)).await.unwrap_err();
+    let error = first.ping(HANG).await.unwrap_err();
     assert!(
-        error.is_closed() || matches!(error, AgentError::Unresponsive { .. }),
+        matches!(error, AgentError::Closed(ChannelEnd::Forgotten)),
         "{error:?}"
     );
     let kill = second.command("kill").arg(detached.to_string());

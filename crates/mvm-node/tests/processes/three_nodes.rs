@@ -24,9 +24,10 @@ use crate::{
 fn a_local_read_on_a_follower_has_what_was_written_through_it() {
     let cluster = Cluster::formed(3);
     let follower = cluster.address(1 + cluster.leader() % 3);
+    let submission = json!({ "kind": "own", "payload": {} });
     for _ in 0..30 {
         let job = wait("a job is accepted", || {
-            let answer = post_json(follower, "/api/v1/jobs", &json!({ "kind": "own" })).unwrap();
+            let answer = post_json(follower, "/api/v1/jobs", &submission).unwrap();
             match answer.status {
                 201 => Ok(answer.json()["id"].as_str().unwrap().to_owned()),
                 _ => Err(answer.text()),

@@ -119,10 +119,6 @@ impl Cluster {
         assert_eq!(written.await, Answer::Done(vec![]));
     }
 
-    async fn count(&self, node: u64) -> u64 {
-        self.counted(node).await.unwrap()
-    }
-
     /// Nothing before the node has the table.
     async fn counted(&self, node: u64) -> Option<u64> {
         let replica = self.network.replica(node).unwrap();
@@ -326,7 +322,7 @@ async fn a_node_that_was_away_gets_what_it_lacks_once_over_a_slow_link() {
     cluster.start(away).await.unwrap();
     let lacks = (entries * LARGEST) as f64;
     let least = Duration::from_secs_f64(lacks / RATE as f64);
-    while cluster.count(away).await != 1 {
+    while cluster.counted(away).await != Some(1) {
         assert!(began.elapsed() < 2 * least, "{:?}", began.elapsed());
         sleep(Duration::from_millis(50)).await;
     }
@@ -552,7 +548,7 @@ async fn a_copy_that_comes_after_an_election_does_not_count_as_installed() {
 async fn a_node_without_its_disk_comes_in_as_another() {
     let mut cluster = Cluster::formed(3).await;
     cluster.insert(1).await;
-    for node in [2, 1] {
+    for (node, rows) in [(2, 2), (1, 3)] {
         cluster.kill(node).await;
         std::fs::remove_dir_all(cluster.folder.path().join(node.to_string())).unwrap();
         cluster.disks.insert(node, SimulatedDisk::default());
@@ -568,7 +564,7 @@ async fn a_node_without_its_disk_comes_in_as_another() {
             sleep(Duration::from_millis(50)).await;
         }
         cluster.insert(10 + node as i64).await;
-        cluster.wait_count(node, cluster.count(3).await).await;
+        cluster.wait_count(node, rows).await;
         assert!(replica.is_voter());
     }
     for node in 1..=3 {

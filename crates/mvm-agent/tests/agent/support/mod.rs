@@ -10,12 +10,18 @@ use std::{
 
 use mvm_agent::client::{Agent, AgentError, FollowedService, ServiceEvent, ServiceInfo};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{
+        AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, Join, ReadBuf, duplex,
+        join,
+    },
     net::UnixStream,
 };
 
 /// No test waits this long unless it fails.
 pub(crate) const HANG: Duration = Duration::from_secs(20);
+
+/// What the guest may say before the second of two hosts reads.
+const COPIED_BYTES_MAX: usize = 1024 * 1024;
 
 /// An agent and the host's end of its channel.
 pub(crate) struct Guest {
@@ -47,6 +53,24 @@ impl Guest {
     /// Another handle to the same end: dropping it does not hang up.
     pub(crate) fn socket(&self) -> UnixStream {
         UnixStream::from_std(self.socket.try_clone().unwrap()).unwrap()
+    }
+
+    /// Handles for two hosts at once. Each gets all that the guest says; on handles from [`Guest::socket`], one would read the
+    /// other's answers.
+    pub(crate) fn sockets_for_two(&self) -> [Join<DuplexStream, UnixStream>; 2] {
+        let (first, to_first) = duplex(COPIED_BYTES_MAX);
+        let (second, to_second) = duplex(COPIED_BYTES_MAX);
+        let (mut socket, mut hosts) = (self.socket(), [to_first, to_second]);
+        tokio::spawn(async move {
+            let mut bytes = [0; 4096];
+            while let Ok(count @ 1..) = socket.read(&mut bytes).await {
+                for host in &mut hosts {
+                    // A host whose conversation has ended reads no more.
+                    let _ = host.write_all(&bytes[..count]).await;
+                }
+            }
+        });
+        [first, second].map(|copied| join(copied, self.socket()))
     }
 
     pub(crate) async fn connect(&self) -> Result<Agent, AgentError> {
