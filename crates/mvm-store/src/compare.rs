@@ -90,6 +90,10 @@ impl Replica {
                 None => self.renew(index),
             }
         }
+        // What only a minority holds proves nothing.
+        if !most(&compared.same) {
+            return Ok(compared);
+        }
         // This node last: its callers may then end this.
         let others = members
             .iter()

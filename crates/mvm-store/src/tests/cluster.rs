@@ -127,6 +127,29 @@ impl Cluster {
         Some(read[0].parse().unwrap())
     }
 
+    /// Does to a node's database what no entry of the log has done.
+    fn spoil(&self, node: u64) {
+        let folder = self.folder.path().join(node.to_string());
+        let database = rusqlite::Connection::open(folder.join("state-00000001.db")).unwrap();
+        database.execute("DELETE FROM t", ()).unwrap();
+    }
+
+    /// Kills a follower, and writes so much without it, in the largest entries and one row of `t`. Returns which one it was.
+    async fn leave_behind(&self, bytes: usize) -> u64 {
+        const LARGEST: usize = ENTRY_BYTES_MAX - 1024;
+        let made = statement("CREATE TABLE large (bytes BLOB)", vec![]);
+        assert_eq!(self.write(made).await, Answer::Done(vec![]));
+        let away = 1 + self.leader().await.node() % 3;
+        self.kill(away).await;
+        for offset in (0..bytes).step_by(LARGEST) {
+            let blob = vec![Value::Blob(vec![7; LARGEST.min(bytes - offset)])];
+            let written = self.write(statement("INSERT INTO large VALUES (?1)", blob));
+            assert_eq!(written.await, Answer::Done(vec![]));
+        }
+        self.insert(1).await;
+        away
+    }
+
     async fn wait_count(&self, node: u64, expected: u64) {
         let began = Instant::now();
         while self.counted(node).await != Some(expected) {
@@ -302,25 +325,14 @@ async fn a_long_cut_makes_no_later_election_slow() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_away_gets_what_it_lacks_once_over_a_slow_link() {
     const RATE: u64 = 100_000_000 / 8;
-    const LARGEST: usize = ENTRY_BYTES_MAX - 1024;
     let megabytes = std::env::var("MVM_STORE_MB").map_or(24, |text| text.parse().unwrap());
     let cluster = Cluster::formed(3).await;
-    let made = statement("CREATE TABLE large (bytes BLOB)", vec![]);
-    assert_eq!(cluster.write(made).await, Answer::Done(vec![]));
-    let away = 1 + cluster.leader().await.node() % 3;
-    cluster.kill(away).await;
-    let entries = megabytes * 1_000_000 / LARGEST + 1;
-    for number in 0..entries {
-        let bytes = vec![Value::Blob(vec![number as u8; LARGEST])];
-        let written = cluster.write(statement("INSERT INTO large VALUES (?1)", bytes));
-        assert_eq!(written.await, Answer::Done(vec![]));
-    }
-    cluster.insert(1).await;
+    let away = cluster.leave_behind(megabytes * 1_000_000).await;
     let before = cluster.leader().await.view();
     cluster.network.limit(RATE);
     let (carried, began) = (cluster.network.carried_to(away), Instant::now());
     cluster.start(away).await.unwrap();
-    let lacks = (entries * LARGEST) as f64;
+    let lacks = megabytes as f64 * 1e6;
     let least = Duration::from_secs_f64(lacks / RATE as f64);
     while cluster.counted(away).await != Some(1) {
         assert!(began.elapsed() < 2 * least, "{:?}", began.elapsed());
@@ -331,6 +343,35 @@ async fn a_node_that_was_away_gets_what_it_lacks_once_over_a_slow_link() {
     assert!(carried < 1.1 * lacks, "{carried} bytes for {lacks}");
     let after = cluster.leader().await.view();
     assert_eq!((after.leader, after.term), (before.leader, before.term));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_goes_on_where_it_broke_off() {
+    // More than the log keeps.
+    const LACKS: u64 = 110_000_000;
+    let cluster = Cluster::formed(3).await;
+    let away = cluster.leave_behind(LACKS as usize).await;
+    let leader = cluster.leader().await;
+    let mut metrics = leader.raft().metrics();
+    let shortened = metrics.wait_for(|metrics| metrics.purged.is_some());
+    drop(timeout(Duration::from_secs(30), shortened).await.unwrap());
+    cluster.network.limit(100_000_000 / 8);
+    let before = cluster.network.carried_to(away);
+    let carried = || cluster.network.carried_to(away) - before;
+    cluster.start(away).await.unwrap();
+    let most_of_it = async {
+        while carried() < LACKS * 2 / 3 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(30), most_of_it).await.unwrap();
+    cluster.network.cut(leader.node(), away);
+    cluster.network.cut(away, leader.node());
+    sleep(Duration::from_secs(15)).await;
+    assert_ne!(cluster.counted(away).await, Some(1));
+    cluster.network.heal();
+    cluster.wait_count(away, 1).await;
+    assert!(carried() < LACKS * 11 / 10, "{} bytes", carried());
 }
 
 /// What was sent into the void is not waited for.
@@ -579,14 +620,10 @@ async fn a_database_that_differs_or_is_broken_comes_anew() {
     let odd = 1 + cluster.leader().await.node() % 3;
     let replica = cluster.network.replica(odd).unwrap();
     cluster.wait_count(odd, 1).await;
-    // What no entry of the log has done.
-    let folder = cluster.folder.path().join(odd.to_string());
-    let database = rusqlite::Connection::open(folder.join("state-00000001.db")).unwrap();
-    database.execute("DELETE FROM t", ()).unwrap();
+    cluster.spoil(odd);
     let compared = cluster.leader().await.compare().await.unwrap();
     assert_eq!(compared.differ, [odd], "{compared:?}");
     assert!(matches!(replica.ended().await, Ended::Damaged(_)));
-    drop(database);
     cluster.kill(odd).await;
     drop(replica);
     let options = options(cluster.folder.path(), odd, cluster.incarnations[&odd]);
@@ -596,6 +633,22 @@ async fn a_database_that_differs_or_is_broken_comes_anew() {
     cluster.start(odd).await.unwrap();
     cluster.insert(2).await;
     cluster.wait_count(odd, 2).await;
+}
+
+/// A node removes the files of the first release when its database is confirmed.
+#[tokio::test(start_paused = true)]
+async fn only_a_majority_confirms_a_database() {
+    for (size, is_confirmed) in [(2, false), (3, true)] {
+        let cluster = Cluster::formed(size).await;
+        cluster.insert(1).await;
+        let leader = cluster.leader().await;
+        let odd = 1 + leader.node() % size;
+        cluster.wait_count(odd, 1).await;
+        cluster.spoil(odd);
+        assert_eq!(leader.compare().await.unwrap().differ, [odd]);
+        let confirmed = timeout(Duration::from_secs(1), leader.confirmed()).await;
+        assert_eq!(confirmed.is_ok(), is_confirmed, "{size} nodes");
+    }
 }
 
 #[tokio::test(start_paused = true)]

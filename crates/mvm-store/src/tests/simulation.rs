@@ -1,6 +1,6 @@
 //! A cluster under everything that happens to one, and clients whose view of it is judged (`mvm-check`): nodes are killed
-//! and lose power in the midst of a write, disks fill up, fail and hang, links are cut, lose and delay, leaders hand over. One seed,
-//! one run.
+//! and lose power in the midst of a write, disks fill up, fail and hang, links are cut, lose and delay, clocks jump, leaders
+//! hand over. One seed, one run.
 //!
 //! In the end all databases must be the same, to the last row.
 
@@ -23,7 +23,7 @@ use mvm_queue::{
 use openraft::CommittedLeaderId;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{Instant, advance, sleep, timeout},
 };
 
 use super::{disk::SimulatedDisk, network::Network};
@@ -41,12 +41,15 @@ const GIVE_UP: Duration = Duration::from_millis(2_700);
 const CONNECT: Duration = Duration::from_millis(20);
 const TROUBLE: Duration = Duration::from_secs(8);
 const CALM: Duration = Duration::from_secs(30);
+const HOUR_MS: u32 = 3_600_000;
 
 struct Cluster {
     network: Network,
     folder: PathBuf,
     disks: BTreeMap<u64, SimulatedDisk>,
     began: Instant,
+    /// By how many milliseconds the wall clocks of nodes are wrong.
+    clocks: Mutex<BTreeMap<u64, i64>>,
     /// What broke that no client can see.
     broken: Mutex<Option<String>>,
 }
@@ -95,6 +98,7 @@ impl Cluster {
             folder,
             disks,
             began: Instant::now(),
+            clocks: Mutex::default(),
             broken: Mutex::default(),
         }
     }
@@ -110,6 +114,12 @@ impl Cluster {
             election_min: Duration::from_millis(400),
             election_max: Duration::from_millis(800),
         }
+    }
+
+    fn wall_clock(&self, node: u64) -> UnixMillis {
+        let off = self.clocks.lock().unwrap().get(&node).copied();
+        let since = i64::try_from(self.began.elapsed().as_millis()).unwrap();
+        UnixMillis(i64::from(HOUR_MS) + since + off.unwrap_or(0))
     }
 
     /// A node as it runs: whatever ends it but a kill, it starts again.
@@ -290,7 +300,7 @@ impl Cluster {
         while self.began.elapsed() < TROUBLE {
             sleep(Duration::from_millis(u64::from(100 + below(500)))).await;
             let node = u64::from(1 + below(NODES as u32));
-            match below(9) {
+            match below(10) {
                 0..=2 => {
                     // Without a word, in the midst of whatever it does.
                     nodes.remove(&node);
@@ -342,6 +352,12 @@ impl Cluster {
                         sleep(Duration::from_millis(u64::from(lasts))).await;
                         drop(hanging);
                     });
+                }
+                8 => {
+                    let off = i64::from(below(2 * HOUR_MS)) - i64::from(HOUR_MS);
+                    self.clocks.lock().unwrap().insert(node, off);
+                    // Monotonic clocks jump as on a host that stood still: all that waits for a time is due at once.
+                    advance(Duration::from_millis(u64::from(below(2_000)))).await;
                 }
                 _ => {
                     if let Some(replica) = self.network.replica(node) {
@@ -420,7 +436,7 @@ impl Target for Cluster {
         };
         let command = Command {
             request: RequestId(ask.request.clone()),
-            at: UnixMillis(1),
+            at: self.wall_clock(ask.node.0),
             change,
         };
         self.propose(ask.node.0, command).await
