@@ -47,6 +47,13 @@ id = 3
 host = "2001:db8::3"
 "#;
 
+#[test]
+fn the_second_port_of_the_first_release_may_still_be_given() {
+    let file = format!("node_id = 1\n{THREE}store_port = 9500\n");
+    let config = load(&file, &[], Settings::default()).unwrap();
+    assert_eq!(config.members[2].store_port, 9500);
+}
+
 /// The examples of the page that tells how to run a node.
 fn examples() -> Vec<&'static str> {
     let page = include_str!("../../../../docs/running-a-node.md");

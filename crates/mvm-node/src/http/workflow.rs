@@ -143,7 +143,7 @@ fn facts(job: &Job, execution: Option<&Execution>) -> String {
         ),
         Err(why) => (why, String::new()),
     };
-    let owner = job.claimed_by.as_deref().unwrap_or("nobody yet");
+    let owner = job.claimed_by.as_deref().unwrap_or("unassigned");
     let mut facts = format!(
         "<p><span class=\"state {state}\">{state}</span>{waits}</p>\n<table>\
          <tr><th>workflow<td>{what}</tr><tr><th>input<td><code>{input}</code></tr>\

@@ -6,7 +6,7 @@ use std::{
     io,
     path::Path,
     pin::Pin,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use jiff::Zoned;
@@ -119,6 +119,21 @@ pub(super) async fn make(replica: &Replica, folder: &Path) -> BackupMade {
             None => failed("it is gone already".into()),
         },
         Err(error) => failed(error.to_string()),
+    }
+}
+
+/// Waits until this node has written a backup that the leader has made, or does not write it.
+pub(super) async fn written(folder: &Path, name: &str) {
+    /// How long this node may take to hear of the backup and begin it.
+    const BEGINNING: Duration = Duration::from_secs(5);
+    const LOOK: Duration = Duration::from_millis(10);
+    let is_there = async |name: &str| tokio::fs::metadata(folder.join(name)).await.is_ok();
+    let mut written_at = Instant::now();
+    while !is_there(name).await && written_at.elapsed() < BEGINNING {
+        if is_there(&format!("{name}~")).await {
+            written_at = Instant::now();
+        }
+        tokio::time::sleep(LOOK).await;
     }
 }
 

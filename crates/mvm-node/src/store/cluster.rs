@@ -386,10 +386,12 @@ impl ClusterStore {
     /// Reads this replica once it has the changes that this node has answered for. The leader's answer comes before its news of
     /// the commit.
     async fn read_local(&self, local: &LocalRaft, query: &Query) -> Reading {
-        // Workers look for ready jobs again after each entry.
-        if !matches!(query, Query::Ready { .. })
-            && let Some((index, at)) = self.forwarder.answered()
-        {
+        // Only this node's worker and engine ask for these. They ask again after later entries, or ask the leader.
+        let may_be_late = matches!(
+            query,
+            Query::Ready { .. } | Query::Inbox { .. } | Query::Modules | Query::Chunk { .. }
+        );
+        if !may_be_late && let Some((index, at)) = self.forwarder.answered() {
             until(at + LAG_MAX, local.applied(index.saturating_sub(1))).await;
         }
         read_replica(local, query).await
@@ -596,7 +598,13 @@ impl Store for ClusterStore {
                 .call(leader, internal::BACK_UP, &(), give_up_at)
                 .await
             {
-                Exchange::Answered(made) => Ok(made),
+                Exchange::Answered(made) => {
+                    if let BackupMade::Done { made, is_new: true } = &made {
+                        // The client may fetch it from this node next.
+                        until(give_up_at, backups::written(&self.backups, &made.name)).await;
+                    }
+                    Ok(made)
+                }
                 Exchange::NotSent { detail } => {
                     Err(Unavailable::LeaderUnreachable { leader, detail })
                 }

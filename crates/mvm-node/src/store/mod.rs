@@ -64,6 +64,8 @@ pub const REFUSE_AFTER: Duration = Duration::from_millis(1_700);
 /// Leaves a margin below the promised three seconds.
 pub const GIVE_UP_AFTER: Duration = Duration::from_millis(2_700);
 
+const _: () = assert!(REFUSE_AFTER.as_millis() < 2_000 && GIVE_UP_AFTER.as_millis() < 3_000);
+
 /// Until when a request is worth working on. Both instants are of this process's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {

@@ -201,3 +201,13 @@ fn change(cluster: &Cluster, job: &str, what: &str, body: &Value) {
     let answer = post_json(cluster.address(1), &path, body).unwrap();
     assert_eq!(answer.status, 200, "{what}: {}", answer.text());
 }
+
+#[test]
+fn a_follower_has_the_backup_that_it_was_asked_for() {
+    let cluster = Cluster::formed(3);
+    let follower = cluster.address(1 + cluster.leader() % 3);
+    let made = post_json(follower, "/api/v1/backups", &json!({})).unwrap();
+    assert_eq!(made.status, 201, "{}", made.text());
+    let fetched = get(follower, made.header("location").unwrap()).unwrap();
+    assert_eq!(fetched.status, 200, "{}", fetched.text());
+}

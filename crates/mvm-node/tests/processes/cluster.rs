@@ -79,6 +79,8 @@ pub(crate) struct Cluster {
 
 struct Node {
     address: SocketAddr,
+    /// Where other nodes reach it.
+    raft: SocketAddr,
     workflows: SocketAddr,
     process: Option<Child>,
     paused: bool,
@@ -107,6 +109,7 @@ impl Cluster {
         let addresses = ports.chunks(4).map(|ports| ports.to_vec());
         let nodes = addresses.map(|ports| Node {
             address: SocketAddr::from(([127, 0, 0, 1], ports[0])),
+            raft: SocketAddr::from(([127, 0, 0, 1], ports[1])),
             workflows: SocketAddr::from(([127, 0, 0, 1], ports[3])),
             process: None,
             paused: false,
@@ -153,7 +156,6 @@ impl Cluster {
     }
 
     pub(crate) fn start_with(&mut self, id: usize, environment: &[(&str, &str)]) {
-        let members = std::fs::read_to_string(self.directory.path().join("members")).unwrap();
         let log = File::options()
             .create(true)
             .append(true)
@@ -163,7 +165,7 @@ impl Cluster {
             .args(["--exact", "node_process", "--nocapture"])
             .env(CHILD, std::process::id().to_string())
             .env("MVM_CI_NODE_ID", id.to_string())
-            .env("MVM_CI_MEMBERS", members)
+            .env("MVM_CI_MEMBERS", self.members())
             .env("MVM_CI_DATA_DIR", self.data_dir(id))
             .env("MVM_CI_FLOW_LISTEN", self.workflows(id).to_string())
             .env("MVM_CI_SECRET_RAFT", "raft-secret-for-tests")
@@ -214,6 +216,16 @@ impl Cluster {
 
     pub(crate) fn address(&self, id: usize) -> SocketAddr {
         self.nodes[id - 1].address
+    }
+
+    /// Where other nodes reach a node.
+    pub(crate) fn raft(&self, id: usize) -> SocketAddr {
+        self.nodes[id - 1].raft
+    }
+
+    /// The value of `MVM_CI_MEMBERS`.
+    pub(crate) fn members(&self) -> String {
+        std::fs::read_to_string(self.directory.path().join("members")).unwrap()
     }
 
     /// Where a node's interface for workflows is.

@@ -15,6 +15,7 @@ mod largest;
 mod pair;
 #[path = "../support/ports.rs"]
 mod ports;
+mod recovery;
 mod released;
 mod replaced;
 mod rolling;

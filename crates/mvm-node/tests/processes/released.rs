@@ -9,6 +9,17 @@ use crate::{
     support::{get, new_job},
 };
 
+/// The fields of a job that say what was submitted.
+const SPEC: [&str; 7] = [
+    "kind",
+    "payload",
+    "labels",
+    "priority",
+    "dependencies",
+    "idempotency_key",
+    "created_at_ms",
+];
+
 fn unpack(archive: &str, to: &Path) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
@@ -56,7 +67,8 @@ fn a_node_that_was_stopped_in_order_has_all_that_it_had() {
         let found = found.unwrap_or_else(|| panic!("{id} is gone"));
         // What ended stays as it was; the rest may go on.
         let fields = job.as_object().unwrap().iter();
-        for (name, value) in fields.filter(|_| !job["finished_at_ms"].is_null()) {
+        let has_ended = !job["finished_at_ms"].is_null();
+        for (name, value) in fields.filter(|(name, _)| has_ended || SPEC.contains(&name.as_str())) {
             // Lists leave out what is usual.
             if !found[name].is_null() || ![json!(0), json!(false)].contains(value) {
                 assert_eq!(&found[name], value, "{name} of {id}");
@@ -66,8 +78,24 @@ fn a_node_that_was_stopped_in_order_has_all_that_it_had() {
     // The schedule has come due since.
     let others = listed.iter().filter(|job| job["schedule"] != "nightly");
     assert_eq!(others.count(), expected.len());
-    let schedules = get(cluster.address(1), "/api/v1/schedules").unwrap().text();
-    assert!(schedules.contains("nightly"), "{schedules}");
+    let schedules = get(cluster.address(1), "/api/v1/schedules").unwrap().json();
+    let then: Value = serde_json::from_str(include_str!("../released/schedules.jsonl")).unwrap();
+    for name in ["name", "revision", "cron", "missed", "job"] {
+        assert_eq!(schedules["schedules"][0][name], then[name], "{name}");
+    }
+    for (job, stream, expected) in [
+        ("01MA973WMN000G20R6QZ4VJ1Z2", "stdout", "first\nüber\n"),
+        ("01MA973XE8000M3MND11GXG4ZP", "stderr", "second\n"),
+    ] {
+        let path = format!("/api/v1/jobs/{job}/log?attempt=1");
+        let log = get(cluster.address(1), &path).unwrap().json();
+        let chunks = log["chunks"].as_array().unwrap().iter();
+        let chunks = chunks.filter(|chunk| chunk["stream"] == stream);
+        let output: String = chunks
+            .map(|chunk| chunk["text"].as_str().unwrap())
+            .collect();
+        assert_eq!(output, expected, "{log}");
+    }
     let workflows = get(cluster.workflows(1), "/api/v1/workflows?limit=500").unwrap();
     let workflows = workflows.json();
     let workflows = workflows.as_array().unwrap();
@@ -102,8 +130,16 @@ fn three_nodes_that_were_killed_lose_nothing_acknowledged() {
     for node in 1..=3 {
         let from = cluster.directory().join(format!("data{node}"));
         std::fs::rename(from, cluster.data_dir(node)).unwrap();
-        cluster.start(node);
     }
+    // A node alone takes its data over, and has no other node to prove it with.
+    cluster.start(1);
+    wait("the data is taken over", || {
+        let is_there = cluster.data_dir(1).join("store").exists();
+        is_there.then_some(()).ok_or("there is no store".to_owned())
+    });
+    cluster.stop(1);
+    assert!(cluster.data_dir(1).join("state_machine/db").exists());
+    (1..=3).for_each(|node| cluster.start(node));
     (1..=3).for_each(|node| cluster.wait_ready(node));
     let acknowledged: Value =
         serde_json::from_str(include_str!("../released/acknowledged.json")).unwrap();

@@ -62,6 +62,18 @@ fn a_cluster_with_tls_and_tokens_forms_forwards_and_refuses() {
     assert_eq!(listed["jobs"].as_array().unwrap().len(), 3);
     assert!(get(cluster.address(1), "/ready").is_err(), "plain HTTP");
 
+    // The port for nodes answers only to a member's host that the cluster's authority has certified.
+    let is_answered = |client| {
+        let request = request("GET", "/", &[], b"");
+        authority
+            .exchange_as(client, cluster.raft(1), &request)
+            .is_ok()
+    };
+    assert!(is_answered(Some(authority.issue("127.0.0.1"))));
+    assert!(!is_answered(Some(authority.issue("other.test"))));
+    assert!(!is_answered(Some(Authority::new().issue("127.0.0.1"))));
+    assert!(!is_answered(None));
+
     assert_eq!(
         send(1, "GET", "/queue/stats", Some(&late)).unwrap().status,
         401

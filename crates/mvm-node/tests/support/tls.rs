@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
     crypto::ring,
@@ -48,15 +48,30 @@ impl Authority {
 
     /// Writes a certificate for 127.0.0.1 and its key.
     pub(crate) fn certify(&self, cert: &Path, key: &Path) {
-        let pair = KeyPair::generate().unwrap();
-        let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-        let signed = params.signed_by(&pair, &self.issuer).unwrap();
+        let (signed, pair) = self.issue("127.0.0.1");
         std::fs::write(cert, signed.pem()).unwrap();
         std::fs::write(key, pair.serialize_pem()).unwrap();
     }
 
+    /// A certificate for a host, and its key.
+    pub(crate) fn issue(&self, host: &str) -> (Certificate, KeyPair) {
+        let pair = KeyPair::generate().unwrap();
+        let params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+        (params.signed_by(&pair, &self.issuer).unwrap(), pair)
+    }
+
     /// Sends a request to somebody who must be certified by this authority.
     pub(crate) fn exchange(&self, address: SocketAddr, request: &[u8]) -> std::io::Result<Answer> {
+        self.exchange_as(None, address, request)
+    }
+
+    /// The same, and shows a certificate of the client's own.
+    pub(crate) fn exchange_as(
+        &self,
+        client: Option<(Certificate, KeyPair)>,
+        address: SocketAddr,
+        request: &[u8],
+    ) -> std::io::Result<Answer> {
         let mut roots = RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap())
@@ -64,8 +79,16 @@ impl Authority {
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+            .with_root_certificates(roots);
+        let config = match client {
+            Some((signed, pair)) => {
+                let key = pair.serialize_der().try_into().unwrap();
+                config
+                    .with_client_auth_cert(vec![signed.der().clone()], key)
+                    .unwrap()
+            }
+            None => config.with_no_client_auth(),
+        };
         let name = ServerName::from(address.ip());
         let client = ClientConnection::new(Arc::new(config), name).unwrap();
         let stream = TcpStream::connect_timeout(&address, HANG)?;
