@@ -1,5 +1,5 @@
 //! The queue of three real nodes beside PostgreSQL, alone and replicated: jobs per second and the latency of each step, what a long queue
-//! costs, memory, and how long nodes take to form, restart and stop.
+//! costs, memory, and how long nodes take to form, restart, stop and replace their leader.
 //!
 //! Prints one line of JSON per measurement; `cargo xtask bench queue` repeats it and prints the medians. The
 //! processors are shared by the nodes, or the peer, and the clients that load them.
@@ -45,7 +45,7 @@ use load::Load;
 use node_client::NodeClient;
 use nodes::{Node, Nodes};
 use postgres::Postgres;
-use print::{millis, print, print_at_least, say};
+use print::{millis, print, print_at_least, print_at_most, say};
 
 const CLIENTS: [usize; 3] = [1, 16, 64];
 /// What hiqlite's own client reached with 64 writers here, one command an entry.
@@ -61,7 +61,7 @@ fn main() {
     runtime.block_on(async {
         let start = Instant::now();
         let mut nodes = Nodes::form().await;
-        print("three nodes form", "s", start.elapsed().as_secs_f64());
+        print_at_most("three nodes form", "s", start.elapsed().as_secs_f64(), 1.5);
         let ours = node_rates(&nodes).await;
         let (alone, replicated) = postgres_rates().await;
         for (index, clients) in CLIENTS.iter().enumerate() {
@@ -71,9 +71,7 @@ fn main() {
             print_at_least(&what("PostgreSQL with two standbys"), "x", ratio, 1.0);
         }
         long::measure(&nodes, large).await;
-        let (stop, restart) = restart::follower(&mut nodes).await;
-        print("a follower stops in order", "s", stop.as_secs_f64());
-        print("a follower starts again", "s", restart.as_secs_f64());
+        restart::measure(&mut nodes).await;
     });
 }
 
