@@ -56,6 +56,7 @@ pub fn all(program: &Path) -> Vec<Scenario> {
         one_way::scenario(program),
         flap::scenario(program),
         slow_links::scenario(program),
+        slow_links::long_log(program),
         full_disks::scenario(program),
         firewall::scenario(program),
         steal::scenario(program),

@@ -1,4 +1,5 @@
 //! `slow-links`: writes go on over long links that lose frames, and a node that was away gets what it lacks over 10 Mbit/s.
+//! `long-log`: the same with 500 MB over 100 Mbit/s, of which the others have given up most of their log.
 
 use std::{
     path::Path,
@@ -9,6 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use mvm_lab::{
     ensure,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
+    topology::ImageKind,
     wait::{self, Seen},
 };
 
@@ -19,11 +21,8 @@ use super::{
 };
 
 const AWAY: &str = "node3";
-const JOBS: usize = 300;
 /// What each job takes, near the most that a request may have.
 const JOB_BYTES: usize = 60_000;
-const AT_ONCE: usize = 8;
-const RATE: u64 = 10_000_000;
 const QUEUE_BYTES_MAX: u32 = 128 * 1024;
 /// Of what a node lacks, so much may cross the link in all: headers, and what was sent twice.
 const OVERHEAD: f64 = 1.5;
@@ -31,6 +30,41 @@ const OVERHEAD: f64 = 1.5;
 const DELAY: Duration = Duration::from_millis(100);
 const LOSS: f64 = 0.01;
 const LASTS: Duration = Duration::from_secs(15);
+
+/// What a node misses, and how it gets that.
+struct Absence {
+    jobs: usize,
+    /// How many are submitted at once. 17 fill the largest entry that a node makes.
+    at_once: usize,
+    mbit_per_s: u64,
+    allowed: Duration,
+}
+
+const SHORT: Absence = Absence {
+    jobs: 300,
+    at_once: 8,
+    mbit_per_s: 10,
+    allowed: Duration::from_secs(60),
+};
+/// Emulated machines copy and hash a database more slowly than the link carries it.
+const LONG: Absence = Absence {
+    jobs: 8_400,
+    at_once: 32,
+    mbit_per_s: 100,
+    allowed: Duration::from_secs(900),
+};
+
+pub(super) fn long_log(program: &Path) -> Scenario {
+    let mut scenario = three_nodes(
+        program,
+        "long-log",
+        "a node that was away gets 500 MB over 100 Mbit/s, once",
+        |run| -> ScenarioFuture<'_> { Box::pin(come_back(run, &LONG)) },
+    );
+    // Its disk has room for the database and a copy.
+    scenario.topology.image.kind = ImageKind::Debian;
+    scenario
+}
 
 pub(super) fn scenario(program: &Path) -> Scenario {
     three_nodes(
@@ -60,21 +94,31 @@ async fn steps(run: &Run) -> Outcome {
         cluster.all_list_the_same(&cluster.names()).await
     })
     .await?;
+    come_back(run, &SHORT).await
+}
+
+async fn come_back(run: &Run, absence: &Absence) -> Outcome {
+    let cluster = &Cluster::new(&run.lab);
+    let network = run.lab.network();
     let others = cluster.others(AWAY);
+    let (count, rate) = (absence.jobs, absence.mbit_per_s * 1_000_000);
     run.step(
-        "a node is away while the others take 300 jobs of 60 kB",
+        &format!("a node is away while the others take {count} jobs of 60 kB"),
         async {
             network.isolate(AWAY)?;
             cluster.agree(&others, AGREE_ALLOWED).await?;
             let submitting =
-                (0..JOBS).map(|number| submit(cluster, others[number % others.len()], number));
-            let submitting = stream::iter(submitting).buffer_unordered(AT_ONCE);
+                (0..count).map(|number| submit(cluster, others[number % others.len()], number));
+            let submitting = stream::iter(submitting).buffer_unordered(absence.at_once);
             submitting.try_collect::<()>().await
         },
     )
     .await?;
     run.step(
-        "back over 10 Mbit/s it is ready when it has them all",
+        &format!(
+            "back over {} Mbit/s it is ready when it has them all",
+            absence.mbit_per_s
+        ),
         async {
             let carried = || -> Outcome<u64> {
                 let counters = network.counters()?;
@@ -82,12 +126,12 @@ async fn steps(run: &Run) -> Outcome {
                 Ok(ports.map(|port| port.sent.bytes).sum())
             };
             let (before, began) = (carried()?, Instant::now());
-            network.of(AWAY)?.rate(RATE, QUEUE_BYTES_MAX)?;
+            network.of(AWAY)?.rate(rate, QUEUE_BYTES_MAX)?;
             network.heal_one(AWAY)?;
-            let lacks = JOBS * JOB_BYTES;
-            let least = Duration::from_secs_f64(lacks as f64 * 8.0 / RATE as f64);
+            let lacks = count * JOB_BYTES;
+            let least = Duration::from_secs_f64(lacks as f64 * 8.0 / rate as f64);
             let condition = format!("{AWAY} is ready");
-            wait::until(&condition, 4 * least, || async {
+            wait::until(&condition, absence.allowed, || async {
                 match api::get(cluster.node(AWAY), "/ready").await {
                     Ok(answer) if answer.status == 200 => Seen::Done(()),
                     Ok(answer) => Seen::NotYet(answer.body.to_string()),
@@ -115,18 +159,18 @@ async fn steps(run: &Run) -> Outcome {
     .await
 }
 
-/// Submits a large job, which must be accepted.
+/// Submits a large job until it is accepted. Nodes under this load may be late with their answers.
 async fn submit(cluster: &Cluster<'_>, name: &str, number: usize) -> Outcome {
     let url = format!("https://example.org/large/{number}");
-    let submitted = api::submit_large(cluster.node(name), &url, JOB_BYTES).await;
-    let (submitted, answer) = submitted.map_err(|error| Failure::broken(error.to_string()))?;
-    ensure!(
-        submitted == Submitted::Accepted,
-        "{name} did not accept job {number} but answered {}: {}",
-        answer.status,
-        answer.body
-    );
-    Ok(())
+    let condition = format!("{name} accepts job {number}");
+    let accepted = wait::until(&condition, AGREE_ALLOWED, || async {
+        match api::submit_large(cluster.node(name), &url, JOB_BYTES).await {
+            Ok((Submitted::Accepted, _)) => Seen::Done(()),
+            Ok((_, answer)) => Seen::NotYet(format!("{}: {}", answer.status, answer.body)),
+            Err(error) => Seen::NotYet(error.to_string()),
+        }
+    });
+    Ok(accepted.await?)
 }
 
 /// How many jobs a node has.
