@@ -4,6 +4,8 @@
 //! It is served over a socket by `mvm-disk`, so that it can lose power and fail, and nothing lies above that server: what a
 //! guest writes would pass it by. How disks are kept in folders is in [`crate::kept_disk`].
 
+mod qcow2;
+
 use std::{
     fmt, io,
     os::fd::OwnedFd,
@@ -59,7 +61,7 @@ pub enum DataDiskError {
     },
     /// The files that hold what guests write could not be used.
     #[error("could not {0}")]
-    Layer(#[from] LayerError),
+    Overlay(#[from] LayerError),
     /// The server of the disks refused.
     #[error("could not {0}")]
     Server(#[from] ServerError),
@@ -71,6 +73,8 @@ pub enum DataDiskError {
 /// A private disk. It is there, with what was written to it, as long as a clone of this is.
 #[derive(Clone)]
 pub struct DataDisk {
+    /// Its folder and its name. No file has this path: the disk's layers lie beside it.
+    pub path: PathBuf,
     /// The size the guest sees.
     pub bytes: u64,
     served: Arc<Served>,
@@ -165,14 +169,18 @@ impl DataDisk {
     /// Serves a disk under `name`.
     pub fn served(server: &Server, name: &str, disk: Disk) -> Result<DataDisk, DataDiskError> {
         let (bytes, folder) = (disk.size_bytes(), disk.folder().to_owned());
-        let id = server.add(name, disk)?;
+        let (id, path) = (server.add(name, disk)?, folder.join(name));
         let served = Arc::new(Served {
             server: server.clone(),
             id,
             name: name.to_owned(),
             folder,
         });
-        Ok(DataDisk { bytes, served })
+        Ok(DataDisk {
+            path,
+            bytes,
+            served,
+        })
     }
 
     /// The name under which it is served.
