@@ -32,10 +32,10 @@ pub(crate) enum Task {
     Demo(DemoOptions),
     /// Check formatting and clippy's lints, and run every test
     ///
-    /// Installs packages as `setup` does, and some for tests. Builds the tests, runs `mvm-ci doctor`, `cargo fmt` and
-    /// `cargo clippy`, and then each test in a process of its own, several at a time. Ends with the slowest tests, those that
-    /// were skipped, and those that failed, with how to run them alone. With arguments it only installs packages and runs
-    /// `cargo test`.
+    /// Checks the format, and installs packages as `setup` does and some for tests. Builds the tests, runs `mvm-ci doctor`, and
+    /// then each test in a process of its own, several at a time, with `cargo clippy` beside them. Ends with the slowest tests,
+    /// those that were skipped, and those that failed, with how to run them alone. With arguments it only installs packages and
+    /// runs `cargo test`.
     Test(TestOptions),
     /// Measure, and print the numbers beside their goals
     Bench(BenchOptions),

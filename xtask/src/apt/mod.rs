@@ -146,18 +146,44 @@ impl Apt {
             let arguments: Vec<&str> = arguments.iter().copied().chain(sources()).collect();
             trial::ask(program, &arguments)
         })?;
-        let target = release
-            .iter()
-            .flat_map(|release| ["--target-release", release.as_str()]);
-        let arguments = ["install"]
-            .into_iter()
-            .chain(OPTIONS)
-            .chain(sources())
-            .chain(target)
-            .chain(packages.iter().copied());
+        let arguments = installation(&self.sources, release.as_deref(), packages);
         runner
             .run("set-up: install", self.rights.apt_get(arguments))
             .await?;
         Ok(())
+    }
+}
+
+/// The arguments of the one call of `apt-get` that installs all packages.
+fn installation<'a>(
+    sources: &'a [String],
+    release: Option<&'a str>,
+    packages: &[&'a str],
+) -> Vec<&'a str> {
+    let mut arguments = vec!["install"];
+    arguments.extend(OPTIONS);
+    arguments.extend(sources.iter().map(String::as_str));
+    arguments.extend(
+        release
+            .into_iter()
+            .flat_map(|release| ["--target-release", release]),
+    );
+    arguments.extend(packages);
+    arguments
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    #[test]
+    fn one_call_installs_all_packages_and_removes_none() {
+        let arguments = super::installation(
+            &[],
+            Some("bookworm-backports"),
+            &["qemu-system-x86", "cpio"],
+        );
+        expect!["install --yes --no-install-recommends --no-remove --option DPkg::Lock::Timeout=300 --target-release bookworm-backports qemu-system-x86 cpio"]
+            .assert_eq(&arguments.join(" "));
     }
 }

@@ -1,15 +1,18 @@
 """Faults of one machine: its clock, its disks, and what every fault returns."""
 
 from datetime import timedelta
-from typing import Any, Optional, Tuple, Union
+from typing import TYPE_CHECKING, Any, Optional, Tuple, Union
 
 from mvm_ci_driver.duration import Duration, seconds
+
+if TYPE_CHECKING:
+    from mvm_ci_driver.machine import Machine
 
 
 class Fault:
     """A fault that was made. It stays, unless it is made by a `with` statement, at whose end it is put back."""
 
-    def __init__(self, machine: Any, what: str, was: Any) -> None:
+    def __init__(self, machine: "Machine", what: str, was: Any) -> None:
         self._machine = machine
         self._what = what
         self._was = was
@@ -27,7 +30,7 @@ class Fault:
 class Clock:
     """A machine's wall clock, which can be made wrong. Changes add up, and stay when the machine is started again."""
 
-    def __init__(self, machine: Any) -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
 
     def jump(self, by: Union[int, float, timedelta]) -> Fault:
@@ -55,7 +58,7 @@ class Clock:
 class Disk:
     """A disk of a machine that can fail. Each method changes one aspect, and what is wrong stays across crashes."""
 
-    def __init__(self, machine: Any, name: str) -> None:
+    def __init__(self, machine: "Machine", name: str) -> None:
         self._machine = machine
         self._name = name
 
