@@ -91,7 +91,10 @@ pub const CHECK_EXIT_CODES: &[(u8, &str)] = &[
         USAGE,
         "usage: an error in the command line, or a history that cannot be read or does not fit the model",
     ),
-    (UNKNOWN, "unknown: a limit ended the check"),
+    (
+        UNKNOWN,
+        "unknown: a limit ended the check, or the history cannot tell; the output says why",
+    ),
 ];
 
 /// The table of `mvm-ci shrink`.

@@ -24,32 +24,33 @@ use mvm_check::{
 };
 use serde_json::json;
 
-/// What is measured, the goal in milliseconds, and what Porcupine 1.3 took, if that is stored.
-const SINGLE: [(&str, Model, f64, Option<f64>); 4] = [
-    ("kv/c50-ok.txt", Model::Kv, 2000.0, Some(133.0)),
-    (
-        "scale/cas5-10k-p10.jsonl.gz",
-        Model::Register,
-        2000.0,
-        Some(112.0),
-    ),
-    (
-        "scale/reg-u-10k-p10.jsonl.gz",
-        Model::Register,
-        2000.0,
-        Some(356.0),
-    ),
+/// What is measured, and the milliseconds that Porcupine 1.3 took, if they are stored.
+const SINGLE: [(&str, Model, Option<f64>); 7] = [
+    ("kv/c50-ok.txt", Model::Kv, Some(133.0)),
+    ("scale/cas5-1k-p10.jsonl.gz", Model::Register, None),
+    ("scale/cas5-10k-p10.jsonl.gz", Model::Register, Some(112.0)),
+    ("scale/reg-u-1k-p10.jsonl.gz", Model::Register, None),
+    ("scale/reg-u-1k-p10-stale.jsonl.gz", Model::Register, None),
+    ("scale/reg-u-10k-p10.jsonl.gz", Model::Register, Some(356.0)),
     (
         "scale/reg-u-10k-p10-stale.jsonl.gz",
         Model::Register,
-        2000.0,
         Some(1900.0),
     ),
 ];
+/// For each of these, and for the transactions.
+const GOAL_MS: f64 = 2000.0;
+const GOAL_MB: f64 = 1000.0;
 
 fn main() {
     // `cargo test --benches` is to say that it starts.
     let whole = std::env::args().any(|argument| argument == "--bench");
+    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/histories");
+    let folder = std::env::var_os("SHARED_HISTORIES").map_or(beside, PathBuf::from);
+    match whole && folder.is_dir() {
+        true => recorded(&folder),
+        false => eprintln!("recorded histories are left out; SHARED_HISTORIES names their folder"),
+    }
     let count = if whole { 100_000 } else { 1000 };
     let text = transactions(count);
     let (history, _) = read(text.as_bytes(), HistoryLimits::default()).unwrap();
@@ -57,14 +58,11 @@ fn main() {
     print(
         &format!("{count} transactions on lists"),
         took,
-        Some(2000.0),
+        Some(GOAL_MS),
     );
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/histories");
-    let folder = std::env::var_os("SHARED_HISTORIES").map_or(beside, PathBuf::from);
-    if !whole || !folder.is_dir() {
-        eprintln!("recorded histories are left out; SHARED_HISTORIES names their folder");
-        return;
-    }
+}
+
+fn recorded(folder: &Path) {
     let table = std::fs::read_to_string(folder.join("etcd/expected.tsv")).unwrap();
     let logs: Vec<(History, Validity)> = (table.lines().skip(1))
         .map(|line| {
@@ -86,18 +84,29 @@ fn main() {
         Duration::from_millis(530),
         None,
     );
-    for (name, model, goal, stored) in SINGLE {
+    for (name, model, stored) in SINGLE {
         let expected = match name.contains("stale") {
             true => Validity::Invalid,
             false => Validity::Valid,
         };
         let history = load(&folder.join(name));
-        print(name, judge(&history, model, expected), Some(goal));
+        print(name, judge(&history, model, expected), Some(GOAL_MS));
         if let Some(stored) = stored {
             let name = format!("{name}, Porcupine (stored)");
             print(&name, Duration::from_secs_f64(stored / 1000.0), None);
         }
     }
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let peak = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .unwrap();
+    let kib: f64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
+    let name = "the most memory for any of them";
+    println!(
+        "{}",
+        json!({ "name": name, "unit": "MB", "value": kib * 1024.0 / 1e6, "at_most": GOAL_MB })
+    );
 }
 
 fn print(name: &str, took: Duration, at_most: Option<f64>) {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{
-    CheckError, Verdict,
+    CheckError, Consistency, Options, Verdict,
     verdict::{sentence, short},
 };
 use crate::operations::{Function, History, Operation, Outcome, Value};
 
-pub(super) fn check(history: &History, may_be_negative: bool) -> Result<Verdict, CheckError> {
+pub(super) fn check(history: &History, options: Options) -> Result<Verdict, CheckError> {
     let operations = history.operations();
     let mut verdict = Verdict::of(operations.len());
     let answered = |one: &&Operation| one.function == Function::Read && one.outcome == Outcome::Ok;
@@ -29,18 +29,20 @@ pub(super) fn check(history: &History, may_be_negative: bool) -> Result<Verdict,
         for (account, balance) in accounts {
             let balance = balance.as_int().ok_or_else(wrong)?;
             total += i128::from(balance);
-            if balance < 0 && !may_be_negative {
+            if balance < 0 && !options.may_be_negative {
                 let why = format!("account {account} has {balance}");
                 verdict.found("negative balance", &read.key, vec![sentence(read), why]);
             }
         }
         let (count, firsts) = (accounts.len(), keys.entry(&read.key).or_default());
-        // Accounts may be opened while clients read, but none is closed: the money of one that is missing later is lost.
+        // Accounts may be opened while clients read, but none is closed: the money of one that is missing later is lost. Unless
+        // a read may show an older state.
+        let is_strict = options.consistency == Consistency::StrictSerializable;
         let other = firsts
             .range(count..)
             .find(|(size, (other, expected))| match **size == count {
                 true => total != *expected,
-                false => total < *expected && other.returned < read.called,
+                false => is_strict && total < *expected && other.returned < read.called,
             });
         if let Some((_, (other, expected))) = other {
             let why = format!("the first total is {expected}, the second {total}");

@@ -160,6 +160,28 @@ impl<T: Copy> Graph<T> {
         best.map_or(Cycle::None, Cycle::Found)
     }
 
+    /// The same, where no edge of the kind `through` follows another.
+    pub(super) fn cycle_with_apart(&self, through: u8, back: u8) -> Cycle<T> {
+        // Edges of that kind lead to a twin of their node, which only the other kinds leave.
+        let twins = self.nodes() as u32;
+        let mut edges = Vec::with_capacity(2 * self.edges.len());
+        for edge in &self.edges {
+            let (from, to) = (edge.from + twins, edge.to + twins);
+            match edge.kind & through {
+                0 => edges.extend([*edge, Edge { from, ..*edge }]),
+                _ => edges.push(Edge { to, ..*edge }),
+            }
+        }
+        let mut found = Graph::new(2 * self.nodes(), &edges).cycle(through, back);
+        if let Cycle::Found(cycle) = &mut found {
+            for edge in cycle.iter_mut() {
+                (edge.from, edge.to) = (edge.from % twins, edge.to % twins);
+            }
+            without_detours(cycle, through);
+        }
+        found
+    }
+
     /// The shortest way from an edge's end to its beginning.
     fn way(
         &self,
@@ -202,5 +224,47 @@ impl<T: Copy> Graph<T> {
             came_by[node as usize] = NONE;
         }
         found.then_some(way)
+    }
+}
+
+/// A cycle that passes a node twice is two cycles. Keeps one in which edges of the kind `apart` still do not follow each other.
+fn without_detours<T>(cycle: &mut Vec<Edge<T>>, apart: u8) {
+    let mut first = 0;
+    while first < cycle.len() {
+        let returns = |last: &usize| cycle[*last].to == cycle[first].from;
+        match (first..cycle.len() - 1).find(returns) {
+            Some(last) if cycle[first].kind & cycle[last].kind & apart != 0 => {
+                cycle.drain(first..=last);
+            }
+            Some(last) => {
+                *cycle = cycle.drain(first..=last).collect();
+                first = 0;
+            }
+            None => first += 1,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cycle_passes_each_node_once() {
+        const RW: u8 = READ_WRITE;
+        const WR: u8 = WRITE_READ;
+        for (kinds, expected) in [([WR, RW, WR, WR], [1, 2]), ([WR, RW, RW, WR], [0, 1])] {
+            let steps = [(0, 1), (1, 2), (2, 1), (1, 0)].into_iter().zip(kinds);
+            let edge = |((from, to), kind)| Edge {
+                from,
+                to,
+                kind,
+                why: (),
+            };
+            let mut cycle: Vec<_> = steps.map(edge).collect();
+            without_detours(&mut cycle, RW);
+            let nodes: Vec<u32> = cycle.iter().map(|edge| edge.from).collect();
+            assert_eq!(nodes, expected);
+        }
     }
 }

@@ -55,6 +55,17 @@ pub enum Model {
 }
 
 impl Model {
+    /// The weakest promise that a history of it can be checked for.
+    pub const fn weakest(self) -> Consistency {
+        match self {
+            Model::Append | Model::Set => Consistency::ReadCommitted,
+            Model::Bank => Consistency::SnapshotIsolation,
+            Model::Register | Model::Kv | Model::Queue | Model::Lock => {
+                Consistency::StrictSerializable
+            }
+        }
+    }
+
     const fn functions(self) -> &'static [Function] {
         match self {
             Model::Register => &[Function::Read, Function::Write, Function::Cas],
@@ -86,7 +97,7 @@ pub enum Consistency {
 pub struct Options {
     /// What the system is to be.
     pub model: Model,
-    /// What is promised. Only transactions and sets may have less than the strongest.
+    /// What is promised. It must be at least [`Model::weakest`].
     pub consistency: Consistency,
     /// Whether a queue may deliver an element more than once.
     pub at_least_once: bool,
@@ -131,8 +142,10 @@ pub enum CheckError {
         /// What it has.
         value: String,
     },
-    /// The model knows only the strongest promise.
-    #[error("only transactions and sets can be checked for less than the strongest consistency")]
+    /// The promise is weaker than [`Model::weakest`].
+    #[error(
+        "the model cannot be checked for this consistency: append and set take every level, bank all but read-committed, the others only linearizable"
+    )]
     Consistency,
     /// The model is not judged event by event.
     #[error("only registers and texts can be judged event by event")]
@@ -145,8 +158,7 @@ pub fn check(
     options: Options,
     limits: &Limits<'_>,
 ) -> Result<Verdict, CheckError> {
-    let weaker = options.consistency != Consistency::StrictSerializable;
-    if weaker && !matches!(options.model, Model::Append | Model::Set) {
+    if options.consistency > options.model.weakest() {
         return Err(CheckError::Consistency);
     }
     let known = options.model.functions();
@@ -161,7 +173,7 @@ pub fn check(
         Model::Set => set::check(history, options, limits),
         Model::Queue => queue::check(history, options),
         Model::Lock => lock::check(history),
-        Model::Bank => bank::check(history, options.may_be_negative),
+        Model::Bank => bank::check(history, options),
         Model::Append => append::check(history, options.consistency, limits),
     }
 }

@@ -1,6 +1,6 @@
 //! Linearizability of registers and texts, each key for itself: a history is linearizable if that of every key is.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use mvm_text::counted;
 
@@ -104,7 +104,7 @@ fn search(operations: &[Operation], steps: &[Step], limits: &Limits<'_>) -> Foun
     ended
 }
 
-/// The answer that nothing explains, what was possible before it, and what was going on.
+/// The answer that nothing explains, what was possible before it, who wrote these values, and what was going on.
 pub(super) fn explain(
     operations: &[Operation],
     steps: &[Step],
@@ -133,12 +133,31 @@ pub(super) fn explain(
             shown.join(" or ")
         ),
     ];
+    let answered = match step.effect {
+        Effect::Is(value) | Effect::Changes(value, _) => Some(value),
+        Effect::IsNot(_) | Effect::Becomes(_) | Effect::Grows(_) => None,
+    };
+    let named = values.iter().take(SHOWN).copied().chain(answered);
+    let writes: BTreeSet<usize> = named
+        .filter_map(|value| last_write(steps, value, step))
+        .collect();
+    let earlier = writes.iter().filter(|place| !open.contains(place));
+    sentences.extend(earlier.map(|place| format!("earlier, {}", sentence(&operations[*place]))));
     let others = open.iter().filter(|place| **place != step.place);
     sentences.extend(others.map(|place| {
         let operation = sentence(&operations[*place]);
         format!("at the same time, {operation}")
     }));
     sentences
+}
+
+/// The place of the last operation that wrote a value, of those that were called before another was answered.
+fn last_write(steps: &[Step], value: State, before: &Step) -> Option<usize> {
+    let writes = |step: &&Step| matches!(step.effect, Effect::Becomes(new) | Effect::Changes(_, new) if new == value);
+    let earlier = steps
+        .iter()
+        .filter(|step| step.called < before.returned && *step != before);
+    Some(earlier.filter(writes).max_by_key(|step| step.called)?.place)
 }
 
 /// A value as an operation names it. Texts that were appended to are known by their hash only, until someone reads them.

@@ -124,7 +124,7 @@ impl fmt::Display for Verdict {
         for doubt in &self.doubts {
             let (key, reason) = (of(&doubt.key), &doubt.reason);
             let count = counted(doubt.operations, "operation", "operations");
-            writeln!(formatter, "\nunknown{key}: {reason}, of {count}")?;
+            writeln!(formatter, "\nunknown{key}, {count}: {reason}")?;
         }
         for note in &self.notes {
             writeln!(formatter, "\nnote: {note}")?;
@@ -155,7 +155,7 @@ pub(super) fn sentence(operation: &Operation) -> String {
         (Function::Acquire, Outcome::Ok) => format!("got the lock with token {answer}"),
         (Function::Release, Outcome::Ok) => "gave the lock back".to_owned(),
         (Function::Cas, Outcome::Fail) => {
-            format!("was told by cas {given} that the value is another")
+            format!("found another value with cas {given}")
         }
         (_, Outcome::Ok) => format!("did {function} {given}"),
         (_, Outcome::Fail) => format!("failed to {function} {given}"),

@@ -160,7 +160,8 @@ fn event(map: &Value, place: u64) -> Result<Option<Event>, String> {
     Ok(Some(Event {
         index: number(index).unwrap_or(place),
         time: number(time).unwrap_or(0),
-        process: number(Some(process)).ok_or_else(|| format!("process {process} is no number"))?,
+        process: number(Some(process))
+            .ok_or_else(|| format!("process {process} is not a number"))?,
         kind: kind_of(&word(kind))?,
         function: function_of(&word(function))?,
         key: key.cloned(),
@@ -204,7 +205,7 @@ fn log_line(line: &str, place: u64) -> Result<Option<Event>, String> {
         time: 0,
         process: process
             .parse()
-            .map_err(|_| format!("process {process:?} is no number"))?,
+            .map_err(|_| format!("process {process:?} is not a number"))?,
         kind: kind_of(kind.trim_start_matches(':'))?,
         function: function_of(function.trim_start_matches(':'))?,
         key: None,

@@ -81,7 +81,7 @@ fn bad_input_is_refused_by_its_line() {
         ),
         (
             &JSON.replace(":1,", ":1.5,"),
-            "line 1: process 1.5 is no number",
+            "line 1: process 1.5 is not a number",
         ),
         (
             &format!("{{\"process\":{}", "[".repeat(100_000)),

@@ -12,16 +12,16 @@ use crate::exit_codes::CHECK_EXIT_CODES;
 pub struct CheckArgs {
     /// The history: JSON lines, Jepsen's EDN or its log, also compressed by gzip; - for standard input
     pub history: PathBuf,
-    /// What the system is to be
+    /// The model to check the history against
     #[arg(long)]
     pub model: ModelArg,
-    /// What it promises; only append and set know less than the strongest
+    /// What the system promises; append and set take every level, bank all but read-committed, the others only linearizable
     #[arg(long, default_value = "linearizable", value_name = "PROMISE")]
     pub consistency: ConsistencyArg,
     /// Lets a queue deliver an element more than once
     #[arg(long)]
     pub at_least_once: bool,
-    /// Lets an account have less than nothing
+    /// Allows negative balances
     #[arg(long)]
     pub allow_negative: bool,
     /// How long the check may take; then the verdict is unknown

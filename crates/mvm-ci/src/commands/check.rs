@@ -9,8 +9,8 @@ use std::{
 
 use flate2::read::MultiGzDecoder;
 use mvm_check::{
-    checkers::{self, Consistency, Limits, Model, Options, Validity, Verdict},
-    operations::{CutOff, History, HistoryLimits, ReadError, read},
+    checkers::{self, Consistency, Doubt, Limits, Model, Options, Validity, Verdict},
+    operations::{CutOff, History, HistoryLimits, Outcome, ReadError, read},
 };
 use serde_json::json;
 
@@ -22,13 +22,14 @@ use crate::{
 
 pub(super) fn check(arguments: &CheckArgs) -> anyhow::Result<ExitCode> {
     let (history, cut_off) = load(arguments)?;
-    if let Some(CutOff { line }) = cut_off {
-        let told = format!("line {line}, the last one, was cut off and is left out");
-        output::unless_closed(output::say(&told))?;
-    }
+    let options = Options {
+        has_ended: cut_off.is_none(),
+        ..options(arguments)
+    };
     let begun = Instant::now();
     let time_left = || arguments.limit.saturating_sub(begun.elapsed());
-    let verdict = checkers::check(&history, options(arguments), &Limits::new(&time_left))?;
+    let mut verdict = checkers::check(&history, options, &Limits::new(&time_left))?;
+    verdict.doubts.extend(doubt(&history, cut_off));
     let mut stdout = io::stdout().lock();
     let written = match arguments.json {
         true => output::json_line(&mut stdout, &document(&verdict, cut_off)),
@@ -39,6 +40,23 @@ pub(super) fn check(arguments: &CheckArgs) -> anyhow::Result<ExitCode> {
         Validity::Valid => ExitCode::SUCCESS,
         Validity::Invalid => ExitCode::from(FAILED),
         Validity::Unknown => ExitCode::from(UNKNOWN),
+    })
+}
+
+/// Why this history cannot show that a system is right. What it shows to be wrong stays so.
+fn doubt(history: &History, cut_off: Option<CutOff>) -> Option<Doubt> {
+    let operations = history.operations();
+    let reason = match cut_off {
+        Some(CutOff { line }) => format!(
+            "line {line}, the last one, is cut off; remove it to judge the rest as a whole history"
+        ),
+        None if operations.iter().any(|it| it.outcome == Outcome::Ok) => return None,
+        None => "no operation was answered ok, so the history proves nothing".to_owned(),
+    };
+    Some(Doubt {
+        key: None,
+        operations: operations.len(),
+        reason,
     })
 }
 

@@ -38,10 +38,19 @@ fn the_exit_code_is_the_verdict() {
     let stale = SOUND.replace(r#""read","value":1"#, r#""read","value":null"#);
     let wrong = SOUND.replace("process\":0", "process\":[]");
     let one: String = SOUND.split_inclusive('\n').take(2).collect();
+    let unknown = SOUND.replace("\"ok\"", "\"info\"");
+    let stale_and_cut = format!("{stale}{{\"process\":");
     for (history, code, words) in [
         (SOUND, 0, "valid: 2 operations"),
         (&one, 0, "valid: 1 operation\n"),
         (&stale, 1, "stale read"),
+        (&stale_and_cut, 1, "stale read"),
+        (
+            &SOUND[..SOUND.len() - 10],
+            3,
+            "line 4, the last one, is cut off",
+        ),
+        (&unknown, 3, "no operation was answered ok"),
         (
             &wrong,
             2,
@@ -90,16 +99,21 @@ fn other_encodings_and_compressed_histories_are_read() {
     packed.write_all(SOUND.as_bytes()).unwrap();
     let utf16 = "\u{feff}".encode_utf16().chain(SOUND.encode_utf16());
     let utf16: Vec<u8> = utf16.flat_map(u16::to_le_bytes).collect();
-    let cut_off = &SOUND.as_bytes()[..SOUND.len() - 10];
-    for (history, told) in [
-        (&packed.finish().unwrap()[..], ""),
-        (&utf16, ""),
-        (cut_off, "line 4, the last one, was cut off"),
-    ] {
-        let (code, stdout, stderr) = check(history, &["--model", "register", "--json"]);
+    for history in [packed.finish().unwrap(), utf16] {
+        let (code, stdout, stderr) = check(&history, &["--model", "register", "--json"]);
         assert_eq!(code, Some(0), "{stderr}");
         let document: serde_json::Value = serde_json::from_str(&stdout).unwrap();
         assert_eq!(document["validity"], "valid");
-        assert!(stderr.contains(told), "{stderr}");
+    }
+}
+
+#[test]
+fn an_element_that_may_be_late_is_not_lost_where_the_history_is_cut_off() {
+    let whole = SOUND.replace("write", "add");
+    let whole = whole.replace(r#""read","value":1"#, r#""read","value":[]"#);
+    let late = ["--model", "set", "--consistency", "serializable"];
+    for (history, code) in [(format!("{whole}{{\"process\":"), 3), (whole, 1)] {
+        let (found, stdout, _) = check(history.as_bytes(), &late);
+        assert_eq!(found, Some(code), "{stdout}");
     }
 }

@@ -21,8 +21,12 @@ const WRITES: u8 = WRITE_WRITE;
 const INFORMATION: u8 = WRITE_WRITE | WRITE_READ;
 const ALL: u8 = INFORMATION | READ_WRITE;
 
+/// A cycle in which no read-write dependency follows another, such as a long fork. Snapshot isolation allows only the others
+/// (Cerone and Gotsman, "Analysing Snapshot Isolation").
+const NONADJACENT: &str = "G-nonadjacent";
+
 /// A kind of cycle: its names without and with real time, the edge it must have, and the others it may have.
-const KINDS: [(&str, &str, u8, u8, Consistency); 4] = [
+const KINDS: [(&str, &str, u8, u8, Consistency); 5] = [
     (
         "G0",
         "G0-realtime",
@@ -42,6 +46,13 @@ const KINDS: [(&str, &str, u8, u8, Consistency); 4] = [
         "G-single-realtime",
         READ_WRITE,
         INFORMATION,
+        Consistency::SnapshotIsolation,
+    ),
+    (
+        NONADJACENT,
+        NONADJACENT,
+        READ_WRITE,
+        ALL,
         Consistency::SnapshotIsolation,
     ),
     (
@@ -75,7 +86,13 @@ pub(super) fn look<'a>(
         for (name, with_time, through, back, breaks) in KINDS {
             // A weaker promise allows what only a stronger one forbids.
             let forbidden = consistency <= breaks;
-            match graph.cycle(through, back | time) {
+            let cycle = match name {
+                // Real time counts only where every cycle is forbidden.
+                NONADJACENT if time != 0 => continue,
+                NONADJACENT => graph.cycle_with_apart(through, back),
+                _ => graph.cycle(through, back | time),
+            };
+            match cycle {
                 Cycle::None => {}
                 Cycle::Found(cycle) if forbidden => {
                     found = true;

@@ -93,6 +93,17 @@ fn each_anomaly_breaks_its_promises_and_no_weaker_ones() {
                 "[[:r x [1]]]",
             ],
         ),
+        // A long fork: the readers disagree on which append came first.
+        (
+            "G-nonadjacent",
+            SnapshotIsolation,
+            &[
+                "[[:append x 1]]",
+                "[[:append y 1]]",
+                "[[:r x [1]] [:r y []]]",
+                "[[:r x []] [:r y [1]]]",
+            ],
+        ),
         // Both read the empty list and write the other one.
         (
             "G2-item",
@@ -231,4 +242,60 @@ fn serial_runs_are_valid_and_a_changed_read_is_found() {
             assert_eq!(verdict.validity(), Validity::Invalid, "seed {seed}");
         }
     }
+}
+
+/// Transactions that read the lists as they were at their call, and fail if another one has appended to theirs meanwhile.
+fn with_snapshots(count: usize, seed: u64) -> String {
+    const KEYS: usize = 6;
+    type Lists = [Vec<usize>; KEYS];
+    let mut random = super::objects::Random(seed);
+    let mut lists = Lists::default();
+    // What each process saw at its call, what it made of that, and its answer.
+    let mut open: [Option<(Lists, Lists, String)>; 5] = Default::default();
+    let (mut lines, mut element) = (String::new(), 0);
+    for _ in 0..2 * count {
+        let process = random.below(open.len());
+        if let Some((seen, own, answer)) = open[process].take() {
+            let written = || (0..KEYS).filter(|key| own[*key] != seen[*key]);
+            let commits = written().all(|key| lists[key] == seen[key]);
+            for key in written().filter(|_| commits) {
+                lists[key].clone_from(&own[key]);
+            }
+            let how = if commits { "ok" } else { "fail" };
+            lines += &format!("{process} {how} txn [{answer}]\n");
+            continue;
+        }
+        let (mut own, mut asked, mut answer) = (lists.clone(), String::new(), String::new());
+        for _ in 0..=random.below(4) {
+            let key = random.below(KEYS);
+            if random.below(3) == 0 {
+                element += 1;
+                own[key].push(element);
+                asked += &format!("[:append {key} {element}] ");
+                answer += &format!("[:append {key} {element}] ");
+            } else {
+                asked += &format!("[:r {key} nil] ");
+                answer += &format!("[:r {key} {:?}] ", own[key]);
+            }
+        }
+        lines += &format!("{process} invoke txn [{asked}]\n");
+        open[process] = Some((lists.clone(), own, answer));
+    }
+    lines
+}
+
+#[test]
+fn runs_with_snapshots_keep_their_promise_and_no_stronger_one() {
+    let mut skewed = 0;
+    for seed in 0..50 {
+        let lines = with_snapshots(300, seed);
+        let verdict = at(&lines, Consistency::SnapshotIsolation);
+        assert_eq!(
+            verdict.validity(),
+            Validity::Valid,
+            "seed {seed}: {verdict:#?}"
+        );
+        skewed += usize::from(names(&at(&lines, Consistency::Serializable)) == ["G2-item"]);
+    }
+    assert!(skewed > 25, "{skewed} runs have a write skew");
 }

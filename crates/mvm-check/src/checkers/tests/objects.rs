@@ -331,3 +331,20 @@ fn recorded_histories_get_their_known_verdicts() {
         assert!(all >= 6, "{kind} has {all} histories");
     }
 }
+
+#[test]
+fn an_answer_that_nothing_explains_comes_with_the_writes_that_show_it() {
+    let done = |operation: &str| format!("0 invoke {operation}\n0 ok {operation}\n");
+    let lines = ["write 1", "write 2", "cas [2 3]"].map(done).concat();
+    let verdict = judged(
+        &(lines + "1 invoke read nil\n1 ok read 2"),
+        Options::new(Model::Register),
+    );
+    let expected = [
+        "process 1 was answered 2 by read (events 6 to 7), which nothing explains",
+        "before that answer, the register could only be 3",
+        "earlier, process 0 did write 2 (events 2 to 3)",
+        "earlier, process 0 did cas [2,3] (events 4 to 5)",
+    ];
+    assert_eq!(verdict.findings[0].sentences, expected);
+}

@@ -164,6 +164,17 @@ fn accounts() {
         ..bank
     };
     expect(may_be_negative, &read("{1 11 2 -1}"), &[]);
+    let snapshots = Options {
+        consistency: Consistency::SnapshotIsolation,
+        ..bank
+    };
+    expect(
+        snapshots,
+        &(read("{1 10 2 0}") + &read("{1 3 2 8}")),
+        &["wrong total"],
+    );
+    let older = judged(&(read("{1 3 2 7}") + &read("{1 3}")), snapshots);
+    assert_eq!(older.validity(), Validity::Unknown);
     let opened = read("{1 10}") + &read("{1 10 2 10}");
     // Of reads at once, the one with fewer accounts may be the earlier one.
     let at_once = "0 invoke read nil\n1 invoke read nil\n0 ok read {1 10 2 10}\n1 ok read {1 10}";
