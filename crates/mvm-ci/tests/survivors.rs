@@ -13,6 +13,7 @@ use std::{
 };
 
 use mvm_machine::cache::Cache;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// The watcher promises 2 s; a loaded host gets more.
 const CLEAN_ALLOWED: Duration = Duration::from_secs(20);
@@ -28,9 +29,26 @@ struct Run {
 impl Run {
     /// Starts a scenario with a temporary folder of its own, and waits until its machines are up.
     fn started() -> Run {
+        Run::until("simple-network", "agent up")
+    }
+
+    /// The same with a workload, until its clients work. They do not end when their input does.
+    fn with_clients(folder: &Path) -> Run {
+        let topology = r#"
+            workload = { kind = "queue", program = ["sh", "client.sh"], port = 80, clients = 2, time = "1h" }
+            [machines.one]
+            services.web.command = ["httpd", "-f"]
+        "#;
+        let client = r#"while read -r line; do echo '{"type": "ok"}'; done; exec sleep 600"#;
+        fs::write(folder.join("topology.toml"), topology).unwrap();
+        fs::write(folder.join("client.sh"), client).unwrap();
+        Run::until(folder.to_str().unwrap(), "ok    the set-up is complete")
+    }
+
+    fn until(test: &str, words: &str) -> Run {
         let temporary = tempfile::tempdir().unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
-            .args(["test", "simple-network", "--runs"])
+            .args(["test", test, "--runs"])
             .arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("runs"))
             .env("TMPDIR", temporary.path())
             .stdout(Stdio::piped())
@@ -38,12 +56,12 @@ impl Run {
             .unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
-        while !line.contains("agent up") {
+        while !line.contains(words) {
             line.clear();
             assert_ne!(
                 output.read_line(&mut line).unwrap(),
                 0,
-                "the runner ended before a machine was up"
+                "the runner ended before it said {words:?}"
             );
         }
         let run = Run {
@@ -103,6 +121,21 @@ impl Run {
         }
     }
 
+    #[track_caller]
+    fn kill(mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+        self.expect_clean();
+    }
+
+    #[track_caller]
+    fn interrupt(mut self) {
+        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
+        self.drain();
+        assert_eq!(self.child.wait().unwrap().code(), Some(130));
+        self.expect_clean();
+    }
+
     fn drain(&mut self) {
         let mut line = String::new();
         while self
@@ -117,24 +150,17 @@ impl Run {
 
 #[test]
 fn nothing_survives_a_killed_runner() {
-    let mut run = Run::started();
-    run.child.kill().unwrap();
-    run.child.wait().unwrap();
-    run.expect_clean();
+    Run::started().kill();
 }
 
 #[test]
 fn nothing_survives_an_interrupted_runner() {
-    let mut run = Run::started();
-    let pid = run.child.id().to_string();
-    assert!(
-        Command::new("kill")
-            .args(["-INT", &pid])
-            .status()
-            .unwrap()
-            .success()
-    );
-    run.drain();
-    assert_eq!(run.child.wait().unwrap().code(), Some(130));
-    run.expect_clean();
+    Run::started().interrupt();
+}
+
+#[test]
+fn no_client_of_a_workload_survives_its_runner() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    Run::with_clients(folder.path()).kill();
+    Run::with_clients(folder.path()).interrupt();
 }

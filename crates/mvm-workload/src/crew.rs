@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     generator::{Asked, Generator},
-    judge::{self, Judge},
+    judge::{self, Case, Judge},
     plan::Plan,
     process::{Lost, Program},
     protocol::{self, Answer, End, Place, value_of},
@@ -36,8 +36,6 @@ const OPERATION_ALLOWED: Duration = Duration::from_secs(5);
 /// Emptying a queue takes many operations of the system, and leases that run out.
 const DRAIN_ALLOWED: Duration = Duration::from_secs(90);
 const OPEN_ALLOWED: Duration = Duration::from_secs(10);
-/// From the first client to the set-up's end.
-pub(crate) const SETUP_ALLOWED: Duration = Duration::from_secs(300);
 /// Between two operations of a client; more would only be longer to judge.
 const PACE: Duration = Duration::from_millis(5);
 /// After trouble.
@@ -116,6 +114,14 @@ impl State {
     /// Whether all that is asked in the end was answered.
     pub(crate) fn has_read_all(&self) -> bool {
         matches!(&self.phase, Phase::Last { left, open: 0 } if left.is_empty())
+    }
+
+    /// What to judge when the run is over, however it ended.
+    pub(crate) fn last_case(&mut self) -> Case {
+        match self.has_read_all() {
+            true => self.judge.last_case(),
+            false => self.judge.cut_short(),
+        }
     }
 
     pub(crate) fn are_all_served(&self) -> bool {
@@ -323,6 +329,7 @@ impl<'p> Crew<'p> {
             addresses: self.addresses.clone(),
             kind,
             consistency: self.plan.workload.consistency,
+            reads: self.plan.workload.reads,
             accounts: Generator::accounts(kind),
         };
         let log = self.folder.join(format!("client-{client}.log"));

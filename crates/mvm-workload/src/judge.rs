@@ -170,6 +170,13 @@ impl Judge {
         case
     }
 
+    /// The same for a run that ended before its last reads: an element that is missing may only be late.
+    pub fn cut_short(&mut self) -> Case {
+        let case = self.case(false);
+        self.heard.clear();
+        case
+    }
+
     fn case(&mut self, has_ended: bool) -> Case {
         self.heard.push(Arc::new(std::mem::take(&mut self.new)));
         Case {

@@ -123,7 +123,7 @@ impl<'r> Nemesis<'r> {
         let served = work.crew.until(State::serves_again);
         if tokio::time::timeout(allowed, served).await.is_err() {
             self.run.note(format!(
-                "nobody was served for {allowed:.0?} after a fault: {}",
+                "no client was served for {allowed:.0?} after a fault: {}",
                 work.crew.unserved()
             ));
         }
@@ -145,7 +145,8 @@ impl<'r> Nemesis<'r> {
             true => work.crew.leader().into_iter().collect(),
         };
         if machines.is_empty() {
-            self.run.note("nobody leads, so the leader is left alone");
+            self.run
+                .note("there is no leader, so this fault is skipped");
             return Ok(());
         }
         if fault.act == Act::Partition {

@@ -2,9 +2,8 @@
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use mvm_check::checkers::{Consistency, Model};
 use mvm_lab::topology::{
-    ClientPlan, FaultKind, FaultPlan, MachineConfig, Topology, WorkloadKind, WorkloadPlan,
+    ClientPlan, FaultKind, FaultPlan, MachineConfig, Reads, Topology, WorkloadKind, WorkloadPlan,
 };
 
 use crate::{clients, judge, schedule::Fault};
@@ -61,9 +60,12 @@ pub enum PlanError {
     },
     /// The promise is too weak to be checked.
     #[error(
-        "could not check {0:?} for less than linearizable: only set and append know weaker promises"
+        "could not check {0:?} for this consistency: append and set take every level, bank all but read-committed, the others only linearizable"
     )]
     Consistency(WorkloadKind),
+    /// The kind has no operation that only reads.
+    #[error("could not use reads = \"local\" for {0:?}: the kind must be register, set or bank")]
+    Reads(WorkloadKind),
     /// The topology has changed since the faults were saved.
     #[error("could not use the schedule: it names {name:?}, and the topology has no such machine")]
     Machine {
@@ -122,9 +124,15 @@ impl Plan {
             return Err(PlanError::Clients(workload.clients));
         }
         let options = judge::options(&workload);
-        let is_strict = options.consistency == Consistency::StrictSerializable;
-        if !is_strict && !matches!(options.model, Model::Set | Model::Append) {
+        if options.consistency > options.model.weakest() {
             return Err(PlanError::Consistency(workload.kind));
+        }
+        let has_reads = matches!(
+            workload.kind,
+            WorkloadKind::Register | WorkloadKind::Set | WorkloadKind::Bank
+        );
+        if workload.reads == Reads::Local && !has_reads {
+            return Err(PlanError::Reads(workload.kind));
         }
         let command = match &workload.client {
             ClientPlan::Program(program) => program.iter().map(OsString::from).collect(),
@@ -265,7 +273,11 @@ mod tests {
                     "lock",
                     "program = [\"a\"]\nconsistency = \"serializable\"\n",
                 ),
-                "could not check Lock for less than linearizable",
+                "could not check Lock for this consistency",
+            ),
+            (
+                of("append", "client = \"etcd\"\nreads = \"local\"\n"),
+                "the kind must be register, set or bank",
             ),
         ] {
             let error = plan(&text, &Order::default()).unwrap_err();

@@ -43,7 +43,7 @@ pub(crate) enum Lost {
     Silent(Duration),
     #[error("it ended{0}")]
     Ended(String),
-    #[error("it wrote {line:?}, which is no answer: {why}")]
+    #[error("it wrote {line:?}, which is not an answer: {why}")]
     Nonsense { line: String, why: String },
 }
 
@@ -189,7 +189,7 @@ mod tests {
         };
         let nonsense = ask("echo hello; sleep 60", ALLOWED).await;
         assert!(
-            nonsense.starts_with("it wrote \"hello\", which is no answer"),
+            nonsense.starts_with("it wrote \"hello\", which is not an answer"),
             "{nonsense}"
         );
         let dead = ask("echo oh no >&2; exit 3", ALLOWED).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mvm_check::operations::Value;
-use mvm_lab::topology::{Promise, WorkloadKind};
+use mvm_lab::topology::{Promise, Reads, WorkloadKind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -115,6 +115,7 @@ pub(crate) struct Place {
     pub(crate) addresses: BTreeMap<String, String>,
     pub(crate) kind: WorkloadKind,
     pub(crate) consistency: Promise,
+    pub(crate) reads: Reads,
     /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Of other kinds than a bank there are none.
     pub(crate) accounts: Vec<String>,
 }

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    crew::{Crew, Port, SETUP_ALLOWED, State},
+    crew::{Crew, Port, State},
     judge::{self, Exercised, Judged},
     nemesis::Nemesis,
     plan::{Order, Plan, PlanError},
@@ -195,9 +195,9 @@ async fn phases(
     nemesis: &Nemesis<'_>,
 ) -> Result<(), Stopped> {
     run.step("the set-up is complete: all clients are served", async {
-        crew.all_served(SETUP_ALLOWED)
-            .await
-            .map_err(|why| unknown(format!("within {SETUP_ALLOWED:?}, {why}")))
+        let allowed = plan.workload.setup;
+        let served = crew.all_served(allowed).await;
+        served.map_err(|why| unknown(format!("within {allowed:?}, {why}")))
     })
     .await?;
     let looked = crew.until(State::has_looked_for_leader);
@@ -281,7 +281,7 @@ async fn conclude(
         let exercised = Exercised::of(state.judge.events(), &spans, state.leader_changes);
         let has_changes = judge::has_changes(state.judge.events());
         let broken = state.broken.clone();
-        (state.judge.last_case(), exercised, has_changes, broken)
+        (state.last_case(), exercised, has_changes, broken)
     };
     run.note(exercised.words());
     let judged = tokio::task::spawn_blocking(move || case.judge(JUDGE_ALLOWED)).await;
@@ -348,7 +348,11 @@ impl Reached {
     async fn new(run: &Run, plan: &Plan) -> Outcome<Reached> {
         try_join_all(run.nodes().map(start_if_off)).await?;
         let port = plan.workload.port;
-        try_join_all(run.nodes().map(|node| listens(node, port))).await?;
+        try_join_all(
+            run.nodes()
+                .map(|node| listens(node, port, plan.workload.setup)),
+        )
+        .await?;
         let (mut ports, mut addresses, mut forwards) = (Vec::new(), BTreeMap::new(), Vec::new());
         for node in run.nodes() {
             for port in std::iter::once(port).chain(plan.workload.ports.iter().copied()) {
@@ -385,8 +389,8 @@ async fn start_if_off(node: &Arc<Node>) -> Outcome {
     }
 }
 
-async fn listens(node: &Arc<Node>, port: u16) -> Outcome {
-    let waited = node.wait_for_open_port(port, SETUP_ALLOWED).await;
+async fn listens(node: &Arc<Node>, port: u16, allowed: Duration) -> Outcome {
+    let waited = node.wait_for_open_port(port, allowed).await;
     waited.map_err(|error| {
         let name = node.name();
         unknown(format!(

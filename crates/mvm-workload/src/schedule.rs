@@ -309,6 +309,30 @@ mod tests {
     }
 
     #[test]
+    fn targets_have_their_sizes_and_the_leader_is_hit_only_where_it_is_known() {
+        let machines = names(5);
+        let targets = |knows_leader| {
+            let drawn = (0..40).flat_map(|seed| {
+                draw(&Wish {
+                    seed,
+                    kinds: &ALL,
+                    machines: &machines,
+                    every: Duration::from_secs(5),
+                    time: Duration::from_secs(60),
+                    knows_leader,
+                })
+            });
+            let sizes = drawn.map(|fault| format!("{:?} {}", fault.target, fault.machines.len()));
+            Vec::from_iter(std::collections::BTreeSet::from_iter(sizes)).join(", ")
+        };
+        assert_eq!(
+            targets(true),
+            "All 5, Leader 0, Majority 3, Minority 2, One 1"
+        );
+        assert_eq!(targets(false), "All 5, Majority 3, Minority 2, One 1");
+    }
+
+    #[test]
     fn nothing_is_drawn_from_nothing() {
         assert_eq!(drawn(1, &names(3), &[]), []);
         assert_eq!(drawn(1, &names(1), &[FaultKind::Partition]), []);

@@ -8,3 +8,4 @@ mod images;
 mod pty;
 mod suite;
 mod terminal;
+mod workloads;

@@ -34,7 +34,7 @@ pub use self::{
     plan::{LinkPlan, PlanError, Region, Regions},
     provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},
     route::{Route, RouteError},
-    workload::{ClientPlan, FaultKind, FaultPlan, Promise, WorkloadKind, WorkloadPlan},
+    workload::{ClientPlan, FaultKind, FaultPlan, Promise, Reads, WorkloadKind, WorkloadPlan},
 };
 use crate::service::ServiceSpec;
 

@@ -11,6 +11,7 @@ use super::file::duration;
 const CLIENTS: RangeInclusive<u16> = 1..=100;
 const TIME: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
+const SETUP_DEFAULT: Duration = Duration::from_secs(300);
 const EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
 
 /// What the system under test is used as.
@@ -46,6 +47,17 @@ pub enum Promise {
     ReadCommitted,
 }
 
+/// Which server answers reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reads {
+    /// The primary, or the leader.
+    #[default]
+    Primary,
+    /// The server of the client's own machine, though it may be a replica that lags.
+    Local,
+}
+
 /// What can be done to machines and their network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -75,12 +87,16 @@ pub struct WorkloadPlan {
     pub ports: Vec<u16>,
     /// What the verdict is against.
     pub consistency: Promise,
+    /// Which server answers reads.
+    pub reads: Reads,
     /// Whether a queue may deliver an element more than once.
     pub at_least_once: bool,
     /// How many clients there are in all.
     pub clients: u16,
     /// For how long faults are made.
     pub time: Duration,
+    /// How long machines may take to listen, and then to serve every client.
+    pub setup: Duration,
     /// The topology's folder, in which programs are started.
     pub folder: PathBuf,
 }
@@ -169,6 +185,9 @@ pub(super) struct WorkloadTable {
     /// What the verdict is against.
     #[serde(default)]
     consistency: Promise,
+    /// Which server answers reads.
+    #[serde(default)]
+    reads: Reads,
     /// Whether a queue may deliver an element more than once.
     #[serde(default)]
     at_least_once: bool,
@@ -180,6 +199,10 @@ pub(super) struct WorkloadTable {
     #[serde(default, deserialize_with = "time")]
     #[schemars(with = "Option<String>")]
     time: Option<Duration>,
+    /// How long machines may take to listen, and then to serve every client; 5m.
+    #[serde(default, deserialize_with = "time")]
+    #[schemars(with = "Option<String>")]
+    setup: Option<Duration>,
 }
 
 /// A workload with one kind of client.
@@ -211,9 +234,11 @@ impl TryFrom<WorkloadTable> for KnownWorkload {
             port: table.port,
             ports: table.ports,
             consistency: table.consistency,
+            reads: table.reads,
             at_least_once: table.at_least_once,
             clients: table.clients,
             time: table.time.unwrap_or(TIME_DEFAULT),
+            setup: table.setup.unwrap_or(SETUP_DEFAULT),
             folder: PathBuf::new(),
         }))
     }
@@ -228,7 +253,7 @@ fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> 
     match CLIENTS.contains(&clients) {
         true => Ok(clients),
         false => Err(D::Error::custom(format!(
-            "{clients} clients cannot be: it must be {} to {}",
+            "the workload has {clients} clients; it must have {} to {}",
             CLIENTS.start(),
             CLIENTS.end()
         ))),
@@ -289,7 +314,7 @@ mod tests {
             (
                 &format!("{workload}client = \"etcd\"\nclients = 0\n"),
                 6,
-                "0 clients cannot be: it must be 1 to 100",
+                "the workload has 0 clients; it must have 1 to 100",
             ),
             (
                 &format!("{workload}client = \"etcd\"\ntime = \"0s\"\n"),

@@ -3,7 +3,7 @@
 //! Transactions read all their keys at one moment, and write if none of them was written meanwhile.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use mvm_lab::topology::WorkloadKind;
+use mvm_lab::topology::{Reads, WorkloadKind};
 use serde_json::{Map, Value, json};
 
 use super::{Client, Trouble, http::Http, text};
@@ -159,21 +159,20 @@ impl Etcd {
     }
 
     async fn read(&mut self, key: &str) -> Result<Answer, Trouble> {
+        // etcd's word for a read that asks no other server.
+        let serializable = self.place.reads == Reads::Local;
         let prefix = match self.place.kind {
             WorkloadKind::Set => format!("{key}/"),
             WorkloadKind::Bank => "accounts/".to_owned(),
             _ => {
-                let found = self.find(&[key.to_owned()]).await?;
-                let value = found
-                    .into_iter()
-                    .next()
-                    .map_or(Value::Null, |found| found.value);
-                return Ok(Answer::ok(value));
+                let body = json!({ "key": encoded(key), "serializable": serializable });
+                let body = self.ask("/v3/kv/range", &body).await?;
+                return Ok(Answer::ok(parsed(&decoded(&body["kvs"][0]["value"]))));
             }
         };
         // All keys with the prefix: up to the character after the slash.
         let end = prefix.replace('/', "0");
-        let body = json!({ "key": encoded(&prefix), "range_end": encoded(&end) });
+        let body = json!({ "key": encoded(&prefix), "range_end": encoded(&end), "serializable": serializable });
         let body = self.ask("/v3/kv/range", &body).await?;
         let found = body["kvs"].as_array().into_iter().flatten().map(|pair| {
             let key = String::from_utf8_lossy(&decoded(&pair["key"])).into_owned();

@@ -71,7 +71,7 @@ impl Http {
         match serde_json::from_slice(&body) {
             Ok(body) => Ok((status, body)),
             // It would be taken for a key without a value, or for a no.
-            Err(error) if status == 200 => Err(unknown(format!("the answer is no JSON: {error}"))),
+            Err(error) if status == 200 => Err(unknown(format!("the answer is not JSON: {error}"))),
             Err(_) => Ok((status, Value::Null)),
         }
     }

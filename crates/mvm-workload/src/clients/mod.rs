@@ -12,7 +12,7 @@ mod redis;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use mvm_lab::topology::WorkloadKind;
+use mvm_lab::topology::{Reads, WorkloadKind};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     time::timeout,
@@ -66,6 +66,11 @@ impl Trouble {
             Trouble::NotDone(why) | Trouble::Unknown(why) => Trouble::NotDone(why),
         }
     }
+}
+
+/// Whether a call goes to the server of the client's own machine, which need not be the primary.
+fn is_local(place: &Place, call: &Call) -> bool {
+    place.reads == Reads::Local && call.f == "read"
 }
 
 /// A database as its clients use it.
@@ -141,6 +146,7 @@ fn nowhere(kind: WorkloadKind) -> Place {
         addresses: std::collections::BTreeMap::new(),
         kind,
         consistency: mvm_lab::topology::Promise::Linearizable,
+        reads: Reads::Primary,
         accounts: crate::generator::Generator::accounts(kind),
     }
 }

@@ -1,4 +1,4 @@
-//! PostgreSQL: the server that is no standby, as the user and in the database `postgres`.
+//! PostgreSQL: the server that is not a standby, as the user and in the database `postgres`.
 //!
 //! The isolation level is the one that the verdict is against.
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use tokio_postgres::{Client as Connection, Error, NoTls, SimpleQueryMessage};
 
-use super::{CONNECT_ALLOWED, Client, Trouble, text};
+use super::{CONNECT_ALLOWED, Client, Trouble, is_local, text};
 use crate::{
     generator::BALANCE,
     protocol::{self, Answer, Call, Place},
@@ -30,6 +30,8 @@ const TABLES: &str = "
 pub(super) struct Postgres {
     /// The primary, until it is in trouble.
     connection: Option<Connection>,
+    /// The server of the client's machine, for local reads.
+    local: Option<Connection>,
     place: Place,
 }
 
@@ -62,17 +64,15 @@ impl Trouble {
     }
 }
 
-async fn connect(address: &str) -> Result<Connection, Trouble> {
+/// Connects, and tells whether the server is the primary.
+async fn connect(address: &str) -> Result<(Connection, bool), Trouble> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
     let settings = format!("host={host} port={port} user=postgres dbname=postgres");
     let connected = timeout(CONNECT_ALLOWED / 4, async {
         let (client, connection) = tokio_postgres::connect(&settings, NoTls).await?;
         tokio::spawn(connection);
         let rows = rows(&client, "select pg_is_in_recovery()").await?;
-        match rows.first().and_then(|row| row.first()) {
-            Some(Some(standby)) if standby == "f" => Ok(client),
-            _ => Err(Trouble::NotDone("the server is a standby".to_owned())),
-        }
+        Ok((client, rows == [[Some("f".to_owned())]]))
     });
     match connected.await {
         Ok(connected) => connected.map_err(Trouble::of_read),
@@ -87,7 +87,8 @@ async fn find(place: &Place) -> Result<(String, Connection), Trouble> {
     let others = place.nodes.iter().filter(|(name, _)| **name != place.node);
     for (name, address) in own.chain(others) {
         match connect(address).await {
-            Ok(connection) => return Ok((name.clone(), connection)),
+            Ok((connection, true)) => return Ok((name.clone(), connection)),
+            Ok((_, false)) => last = Trouble::NotDone("the server is a standby".to_owned()),
             Err(trouble) => last = trouble,
         }
     }
@@ -119,6 +120,7 @@ impl Client for Postgres {
         let (_, connection) = find(&place).await?;
         Ok(Postgres {
             connection: Some(connection),
+            local: None,
             place,
         })
     }
@@ -127,6 +129,15 @@ impl Client for Postgres {
         if call.f == protocol::LEADER {
             let found = find(&self.place).await;
             return Ok(Answer::ok(json!(found.ok().map(|(name, _)| name))));
+        }
+        if is_local(&self.place, call) {
+            let connection = match self.local.take() {
+                Some(connection) if !connection.is_closed() => connection,
+                _ => connect(&self.place.address).await?.0,
+            };
+            let answer = self.carry_out(&connection, call).await?;
+            self.local = Some(connection);
+            return Ok(answer);
         }
         let connection = match self.connection.take() {
             Some(connection) if !connection.is_closed() => connection,

@@ -13,7 +13,7 @@ use redis::{
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{CONNECT_ALLOWED, Client, Trouble, text};
+use super::{CONNECT_ALLOWED, Client, Trouble, is_local, text};
 use crate::protocol::{self, Answer, Call, Place};
 
 pub(super) const KINDS: &[WorkloadKind] = &[
@@ -29,6 +29,8 @@ const CAS: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
 pub(super) struct Redis {
     /// The master, until it is in trouble.
     server: Option<MultiplexedConnection>,
+    /// The server of the client's machine, for local reads.
+    local: Option<MultiplexedConnection>,
     place: Place,
 }
 
@@ -115,7 +117,9 @@ async fn master_of(place: &Place) -> Option<String> {
 async fn find(place: &Place) -> Result<MultiplexedConnection, Trouble> {
     if let Some(master) = master_of(place).await {
         let known = place.addresses.get(&master);
-        let address = known.ok_or_else(|| Trouble::NotDone(format!("{master} is no machine")))?;
+        let address = known.ok_or_else(|| {
+            Trouble::NotDone(format!("{master} is not a machine of the topology"))
+        })?;
         return master_at(address).await;
     }
     // Without sentinels, or if none answers, a master is who says so.
@@ -132,7 +136,11 @@ async fn find(place: &Place) -> Result<MultiplexedConnection, Trouble> {
 impl Client for Redis {
     async fn open(place: Place) -> Result<Redis, Trouble> {
         let server = Some(find(&place).await?);
-        Ok(Redis { server, place })
+        Ok(Redis {
+            server,
+            local: None,
+            place,
+        })
     }
 
     async fn call(&mut self, call: &Call) -> Result<Answer, Trouble> {
@@ -144,13 +152,22 @@ impl Client for Redis {
             }
             return Ok(Answer::ok(json!(master_of(&self.place).await)));
         }
-        let mut server = match self.server.take() {
+        let is_local = is_local(&self.place, call);
+        let kept = match is_local {
+            true => &mut self.local,
+            false => &mut self.server,
+        };
+        let mut server = match kept.take() {
             Some(server) => server,
+            None if is_local => {
+                let connected = connect(&self.place.address).await;
+                connected.map_err(|error| Trouble::from(error).of_read())?
+            }
             None => find(&self.place).await?,
         };
         // After an error, the master is looked for again.
         let answer = carry_out(&mut server, call, self.place.kind).await?;
-        self.server = Some(server);
+        *kept = Some(server);
         Ok(answer)
     }
 }
@@ -242,6 +259,7 @@ mod tests {
         let place = nowhere(WorkloadKind::Register);
         let mut redis = Redis {
             server: None,
+            local: None,
             place,
         };
         let call = Call {
@@ -262,6 +280,41 @@ mod tests {
         drop(listener.accept().await.unwrap());
         let told = drain(&mut server).await;
         assert!(matches!(told, Err(Trouble::NotDone(_))), "{told:?}");
+    }
+
+    #[tokio::test]
+    async fn a_local_read_goes_to_the_own_machine_whatever_its_role() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let place = Place {
+            address: listener.local_addr().unwrap().to_string(),
+            reads: mvm_lab::topology::Reads::Local,
+            ..nowhere(WorkloadKind::Register)
+        };
+        let mut redis = Redis {
+            server: None,
+            local: None,
+            place,
+        };
+        let replica = async {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            while let Some(line) = lines.next_line().await.unwrap() {
+                let answer = match line.as_str() {
+                    "ROLE" => "*1\r\n$5\r\nslave\r\n",
+                    "k1" => "$1\r\n7\r\n",
+                    _ => continue,
+                };
+                lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
+            }
+        };
+        let call = Call {
+            f: "read".to_owned(),
+            key: json!("k1"),
+            value: Value::Null,
+        };
+        tokio::select! {
+            told = redis.call(&call) => assert_eq!(told, Ok(Answer::ok(json!(7)))),
+            () = replica => panic!("the client left the replica"),
+        }
     }
 
     /// Says that it is the master, answers the write of 7, and closes the connection. Then it is there for the next one.

@@ -108,7 +108,7 @@ async fn work(kind: &str, client: &str, until: fn(&State) -> bool) -> (Option<St
     let refused = again.err().unwrap().to_string();
     assert!(refused.ends_with("one workload at most"), "{refused}");
     let mut state = crew.state();
-    let judged = state.judge.last_case().judge(ALLOWED);
+    let judged = state.last_case().judge(ALLOWED);
     let history = std::fs::read_to_string(folder.path().join(HISTORY)).unwrap();
     assert_eq!(history.lines().count() as u64, state.judge.count());
     (state.broken.clone(), judged.validity)
@@ -160,7 +160,7 @@ async fn clients_that_are_none_are_named() {
         ),
         (
             "input()\nprint('hello', flush=True)\ninput()",
-            "it wrote \"hello\", which is no answer",
+            "it wrote \"hello\", which is not an answer",
         ),
     ] {
         let (broken, validity) = work("register", client, |state| state.broken.is_some()).await;
@@ -171,6 +171,27 @@ async fn clients_that_are_none_are_named() {
         );
         assert_eq!(validity, Validity::Valid, "of nothing");
     }
+}
+
+#[test]
+fn elements_that_may_be_late_are_not_lost_in_a_run_that_is_cut_short() {
+    let folder = tempfile::tempdir().unwrap();
+    let plan = plan("set, serializable", folder.path());
+    let port = Port {
+        machine: "n1".to_owned(),
+        address: "127.0.0.1:1".to_owned(),
+    };
+    let (began, ports) = (Instant::now(), vec![port]);
+    let crew = Crew::new(&plan, 1, folder.path(), began, ports, BTreeMap::new()).unwrap();
+    crew.change(|state| state.phase = Phase::Work);
+    for _ in 0..100 {
+        let (asked, is_last) = crew.ask(0, 0).unwrap();
+        crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
+    }
+    let mut state = crew.state();
+    let with_last_reads = state.judge.late_case().unwrap();
+    assert_eq!(with_last_reads.judge(ALLOWED).validity, Validity::Invalid);
+    assert_ne!(state.last_case().judge(ALLOWED).validity, Validity::Invalid);
 }
 
 #[test]
