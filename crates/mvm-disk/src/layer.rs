@@ -404,7 +404,7 @@ fn decode(map: &[u8], data_bytes: u64) -> Result<(u64, Presence), &'static str> 
     for run in runs {
         let (start, end) = (number(&run[..8]), number(&run[8..]));
         if start < last || end <= start || end > presence.grains() {
-            return Err("its map names grains that cannot be");
+            return Err("its map names invalid grains");
         }
         presence.fill(start..end);
         last = end;

@@ -43,7 +43,7 @@ pub enum ServerError {
         name: String,
     },
     /// The protocol knows no such name.
-    #[error("name a disk with {bytes} bytes: {NAME_BYTES_MAX} are the most")]
+    #[error("name a disk with {bytes} bytes: the name must have at most {NAME_BYTES_MAX}")]
     Name {
         /// The name's length.
         bytes: usize,

@@ -23,7 +23,7 @@ pub struct FlowArgs {
 pub enum FlowCommand {
     /// Runs an engine, until it is asked to stop
     Up(Box<FlowUpArgs>),
-    /// Deploys a module, and prints its name and version; the same again is no error
+    /// Deploys a module, and prints its name and version; deploying the same bytes again is not an error
     Deploy(DeployArgs),
     /// Lists the modules that are deployed
     Modules(EngineArgs),

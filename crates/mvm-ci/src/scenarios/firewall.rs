@@ -77,7 +77,7 @@ async fn steps(run: &Run) -> Outcome {
     .await?;
     run.step("no answers come in: no cluster forms", async {
         start(run).await?;
-        let condition = "they form a cluster that cannot be";
+        let condition = "they form a cluster although no answers come in";
         let formed = wait::until(condition, BLOCKED, || cluster.look_at_agreement(&names));
         match formed.await {
             Ok(view) => Err(Failure::broken(format!("they formed a cluster: {view:?}"))),

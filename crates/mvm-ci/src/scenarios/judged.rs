@@ -141,7 +141,7 @@ impl<'a> Judged<'a> {
         let shown = violations.iter().take(VIOLATIONS_SHOWN);
         let shown: Vec<String> = shown.map(ToString::to_string).collect();
         Err(Failure::broken(format!(
-            "{}; all jobs ended and all nodes told of them in time: {drained:?}; {}",
+            "{}; all jobs ended and all nodes listed them in time: {drained:?}; {}",
             counted(violations.len(), "violation", "violations"),
             shown.join("; ")
         )))

@@ -159,7 +159,7 @@ async fn counts(cluster: &Cluster<'_>) -> Outcome<BTreeMap<String, usize>> {
             .succeed("wc -l < /tmp/acknowledged")
             .await?;
         let count = told.trim().parse();
-        let count = count.map_err(|_| Failure::broken(format!("{told:?} is no count")))?;
+        let count = count.map_err(|_| Failure::broken(format!("{told:?} is not a count")))?;
         counts.insert(name.to_owned(), count);
     }
     Ok(counts)

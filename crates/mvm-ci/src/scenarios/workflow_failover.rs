@@ -152,7 +152,7 @@ async fn steps(run: &Run) -> Outcome {
                 };
                 ensure!(
                     promised,
-                    "workflow {} was told {told:?} of {what}, for which the server was asked {asked} times",
+                    "workflow {} got {told:?} for {what}, for which the server was asked {asked} times",
                     workflow.number
                 );
             }

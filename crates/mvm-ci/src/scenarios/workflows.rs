@@ -102,7 +102,7 @@ pub(super) async fn owner(node: &Node, id: &str) -> Outcome<Option<u64>> {
 /// The response of a workflow that has one.
 pub(super) async fn response(node: &Node, id: &str) -> Outcome<Value> {
     let path = format!("/api/v1/workflows/{id}/response");
-    let response = wait::until("the response is told", RUNS_ALLOWED, || async {
+    let response = wait::until("the response arrives", RUNS_ALLOWED, || async {
         match api::flow(node, "GET", &path, None).await {
             Ok(answer) if answer.status == 200 => Seen::Done(answer.body["response"].clone()),
             Ok(answer) => Seen::NotYet(format!("{} {}", answer.status, answer.body)),

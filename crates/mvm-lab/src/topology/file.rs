@@ -198,7 +198,7 @@ struct TopologyFile {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum MemoryWord {
-    /// What machines have in common is shared.
+    /// Machines share the memory pages that are equal.
     #[default]
     Shared,
     /// Each has its own: checkpoints are quicker.
@@ -243,7 +243,7 @@ struct SegmentTable {
     #[serde(deserialize_with = "mtu")]
     #[schemars(with = "u16", range(min = 1280))]
     mtu: Mtu,
-    /// Who is next to whom.
+    /// Which machines are linked.
     links: LinksWord,
 }
 
@@ -266,7 +266,7 @@ enum LinksWord {
 struct RegionsTable {
     /// The machines of each region, by its name.
     machines: BTreeMap<String, Vec<String>>,
-    /// How far regions are from one another; those not told are next to one another.
+    /// Round trips between regions; pairs that are not listed have no delay.
     round_trips: Vec<RoundTrip>,
 }
 

@@ -391,7 +391,7 @@ async fn freeze(
     let running = booting.ready(boot_allowed).await.map_err(Box::new)?;
     let booted_in = running.booted_in();
     if let Err(error) = running.agent().mount_shared().await {
-        tracing::debug!(%error, "a guest is frozen without the folder in common");
+        tracing::debug!(%error, "a guest is frozen without the shared directory");
     }
     settle(running.agent()).await;
     let parted = running.part().await.map_err(|(_, error)| error)?;

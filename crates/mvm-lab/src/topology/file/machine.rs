@@ -141,7 +141,7 @@ struct KnownFile {
     owner: Option<FileOwner>,
 }
 
-/// A file's content: told, or that of a host's file.
+/// A file's content: a text, or a file of the host.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[serde(expecting = "a table such as { text = \"CONTENT\" } or { host = \"FILE\" }")]
