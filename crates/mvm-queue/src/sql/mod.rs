@@ -35,7 +35,7 @@ mod upgrade;
 use std::borrow::Cow;
 
 pub use self::{
-    call::{encoded_bytes, statements},
+    call::{encoded_bytes, merged, statements},
     outcome::{interpret, outcomes, returning},
     read::{answer, select},
     schema::VERSION,

@@ -233,6 +233,7 @@ fn submit() -> Procedure {
                         WHEN {open} > 0 THEN 'dependencies'
                         ELSE {waits_for_no_other} END,
                     0, 0, 0, 0, 0, {doom});
+            SELECT RAISE(IGNORE) WHERE {IS_FREE} AND NEW.concurrency_key IS NULL AND NEW.schedule IS NULL;
             INSERT INTO dependencies (on_seq, waiting)
                 SELECT it.seq, added.seq FROM jobs AS added
                     JOIN json_each(NEW.dependencies) AS named JOIN jobs AS it ON it.id = named.value

@@ -190,3 +190,25 @@ fn each_field_reaches_the_parameter_of_its_name() {
     procedures.retain(|name| !is_called(name));
     assert_eq!(procedures, [""; 0], "no change above calls them");
 }
+
+#[test]
+fn calls_that_share_a_statement_are_the_same_calls() {
+    const ALL: &str = "SELECT arguments AS row FROM calls ORDER BY rowid";
+    for (change, call) in CALLS {
+        let command = |number| Command {
+            request: RequestId(format!("r{number}")),
+            at: UnixMillis(number),
+            change: serde_json::from_str(change).unwrap(),
+        };
+        let commands: Vec<_> = (0..11).map(command).collect();
+        let (mut one_by_one, mut together) = (listening(), listening());
+        for command in commands.chunks(1) {
+            one_by_one.transact(&sql::statements(command)).unwrap();
+        }
+        let statements = sql::statements(&commands);
+        together.transact(&statements).unwrap();
+        assert_eq!(rows(&together, ALL), rows(&one_by_one, ALL), "{change}");
+        let expected = if call.contains(" VALUES ") { 2 } else { 11 };
+        assert_eq!(statements.len(), expected, "{change}");
+    }
+}
