@@ -26,6 +26,7 @@ mod planted;
 mod rebuild;
 mod replica;
 mod restore;
+mod spare;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -36,7 +36,7 @@ const WAITING_MAX: usize = 4_096;
 /// Commands in one batch.
 const BATCH_MAX: usize = 512;
 /// So many commands do not wait for the batch before them. Smaller batches, or a third one, cost more syncs than they save time.
-const SECOND_BATCH_MIN: usize = 12;
+const SECOND_BATCH_MIN: usize = 20;
 /// What a batch takes in the log. A slow link takes an entry as a whole, so it is far below what an entry may have.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 const _: () = assert!(BATCH_BYTES_MAX >= 2 * mvm_queue::COMMAND_BYTES_MAX);
@@ -171,7 +171,21 @@ fn take_batch(gathered: &mut Vec<Write>) -> Vec<Write> {
     let rest = gathered.split_off(fit.max(1).min(gathered.len()));
     let mut batch = std::mem::replace(gathered, rest);
     batch.retain(|write| write.waiting.hand_over());
+    group(&mut batch);
     batch
+}
+
+/// Moves commands up behind the first of their kind, for [`sql::merged`]. None of them is answered yet, so any order is right.
+fn group(batch: &mut [Write]) {
+    let mut kinds = Vec::new();
+    batch.sort_by_cached_key(|write| {
+        let kind = std::mem::discriminant(&write.command.change);
+        let known = kinds.iter().position(|known| *known == kind);
+        known.unwrap_or_else(|| {
+            kinds.push(kind);
+            kinds.len() - 1
+        })
+    });
 }
 
 /// Commands that came to an end, with those who wait for it.
@@ -189,7 +203,7 @@ async fn commit(replica: &Replica, batch: Vec<Write>, metrics: &Metrics) -> Comm
         answers.push(write.answer);
         statements.extend(write.statements);
     }
-    let applied = apply(replica, &commands, statements, metrics);
+    let applied = apply(replica, &commands, sql::merged(statements), metrics);
     let committed = tokio::time::timeout(GIVE_UP_AFTER, applied).await;
     let proposals = match committed {
         Ok(Ok(proposals)) => proposals,
@@ -283,6 +297,10 @@ mod tests {
             stream: Stream::Stdout,
             bytes: vec![0; bytes],
         };
+        write_of(change)
+    }
+
+    fn write_of(change: Change) -> (Handing, Write) {
         let (handing, waiting) = handing();
         let command = Command {
             request: RequestId("request".into()),
@@ -325,6 +343,24 @@ mod tests {
         check(&[overhead(), BATCH_BYTES_MAX, overhead()], &[1, 1, 1]);
         check(&[BATCH_BYTES_MAX - overhead(), overhead()], &[2]);
         check(&[mvm_queue::COMMAND_BYTES_MAX; 9], &[8, 1]);
+    }
+
+    #[test]
+    fn commands_of_a_kind_come_together_and_keep_their_order() {
+        let job = |name: &str| JobId(name.into());
+        let resume = |name| Change::Resume { job: job(name) };
+        let cancel = |name| Change::Cancel {
+            job: job(name),
+            reason: None,
+        };
+        let changes = [resume("a"), cancel("b"), resume("c"), cancel("d")];
+        let (_handings, mut gathered): (Vec<_>, Vec<_>) = changes.map(write_of).into_iter().unzip();
+        let batch = take_batch(&mut gathered).into_iter();
+        let changes: Vec<_> = batch.map(|write| write.command.change).collect();
+        assert_eq!(
+            changes,
+            [resume("a"), resume("c"), cancel("b"), cancel("d")]
+        );
     }
 
     #[test]

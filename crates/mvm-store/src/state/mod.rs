@@ -42,6 +42,7 @@ pub(crate) use self::{
 use self::{readers::Readers, writer::Writer};
 use crate::{
     blocking::{aside, blocking, detached},
+    spare::SpareTime,
     types::{Answer, Entry, Payload, SnapshotMeta},
     write::Work,
 };
@@ -51,6 +52,8 @@ const STATEMENTS: usize = 256;
 
 /// More entries at once are applied on a thread of their own, so that a follower goes on answering its leader.
 const ENTRIES_HERE_MAX: usize = 4;
+/// Up to so many are applied in spare time. A node that gets more at once is catching up.
+const ENTRIES_SPARE_MAX: usize = 64;
 
 /// A local failure: this database lacks what the others have, and applies nothing more.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -77,6 +80,7 @@ pub(crate) struct State {
     digest: watch::Sender<Option<Digest>>,
     stuck: watch::Sender<Option<Stuck>>,
     copies: copy::Copies,
+    spare: SpareTime,
 }
 
 impl State {
@@ -105,6 +109,7 @@ impl State {
             digest: watch::Sender::default(),
             stuck: watch::Sender::default(),
             copies: copy::Copies::default(),
+            spare: SpareTime::default(),
         };
         Ok((Arc::new(state), position))
     }
@@ -246,9 +251,11 @@ impl State {
         let state = Arc::clone(self);
         let applying = move || state.apply_now(&mut writer, &entries);
         // Without a commit all of it is in memory.
-        match commits || entries_count > ENTRIES_HERE_MAX {
-            true => aside(applying).await,
-            false => blocking(applying),
+        match entries_count {
+            _ if commits => aside(applying).await,
+            ..=ENTRIES_HERE_MAX => blocking(applying),
+            count if count <= ENTRIES_SPARE_MAX => self.spare.run(applying).await,
+            _ => aside(applying).await,
         }
     }
 
