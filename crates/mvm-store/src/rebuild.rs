@@ -20,8 +20,6 @@ use crate::{
 /// The other node first copies its database.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 
-const RECEIVED: &str = "received";
-
 /// Gets the database from the first of these nodes that has one which goes with this node's log.
 #[boxed]
 pub async fn rebuild(
@@ -60,9 +58,16 @@ async fn rebuild_from(options: &Options, wire: &Arc<dyn Wire>, other: u64) -> Re
         Ok(_) => return Err("it answered something else".into()),
         Err(error) => return Err(error.to_string()),
     };
-    let path = options.folder.join(RECEIVED);
-    download(wire, options.node, other, &copy, &path, &AtomicU64::new(0)).await?;
     let folder = options.folder.clone();
+    let path = download(
+        wire,
+        options.node,
+        other,
+        &copy,
+        &folder,
+        &AtomicU64::new(0),
+    )
+    .await?;
     let placed = aside(move || {
         let position = settle(&path).map_err(|error| error.to_string())?;
         let disk = Folder::open(&folder.join("log")).map_err(|error| error.to_string())?;

@@ -16,7 +16,10 @@ use bytes::Bytes;
 use rusqlite::{Connection, backup::Backup};
 
 use super::{Position, lock};
-use crate::types::{LogId, SnapshotMeta};
+use crate::{
+    blocking::detached,
+    types::{LogId, SnapshotMeta},
+};
 
 /// What Raft hands on when it speaks of a snapshot.
 #[derive(Clone, Debug)]
@@ -94,8 +97,9 @@ impl OwnCopy {
 
 impl Drop for OwnCopy {
     fn drop(&mut self) {
-        // Where that fails, the next start does it.
-        let _ = fs::remove_file(&self.path);
+        // That takes seconds for a large file. Where it fails, the next start does it.
+        let path = std::mem::take(&mut self.path);
+        detached(move || drop(fs::remove_file(path)));
     }
 }
 

@@ -346,30 +346,44 @@ async fn a_node_that_was_away_gets_what_it_lacks_once_over_a_slow_link() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_goes_on_where_it_broke_off() {
+async fn a_copy_goes_on_where_it_broke_off_also_from_another_leader() {
     // More than the log keeps.
     const LACKS: u64 = 110_000_000;
     let cluster = Cluster::formed(3).await;
     let away = cluster.leave_behind(LACKS as usize).await;
+    sleep(Duration::from_secs(10)).await;
+    for replica in cluster.network.replicas() {
+        assert!(replica.raft().metrics().borrow().purged.is_some());
+    }
     let leader = cluster.leader().await;
-    let mut metrics = leader.raft().metrics();
-    let shortened = metrics.wait_for(|metrics| metrics.purged.is_some());
-    drop(timeout(Duration::from_secs(30), shortened).await.unwrap());
+    let folder = cluster.folder.path().join(leader.node().to_string());
+    let is_copy =
+        |file: std::fs::DirEntry| file.file_name().as_encoded_bytes().starts_with(b"copy-");
+    let mut files = std::fs::read_dir(folder).unwrap().flatten();
+    assert!(
+        !files.any(is_copy),
+        "a copy is made for a node that is away"
+    );
+
     cluster.network.limit(100_000_000 / 8);
     let before = cluster.network.carried_to(away);
     let carried = || cluster.network.carried_to(away) - before;
-    cluster.start(away).await.unwrap();
-    let most_of_it = async {
-        while carried() < LACKS * 2 / 3 {
+    let wait_carried = async |bytes| {
+        let began = Instant::now();
+        while carried() < bytes {
+            assert!(began.elapsed() < Duration::from_secs(30), "{}", carried());
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(Duration::from_secs(30), most_of_it).await.unwrap();
+    cluster.start(away).await.unwrap();
+    wait_carried(LACKS / 3).await;
     cluster.network.cut(leader.node(), away);
     cluster.network.cut(away, leader.node());
     sleep(Duration::from_secs(15)).await;
-    assert_ne!(cluster.counted(away).await, Some(1));
     cluster.network.heal();
+    wait_carried(LACKS * 2 / 3).await;
+    assert_ne!(cluster.counted(away).await, Some(1));
+    cluster.kill(leader.node()).await;
     cluster.wait_count(away, 1).await;
     assert!(carried() < LACKS * 11 / 10, "{} bytes", carried());
 }

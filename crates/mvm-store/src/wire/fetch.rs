@@ -1,7 +1,11 @@
 //! Getting a copy of another node's database, a piece at a time. Where the way breaks off, it goes on with the next piece.
+//!
+//! A new leader offers another copy. Nodes that applied the same entries have mostly the same pages, so of that one only the pieces
+//! are sent that differ from what has come so far.
 
 use std::{
     fs::{self, File},
+    io,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::{
@@ -11,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::{task::JoinSet, time::Instant};
 
@@ -29,8 +34,10 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(20);
 const SILENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Where copies are put, whole or not.
+/// Where a copy is put when it is whole.
 const RECEIVED: &str = "received";
+/// Where it is until then. As all copies, it is removed when the database is opened.
+const PARTIAL: &str = "copy-partial";
 
 /// The copy that this node is fetching for its leader.
 #[derive(Debug)]
@@ -81,7 +88,7 @@ impl Fetching {
         }
         let (ended, bytes) = (Arc::<Mutex<_>>::default(), Arc::<AtomicU64>::default());
         let mut task = JoinSet::new();
-        let path = self.folder.join(RECEIVED);
+        let folder = self.folder.clone();
         let (wire, raft, node) = (Arc::clone(&self.wire), raft.clone(), self.node);
         let (number, told, count) = (copy.number, Arc::clone(&ended), Arc::clone(&bytes));
         // Another one was under way, if any, and must not write any more.
@@ -94,7 +101,7 @@ impl Fetching {
                 "fetching the database from the leader"
             );
             let installed = async {
-                download(&wire, node, leader, &copy, &path, &count).await?;
+                let path = download(&wire, node, leader, &copy, &folder, &count).await?;
                 install(&raft, vote, path, number).await
             };
             let ended = match installed.await {
@@ -142,40 +149,68 @@ async fn install(raft: &Raft, vote: Vote, path: PathBuf, number: u64) -> Result<
     }
 }
 
-/// Gets a copy whole, and makes sure that it is what the other node has.
+/// Gets a copy whole into a folder, makes sure that it is what the other node has, and returns its file.
 pub(crate) async fn download(
     wire: &Arc<dyn Wire>,
     node: u64,
     from: u64,
     copy: &CopyInfo,
-    path: &Path,
+    folder: &Path,
     bytes: &AtomicU64,
-) -> Result<(), String> {
-    for beside in ["", "-wal", "-shm"] {
-        let name = format!("{}{beside}", path.display());
-        // Most often there is nothing to remove.
-        let _ = fs::remove_file(name);
-    }
-    let file = File::create(path).map_err(|error| error.to_string())?;
+) -> Result<PathBuf, String> {
+    let failed = |error: io::Error| error.to_string();
+    let (partial, received) = (folder.join(PARTIAL), folder.join(RECEIVED));
+    let mut options = File::options();
+    let file = options.read(true).write(true).create(true).open(&partial);
+    let file = Arc::new(file.map_err(failed)?);
     let offsets = (0..copy.bytes.div_ceil(PIECE_BYTES)).map(|piece| piece * PIECE_BYTES);
-    let pieces = stream::iter(offsets).map(|offset| piece(wire, node, from, copy, offset));
-    let written = pieces
-        .buffered(PIECES)
-        .try_for_each(async |(offset, piece)| {
-            bytes.store(offset, Ordering::Relaxed);
-            file.write_all_at(&piece, offset)
-                .map_err(|error| error.to_string())
-        });
-    written.await?;
-    let found = aside({
-        let path = path.to_owned();
-        move || hashed(&path)
+    let pieces = stream::iter(offsets).map(|offset| {
+        let file = Arc::clone(&file);
+        async move {
+            let length = PIECE_BYTES.min(copy.bytes - offset);
+            let (file, has) = aside(move || {
+                let has = hash_at(&file, offset, length);
+                (file, has)
+            })
+            .await;
+            let asked = || Request::Piece {
+                copy: copy.number,
+                offset,
+                has,
+            };
+            let piece = piece(wire, node, from, asked).await?;
+            let written = aside(move || file.write_all_at(&piece, offset)).await;
+            written.map(|()| offset).map_err(failed)
+        }
     });
-    match found.await {
-        Ok((hash, _)) if hash == copy.hash => Ok(()),
-        Ok(_) => Err("the copy is not what the other node has".into()),
-        Err(error) => Err(error.to_string()),
+    let counted = pieces
+        .buffered(PIECES)
+        .map_ok(|offset| bytes.store(offset, Ordering::Relaxed));
+    counted.try_collect::<()>().await?;
+    let found = aside({
+        let (partial, length) = (partial.clone(), copy.bytes);
+        move || {
+            file.set_len(length)
+                .and_then(|()| file.sync_all())
+                .and_then(|()| hashed(&partial))
+        }
+    });
+    if found.await.map_err(failed)?.0 != copy.hash {
+        return Err("the copy is not what the other node has".into());
     }
+    for beside in ["-wal", "-shm"] {
+        // Most often there is nothing to remove.
+        let _ = fs::remove_file(folder.join(format!("{RECEIVED}{beside}")));
+    }
+    fs::rename(partial, &received).map_err(failed)?;
+    Ok(received)
+}
+
+/// The hash of a piece of a file, if the file reaches so far.
+fn hash_at(file: &File, offset: u64, length: u64) -> Option<[u8; 32]> {
+    let mut piece = vec![0; usize::try_from(length).ok()?];
+    file.read_exact_at(&mut piece, offset).ok()?;
+    Some(blake3::hash(&piece).into())
 }
 
 /// Asks until there is an answer.
@@ -183,24 +218,17 @@ async fn piece(
     wire: &Arc<dyn Wire>,
     node: u64,
     from: u64,
-    copy: &CopyInfo,
-    offset: u64,
-) -> Result<(u64, bytes::Bytes), String> {
-    let expected = PIECE_BYTES.min(copy.bytes - offset);
+    asked: impl Fn() -> Request,
+) -> Result<Bytes, String> {
     let began = Instant::now();
     loop {
         let envelope = Envelope {
             from: node,
             to: None,
-            asked: Request::Piece {
-                copy: copy.number,
-                offset,
-            },
+            asked: asked(),
         };
         match ask(wire, from, envelope, PIECE_TIMEOUT).await {
-            Ok(Response::Piece(piece)) if piece.len() as u64 == expected => {
-                return Ok((offset, piece));
-            }
+            Ok(Response::Piece(piece)) => return Ok(piece),
             Ok(_) => return Err(format!("node {from} does not keep the copy any more")),
             Err(error) if began.elapsed() > SILENCE => return Err(error.to_string()),
             Err(_) => tokio::time::sleep(PAUSE).await,

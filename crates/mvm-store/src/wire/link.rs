@@ -416,7 +416,7 @@ impl Link {
             move || copy.make()
         }));
         let mut made = None;
-        let mut heard = Instant::now();
+        let (mut heard, mut is_there) = (Instant::now(), false);
         let mut next = Instant::now();
         loop {
             if self.links.log.hang().is_long() {
@@ -442,17 +442,15 @@ impl Link {
                 Ok(Response::Fetch(Progress::Failed(detail))) => {
                     return Err(NoAnswer::NotSent(detail));
                 }
-                Ok(_) => heard = Instant::now(),
+                Ok(_) => (heard, is_there) = (Instant::now(), true),
                 Err(error) if heard.elapsed() > FETCHING_SILENCE => return Err(error),
                 Err(_) => {}
             }
-            match made {
-                Some(_) => sleep_until(next).await,
-                None => {
-                    if let Ok(done) = timeout_at(next, &mut making).await {
-                        made = Some(done.map_err(NoAnswer::NotSent)?);
-                    }
-                }
+            // A node may be away for days, and the database is not copied for it every minute.
+            if made.is_some() || !is_there {
+                sleep_until(next).await;
+            } else if let Ok(done) = timeout_at(next, &mut making).await {
+                made = Some(done.map_err(NoAnswer::NotSent)?);
             }
             next = next.max(Instant::now());
         }

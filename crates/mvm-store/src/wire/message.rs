@@ -30,8 +30,12 @@ pub(crate) enum Request {
     Vote(VoteRequest<u64>),
     /// To fetch a copy of the sender's database, and to say how far it is.
     Fetch { vote: Vote, copy: CopyInfo },
-    /// For a piece of the receiver's copy.
-    Piece { copy: u64, offset: u64 },
+    /// For a piece of the receiver's copy. The answer is empty if the piece has the hash of what the sender `has`.
+    Piece {
+        copy: u64,
+        offset: u64,
+        has: Option<[u8; 32]>,
+    },
     /// For a copy of the receiver's database.
     Copy,
     /// To make the sender, which has this incarnation, a member. Only a leader can.
@@ -103,10 +107,11 @@ impl Envelope {
                 put_vote(&mut out, vote);
                 put_copy(&mut out, copy);
             }
-            Request::Piece { copy, offset } => {
+            Request::Piece { copy, offset, has } => {
                 out.put_u8(PIECE);
                 out.put_u64_le(*copy);
                 out.put_u64_le(*offset);
+                out.put_slice(has.as_ref().map_or(&[], |hash| hash));
             }
             Request::Copy => out.put_u8(COPY),
             Request::Admit { incarnation } => {
@@ -148,6 +153,7 @@ impl Envelope {
             PIECE => Request::Piece {
                 copy: from.try_get_u64_le()?,
                 offset: from.try_get_u64_le()?,
+                has: from.first_chunk().copied(),
             },
             COPY => Request::Copy,
             ADMIT => Request::Admit {

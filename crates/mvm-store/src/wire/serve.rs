@@ -65,10 +65,19 @@ impl Replica {
                     }
                 }
             }
-            Request::Piece { copy, offset } => {
+            Request::Piece { copy, offset, has } => {
                 let kept = self.state().copy_numbered(copy);
                 let kept = kept.ok_or_else(|| format!("there is no copy {copy}"))?;
-                let read = aside(move || kept.read(offset, PIECE_BYTES)).await;
+                let is_known =
+                    move |piece: &Bytes| has.is_some_and(|has| blake3::hash(piece) == has);
+                let unless_known = move |piece| {
+                    if is_known(&piece) {
+                        Bytes::new()
+                    } else {
+                        piece
+                    }
+                };
+                let read = aside(move || kept.read(offset, PIECE_BYTES).map(unless_known)).await;
                 Response::Piece(read.map_err(|error| error.to_string())?)
             }
             Request::Copy => Response::Copy(self.lend_copy().await?),
