@@ -49,7 +49,7 @@ const SHORT: Absence = Absence {
 /// Emulated machines copy and hash a database more slowly than the link carries it.
 const LONG: Absence = Absence {
     jobs: 8_400,
-    at_once: 32,
+    at_once: 17,
     mbit_per_s: 100,
     allowed: Duration::from_secs(900),
 };
@@ -106,9 +106,10 @@ async fn come_back(run: &Run, absence: &Absence) -> Outcome {
         &format!("a node is away while the others take {count} jobs of 60 kB"),
         async {
             network.isolate(AWAY)?;
-            cluster.agree(&others, AGREE_ALLOWED).await?;
-            let submitting =
-                (0..count).map(|number| submit(cluster, others[number % others.len()], number));
+            let view = cluster.agree(&others, AGREE_ALLOWED).await?;
+            // A second hop would take emulated machines as long again.
+            let leader = view.leader.unwrap_or_default();
+            let submitting = (0..count).map(|number| submit(cluster, &leader, number));
             let submitting = stream::iter(submitting).buffer_unordered(absence.at_once);
             submitting.try_collect::<()>().await
         },

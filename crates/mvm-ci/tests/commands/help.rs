@@ -246,13 +246,14 @@ fn help_tells_every_flag() {
                          standard input
 
             Options:
-                  --model <MODEL>          What the system is to be [possible values: register, kv, set, queue,
-                                           lock, bank, append]
-                  --consistency <PROMISE>  What it promises; only append and set know less than the strongest
-                                           [default: linearizable] [possible values: linearizable, serializable,
+                  --model <MODEL>          The model to check the history against [possible values: register,
+                                           kv, set, queue, lock, bank, append]
+                  --consistency <PROMISE>  What the system promises; append and set take every level, bank all
+                                           but read-committed, the others only linearizable [default:
+                                           linearizable] [possible values: linearizable, serializable,
                                            snapshot-isolation, read-committed]
                   --at-least-once          Lets a queue deliver an element more than once
-                  --allow-negative         Lets an account have less than nothing
+                  --allow-negative         Allows negative balances
                   --limit <DURATION>       How long the check may take; then the verdict is unknown [default:
                                            60s]
                   --json                   Writes the verdict to standard output as JSON
@@ -263,7 +264,7 @@ fn help_tells_every_flag() {
                 1  invalid: no correct system answers so
                 2  usage: an error in the command line, or a history that cannot be read or does not fit the
                 model
-                3  unknown: a limit ended the check
+                3  unknown: a limit ended the check, or the history cannot tell; the output says why
             exit 0
         "#]],
     );
