@@ -32,12 +32,12 @@ pub enum MachineState {
     AgentUp,
     /// Its processors are stopped, and its clocks.
     Paused,
-    /// It is stopped from outside, and its clocks go on.
-    Hanging,
     /// It was killed.
     Crashed,
     /// It powered off.
     Off,
+    /// It is stopped from outside, and its clocks go on.
+    Hanging,
 }
 
 /// How a machine came up.

@@ -10,8 +10,6 @@ pub enum Requirement {
     Qemu,
     /// How machines are executed: hardware virtualisation or emulation.
     Accelerator,
-    /// Whether machines can be frozen: saved, and resumed from there.
-    Freezing,
     /// A kernel for the guests.
     Kernel,
     /// The maker of the machines' data disks.
@@ -32,6 +30,8 @@ pub enum Requirement {
     JobIsolation,
     /// The programs that build Debian images.
     DebianImages,
+    /// Whether machines can be frozen: saved, and resumed from there.
+    Freezing,
 }
 
 impl Requirement {
