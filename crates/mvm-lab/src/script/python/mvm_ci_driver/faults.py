@@ -1,7 +1,9 @@
 """Faults of one machine: its clock, its disks, and what every fault returns."""
 
+from __future__ import annotations
+
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Optional, Tuple, Union
+from typing import TYPE_CHECKING, Any
 
 from mvm_ci_driver.duration import Duration, seconds
 
@@ -12,15 +14,15 @@ if TYPE_CHECKING:
 class Fault:
     """A fault that was made. It stays, unless it is made by a `with` statement, at whose end it is put back."""
 
-    def __init__(self, machine: "Machine", what: str, was: Any) -> None:
+    def __init__(self, machine: Machine, what: str, was: Any) -> None:
         self._machine = machine
         self._what = what
         self._was = was
 
-    def __enter__(self) -> "Fault":
+    def __enter__(self) -> Fault:  # noqa: PYI034 (`Self` needs Python 3.11)
         return self
 
-    def __exit__(self, *_error: Any) -> None:
+    def __exit__(self, *_error: object) -> None:
         self._machine._tell("put_back", was=self._was)
 
     def __repr__(self) -> str:
@@ -30,10 +32,10 @@ class Fault:
 class Clock:
     """A machine's wall clock, which can be made wrong. Changes add up, and stay when the machine is started again."""
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
-    def jump(self, by: Union[int, float, timedelta]) -> Fault:
+    def jump(self, by: float | timedelta) -> Fault:
         """Has the clock jump, ahead or back; monotonic clocks do not notice."""
         return self._machine._fault(f"clock jumped by {by}", jump={"seconds": signed(by)})
 
@@ -41,7 +43,7 @@ class Clock:
         """Has the clock run too fast by so many millionths, or too slow; the monotonic clock, too."""
         return self._machine._fault(f"clock drifts by {ppm} ppm", drift={"ppm": ppm})
 
-    def strobe(self, by: Union[int, float, timedelta], every: Duration) -> Fault:
+    def strobe(self, by: float | timedelta, every: Duration) -> Fault:
         """Has the clock jump now, back after a while, and so on."""
         strobe = {"seconds": signed(by), "every": seconds(every)}
         return self._machine._fault(f"clock jumps by {by} and back every {every}", strobe=strobe)
@@ -58,12 +60,12 @@ class Clock:
 class Disk:
     """A disk of a machine that can fail. Each method changes one aspect, and what is wrong stays across crashes."""
 
-    def __init__(self, machine: "Machine", name: str) -> None:
+    def __init__(self, machine: Machine, name: str) -> None:
         self._machine = machine
         self._name = name
 
     def errors(
-        self, read: float = 0, write: float = 0, flush: float = 0, bytes: Optional[Tuple[int, int]] = None
+        self, read: float = 0, write: float = 0, flush: float = 0, bytes: tuple[int, int] | None = None
     ) -> Fault:
         """Has requests fail with an I/O error, each so likely, from 0 to 1, in place of those that failed before; with
         `bytes=(start, end)` only reads and writes that touch this part of the disk."""
@@ -98,6 +100,6 @@ class Disk:
         return self._machine._fault(f"disk {self._name}: {what}", disk=[self._name, verb])
 
 
-def signed(duration: Union[int, float, timedelta]) -> float:
+def signed(duration: float | timedelta) -> float:
     """A duration in seconds that may be less than 0."""
     return duration.total_seconds() if isinstance(duration, timedelta) else duration

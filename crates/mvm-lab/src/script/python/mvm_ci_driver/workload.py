@@ -1,6 +1,8 @@
 """The workload of the topology: clients that work while faults happen, and a verdict on what they saw."""
 
-from typing import Any, Dict, List, Optional
+from __future__ import annotations
+
+from typing import Any
 
 from mvm_ci_driver.duration import Duration, seconds
 from mvm_ci_driver.engine import Engine
@@ -12,11 +14,11 @@ class Workload:
 
     def run(
         self,
-        kind: Optional[str] = None,
-        faults: Optional[List[str]] = None,
-        time: Optional[Duration] = None,
-        clients: Optional[int] = None,
-    ) -> Dict[str, Any]:
+        kind: str | None = None,
+        faults: list[str] | None = None,
+        time: Duration | None = None,
+        clients: int | None = None,
+    ) -> dict[str, Any]:
         """Runs the workload on the machines, and returns what was counted.
 
         What is not given is as the topology says, and flags of the command line win. A broken promise is a failed assertion.
@@ -24,5 +26,5 @@ class Workload:
         """
         asked = {"kind": kind, "faults": faults, "seconds": seconds(time), "clients": clients}
         given = {name: value for name, value in asked.items() if value is not None}
-        told: Dict[str, Any] = self._engine.wait("workload", given)
+        told: dict[str, Any] = self._engine.wait("workload", given)
         return told
