@@ -54,6 +54,14 @@ struct Cluster {
     broken: Mutex<Option<String>>,
 }
 
+/// Gives the statements that drop what never runs here: clients only submit and cancel, without concurrency keys. Each connection
+/// parses all procedures of a database, which would take a third of a run.
+const DROP_UNUSED: &str = "
+    SELECT group_concat(format('DROP %s %s', type, name), ';') FROM sqlite_schema
+    WHERE name GLOB 'jobs_key_*' AND type = 'trigger'
+       OR name = 'admit'
+       OR name GLOB 'call_*' AND type = 'view' AND name NOT GLOB 'call_submit*' AND name NOT GLOB 'call_cancel*'";
+
 /// A database with the queue's tables, which all nodes begin with.
 fn template(folder: &Path) -> PathBuf {
     let path = folder.join("template.db");
@@ -61,6 +69,8 @@ fn template(folder: &Path) -> PathBuf {
     for statement in sql::upgrade(0) {
         connection.execute_batch(&statement.sql).unwrap();
     }
+    let unused = connection.query_row(DROP_UNUSED, (), |row| row.get::<_, String>(0));
+    connection.execute_batch(&unused.unwrap()).unwrap();
     // Shows what is applied twice, which the queue itself does not mind.
     let count =
         "CREATE TABLE applied (number INTEGER NOT NULL) STRICT; INSERT INTO applied VALUES (0)";
@@ -76,6 +86,9 @@ fn template(folder: &Path) -> PathBuf {
     };
     Position::read(&connection).unwrap();
     position.write(&connection).unwrap();
+    // Less is written, and a full disk is met sooner.
+    let small_pages = "PRAGMA page_size = 1024; VACUUM";
+    connection.execute_batch(small_pages).unwrap();
     path
 }
 
@@ -153,8 +166,7 @@ impl Cluster {
     fn note_database(&self, node: u64) {
         let store = self.folder.join(node.to_string());
         let noted = store.join("noted");
-        let _ = fs::remove_dir_all(&noted);
-        fs::create_dir(&noted).unwrap();
+        fs::create_dir_all(&noted).unwrap();
         for file in fs::read_dir(&store).unwrap().map(|file| file.unwrap()) {
             let name = file.file_name().into_string().unwrap();
             if name.ends_with(".db") || name.ends_with("-wal") {
@@ -176,7 +188,7 @@ impl Cluster {
             .unwrap()
             .map(|file| file.unwrap())
         {
-            fs::copy(file.path(), store.join(file.file_name())).unwrap();
+            fs::rename(file.path(), store.join(file.file_name())).unwrap();
         }
     }
 
@@ -298,18 +310,22 @@ impl Cluster {
     async fn trouble(&self, nodes: &mut BTreeMap<u64, JoinSet<()>>, me: &Arc<Self>) {
         let below = |bound| self.network.below(bound);
         while self.began.elapsed() < TROUBLE {
+            let (node, misfortune) = (u64::from(1 + below(NODES as u32)), below(10));
+            let loses_power = misfortune <= 2 && below(2) == 0;
+            if loses_power {
+                self.note_database(node);
+            }
             sleep(Duration::from_millis(u64::from(100 + below(500)))).await;
-            let node = u64::from(1 + below(NODES as u32));
-            match below(10) {
+            match misfortune {
                 0..=2 => {
                     // Without a word, in the midst of whatever it does.
                     nodes.remove(&node);
                     if let Some(replica) = self.network.leave(node) {
                         replica.state().kill();
                     }
-                    match below(2) {
-                        0 => self.disks[&node].crash(None::<fn() -> bool>),
-                        _ => self.lose_power(node),
+                    match loses_power {
+                        true => self.lose_power(node),
+                        false => self.disks[&node].crash(None::<fn() -> bool>),
                     }
                     sleep(Duration::from_millis(u64::from(below(1_000)))).await;
                     start(nodes, me, node);
@@ -368,9 +384,6 @@ impl Cluster {
             if below(2) == 0 {
                 self.network.heal();
             }
-            let up = self.network.replicas();
-            up.iter()
-                .for_each(|replica| self.note_database(replica.node()));
         }
         self.network.heal();
     }
@@ -467,7 +480,6 @@ fn run(seed: u64, folder: &Path, template: &Path) -> Result<(), String> {
         while cluster.network.replicas().len() < NODES as usize {
             sleep(Duration::from_millis(1)).await;
         }
-        (1..=NODES).for_each(|node| cluster.note_database(node));
         let plan = Plan {
             seed,
             nodes: NODES,
@@ -507,7 +519,7 @@ fn run(seed: u64, folder: &Path, template: &Path) -> Result<(), String> {
     ran
 }
 
-/// Runs seeds in two threads, until one of them fails.
+/// Runs seeds on all processors, until one of them fails.
 fn search(seeds: std::ops::Range<u64>, bug: Option<Bug>) -> Option<String> {
     crate::tune();
     // In memory where there is such a place: nothing here has to outlive the host.
@@ -518,17 +530,17 @@ fn search(seeds: std::ops::Range<u64>, bug: Option<Bug>) -> Option<String> {
     };
     let template = template(folder.path());
     let found = Mutex::new(None);
+    let seeds = Mutex::new(seeds);
+    let next = || seeds.lock().unwrap().next();
     std::thread::scope(|scope| {
-        for part in 0..2 {
-            let (seeds, found, folder, template) =
-                (seeds.clone(), &found, folder.path(), &template);
-            scope.spawn(move || {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
                 planted::plant(bug);
-                for seed in seeds.filter(|seed| seed % 2 == part) {
+                while let Some(seed) = next() {
                     if found.lock().unwrap().is_some() {
                         return;
                     }
-                    if let Err(problem) = run(seed, folder, template) {
+                    if let Err(problem) = run(seed, folder.path(), &template) {
                         *found.lock().unwrap() = Some(format!("seed {seed}: {problem}"));
                     }
                 }
