@@ -1,12 +1,20 @@
 //! Waiting for a condition, with a bound and the last observation.
 
-use std::{
-    future::Future,
-    time::{Duration, Instant},
-};
+use std::{future::Future, time::Duration};
 
-/// How often conditions are polled.
+use tokio::time::{Instant, sleep};
+
+/// How often conditions are polled that are quick to look at.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest pause between two looks, which is the NixOS test driver's only one.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The pause after a look that took so long. An emulated machine has a slow processor, and looking must leave most of it to the
+/// work that is waited for. A long pause does not use up the time that is `left` for the last look.
+pub(crate) fn pause(look: Duration, left: Duration) -> Duration {
+    let wanted = (2 * look).min(left.saturating_sub(2 * look));
+    wanted.clamp(POLL_INTERVAL, PAUSE_MAX)
+}
 
 /// What a condition found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,11 +57,13 @@ where
     let mut observation = "no answer to the first look".to_owned();
     let polling = async {
         loop {
+            let looking = Instant::now();
             match probe().await {
                 Seen::Done(result) => return result,
                 Seen::NotYet(seen) => observation = seen,
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let left = allowed.saturating_sub(started.elapsed());
+            sleep(pause(looking.elapsed(), left)).await;
         }
     };
     match tokio::time::timeout(allowed, polling).await {
@@ -84,6 +94,22 @@ mod tests {
             async move { seen }
         });
         assert_eq!(result.await.unwrap(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_looks_are_rare() {
+        for (look_ms, expected) in [(0, 120), (200, 21), (3_000, 4)] {
+            let mut looks = 0;
+            let waited = until::<(), _>("rain", Duration::from_millis(11_950), || {
+                looks += 1;
+                async move {
+                    sleep(Duration::from_millis(look_ms)).await;
+                    Seen::NotYet("sun".into())
+                }
+            });
+            assert!(waited.await.is_err());
+            assert_eq!(looks, expected, "with looks of {look_ms} ms");
+        }
     }
 
     #[tokio::test(start_paused = true)]

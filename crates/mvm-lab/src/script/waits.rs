@@ -50,11 +50,13 @@ impl Session<'_> {
                 true => allowed.saturating_sub(began.elapsed()).max(TRY_ALLOWED),
                 false => allowed.max(TRY_ALLOWED),
             };
+            let looking = Instant::now();
             let ended = self.run_command(node, &command, Some(each)).await?;
             if (ended.status == 0) == succeeds {
                 break ended;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let left = allowed.saturating_sub(began.elapsed());
+            tokio::time::sleep(wait::pause(looking.elapsed(), left)).await;
             let elapsed = began.elapsed();
             if elapsed >= allowed {
                 return Err(Refusal::from(WaitError {
