@@ -122,7 +122,10 @@ fn a_package_that_does_not_exist_is_named() {
     let output = command.current_dir(folder.path()).output().unwrap();
     let told = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(4), "{told}");
-    assert!(told.contains("ngnix"), "{told}");
+    assert!(told.contains("could not install ngnix"), "{told}");
+    let logged = String::from_utf8_lossy(&output.stderr);
+    let has = |phase: &str| logged.contains(&format!("building the Debian image: {phase}"));
+    assert!(has("downloading") && !has("installing"), "{logged}");
 }
 
 /// Runs the command `$@` with so much room in a folder, and tells last what is left there.

@@ -148,6 +148,11 @@ async fn steps(run: &Run) -> Outcome {
     let is_unknown = unit.active_state == "inactive" && unit.properties["LoadState"] == "not-found";
     ensure!(is_unknown, "{unit:?}");
 
+    // Of the first packages and of later ones.
+    let documents = "find /usr/share/doc /usr/share/man /usr/share/locale -type f";
+    let documents = nodes[0].succeed(documents).await?;
+    ensure!(documents.is_empty(), "the image has {documents}");
+
     let own = nodes[1];
     own.wait_until_succeeds("systemctl is-active own.service", ALLOWED)
         .await?;

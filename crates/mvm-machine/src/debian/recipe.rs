@@ -67,6 +67,10 @@ const LEFT_OUT: &[&str] = &[
     "/usr/share/locale/*",
     "/usr/share/man/*",
 ];
+/// Where mmdebstrap keeps the options for dpkg.
+const DPKG_OPTIONS: &str = "/etc/dpkg/dpkg.cfg.d/99mmdebstrap";
+/// Matches apt's complaints of a package that it cannot get. mmdebstrap prints hooks, so this must not read as one of them.
+const UNKNOWN_PACKAGE: &str = "^E: (Unable to locate package|Package .* has no installation)";
 /// apt 2.6 waits for ever when a download fails that it means to try again later: on a full disk, for one.
 const RETRY_AT_ONCE: &str = "Acquire::Retries::Delay \"false\";";
 /// What would disturb a test by its own timetable, keep randomness that siblings share, or wait on a terminal for nobody.
@@ -154,8 +158,10 @@ impl<'a> Recipe<'a> {
     ) -> Vec<String> {
         let include: Vec<&str> = self.all_packages().collect();
         let mut arguments = vec![format!("--mode={mode}"), "--variant=minbase".to_owned()];
-        let left_out = LEFT_OUT.iter().map(|path| format!("path-exclude={path}"));
-        arguments.extend(left_out.map(|option| format!("--dpkgopt={option}")));
+        if !self.packages.is_empty() {
+            arguments.push(format!("--extract-hook={}", look_up(&self.packages)));
+        }
+        arguments.push(format!("--extract-hook={}", leave_out()));
         // A build that does not end leaves nothing: there is nothing to be safe on a disk.
         arguments.push("--dpkgopt=force-unsafe-io".to_owned());
         arguments.push(format!("--customize-hook={}", hook(script)));
@@ -280,6 +286,25 @@ find \"$root/var/log\" -type f -delete
 ",
         masked.join("\n")
     )
+}
+
+/// A hook that fails if apt does not know one of the packages, before anything is installed.
+fn look_up(packages: &[&str]) -> String {
+    let names: Vec<String> = packages.iter().map(Path::new).map(quoted).collect();
+    format!(
+        "! APT_CONFIG=${{MMDEBSTRAP_APT_CONFIG:?}} apt-get --simulate install {} 2>&1 \
+         | grep -E '{UNKNOWN_PACKAGE}' >&2",
+        names.join(" ")
+    )
+}
+
+/// A hook that removes [`LEFT_OUT`] from the first packages, and has dpkg leave it out of all others. If mmdebstrap knew of it,
+/// it would start Python for each of the first packages, which takes a fifth of a build.
+fn leave_out() -> String {
+    let each = LEFT_OUT.iter().map(|path| {
+        format!("rm -rf \"${{1:?}}\"{path} && echo 'path-exclude={path}' >>\"$1\"{DPKG_OPTIONS}")
+    });
+    each.collect::<Vec<_>>().join(" && ")
 }
 
 /// Has a script called with the root.
