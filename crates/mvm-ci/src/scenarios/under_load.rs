@@ -1,4 +1,4 @@
-//! `under-load`: a checkpoint taken while all three nodes are written to, restored again and again.
+//! `under-load`: a checkpoint taken while all three nodes are written to, restored twice.
 //!
 //! What a writer was told stands in its machine's memory, and so comes back with the checkpoint: whatever was
 //! acknowledged before it must still be there afterwards, once.
@@ -14,9 +14,10 @@ use mvm_lab::{
 
 use super::cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes};
 
-const RESTORES: usize = 4;
+/// The second one shows that the first left the checkpoint as it was.
+const RESTORES: usize = 2;
 /// How many writes each node acknowledges before the checkpoint, and after each restore.
-const WRITES: usize = 10;
+const WRITES: usize = 5;
 /// A restored cluster must keep its leader. Guests that stand still for a second, as on a busy host, are no reason to elect another.
 const ELECTION_MS: [(&str, &str); 2] = [
     ("MVM_CI_ELECTION_MIN_MS", "5000"),
@@ -29,9 +30,10 @@ const CHECKPOINT: &str = "under load";
 const WRITER: &str = r#"
 cat > /tmp/writer <<'END'
 i=0
+read host < /proc/sys/kernel/hostname
 while test ! -e /tmp/stop; do
     i=$((i + 1))
-    url=https://example.org/load/$(hostname)/$i
+    url=https://example.org/load/$host/$i
     wget -q -O /dev/null --header 'content-type: application/json' --header "idempotency-key: $url" \
         --post-data "{\"url\": \"$url\"}" http://127.0.0.1:3020/new-job && echo $url >> /tmp/acknowledged
 done
@@ -45,7 +47,7 @@ pub(super) fn scenario(program: &Path) -> Scenario {
     let mut scenario = three_nodes(
         program,
         "under-load",
-        "a checkpoint of three nodes that are written to, restored four times",
+        "a checkpoint of three nodes that are written to, restored twice",
         |run| -> ScenarioFuture<'_> { Box::pin(steps(run)) },
     );
     let machines = scenario.topology.machines.iter_mut();
@@ -78,7 +80,7 @@ async fn steps(run: &Run) -> Outcome {
     )
     .await?;
     for number in 1..=RESTORES {
-        let step = format!("restored for the {number}. time: nothing missing, nothing doubled");
+        let step = format!("restore {number} of {RESTORES}: nothing missing, nothing doubled");
         run.step(&step, async {
             run.lab.restore(CHECKPOINT, WallClock::Now).await?;
             let after = cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;

@@ -11,7 +11,7 @@ use std::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mvm_lab::{
     ensure,
-    scenario::{Outcome, Run, Scenario, ScenarioFuture},
+    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     service::ServiceSpec,
     topology::MachineConfig,
     wait::{self, Seen},
@@ -19,6 +19,7 @@ use mvm_lab::{
 use serde_json::json;
 
 use super::{
+    api,
     cluster_nodes::{AGREE_ALLOWED, Cluster, LEASE, three_with_workers},
     workflows::{self, RUNS_ALLOWED},
 };
@@ -169,10 +170,14 @@ async fn steps(run: &Run) -> Outcome {
 /// The node that runs most of these, and how many.
 async fn owners(cluster: &Cluster<'_>, ids: &[String]) -> Outcome<(String, usize)> {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
-    for id in ids {
-        if let Some(owner) = workflows::owner(cluster.node(DIES), id).await? {
-            *counts.entry(owner).or_default() += 1;
-        }
+    // In one request: the workflows go on meanwhile, and are to be half way.
+    let path = "/api/v1/jobs?limit=500&consistency=local";
+    let listed = api::get(cluster.node(DIES), path).await;
+    let listed = listed.map_err(|error| Failure::broken(error.to_string()))?;
+    let jobs = listed.body["jobs"].as_array().into_iter().flatten();
+    let ours = jobs.filter(|job| ids.iter().any(|id| job["id"] == id.as_str()));
+    for owner in ours.filter_map(|job| job["claimed_on"].as_u64()) {
+        *counts.entry(owner).or_default() += 1;
     }
     let most = counts.into_iter().max_by_key(|(_, count)| *count);
     let (owner, count) = most.unwrap_or((cluster.id_of(DIES), 0));

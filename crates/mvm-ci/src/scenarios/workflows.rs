@@ -1,6 +1,6 @@
 //! Workflows as scenarios use them: by a node's interface for them, from the host.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mvm_lab::{
     node::Node,
@@ -78,18 +78,20 @@ pub(super) async fn shown(node: &Node, id: &str) -> Result<Value, String> {
 
 /// Waits until all of these have completed, as a node says.
 pub(super) async fn all_complete(node: &Node, ids: &[String]) -> Outcome {
-    let condition = format!("all {} workflows complete", ids.len());
-    let complete = wait::until(&condition, RUNS_ALLOWED, || async {
-        for (place, id) in ids.iter().enumerate() {
+    let began = Instant::now();
+    for (id, number) in ids.iter().zip(1..) {
+        let condition = format!("workflow {number} of {} complete", ids.len());
+        let left = RUNS_ALLOWED.saturating_sub(began.elapsed());
+        let complete = wait::until(&condition, left, || async {
             match shown(node, id).await {
-                Ok(shown) if shown["state"] == "completed" => {}
-                Ok(shown) => return Seen::NotYet(format!("{place} did; then {shown}")),
-                Err(seen) => return Seen::NotYet(format!("{id}: {seen}")),
+                Ok(shown) if shown["state"] == "completed" => Seen::Done(()),
+                Ok(shown) => Seen::NotYet(shown.to_string()),
+                Err(seen) => Seen::NotYet(format!("{id}: {seen}")),
             }
-        }
-        Seen::Done(())
-    });
-    Ok(complete.await?)
+        });
+        complete.await?;
+    }
+    Ok(())
 }
 
 /// The node that has a workflow, or had it last; nothing before the first.

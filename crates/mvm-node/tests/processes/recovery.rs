@@ -60,7 +60,7 @@ fn wait_failure_counted(cluster: &Cluster, node: usize) {
         let metrics = get(cluster.address(node), "/metrics").map_err(|error| error.to_string())?;
         let metrics = Exposition::prometheus(&metrics.text())?;
         match metrics.sum("mvm_ci_store_failures_total", &[]) {
-            0.0 => Err("there is none".to_owned()),
+            0.0 => Err("the count is still 0".to_owned()),
             _ => Ok(()),
         }
     });
