@@ -41,12 +41,12 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
     setup::install(runner, &required, &[Purpose::Build, Purpose::DebianImages]).await?;
     if !is_all {
         // With `--workspace`, cargo would pass over a `--package` among the arguments. Without, it takes all packages too.
-        let mut command = cargo(["test", "--no-fail-fast"]);
+        let mut command = programs::cargo_test(["--no-fail-fast"]);
         command.args(options.extra);
         return runner.run("test", command).await.map(drop);
     }
     talk::say(
-        "xtask: build: the whole project and its tests; the first time takes about 15 minutes on two processors",
+        "xtask: build: the whole project and its tests; the first time takes about 10 minutes on two processors",
     );
     let folder = folder()?;
     let (built, programs) = programs::build(runner, &folder).await?;

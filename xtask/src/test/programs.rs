@@ -1,5 +1,6 @@
 //! The test programs that cargo builds, and the tests in them.
 
+use std::env;
 use std::fmt::{self, Display};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,8 +12,11 @@ use anyhow::{Context, ensure};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 
-use crate::cargo::cargo;
+use crate::cargo::{cargo, root};
 use crate::runner::Runner;
+
+/// What cargo calls in the compiler's place. Cargo reuses what was built with it or without it.
+const WRAPPER: &str = "xtask/src/test/unoptimised.sh";
 
 /// A test program.
 #[derive(Debug)]
@@ -53,6 +57,17 @@ struct Profile {
     test: bool,
 }
 
+/// `cargo test` with these arguments, which compiles test programs quickly.
+pub(super) fn cargo_test<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Command {
+    let mut command = cargo(["test"]);
+    command.args(arguments);
+    // The user's own, such as a cache, saves more.
+    if env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", root().join(WRAPPER));
+    }
+    command
+}
+
 /// Builds all test programs, and returns how long that took. What the compiler says goes to the terminal, and cargo's list of
 /// programs to a file in `folder`.
 pub(super) async fn build(
@@ -60,8 +75,7 @@ pub(super) async fn build(
     folder: &Path,
 ) -> anyhow::Result<(Duration, Vec<Program>)> {
     let list = folder.join("programs.json");
-    let mut command = cargo([
-        "test",
+    let mut command = cargo_test([
         "--workspace",
         "--no-run",
         "--message-format=json-render-diagnostics",

@@ -55,8 +55,9 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Clusters come first, while there are light tests to run beside them. Then comes the longest test: begun last, it would keep
-    /// us waiting when all others are done. One whose time is not known may be the longest, above all if it boots machines.
+    /// Tests that leave a processor idle come first, while there is other work for it: those that must be alone beside the lints,
+    /// and clusters beside light tests. Then comes the longest test: begun last, it would keep us waiting when all others are
+    /// done. One whose time is not known may be the longest, above all if it boots machines.
     pub(super) fn new(tests: Vec<Test>, times: &Times, processors: usize) -> Self {
         let tests = tests.into_iter();
         let mut waiting: Vec<_> = tests.map(|test| (Load::of(&test), test)).collect();
@@ -64,9 +65,9 @@ impl Schedule {
             let name = test.to_string();
             let time = times.get(&name).copied().unwrap_or(Duration::MAX);
             let place = match load {
-                Load::Cluster => 0,
-                Load::Light | Load::Machines => 1,
-                Load::Alone => 2,
+                Load::Alone => 0,
+                Load::Cluster => 1,
+                Load::Light | Load::Machines => 2,
             };
             (place, Reverse(time), *load == Load::Light, name)
         });
@@ -150,15 +151,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_comes_first_and_then_machines_where_no_times_are_known() {
+    fn clusters_come_before_other_machines_where_no_times_are_known() {
         let rounds = [
+            "hundred",
             "cluster quick slow",
             "one",
             "three",
             "",
             "two",
             "",
-            "hundred",
         ];
         check(&[], &rounds);
     }
@@ -176,13 +177,13 @@ mod tests {
         check(
             &times,
             &[
+                "hundred",
                 "cluster slow quick",
                 "three",
                 "two",
                 "",
                 "one",
                 "",
-                "hundred",
             ],
         );
     }
