@@ -166,7 +166,8 @@ impl Cluster {
     fn note_database(&self, node: u64) {
         let store = self.folder.join(node.to_string());
         let noted = store.join("noted");
-        fs::create_dir_all(&noted).unwrap();
+        let _ = fs::remove_dir_all(&noted);
+        fs::create_dir(&noted).unwrap();
         for file in fs::read_dir(&store).unwrap().map(|file| file.unwrap()) {
             let name = file.file_name().into_string().unwrap();
             if name.ends_with(".db") || name.ends_with("-wal") {
@@ -188,7 +189,7 @@ impl Cluster {
             .unwrap()
             .map(|file| file.unwrap())
         {
-            fs::rename(file.path(), store.join(file.file_name())).unwrap();
+            fs::copy(file.path(), store.join(file.file_name())).unwrap();
         }
     }
 
@@ -309,10 +310,19 @@ impl Cluster {
     /// One misfortune after another, and then none.
     async fn trouble(&self, nodes: &mut BTreeMap<u64, JoinSet<()>>, me: &Arc<Self>) {
         let below = |bound| self.network.below(bound);
-        while self.began.elapsed() < TROUBLE {
+        // A power loss takes the database back to before the misfortune that precedes it, or to after that.
+        let draw = || {
             let (node, misfortune) = (u64::from(1 + below(NODES as u32)), below(10));
             let loses_power = misfortune <= 2 && below(2) == 0;
             if loses_power {
+                self.note_database(node);
+            }
+            (node, misfortune, loses_power)
+        };
+        let mut next = draw();
+        while self.began.elapsed() < TROUBLE {
+            let (node, misfortune, loses_power) = std::mem::replace(&mut next, draw());
+            if loses_power && below(2) == 0 {
                 self.note_database(node);
             }
             sleep(Duration::from_millis(u64::from(100 + below(500)))).await;
