@@ -19,6 +19,7 @@ mod recovery;
 mod released;
 mod replaced;
 mod rolling;
+mod room;
 mod secured;
 #[path = "../support/mod.rs"]
 mod support;
