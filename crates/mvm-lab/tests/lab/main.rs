@@ -13,6 +13,7 @@ mod firewall;
 mod forwards;
 mod misfortunes;
 mod network;
+mod pages;
 mod power;
 #[path = "../../../../tests/released/rust/forwards.rs"]
 mod released;

@@ -16,8 +16,8 @@ use mvm_lab::{
 };
 
 /// What a run came to, and what was told of it.
-struct Told {
-    report: Report,
+pub(crate) struct Told {
+    pub(crate) report: Report,
     events: Vec<Event>,
 }
 
@@ -93,7 +93,7 @@ fn run_text(name: &str, text: &str) -> Told {
 }
 
 /// Runs a script of one's own on machines of one's own.
-fn run_texts(name: &str, topology: &str, script: &str) -> Told {
+pub(crate) fn run_texts(name: &str, topology: &str, script: &str) -> Told {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(format!("{name}.toml"));
     std::fs::write(&file, topology).unwrap();
