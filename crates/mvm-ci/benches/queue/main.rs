@@ -14,6 +14,7 @@
 //!   its own protocol, not HTTP. Its jobs carry the same payload and take three writes as well:
 //!   `INSERT`, `UPDATE ... FOR UPDATE SKIP LOCKED`, `UPDATE`. It is measured alone, and then with two synchronous standbys,
 //!   one of which must have a commit on its disk: what a majority of three nodes promises.
+//! - `MVM_BENCH_RELEASED=PATH` names the program of the first release, which is then measured too.
 //! - A rate counts the jobs that ended within the window; the first moments are left out.
 //! - The long queue is filled over HTTP, by many clients that only submit, with jobs that go before all others and
 //!   that the claiming worker may not take. One client then measures, each claim a job of its own.
@@ -37,6 +38,7 @@ mod postgres;
 mod print;
 #[path = "../shared/processes.rs"]
 mod processes;
+mod released;
 mod restart;
 
 use std::time::Instant;
@@ -59,6 +61,7 @@ fn main() {
         .build()
         .unwrap();
     runtime.block_on(async {
+        released::measure().await;
         let start = Instant::now();
         let mut nodes = Nodes::form().await;
         print_at_most("three nodes form", "s", start.elapsed().as_secs_f64(), 1.5);

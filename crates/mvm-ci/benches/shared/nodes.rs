@@ -1,6 +1,6 @@
 //! Three nodes as processes on loopback.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -30,6 +30,7 @@ impl Node {
 
 /// The nodes. They are killed when this is dropped, and their data goes.
 pub(crate) struct Nodes {
+    program: PathBuf,
     members: String,
     pub(crate) nodes: Vec<Node>,
     folder: TempDir,
@@ -38,6 +39,11 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts three nodes, and waits until each serves.
     pub(crate) async fn form() -> Self {
+        Self::form_of(env!("CARGO_BIN_EXE_mvm-ci").into()).await
+    }
+
+    /// The same with another build of the program.
+    pub(crate) async fn form_of(program: PathBuf) -> Self {
         let folder = folder("nodes");
         let ports = free_ports(PORTS * SIZE);
         let member = |(index, ports): (usize, &[u16])| {
@@ -51,13 +57,14 @@ impl Nodes {
         let node = |(index, ports): (usize, &[u16])| Node {
             port: ports[0],
             workflows: ports[PORTS - 1],
-            process: start(index, &members, ports[PORTS - 1], folder.path()),
+            process: start(&program, index, &members, ports[PORTS - 1], folder.path()),
         };
         let mut nodes: Vec<Node> = ports.chunks(PORTS).enumerate().map(node).collect();
         for node in &mut nodes {
             node.wait_until_ready().await;
         }
         Self {
+            program,
             members,
             nodes,
             folder,
@@ -78,13 +85,19 @@ impl Nodes {
     /// Starts a node again that has ended.
     pub(crate) fn start(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        node.process = start(index, &self.members, node.workflows, self.folder.path());
+        node.process = start(
+            &self.program,
+            index,
+            &self.members,
+            node.workflows,
+            self.folder.path(),
+        );
     }
 }
 
-fn start(index: usize, members: &str, workflows: u16, folder: &Path) -> Child {
+fn start(program: &Path, index: usize, members: &str, workflows: u16, folder: &Path) -> Child {
     let id = (index + 1).to_string();
-    Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
+    Command::new(program)
         .args([
             "serve",
             "--members",
