@@ -17,6 +17,36 @@ fn every_command_takes_what_it_took() {
 }
 
 #[test]
+fn exit_codes_are_those_of_the_first_release() {
+    let mut program = Cli::command();
+    program.build();
+    let mut compared = 0;
+    for section in HELP.split("## ").skip(1) {
+        let (title, then) = section.split_once('\n').unwrap();
+        let mut names = title.trim().split(' ').skip(1);
+        let command = names.try_fold(&program, |command, name| command.find_subcommand(name));
+        let now = exit_codes(&command.unwrap().clone().render_long_help().to_string());
+        for code in exit_codes(then) {
+            assert!(now.contains(&code), "{title}: {code:?} is not in {now:?}");
+            compared += 1;
+        }
+    }
+    assert!(compared > 30, "the released help has {compared} exit codes");
+}
+
+/// The exit codes that a help names, each with the word that labels it, such as `unreachable`, if one does.
+fn exit_codes(help: &str) -> Vec<(u8, String)> {
+    let (_, table) = help.split_once("Exit codes:").unwrap_or_default();
+    let words: Vec<&str> = table.split_whitespace().collect();
+    let code = |pair: &[&str]| {
+        let label = pair[1].strip_suffix([':', ';']).unwrap_or_default();
+        let code = pair[0].trim_end_matches(',').parse().ok()?;
+        Some((code, label.to_owned()))
+    };
+    words.windows(2).filter_map(code).collect()
+}
+
+#[test]
 fn what_a_command_takes_no_more_is_noticed() {
     let changed = Cli::command()
         .mut_subcommand("up", |up| {
