@@ -67,7 +67,7 @@ pub enum Order {
 
 /// A path that cannot be an order: it is relative, has no name, or contains a line break.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{}` is not a path that a watcher can be told to remove", .0.display())]
+#[error("a watcher cannot remove the path `{}`", .0.display())]
 pub struct UnfitPath(pub PathBuf);
 
 impl Order {

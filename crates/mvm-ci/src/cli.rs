@@ -228,7 +228,7 @@ pub struct TestArgs {
     /// Lists what would be run, or all scenarios there are
     #[arg(long)]
     pub list: bool,
-    /// Only what has this in its name; of all scenarios where none are named
+    /// Runs only scenarios whose name contains this; searches all if you name none
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
     /// How many run at once, the longest first [default: half as many as there are processors]

@@ -371,7 +371,7 @@ pub fn http_client(options: &Options) -> Result<reqwest::Client, OptionsError> {
         Some(pem) => match Certificate::from_pem_bundle(pem).map_err(bad_ca)? {
             empty if empty.is_empty() => {
                 return Err(OptionsError::Ca {
-                    why: "there is none in PEM form".into(),
+                    why: "it contains no certificate in PEM form".into(),
                 });
             }
             some => some,

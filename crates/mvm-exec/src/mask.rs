@@ -1,7 +1,8 @@
 //! Takes secrets out of output before anything of it is kept, wherever reads cut it. Pure; who reads is in `job`.
 //!
 //! An Aho–Corasick automaton finds all secrets at once, in time linear in the output. A byte is decided once no secret that
-//! begins at or before it can still be under way; the others are held back.
+//! begins at or before it can still be under way; the others are held back. The crate `aho-corasick` does not tell how much of a
+//! secret has come, so with it live output would always lag by the longest secret.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

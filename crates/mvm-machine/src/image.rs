@@ -635,7 +635,7 @@ fn package_files(package: &str) -> Result<Vec<PathBuf>, ImageError> {
     let output = output.map_err(|error| ImageError::Package {
         package: package.to_owned(),
         evidence: format!(
-            "dpkg does not start ({error}); where there is none, topologies name `programs` of the host instead"
+            "dpkg does not start ({error}); without dpkg, list the host's `programs` in the topology"
         ),
     })?;
     if !output.status.success() {

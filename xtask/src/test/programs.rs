@@ -17,6 +17,7 @@ use crate::runner::Runner;
 
 /// What cargo calls in the compiler's place. Cargo reuses what was built with it or without it.
 const WRAPPER: &str = "xtask/src/test/unoptimised.sh";
+const WRAPPER_VARIABLE: &str = "CARGO_BUILD_RUSTC_WRAPPER";
 
 /// A test program.
 #[derive(Debug)]
@@ -61,9 +62,9 @@ struct Profile {
 pub(super) fn cargo_test<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Command {
     let mut command = cargo(["test"]);
     command.args(arguments);
-    // The user's own, such as a cache, saves more.
-    if env::var_os("RUSTC_WRAPPER").is_none() {
-        command.env("RUSTC_WRAPPER", root().join(WRAPPER));
+    // A wrapper that the user's environment names, such as a cache, goes first: `RUSTC_WRAPPER` overrides this variable.
+    if env::var_os(WRAPPER_VARIABLE).is_none() {
+        command.env(WRAPPER_VARIABLE, root().join(WRAPPER));
     }
     command
 }

@@ -11,8 +11,8 @@ const USAGE: &str = "usage:
   mvm-agent service     serves the agent port of a machine with another PID 1
   mvm-agent --fd N      serves the inherited descriptor N
   mvm-agent greet PORT MILLISECONDS
-                        greets all hosts and tells who was heard, as lines of orders say
-  mvm-agent watch --fd N  cleans up what it is told of over the pipe N, once that closes";
+                        greets hosts as its input orders, and prints which ones it heard
+  mvm-agent watch --fd N  removes what was registered over pipe N when that pipe closes";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -151,7 +151,7 @@ fn look(key: &Value, queue: &Queue<'_>, at_least_once: bool, verdict: &mut Verdi
         ));
     }
     if queue.drained.is_none() && queue.operations > 0 {
-        let note = "nobody drained the queue, so lost elements cannot be told from those left";
+        let note = "the history has no final drain, so lost and remaining elements look alike";
         verdict.notes.push(note.to_owned());
     }
     if at_least_once && again > 0 {

@@ -140,8 +140,8 @@ impl Loss {
         match self {
             Loss::Crash => "crashed",
             Loss::Pause => "was paused beyond its lease",
-            Loss::Deaf => "heard nobody",
-            Loss::Mute => "was heard by nobody",
+            Loss::Deaf => "received nothing",
+            Loss::Mute => "could send nothing",
             Loss::Killed => "had its process killed",
         }
     }

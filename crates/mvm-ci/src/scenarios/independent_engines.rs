@@ -62,25 +62,22 @@ async fn steps(run: &Run) -> Outcome {
             },
         )
         .await?;
-    run.step(
-        "no engine has a path of another's: all it has open is its own machine's",
-        async {
-            for name in cluster.names() {
-                let open = "for fd in /proc/$(pidof mvm-ci)/fd/*; do readlink $fd; done";
-                let open = cluster.node(name).succeed(open).await?;
-                let shared: Vec<_> = open
-                    .lines()
-                    .filter(|path| path.starts_with("/tmp/shared"))
-                    .collect();
-                ensure!(shared.is_empty(), "{name} has open {shared:?}");
-                ensure!(
-                    open.lines().any(|path| path.starts_with("/data/mvm-ci/")),
-                    "{name} has none of its data open: {open}"
-                );
-            }
-            Ok(())
-        },
-    )
+    run.step("each engine opens only files of its own machine", async {
+        for name in cluster.names() {
+            let open = "for fd in /proc/$(pidof mvm-ci)/fd/*; do readlink $fd; done";
+            let open = cluster.node(name).succeed(open).await?;
+            let shared: Vec<_> = open
+                .lines()
+                .filter(|path| path.starts_with("/tmp/shared"))
+                .collect();
+            ensure!(shared.is_empty(), "{name} has open {shared:?}");
+            ensure!(
+                open.lines().any(|path| path.starts_with("/data/mvm-ci/")),
+                "{name} has none of its data open: {open}"
+            );
+        }
+        Ok(())
+    })
     .await?;
     run.step(
         "the engine of node3 stops; those of node1 and node2 do not notice",

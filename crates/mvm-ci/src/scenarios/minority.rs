@@ -100,7 +100,7 @@ fn look(judged: &Judged<'_>, name: &str, history: &History) -> Outcome {
     );
     ensure!(
         accepted > 0,
-        "nobody acknowledged a job while {name} was cut off"
+        "no node acknowledged a job while {name} was cut off"
     );
     Ok(())
 }

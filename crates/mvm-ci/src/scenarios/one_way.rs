@@ -26,26 +26,29 @@ async fn steps(run: &Run) -> Outcome {
     let before = cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
     let deaf = before.leader.unwrap_or_default();
     let others = cluster.others(&deaf);
-    run.step("the leader hears nobody: the others elect another", async {
-        let began = Instant::now();
-        for other in &others {
-            run.lab.network().one_way(other, &deaf)?;
-        }
-        let after = cluster.agree(&others, AGREE_ALLOWED).await?;
-        ensure!(
-            after.term > before.term,
-            "a new leader in term {} follows term {}",
-            after.term,
-            before.term
-        );
-        run.note(format!(
-            "{deaf} heard nobody; {} led in term {} after {:.1} s",
-            after.leader.unwrap_or_default(),
-            after.term,
-            began.elapsed().as_secs_f64()
-        ));
-        Ok(())
-    })
+    run.step(
+        "the leader receives nothing: the others elect another",
+        async {
+            let began = Instant::now();
+            for other in &others {
+                run.lab.network().one_way(other, &deaf)?;
+            }
+            let after = cluster.agree(&others, AGREE_ALLOWED).await?;
+            ensure!(
+                after.term > before.term,
+                "a new leader in term {} follows term {}",
+                after.term,
+                before.term
+            );
+            run.note(format!(
+                "{deaf} received nothing; {} led in term {} after {:.1} s",
+                after.leader.unwrap_or_default(),
+                after.term,
+                began.elapsed().as_secs_f64()
+            ));
+            Ok(())
+        },
+    )
     .await?;
     run.step("the others accept jobs, the deaf one accepts none", async {
         for (name, number) in others.iter().zip(1..) {
@@ -55,7 +58,7 @@ async fn steps(run: &Run) -> Outcome {
         let (submitted, answer) = cluster.submit(&deaf, "https://example.org/deaf").await?;
         ensure!(
             submitted != Submitted::Accepted,
-            "{deaf}, which hears nobody, accepted a job: {}",
+            "{deaf}, which receives nothing, accepted a job: {}",
             answer.body
         );
         cluster.all_list_the_same(&others).await

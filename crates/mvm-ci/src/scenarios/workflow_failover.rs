@@ -1,4 +1,4 @@
-//! `workflow-failover`: fifty workflows have effects on a server in a machine of its own; the node that runs most of them loses power. All
+//! `workflow-failover`: fifty workflows have effects on a server in a machine of its own; the node that runs most of them crashes. All
 //! finish elsewhere, and the server was asked as often as promised.
 
 use std::{
@@ -38,7 +38,7 @@ pub(super) fn scenario(program: &Path) -> Scenario {
     let mut scenario = three_with_workers(
         program,
         "workflow-failover",
-        "fifty workflows with effects elsewhere; the node that runs most of them loses power, all finish, no effect is lost or doubled",
+        "fifty workflows with effects elsewhere; the node that runs most of them crashes, all finish, no effect is lost or doubled",
         |run| -> ScenarioFuture<'_> { Box::pin(steps(run)) },
     );
     let serve = format!(
@@ -116,7 +116,7 @@ async fn steps(run: &Run) -> Outcome {
     let (most, had) = owners(cluster, &ids).await?;
     let survivors = cluster.others(&most);
     run.step(
-        &format!("{most}, which runs {had} of them, loses power; the others finish all"),
+        &format!("{most}, which runs {had} of them, crashes; the others finish all"),
         async {
             let began = Instant::now();
             cluster.node(&most).crash().await;
@@ -124,7 +124,7 @@ async fn steps(run: &Run) -> Outcome {
             let election = began.elapsed();
             workflows::all_complete(cluster.node(survivors[0]), &ids).await?;
             run.note(format!(
-                "{most} had {had} of {WORKFLOWS} workflows; all had finished {:.1} s after it lost power, of which {:.1} s went by until all agreed on a leader; \
+                "{most} had {had} of {WORKFLOWS} workflows; all had finished {:.1} s after it crashed, of which {:.1} s went by until all agreed on a leader; \
                  a lease takes {} s",
                 began.elapsed().as_secs_f64(),
                 election.as_secs_f64(),
@@ -176,7 +176,8 @@ async fn owners(cluster: &Cluster<'_>, ids: &[String]) -> Outcome<(String, usize
     let listed = listed.map_err(|error| Failure::broken(error.to_string()))?;
     let jobs = listed.body["jobs"].as_array().into_iter().flatten();
     let ours = jobs.filter(|job| ids.iter().any(|id| job["id"] == id.as_str()));
-    for owner in ours.filter_map(|job| job["claimed_on"].as_u64()) {
+    let running = ours.filter(|job| job["state"] == "claimed" || job["state"] == "in_progress");
+    for owner in running.filter_map(|job| job["claimed_on"].as_u64()) {
         *counts.entry(owner).or_default() += 1;
     }
     let most = counts.into_iter().max_by_key(|(_, count)| *count);

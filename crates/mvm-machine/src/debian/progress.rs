@@ -32,7 +32,7 @@ pub(super) fn telling<T>(
         let follower =
             thread::Builder::new().spawn_scoped(scope, move || follow(said, ended, tell));
         if let Err(error) = follower {
-            tracing::debug!(%error, "nobody tells how far the build is");
+            tracing::debug!(%error, "the build's progress is not shown");
         }
         let done = work();
         drop(working);

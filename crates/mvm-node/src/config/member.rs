@@ -25,7 +25,7 @@ pub struct Member {
     /// The port for Raft messages.
     #[serde(default = "raft_port")]
     pub raft_port: u16,
-    /// The port for joining the cluster.
+    /// Accepted for the files of the first release, and not used.
     #[serde(default = "store_port")]
     pub store_port: u16,
 }

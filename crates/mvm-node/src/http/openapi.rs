@@ -31,7 +31,7 @@ fn document<S>(endpoints: &[Endpoint<S>]) -> Value {
         "info": {
             "title": "mvm-ci node",
             "version": "1",
-            "description": "A replicated job queue. docs/api.md tells what it promises.",
+            "description": "A replicated job queue. docs/api.md describes its guarantees.",
         },
         // Of the node that was asked.
         "servers": [{"url": "/"}],
@@ -133,7 +133,7 @@ fn success(reply: &Reply) -> Value {
 fn problem(status: u16) -> Value {
     let about = match status {
         400 => "the request is not understood",
-        401 => "the node asks for a token, and there is none that it knows",
+        401 => "the token is missing or unknown",
         403 => "the token does not have the scope",
         404 => "there is no such thing",
         408 => "the body came too slowly",

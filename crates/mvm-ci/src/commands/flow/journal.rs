@@ -135,7 +135,7 @@ fn answered(answer: &Answer) -> String {
         Answer::Time(time) => self::time(UnixMillis::of(*time)),
         Answer::Message(kind, data) => format!("{} {}", short(kind), short(data)),
         Answer::Timeout => "timed out".into(),
-        Answer::Secret(_) => "there is none".into(),
+        Answer::Secret(_) => "not set".into(),
     }
 }
 

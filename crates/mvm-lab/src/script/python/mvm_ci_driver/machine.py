@@ -76,7 +76,7 @@ class Machine:
 
     @property
     def state_dir(self) -> Path:
-        """A folder of the host for what concerns this machine, there as soon as somebody asks for it."""
+        """This machine's folder on the host, created on first use."""
         folder = self.tmp_dir / f"vm-state-{self.name}"
         folder.mkdir(mode=0o700, exist_ok=True)
         return folder
@@ -233,7 +233,7 @@ class Machine:
     # Pressure
 
     def cpu(self, limit: float) -> Fault:
-        """Gives the machine at most this share of one processor, from 0.01 to 1, which is no limit."""
+        """Gives the machine at most this share of one processor, from 0.01 to 1; 1 means no limit."""
         return self._fault(f"at most {limit} of a processor", cpu={"limit": limit})
 
     def memory_pressure(self, mib: int) -> Fault:

@@ -107,7 +107,7 @@ class Network:
             self._cut("isolate", machine)
 
     def partition(self, *groups: Any) -> None:
-        """Splits the network in groups: lists, or single machines; machines in none are one more group."""
+        """Splits the network into groups: lists, or single machines. Unlisted machines form one more group."""
         listed = [[group] if is_machine(group) else list(group) for group in groups]
         if len(listed) == 1 and not all(map(is_machine, listed[0])):
             listed = [[group] if is_machine(group) else list(group) for group in listed[0]]
