@@ -15,7 +15,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, StatVfsMountFlags, fallocate, fstatvfs};
 
 /// Files by name.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
@@ -187,13 +187,52 @@ impl DiskFile for File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.sync_data()
+        self.sync_data()?;
+        // When ext4 is made read-only under open files, it goes on taking their writes into memory, and reports syncs that it
+        // does not do.
+        match fstatvfs(self)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
+            true => Err(rustix::io::Errno::ROFS.into()),
+            false => Ok(()),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Disk, Folder, ZEROS_AHEAD};
+    use std::{
+        fs::{self, File},
+        io::{ErrorKind, Read},
+        process::{Command, Stdio},
+    };
+
+    use super::{Disk, DiskFile, Folder, ZEROS_AHEAD};
+
+    /// The scenario `full-disks` shows the same with a file that was open before.
+    #[test]
+    fn nothing_counts_as_synced_on_a_read_only_file_system() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("file");
+        fs::write(&path, "data").unwrap();
+        File::open(&path).unwrap().sync().unwrap();
+        // The mount lasts until the input of `cat` ends.
+        let script = "mount --bind -o ro \"$0\" \"$0\" && echo && exec cat";
+        let mut mounter = Command::new("unshare")
+            .args(["--map-root-user", "--mount", "sh", "-c", script])
+            .arg(folder.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mounted = mounter.stdout.take().unwrap().read_exact(&mut [0]);
+        let file = File::open(format!("/proc/{}/root{}", mounter.id(), path.display()));
+        mounter.wait().unwrap();
+        if mounted.is_err() {
+            println!("skipped: this host does not let us mount a file system");
+            return;
+        }
+        let refused = file.unwrap().sync().unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::ReadOnlyFilesystem);
+    }
 
     #[test]
     fn zeros_ahead_overwrite_nothing_and_end_with_the_file() {
@@ -205,7 +244,7 @@ mod tests {
         for offset in [500, 0, 2 * ahead + 9, ahead - 2, 3 * ahead + 1, 2 * ahead] {
             file.write_at(b"data", offset as u64).unwrap();
             expected[offset..][..4].copy_from_slice(b"data");
-            let found = std::fs::read(folder.path().join("file")).unwrap();
+            let found = fs::read(folder.path().join("file")).unwrap();
             assert!(found == expected, "after the write at {offset}");
         }
     }
