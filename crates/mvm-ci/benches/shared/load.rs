@@ -61,9 +61,10 @@ impl Sorted {
     }
 }
 
-/// What clients did within the window.
+/// What clients did within one window or more.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
+    time: Duration,
     jobs: usize,
     steps: Steps,
 }
@@ -71,7 +72,14 @@ pub(crate) struct Load {
 impl Load {
     /// Jobs per second.
     pub(crate) fn rate(&self) -> f64 {
-        self.jobs as f64 / WINDOW.as_secs_f64()
+        self.jobs as f64 / self.time.as_secs_f64()
+    }
+
+    /// Counts in what others did.
+    pub(crate) fn add(&mut self, mut other: Self) {
+        self.time += other.time;
+        self.jobs += other.jobs;
+        self.steps.0.append(&mut other.steps.0);
     }
 
     pub(crate) fn steps(&self) -> Vec<(&'static str, Sorted)> {
@@ -99,11 +107,12 @@ pub(crate) async fn run<C: Client>(clients: Vec<C>) -> Load {
             load
         });
     }
-    let mut all = Load::default();
+    let mut all = Load {
+        time: WINDOW,
+        ..Load::default()
+    };
     while let Some(load) = working.join_next().await {
-        let mut load = load.unwrap();
-        all.jobs += load.jobs;
-        all.steps.0.append(&mut load.steps.0);
+        all.add(load.unwrap());
     }
     all
 }
