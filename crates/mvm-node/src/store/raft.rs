@@ -67,7 +67,7 @@ impl LocalRaft {
         lease: Duration,
         backups: PathBuf,
         room: Arc<Room>,
-        applied: mpsc::UnboundedSender<Applied>,
+        applied: mpsc::UnboundedSender<Vec<Applied>>,
         metrics: Arc<Metrics>,
     ) -> Self {
         let (barriers, waiting) = mpsc::channel(BARRIER_QUEUE_MAX);

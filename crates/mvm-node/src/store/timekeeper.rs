@@ -33,7 +33,7 @@ pub(super) struct Timekeeper {
     ids: IdMaker,
     /// The term in which this node leads and its keeper knows what there is.
     led: Option<u64>,
-    applied: mpsc::UnboundedReceiver<Applied>,
+    applied: mpsc::UnboundedReceiver<Vec<Applied>>,
     began: Instant,
     proposals: JoinSet<()>,
     metrics: Arc<Metrics>,
@@ -43,7 +43,7 @@ impl Timekeeper {
     /// The timekeeper of a node so configured.
     pub(super) fn new(
         config: &Config,
-        applied: mpsc::UnboundedReceiver<Applied>,
+        applied: mpsc::UnboundedReceiver<Vec<Applied>>,
         metrics: Arc<Metrics>,
     ) -> Self {
         let node = config.node_id;
@@ -146,14 +146,16 @@ impl Timekeeper {
         }
     }
 
-    fn hear(&mut self, applied: Applied) {
+    fn hear(&mut self, batch: Vec<Applied>) {
         let now = self.now();
-        match applied {
-            Applied::Known(command, outcome) => {
-                self.keeper.applied(&command, &outcome, now);
-                noted::note(&self.metrics, self.node, &command, &outcome);
+        for applied in batch {
+            match applied {
+                Applied::Known(command, outcome) => {
+                    self.keeper.applied(&command, &outcome, now);
+                    noted::note(&self.metrics, self.node, &command, &outcome);
+                }
+                Applied::Unknown => self.keeper.doubt(),
             }
-            Applied::Unknown => self.keeper.doubt(),
         }
     }
 

@@ -71,7 +71,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(
         replica: Arc<Replica>,
-        applied: mpsc::UnboundedSender<Applied>,
+        applied: mpsc::UnboundedSender<Vec<Applied>>,
         metrics: Arc<Metrics>,
     ) -> Self {
         let (waiting, writes) = mpsc::channel(WAITING_MAX);
@@ -121,7 +121,7 @@ async fn write(
     replica: Arc<Replica>,
     mut writes: mpsc::Receiver<Write>,
     busy: Arc<RwLock<()>>,
-    applied: mpsc::UnboundedSender<Applied>,
+    applied: mpsc::UnboundedSender<Vec<Applied>>,
     metrics: Arc<Metrics>,
 ) {
     let mut gathered: Vec<Write> = Vec::new();
@@ -223,24 +223,23 @@ async fn commit(replica: &Replica, batch: Vec<Write>, metrics: &Metrics) -> Comm
     }
 }
 
-fn tell(committed: Committed, applied: &mpsc::UnboundedSender<Applied>) {
+fn tell(committed: Committed, applied: &mpsc::UnboundedSender<Vec<Applied>>) {
     let Committed {
         commands,
         answers,
         proposals,
     } = committed;
-    for ((command, answer), proposal) in commands.into_iter().zip(answers).zip(proposals) {
-        let told = match &proposal {
-            Proposal::Committed { effect } => Applied::Known(Box::new(command), Ok(effect.clone())),
-            Proposal::Rejected { refusal } => {
-                Applied::Known(Box::new(command), Err(refusal.clone()))
-            }
-            Proposal::Unknown | Proposal::Unavailable { .. } | Proposal::Broken { .. } => {
-                Applied::Unknown
-            }
-        };
-        // Without a timekeeper there is nobody to tell; whoever waited for the answer may be gone.
-        let _ = applied.send(told);
+    let told = |(command, proposal): (Command, &Proposal)| match proposal {
+        Proposal::Committed { effect } => Applied::Known(Box::new(command), Ok(effect.clone())),
+        Proposal::Rejected { refusal } => Applied::Known(Box::new(command), Err(refusal.clone())),
+        Proposal::Unknown | Proposal::Unavailable { .. } | Proposal::Broken { .. } => {
+            Applied::Unknown
+        }
+    };
+    // One message for the batch: each one wakes the timekeeper's thread. Without a timekeeper there is nobody to tell.
+    let _ = applied.send(commands.into_iter().zip(&proposals).map(told).collect());
+    for (answer, proposal) in answers.into_iter().zip(proposals) {
+        // The caller may be gone.
         let _ = answer.send(proposal);
     }
 }

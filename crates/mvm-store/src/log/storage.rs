@@ -46,6 +46,8 @@ struct Shared {
     log: Arc<Mutex<Log>>,
     /// Up to where the disk has the log, or why it does not take it.
     synced: watch::Sender<Synced>,
+    /// The reason alone, so that a task that waits for it is not woken by every sync.
+    failure: watch::Sender<Option<String>>,
     dirty: Notify,
     /// The last entry that this node appended as leader.
     proposed: watch::Sender<Option<LogId>>,
@@ -62,6 +64,9 @@ impl Shared {
         self.synced.send_if_modified(|synced| {
             let goes_on = synced.is_ok();
             if goes_on {
+                if let Err(reason) = &upto {
+                    self.failure.send_replace(Some(reason.clone()));
+                }
                 *synced = upto;
             }
             goes_on
@@ -97,6 +102,7 @@ impl LogStore {
         Self(Arc::new(Shared {
             node,
             synced: watch::Sender::new(Ok(log.last())),
+            failure: watch::Sender::default(),
             hang: Hang::new(Arc::clone(&log.disk)),
             log: Arc::new(Mutex::new(log)),
             dirty: Notify::new(),
@@ -155,11 +161,11 @@ impl LogStore {
 
     /// Waits until the disk has refused something, and says what it said.
     pub(crate) async fn failed(&self) -> String {
-        let mut synced = self.0.synced.subscribe();
+        let mut failure = self.0.failure.subscribe();
         // The sender lives as long as this.
-        let _ = synced.wait_for(Result::is_err).await;
-        let said = synced.borrow().clone();
-        said.err().unwrap_or_default()
+        let _ = failure.wait_for(Option::is_some).await;
+        let said = failure.borrow().clone();
+        said.unwrap_or_default()
     }
 
     /// Lets nobody wait any more, and nothing more be applied.
