@@ -14,6 +14,7 @@
 //!   its own protocol, not HTTP. Its jobs carry the same payload and take three writes as well:
 //!   `INSERT`, `UPDATE ... FOR UPDATE SKIP LOCKED`, `UPDATE`. It is measured alone, and then with two synchronous standbys,
 //!   one of which must have a commit on its disk: what a majority of three nodes promises.
+//! - Clients of both sides send JSON as text, and read only the job's id and token from the answers.
 //! - The nodes and the replicated peer take turns: one is idle while the other is measured.
 //! - `MVM_BENCH_RELEASED=PATH` names the program of the first release, which is then measured too.
 //! - A rate counts the jobs that ended within the window; the first moments are left out.

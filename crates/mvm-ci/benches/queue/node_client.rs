@@ -1,15 +1,19 @@
 //! A client of a node: a submitter and a worker at once.
 
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::{
     http::Http,
     load::{Client, Steps},
 };
 
-/// What jobs carry, here and at the peer.
+/// What jobs carry and what they end with, here and at the peer.
+pub(crate) const PAYLOAD: &str = r#"{"commit":"c633108e1f","target":"x86_64-unknown-linux-gnu"}"#;
+pub(crate) const RESULT: &str = r#"{"passed":17}"#;
+
 pub(crate) fn payload() -> Value {
-    json!({ "commit": "c633108e1f", "target": "x86_64-unknown-linux-gnu" })
+    serde_json::from_str(PAYLOAD).unwrap()
 }
 
 /// How a worker starts a job.
@@ -43,28 +47,43 @@ impl NodeClient {
 
 impl Client for NodeClient {
     async fn live(&mut self, steps: &mut Steps) {
-        let submission = json!({ "kind": "bench", "payload": payload() });
+        let submission = format!(r#"{{"kind":"bench","payload":{PAYLOAD}}}"#);
         steps
-            .time("submit", self.http.post("/api/v1/jobs", &submission))
+            .time("submit", self.http.post_text("/api/v1/jobs", submission))
             .await;
-        let mut offer = json!({ "worker": self.worker, "kinds": ["bench"] });
-        if self.start == Start::WithClaim {
-            offer["start"] = true.into();
-        }
+        let start = match self.start {
+            Start::WithClaim => r#","start":true"#,
+            Start::Apart => "",
+        };
+        let offer = format!(r#"{{"worker":"{}","kinds":["bench"]{start}}}"#, self.worker);
         let answer = steps
-            .time("claim", self.http.post("/api/v1/claims", &offer))
+            .time("claim", self.http.post_text("/api/v1/claims", offer))
             .await;
         // Each client has submitted one job more than it claimed, so there is one for each.
-        let claim = &answer["claims"][0];
-        let job = format!("/api/v1/jobs/{}", claim["id"].as_str().unwrap());
-        let token = claim["token"].clone();
+        let Claims {
+            claims: [Claim { id, token }],
+        } = serde_json::from_slice(&answer).unwrap();
         if self.start == Start::Apart {
-            let (path, start) = (format!("{job}/start"), json!({ "token": token }));
-            steps.time("start", self.http.post(&path, &start)).await;
+            let path = format!("/api/v1/jobs/{id}/start");
+            let start = format!(r#"{{"token":{token}}}"#);
+            steps.time("start", self.http.post_text(&path, start)).await;
         }
-        let path = format!("{job}/finish");
-        let report = json!({ "report": "succeeded", "result": { "passed": 17 } });
-        let finish = json!({ "token": token, "report": report });
-        steps.time("finish", self.http.post(&path, &finish)).await;
+        let path = format!("/api/v1/jobs/{id}/finish");
+        let finish =
+            format!(r#"{{"token":{token},"report":{{"report":"succeeded","result":{RESULT}}}}}"#);
+        steps
+            .time("finish", self.http.post_text(&path, finish))
+            .await;
     }
+}
+
+#[derive(Deserialize)]
+struct Claims {
+    claims: [Claim; 1],
+}
+
+#[derive(Deserialize)]
+struct Claim {
+    id: String,
+    token: u64,
 }

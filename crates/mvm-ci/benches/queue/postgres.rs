@@ -8,14 +8,13 @@ use std::{
 };
 
 use rustix::process::Signal;
-use serde_json::json;
 use tempfile::TempDir;
 use tokio::{process::Child, task::JoinSet};
 use tokio_postgres::{NoTls, Statement};
 
 use crate::{
     load::{Client, Steps},
-    node_client::payload,
+    node_client::{PAYLOAD, RESULT},
     processes::{folder, stop},
 };
 
@@ -195,9 +194,8 @@ pub(crate) struct PostgresClient {
 
 impl Client for PostgresClient {
     async fn live(&mut self, steps: &mut Steps) {
-        let payload = payload().to_string();
         steps
-            .time("submit", self.client.query_one(&self.submit, &[&payload]))
+            .time("submit", self.client.query_one(&self.submit, &[&PAYLOAD]))
             .await
             .unwrap();
         let claim = async {
@@ -215,11 +213,10 @@ impl Client for PostgresClient {
         };
         let row = steps.time("claim", claim).await;
         let (job, token): (i64, i64) = (row.get(0), row.get(1));
-        let result = json!({ "passed": 17 }).to_string();
         let finished = steps
             .time(
                 "finish",
-                self.client.execute(&self.finish, &[&job, &token, &result]),
+                self.client.execute(&self.finish, &[&job, &token, &RESULT]),
             )
             .await
             .unwrap();

@@ -44,13 +44,18 @@ impl Http {
 
     /// Posts JSON, and reads the JSON of an answer that is a success.
     pub(crate) async fn post(&mut self, path: &str, body: &Value) -> Value {
-        let (status, answer) = self.call(Method::POST, path, body.to_string().into()).await;
+        serde_json::from_slice(&self.post_text(path, body.to_string()).await).unwrap()
+    }
+
+    /// Posts JSON as text, and returns an answer that is a success.
+    pub(crate) async fn post_text(&mut self, path: &str, body: String) -> Bytes {
+        let (status, answer) = self.call(Method::POST, path, body.into()).await;
         assert!(
             status.is_success(),
             "POST {path}: {status}: {}",
             String::from_utf8_lossy(&answer)
         );
-        serde_json::from_slice(&answer).unwrap()
+        answer
     }
 
     /// Posts JSON, again and again under one name until it is known to have been done; says how often it had to be repeated.
