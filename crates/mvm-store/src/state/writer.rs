@@ -11,6 +11,7 @@ use rusqlite::{Connection, ErrorCode, Statement as Prepared};
 use super::{Position, rows, set_up};
 use crate::{
     planted::{self, Bug},
+    spare::give_way,
     types::{Entry, Payload, StoredMembership},
     write::Work,
 };
@@ -195,6 +196,7 @@ impl Writer {
         let times = 1 + u8::from(planted::strikes(Bug::AppliesTwice));
         for _ in 0..times {
             for statement in &statements {
+                give_way();
                 run(&self.connection, statement)?;
             }
         }
