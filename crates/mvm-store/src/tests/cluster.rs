@@ -280,6 +280,25 @@ async fn a_node_that_does_not_hear_the_leader_deposes_it_only_with_a_majority() 
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_mute_leader_acknowledges_nothing_and_is_replaced() {
+    let cluster = Cluster::formed(3).await;
+    let mute = cluster.leader().await;
+    let term = mute.view().term;
+    for other in 1..=3 {
+        cluster.network.cut(mute.node(), other);
+    }
+    let insert = statement("INSERT INTO t VALUES (1)", vec![]);
+    let written = timeout(Duration::from_secs(3), mute.write(vec![insert], None)).await;
+    assert!(!matches!(written, Ok(Ok(_))), "{written:?}");
+    let next = cluster.leader().await;
+    assert!(next.node() != mute.node() && next.view().term > term);
+    // The same row again, which is refused if the first one counts.
+    cluster.insert(1).await;
+    cluster.network.heal();
+    cluster.wait_count(mute.node(), 1).await;
+}
+
 /// So slow is a cluster on a busy host that emulates its machines.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_answer_slowly_elect_a_leader_all_the_same() {

@@ -347,12 +347,18 @@ impl Cluster {
                         self.network.cut(other, node);
                     }
                 }
-                4 => (1..=NODES)
-                    .filter(|other| *other != node)
-                    .for_each(|other| {
-                        self.network.cut(node, other);
-                        self.network.cut(other, node);
-                    }),
+                4 => {
+                    // The node is mute, deaf, or both.
+                    let ways = below(4);
+                    for other in (1..=NODES).filter(|other| *other != node) {
+                        if ways != 0 {
+                            self.network.cut(node, other);
+                        }
+                        if ways != 1 {
+                            self.network.cut(other, node);
+                        }
+                    }
+                }
                 5 => self.network.lose_one_in(
                     5 + below(20),
                     Duration::from_millis(u64::from(1 + below(150))),
