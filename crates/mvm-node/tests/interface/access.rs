@@ -250,13 +250,14 @@ fn nodes_need_their_secret_and_no_token() {
 }
 
 #[test]
-fn an_address_is_slowed_down() {
+fn an_address_is_slowed_down_and_nodes_are_not() {
     let guard = Guard {
         tokens: None,
         rate: RateLimiter::new(1),
     };
-    let router = App::guarded(Arc::new(MemoryStore::new()), 7, SECRET, guard).router();
-    let service = TowerToHyperService::new(router);
+    let app = App::guarded(Arc::new(MemoryStore::new()), 7, SECRET, guard);
+    let for_clients = TowerToHyperService::new(Arc::clone(&app).router());
+    let for_nodes = TowerToHyperService::new(app.router_for_nodes());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let ask = |from: &str, path: &str, secret: &str| {
         let mut request = Request::post(path)
@@ -265,6 +266,10 @@ fn an_address_is_slowed_down() {
             .unwrap();
         let from: SocketAddr = format!("{from}:1").parse().unwrap();
         request.extensions_mut().insert(ConnectInfo(from));
+        let service = match path.starts_with("/internal/") {
+            true => &for_nodes,
+            false => &for_clients,
+        };
         runtime.block_on(service.call(request)).unwrap()
     };
     let statuses: Vec<_> = (0..3)
@@ -275,6 +280,8 @@ fn an_address_is_slowed_down() {
     let slowed = ask("10.0.0.1", "/new-job", SECRET);
     assert_eq!(slowed.status(), 429, "the secret is for the port of nodes");
     assert_eq!(slowed.headers()["retry-after"], "1");
+    let of_node = ask("10.0.0.1", "/internal/v1/lead", SECRET);
+    assert_eq!(of_node.status(), 400, "its empty body is read");
     assert_eq!(ask("10.0.0.2", "/new-job", "").status(), refused);
     assert!((0..9).all(|_| ask("127.0.0.1", "/new-job", "").status() == refused));
 }
