@@ -3,7 +3,7 @@
 //!
 //! The image is built once, in minutes, where the cache has none.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, time::Duration};
 
 use mvm_lab::{
     checkpoint::WallClock,
@@ -190,7 +190,8 @@ async fn steps(run: &Run) -> Outcome {
 
     let unit = nodes[0].unit("ssh", None).await?;
     ensure!(unit.properties["Description"] == "changed", "{unit:?}");
-    all_read_what_one_writes(run, &["deb1", "deb2", "small"]).await?;
+    all_read_what_one_writes(run, &["deb1", "deb2", "small"], "at first").await?;
+    shared_files_keep_modes_and_links(run).await?;
 
     // What was synced outlives a power loss, and the journal tells two boots apart.
     nodes[0]
@@ -204,24 +205,49 @@ async fn steps(run: &Run) -> Outcome {
         .await?;
     ensure!(boots.trim() == "2", "{boots:?} boots in the journal");
     nodes[1].shutdown(ALLOWED).await?;
-    all_read_what_one_writes(run, &["deb1", "small"]).await?;
-    a_fork_goes_on_by_itself(run).await
+    let left = ["deb1", "small"];
+    all_read_what_one_writes(run, &left, "after a power loss").await?;
+    a_fork_goes_on_by_itself(run).await?;
+    all_read_what_one_writes(run, &left, "after a checkpoint").await?;
+    run.lab.restore("one off", WallClock::Now).await?;
+    all_read_what_one_writes(run, &left, "after a restore").await
 }
 
-/// Each of them writes to the folder that all have in common.
-async fn all_read_what_one_writes(run: &Run, names: &[&str]) -> Outcome {
+/// Each of them writes to the folder that all have in common, and the host reads it too.
+async fn all_read_what_one_writes(run: &Run, names: &[&str], round: &str) -> Outcome {
     for writer in names {
-        let write = format!("hostname > /tmp/shared/{writer}");
+        let write = format!("echo $(hostname) {round} > /tmp/shared/{writer}");
         run.lab.node(writer).succeed(&write).await?;
+        let written = format!("{writer} {round}\n");
         for reader in names {
             let read = format!("cat /tmp/shared/{writer}");
             let read = run.lab.node(reader).succeed(&read).await?;
-            ensure!(
-                read == format!("{writer}\n"),
-                "{reader} reads {read:?} of {writer}"
-            );
+            ensure!(read == written, "{reader} reads {read:?}, not {written:?}");
         }
+        let read = fs::read_to_string(run.folder.shared().join(writer)).unwrap();
+        ensure!(read == written, "the host reads {read:?}, not {written:?}");
     }
+    Ok(())
+}
+
+/// `shared.rs` has more of this, on machines without systemd.
+async fn shared_files_keep_modes_and_links(run: &Run) -> Outcome {
+    let host = run.folder.shared();
+    fs::write(host.join("program"), "#!/bin/sh\necho ran\n").unwrap();
+    let change = "cd /tmp/shared && chmod 750 program && ln program hard && ln -s hard link && ./link && \
+                  head -c 1M /dev/urandom | tee large | sha256sum";
+    let said = run.lab.node("deb1").succeed(change).await?;
+    let look = "cd /tmp/shared && ./link && sha256sum <large";
+    let seen = run.lab.node("deb2").succeed(look).await?;
+    ensure!(
+        said.starts_with("ran\n") && seen == said,
+        "{said:?}, {seen:?}"
+    );
+    let file = fs::metadata(host.join("hard")).unwrap();
+    ensure!(
+        (file.mode() & 0o777, file.nlink()) == (0o750, 2),
+        "{file:?}"
+    );
     Ok(())
 }
 
