@@ -78,13 +78,13 @@ impl Schedule {
     }
 
     /// Takes the first test that may begin beside those that run: one more than there are processors, since many wait for
-    /// something now and then, but not more with machines than that.
+    /// something now and then, but not more with machines than that. A cluster has several machines, and counts twice.
     pub(super) fn next(&mut self, running: &[Running]) -> Option<(Load, Test)> {
         let count = |load: Load| running.iter().filter(|one| one.load == load).count();
         let is_full = count(Load::Alone) > 0 || running.len() > self.processors;
         let (machines, clusters) = (count(Load::Machines), count(Load::Cluster));
         let may_begin = |load: Load| match load {
-            Load::Light => !is_full,
+            Load::Light => !is_full && (clusters == 0 || running.len() < self.processors.max(2)),
             Load::Machines => !is_full && clusters == 0 && machines < self.processors,
             Load::Cluster => !is_full && clusters + machines == 0,
             Load::Alone => running.is_empty(),
@@ -154,11 +154,11 @@ mod tests {
     fn clusters_come_before_other_machines_where_no_times_are_known() {
         let rounds = [
             "hundred",
-            "cluster quick slow",
-            "one",
-            "three",
-            "",
+            "cluster quick",
+            "one three",
+            "slow",
             "two",
+            "",
             "",
         ];
         check(&[], &rounds);
@@ -178,11 +178,11 @@ mod tests {
             &times,
             &[
                 "hundred",
-                "cluster slow quick",
-                "three",
-                "two",
-                "",
+                "cluster slow",
+                "three two",
+                "quick",
                 "one",
+                "",
                 "",
             ],
         );
