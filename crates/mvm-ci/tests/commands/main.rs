@@ -17,6 +17,7 @@ mod invariants;
 mod life;
 mod loopback;
 mod node;
+mod pages;
 #[path = "../../../mvm-node/tests/support/ports.rs"]
 mod ports;
 mod released;
