@@ -6,6 +6,7 @@
 //! ```
 //!
 //! - [`consensus`]: what the store answers.
+//! - `protocol`: the routes and headers by which nodes talk to each other.
 //! - [`store`]: the replicated store and its promises under partition.
 //! - [`http`]: the interface that clients and other nodes speak.
 //! - [`auth`]: who may do what.
@@ -32,6 +33,7 @@ mod id;
 pub mod join;
 pub mod metrics;
 mod notify;
+mod protocol;
 mod reload;
 mod request;
 pub mod restore;

@@ -13,7 +13,7 @@ use std::{
 use mvm_queue::sql;
 use rusqlite::{Connection, OpenFlags};
 
-use crate::join::{Phase, Standing};
+use crate::protocol::{Phase, Standing};
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]

@@ -16,25 +16,10 @@ use mvm_queue::{Query, Versioned, WIRE_VERSION};
 
 use crate::{
     consensus::{Reading, Unavailable},
-    join::Standing,
+    protocol::{DEADLINE_HEADER, Standing},
     request,
-    store::{
-        BackupMade, DEADLINE_HEADER, Deadline, FORWARDED_MAX, ForwardedCommand, ForwardedOutcome,
-        Store,
-    },
+    store::{BackupMade, Deadline, FORWARDED_MAX, ForwardedCommand, ForwardedOutcome, Store},
 };
-
-/// Takes at most [`FORWARDED_MAX`] of [`ForwardedCommand`], answers a [`ForwardedOutcome`] to each.
-pub(crate) const PROPOSE: &str = "/internal/v1/propose";
-/// Takes a [`Query`], answers a [`Reading`].
-pub(crate) const READ: &str = "/internal/v1/read";
-/// Takes nothing, answers up to which entry this node has applied the log as leader, or why it cannot act as such.
-pub(crate) const LEAD: &str = "/internal/v1/lead";
-/// Takes nothing, answers a [`Standing`]. Served before this node has joined.
-pub(crate) const STANDING: &str = "/internal/v1/standing";
-
-/// Takes and answers the bytes of [`mvm_store`]'s messages.
-pub(crate) const STORE: &str = "/internal/v2/store";
 
 /// A batch of entries, or a piece of a database, and then some.
 const MESSAGE_BYTES_MAX: usize = 2 * mvm_store::ENTRY_BYTES_MAX;
@@ -45,9 +30,6 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(120);
 const BODY_BYTES_MAX: usize = 8 * body::BODY_BYTES_MAX;
 /// As many of these as may come at once.
 const PROPOSED_BYTES_MAX: usize = FORWARDED_MAX * BODY_BYTES_MAX;
-
-/// Takes nothing, answers a [`BackupMade`].
-pub(crate) const BACK_UP: &str = "/internal/v1/back-up";
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered<T> = Result<Json<Versioned<T>>, Problem>;

@@ -14,7 +14,7 @@ mod download;
 mod events;
 mod form;
 mod host;
-pub(crate) mod internal;
+mod internal;
 mod metrics;
 mod names;
 mod observe;
@@ -59,7 +59,8 @@ pub use self::{
 use self::{events::Streams, problem::Problem};
 use crate::{
     id::IdMaker,
-    store::{MemoryStore, SECRET_HEADER, Store},
+    protocol::{self, SECRET_HEADER},
+    store::{MemoryStore, Store},
     worker::{Control, Outputs},
 };
 
@@ -139,17 +140,17 @@ impl<S: Store> App<S> {
     /// The routes for other nodes, on a port of their own. Who sends no secret is turned away by each.
     pub fn router_for_nodes(self: Arc<Self>) -> Router {
         Router::new()
-            .route(internal::PROPOSE, post(internal::propose::<S>))
-            .route(internal::READ, post(internal::read::<S>))
-            .route(internal::LEAD, post(internal::lead::<S>))
-            .route(internal::BACK_UP, post(internal::back_up::<S>))
-            .route(internal::STANDING, post(internal::standing::<S>))
+            .route(protocol::PROPOSE, post(internal::propose::<S>))
+            .route(protocol::READ, post(internal::read::<S>))
+            .route(protocol::LEAD, post(internal::lead::<S>))
+            .route(protocol::BACK_UP, post(internal::back_up::<S>))
+            .route(protocol::STANDING, post(internal::standing::<S>))
             .layer(middleware::from_fn_with_state(
                 Arc::clone(&self),
                 observe::observe::<S>,
             ))
             // Replicas speak so often that nobody is told.
-            .route(internal::STORE, post(internal::store::<S>))
+            .route(protocol::STORE, post(internal::store::<S>))
             .with_state(self)
     }
 

@@ -9,10 +9,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_store::Incarnation;
 use serde::{Deserialize, Serialize};
 
-use crate::id;
+use crate::{
+    id,
+    protocol::{Phase, Standing},
+};
 
 /// In the data directory.
 const FILE: &str = "node.json";
@@ -28,43 +30,6 @@ const LOGS: [&str; 2] = ["store/log", "logs"];
 
 /// The databases of both.
 const DATABASES: [&str; 2] = ["store", "state_machine/db"];
-
-/// How far a node got.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Phase {
-    /// No data. Its Raft has not been started.
-    New,
-    /// Node 1 makes a cluster.
-    Founding,
-    /// The same, from a backup.
-    Restoring,
-    /// It was told that it may join, and has not finished.
-    Joining,
-    /// It has been a voter.
-    Member,
-}
-
-/// What a node says of itself to others, and keeps on its disk.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Standing {
-    /// Which node.
-    pub node: u64,
-    /// How far it got.
-    pub phase: Phase,
-    /// A name that the founder made up; none for clusters of earlier builds.
-    pub cluster: Option<String>,
-    /// Tells this directory from one that the node had before; 0 in those of the earlier release.
-    #[serde(default)]
-    pub incarnation: u64,
-}
-
-impl Standing {
-    /// Which data directory the node has.
-    pub(crate) const fn incarnation(&self) -> Incarnation {
-        Incarnation(self.incarnation)
-    }
-}
 
 #[derive(Deserialize, Serialize)]
 struct Kept {

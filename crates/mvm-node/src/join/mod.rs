@@ -30,12 +30,12 @@ use mvm_store::Incarnation;
 use tokio::{task::JoinSet, time::Instant};
 
 use self::decision::{Heard, Step, decide};
+pub use self::directory::DirectoryError;
 pub(crate) use self::directory::{Directory, STORE};
-pub use self::directory::{DirectoryError, Phase, Standing};
+pub use crate::protocol::{Phase, Standing};
 use crate::{
     config::Config,
-    http::internal,
-    id,
+    id, protocol,
     store::{ClusterStore, Exchange, Peers, Role, Store as _},
     tls::ClientTls,
 };
@@ -129,7 +129,7 @@ pub(crate) async fn earlier_release(config: &Config, tls: Option<Arc<ClientTls>>
         asking.spawn(async move {
             let give_up_at = std::time::Instant::now() + EARLIER_TIMEOUT;
             let asked =
-                peers.call::<_, serde_json::Value>(peer, internal::STANDING, &(), give_up_at);
+                peers.call::<_, serde_json::Value>(peer, protocol::STANDING, &(), give_up_at);
             matches!(asked.await, Exchange::Answered(_)).then_some(peer)
         });
     }

@@ -11,7 +11,7 @@ use prometheus_client::{
 };
 
 use super::{Word, histograms, waits};
-use crate::{consensus::Proposal, http::internal};
+use crate::{consensus::Proposal, protocol};
 
 /// The way into the log.
 #[derive(Debug)]
@@ -80,9 +80,9 @@ const fn result(proposal: &Proposal) -> &'static str {
 
 /// The routes between nodes, as words.
 const ROUTES: [(&str, &str); 3] = [
-    (internal::PROPOSE, "propose"),
-    (internal::READ, "read"),
-    (internal::LEAD, "lead"),
+    (protocol::PROPOSE, "propose"),
+    (protocol::READ, "read"),
+    (protocol::LEAD, "lead"),
 ];
 
 impl StoreMetrics {

@@ -36,9 +36,8 @@ use super::{
 use crate::{
     config::{Config, Member},
     consensus::{Barrier, Proposal, Reading, Unavailable},
-    http::internal,
-    join::Standing,
     metrics::Metrics,
+    protocol::{self, Standing},
     tls::ClientTls,
 };
 
@@ -163,7 +162,7 @@ impl ClusterStore {
         let give_up_at = Instant::now() + STANDING_TIMEOUT;
         match self
             .peers
-            .call(peer, internal::STANDING, &(), give_up_at)
+            .call(peer, protocol::STANDING, &(), give_up_at)
             .await
         {
             Exchange::Answered(standing) => Ok(standing),
@@ -177,7 +176,7 @@ impl ClusterStore {
         let give_up_at = Instant::now() + super::REFUSE_AFTER;
         let exchange = self
             .peers
-            .call(peer, internal::READ, &Query::Stats, give_up_at)
+            .call(peer, protocol::READ, &Query::Stats, give_up_at)
             .await;
         match exchange {
             Exchange::Answered(Reading::Done { .. }) => Role::Commits,
@@ -374,7 +373,7 @@ impl ClusterStore {
         };
         match self
             .peers
-            .call(leader, internal::READ, query, give_up_at)
+            .call(leader, protocol::READ, query, give_up_at)
             .await
         {
             Exchange::Answered(reading) => reading,
@@ -595,7 +594,7 @@ impl Store for ClusterStore {
             let give_up_at = Instant::now() + BACKUP_TIMEOUT;
             match self
                 .peers
-                .call(leader, internal::BACK_UP, &(), give_up_at)
+                .call(leader, protocol::BACK_UP, &(), give_up_at)
                 .await
             {
                 Exchange::Answered(made) => {
@@ -666,7 +665,7 @@ impl ClusterStore {
         let give_up_at = Instant::now() + LEADER_CHECK_TIMEOUT;
         match self
             .peers
-            .call::<_, Result<u64, Unavailable>>(leader, internal::LEAD, &(), give_up_at)
+            .call::<_, Result<u64, Unavailable>>(leader, protocol::LEAD, &(), give_up_at)
             .await
         {
             Exchange::Answered(Ok(index)) => keeps_up(&local, index).await,

@@ -29,8 +29,7 @@ use super::{
 };
 use crate::{
     consensus::{Proposal, Unavailable},
-    http::internal,
-    request,
+    protocol, request,
 };
 
 /// Commands in one request.
@@ -182,7 +181,7 @@ async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>, answered: &Answ
         .map(|forward| (forward.forwarded, forward.answer))
         .unzip();
     let exchanged =
-        peers.call::<_, Vec<ForwardedOutcome>>(peer, internal::PROPOSE, &commands, give_up_at);
+        peers.call::<_, Vec<ForwardedOutcome>>(peer, protocol::PROPOSE, &commands, give_up_at);
     let proposals = match exchanged.await {
         Exchange::Answered(outcomes) => {
             let last = outcomes.last().map(|it| (it.applied_index, Instant::now()));
@@ -263,7 +262,7 @@ mod tests {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let router = Router::new().route(internal::PROPOSE, post(propose));
+        let router = Router::new().route(protocol::PROPOSE, post(propose));
         tokio::spawn(async move { axum::serve(listener, router).await });
         (port, heard)
     }

@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
-    join::{Phase, Standing},
     metrics::Metrics,
+    protocol::{Phase, Standing},
 };
 
 /// The number of the only node.

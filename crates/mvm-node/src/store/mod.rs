@@ -40,7 +40,7 @@ pub(crate) use self::{
     backups::FOLDER as BACKUPS,
     cluster::{ClusterStore, Role},
     forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
-    peers::{DEADLINE_HEADER, Exchange, Peers, REQUEST_ID_HEADER, SECRET_HEADER},
+    peers::{Exchange, Peers},
 };
 pub use self::{
     backups::{Backup, BackupContents, BackupMade, BackupsUnread},
@@ -50,8 +50,8 @@ use mvm_queue::{Command, Query};
 
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
-    join::Standing,
     metrics::Metrics,
+    protocol::Standing,
 };
 
 /// After so long a request that was handed to nobody is answered as not applied (HTTP 503).

@@ -30,20 +30,11 @@ use mvm_store::{NoAnswer, Sending, Wire};
 
 use crate::{
     config::Secret,
-    http::internal,
     metrics::{Forwarded, Metrics},
+    protocol::{self, DEADLINE_HEADER, REQUEST_ID_HEADER, SECRET_HEADER},
     request,
     tls::ClientTls,
 };
-
-/// Carries the secret that nodes share.
-pub(crate) const SECRET_HEADER: &str = "x-mvm-secret";
-
-/// Carries the milliseconds that the sender still waits for the answer.
-pub(crate) const DEADLINE_HEADER: &str = "x-mvm-deadline-ms";
-
-/// Carries the name of the request on whose behalf a node asks.
-pub(crate) const REQUEST_ID_HEADER: &str = "x-mvm-request-id";
 
 /// How long a connection may take. Shorter than any deadline, so that an unreachable leader is
 /// noticed while there is time to find its successor.
@@ -337,7 +328,7 @@ impl Wire for PeerWire {
         let peers = Arc::clone(&self.0);
         Box::pin(async move {
             let give_up_at = Instant::now() + within;
-            match peers.raw(node, internal::STORE, message, give_up_at).await {
+            match peers.raw(node, protocol::STORE, message, give_up_at).await {
                 Exchange::Answered(answer) => Ok(answer),
                 Exchange::NotSent { detail } => Err(NoAnswer::NotSent(detail)),
                 Exchange::Lost => Err(NoAnswer::Lost),
@@ -374,7 +365,7 @@ mod tests {
             let addresses = HashMap::from([(2, ("127.0.0.1".to_owned(), port))]);
             let peers = Peers::new(addresses, "secret".to_owned().into(), None, Arc::default());
             let give_up_at = Instant::now() + Duration::from_secs(20);
-            let call = peers.call::<_, ()>(2, internal::LEAD, &(), give_up_at);
+            let call = peers.call::<_, ()>(2, protocol::LEAD, &(), give_up_at);
             let call = request::within("its-name".into(), call);
             let peer = async {
                 let (mut stream, _) = listener.accept().await.unwrap();

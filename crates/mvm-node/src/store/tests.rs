@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::{ClusterStore, Store as _};
 use crate::{
     config::{Config, Settings, Sources},
-    join::{Phase, Standing},
+    protocol::{Phase, Standing},
 };
 
 const NODE: u64 = 1;
