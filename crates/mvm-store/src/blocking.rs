@@ -1,6 +1,53 @@
 //! Work that waits for the disk or the database, and may take long.
 
+use std::{
+    fs,
+    future::Future,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use rustix::thread::{Pid, gettid};
 use tokio::runtime::{Handle, RuntimeFlavor};
+
+tokio::task_local! {
+    /// The set that [`aside`] adds its thread to, within [`Workers::track`].
+    static TRACKED: Workers;
+}
+
+/// The threads that currently do the blocking work of some futures.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Workers(Arc<Mutex<Vec<Pid>>>);
+
+impl Workers {
+    /// Runs a future, and includes the threads of its calls of [`aside`] while they work.
+    pub(crate) fn track<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        TRACKED.scope(self.clone(), work)
+    }
+
+    /// Whether one of the threads computes or waits for a processor, and so does not wait for a disk.
+    pub(crate) fn is_runnable(&self) -> bool {
+        let threads = self.threads().clone();
+        threads.into_iter().any(|thread| {
+            let path = format!("/proc/self/task/{}/stat", thread.as_raw_nonzero());
+            let stat = fs::read_to_string(path).unwrap_or_default();
+            // The state follows the thread's name, which is in parentheses and may contain any.
+            stat.rsplit_once(") ")
+                .is_some_and(|(_, fields)| fields.starts_with('R'))
+        })
+    }
+
+    fn include_while<T>(&self, work: impl FnOnce() -> T) -> T {
+        let thread = gettid();
+        self.threads().push(thread);
+        let done = work();
+        self.threads().retain(|other| *other != thread);
+        done
+    }
+
+    fn threads(&self) -> MutexGuard<'_, Vec<Pid>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Whether there are other threads than this one.
 pub(crate) fn has_threads() -> bool {
@@ -18,6 +65,11 @@ pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     if !has_threads() {
         return work();
     }
+    let workers = TRACKED.try_with(Workers::clone);
+    let work = move || match workers {
+        Ok(workers) => workers.include_while(work),
+        Err(_untracked) => work(),
+    };
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) => match error.try_into_panic() {

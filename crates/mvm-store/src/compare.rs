@@ -1,10 +1,10 @@
 //! Whether all replicas hold the same: each counts what it has after one entry of the log, and the leader compares.
 //!
 //! What most hold is right. A replica that holds something else gets its database anew from the others. Where no majority
-//! agrees, the leader's counts, since it is what clients were told.
+//! agrees, the leader's counts, since it is what clients were told, unless the leader's own reads fail.
 
 use async_recursion::async_recursion as boxed;
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, sync::Weak, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,6 +20,8 @@ use crate::{
 const COUNT_TIMEOUT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The least time between two comparisons that failing reads cause. Their cause may be the same on all nodes.
+const SUSPICION_PAUSE: Duration = Duration::from_secs(60);
 
 /// What a comparison found.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -34,10 +36,66 @@ pub struct Compared {
     pub silent: Vec<u64>,
 }
 
+/// Has the databases compared when one is suspected of damage. Works until the replica is gone.
+pub(crate) async fn on_suspicion(replica: Weak<Replica>) {
+    let Some(mut suspects) = replica.upgrade().map(|replica| replica.suspect.subscribe()) else {
+        return;
+    };
+    while let Ok(Some(suspect)) = suspects.wait_for(Option::is_some).await.map(|node| *node) {
+        let Some(replica) = replica.upgrade() else {
+            return;
+        };
+        let is_compared = match replica.view().leader {
+            Some(_) if replica.leads() => replica.compare_doubting(Some(suspect)).await.is_ok(),
+            Some(leader) => replica.request_comparison(leader).await,
+            None => false,
+        };
+        if is_compared {
+            replica.suspect.send_replace(None);
+        }
+        drop(replica);
+        sleep(if is_compared {
+            SUSPICION_PAUSE
+        } else {
+            ASK_TIMEOUT
+        })
+        .await;
+    }
+}
+
 impl Replica {
+    /// Has the databases compared soon, because a read here has failed or returned nonsense. SQLite notices damage to the structure
+    /// of a page, and not to the values in it.
+    #[doc(hidden)]
+    pub fn suspect_damage(&self) {
+        self.suspect.send_replace(Some(self.node()));
+    }
+
+    /// The same for another node that takes this one for the leader.
+    pub(crate) fn compare_soon(&self, suspect: u64) -> Result<(), String> {
+        if !self.leads() {
+            return Err("it does not lead".into());
+        }
+        self.suspect.send_modify(|first| {
+            first.get_or_insert(suspect);
+        });
+        Ok(())
+    }
+
+    async fn request_comparison(&self, leader: u64) -> bool {
+        let incarnation = self.members().membership().get_node(&leader).copied();
+        let incarnation = incarnation.unwrap_or_default();
+        let asked = self.ask_member(leader, incarnation, Request::Compare, ASK_TIMEOUT);
+        matches!(asked.await, Some(Response::Done(Ok(()))))
+    }
+
     /// Compares what the members hold. This node must lead.
     #[boxed]
     pub async fn compare(&self) -> Result<Compared, WriteError> {
+        self.compare_doubting(None).await
+    }
+
+    async fn compare_doubting(&self, suspect: Option<u64>) -> Result<Compared, WriteError> {
         let mut counted = self.state().digest();
         let written = self.raft().client_write(Work::Compare.encode()).await;
         let written = written.map_err(|error| WriteError::Unknown(error.to_string()))?;
@@ -54,7 +112,7 @@ impl Replica {
                 "this node did not compute its digest in time".into(),
             ));
         };
-        let members = self.raft().metrics().borrow().membership_config.clone();
+        let members = self.members();
         let members: Vec<(u64, Incarnation)> = members
             .nodes()
             .map(|(node, incarnation)| (*node, *incarnation))
@@ -72,7 +130,11 @@ impl Replica {
             }
         }
         let most = |nodes: &Vec<u64>| 2 * nodes.len() > members.len() + 1;
+        let others = held.iter().filter(|(hash, _)| **hash != own.hash);
+        let likeliest = others.max_by_key(|(_, nodes)| nodes.len());
+        let doubts_itself = suspect == Some(self.node());
         let right = held.iter().find(|(_, nodes)| most(nodes));
+        let right = right.or(likeliest.filter(|_| doubts_itself));
         let right = right.map_or(own.hash, |(hash, _)| *hash);
         for (hash, nodes) in held {
             match hash == right {

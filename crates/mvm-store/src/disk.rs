@@ -17,6 +17,8 @@ use std::{
 
 use rustix::fs::{FallocateFlags, StatVfsMountFlags, fallocate, fstatvfs};
 
+use crate::room::free_bytes;
+
 /// Files by name.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// The names of all there are.
@@ -31,8 +33,15 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Takes one away, also after a power loss.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Names the time since the host was started. Within it nothing that was written is lost, synced or not.
-    fn boot(&self) -> io::Result<String>;
+    /// Names the time since the host was started. The store does not call it: writes can be lost without a reboot, too.
+    fn boot(&self) -> io::Result<String> {
+        fs::read_to_string("/proc/sys/kernel/random/boot_id")
+    }
+
+    /// The free space in bytes, or `u64::MAX` if it is not known.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
 
     /// Waits while it hangs. Only for tests of one thread, which cannot hang in what they ask of it.
     fn answers(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -117,8 +126,8 @@ impl Disk for Folder {
         self.sync()
     }
 
-    fn boot(&self) -> io::Result<String> {
-        fs::read_to_string("/proc/sys/kernel/random/boot_id")
+    fn free_bytes(&self) -> u64 {
+        free_bytes(&self.0)
     }
 }
 

@@ -3,6 +3,9 @@
 //! Raft's own timer asks for votes as soon as a clock has run out, and a vote asked for in vain still deposes the leader, whom
 //! the others hear well. On a host that stalls its machines one election then follows another. Here silence is counted only
 //! while the node itself runs, and nobody stands whom a majority would not elect.
+//!
+//! In turn, a leader that no majority answers steps down. Otherwise the followers that it still reaches would refuse their votes
+//! to a majority that could serve.
 
 use std::{
     sync::{
@@ -17,12 +20,13 @@ use openraft::{
     error::RaftError,
     raft::{VoteRequest, VoteResponse},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     lead::promise,
+    planted::{self, Bug},
     replica::{Options, Replica},
-    types::{LogId, Membership, Vote},
+    types::{Incarnation, LogId, Membership, Vote},
     wire::{Request, Response},
 };
 
@@ -113,6 +117,8 @@ pub(crate) async fn stand_when_silent(replica: Weak<Replica>) {
     let mut patience = fastrand::u32(times.min..times.max);
     // After a majority has said no.
     let mut pause = 0_u32;
+    // For how many ticks this node has led without the answers of a majority.
+    let mut unanswered = 0_u32;
     loop {
         sleep(times.tick).await;
         let Some(replica) = replica.upgrade() else {
@@ -121,8 +127,17 @@ pub(crate) async fn stand_when_silent(replica: Weak<Replica>) {
         let metrics = replica.raft().metrics().borrow().clone();
         if metrics.state == ServerState::Leader {
             replica.silence().end();
+            unanswered = match replica.view().quorum_age {
+                Some(age) if age >= replica.options().election_min => unanswered + 1,
+                Some(_) | None => 0,
+            };
+            if unanswered >= times.max && !planted::has(Bug::KeepsLeading) {
+                unanswered = 0;
+                replica.step_down_unless_heard().await;
+            }
             continue;
         }
+        unanswered = 0;
         let is_alone = metrics.membership_config.voter_ids().eq([replica.node()]);
         pause = pause.saturating_sub(1);
         let slowness = replica.silence().slowness();
@@ -165,16 +180,69 @@ impl Replica {
         look.await.ok()
     }
 
+    /// Whether this node has neither led nor heard a leader for as long as an election may take.
+    #[doc(hidden)]
+    pub fn misses_leader(&self) -> bool {
+        self.silence().ticks() >= Times::new(self.options()).max
+    }
+
+    /// Asks the followers once more, since Raft's own messages may only be slow, and stops leading if no majority answers.
+    async fn step_down_unless_heard(&self) {
+        let Some(Standing {
+            state: ServerState::Leader,
+            vote,
+            members,
+        }) = self.standing().await
+        else {
+            return;
+        };
+        let give_up_at = Instant::now() + self.options().election_max;
+        if !self.log().hang().is_long()
+            && self.hear_majority(vote, &members, give_up_at).await.is_ok()
+        {
+            return;
+        }
+        tracing::warn!(
+            node = self.node(),
+            term = vote.leader_id.term,
+            "no majority answers, so this node stops leading"
+        );
+        // Raft gives way only to a higher vote. This one names no member, and is lower than every vote of a later term.
+        let nobody = Vote::new(vote.leader_id.term, u64::MAX);
+        // A store that has stopped does not lead either.
+        let _ = self.raft().append_entries(promise(nobody)).await;
+    }
+
+    /// Rejects a candidate whose data directory has been replaced. One with a longer log may know a newer membership than this node.
+    pub(crate) async fn check_candidate(
+        &self,
+        node: u64,
+        incarnation: Option<Incarnation>,
+        last: Option<LogId>,
+    ) -> Result<(), String> {
+        let member = self.members().membership().get_node(&node).copied();
+        let is_other = member
+            .zip(incarnation)
+            .is_some_and(|(member, own)| member != own);
+        if is_other && last <= self.log().lock().await.last() && !planted::has(Bug::HearsReplaced) {
+            return Err(format!(
+                "node {node} has been replaced by another data directory"
+            ));
+        }
+        Ok(())
+    }
+
     /// Whether a majority would elect this node if it stood now.
     async fn would_win(&self, within: Duration) -> bool {
         let Some(standing) = self.standing().await else {
             return false;
         };
-        if !standing.members.voter_ids().any(|node| node == self.node()) {
+        if !self.has_vote() {
             return false;
         }
         let last = self.log().lock().await.last();
-        let asked = || Request::Canvass { last };
+        let incarnation = Some(self.incarnation());
+        let asked = || Request::Canvass { last, incarnation };
         let won = self.ask_majority(&standing.members, asked, within, |response| {
             Ok::<_, ()>(matches!(response, Response::Done(Ok(()))))
         });

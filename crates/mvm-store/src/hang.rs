@@ -12,7 +12,7 @@ use std::{
 
 use tokio::{sync::watch, time::timeout};
 
-use crate::disk::Disk;
+use crate::{blocking::Workers, disk::Disk};
 
 /// A slow disk under load takes a second or two, and an election costs as much. So a leader is not given up for less than both.
 pub(crate) const LOG_PATIENCE: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ pub(crate) const LOG_PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) const DATABASE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Patience is lost in so many steps. A time in which this process stood still, as with a machine that is paused, is one at
-/// most.
+/// most. A step does not count if the work is only short of processor time at its end.
 const STEPS: u32 = 10;
 
 /// Whether the disk of a replica has been waited for too long.
@@ -28,6 +28,7 @@ const STEPS: u32 = 10;
 pub(crate) struct Hang {
     disk: Arc<dyn Disk>,
     since: watch::Sender<Option<SystemTime>>,
+    workers: Workers,
 }
 
 impl Hang {
@@ -35,6 +36,7 @@ impl Hang {
         Self {
             disk,
             since: watch::Sender::default(),
+            workers: Workers::default(),
         }
     }
 
@@ -45,12 +47,14 @@ impl Hang {
             if cfg!(test) {
                 self.disk.answers().await;
             }
-            work.await
+            self.workers.track(work).await
         });
-        for _ in 0..STEPS {
+        let mut steps = 0;
+        while steps < STEPS {
             if let Ok(done) = timeout(patience / STEPS, &mut work).await {
                 return done;
             }
+            steps += u32::from(!self.workers.is_runnable());
         }
         self.since.send_if_modified(|since| {
             let is_first = since.is_none();
@@ -88,7 +92,28 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::tests::SimulatedDisk;
+    use crate::{blocking::aside, tests::SimulatedDisk};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn work_that_needs_the_processor_does_not_blame_the_disk() {
+        const PATIENCE: Duration = Duration::from_millis(200);
+        let hang = Hang::new(Arc::new(SimulatedDisk::default()));
+        let computing = aside(|| {
+            let began = std::time::Instant::now();
+            while began.elapsed() < 4 * PATIENCE {}
+        });
+        hang.watch(PATIENCE, computing).await;
+        assert!(!hang.is_long());
+
+        let (release, blocked) = std::sync::mpsc::channel::<()>();
+        let waiting = hang.watch(PATIENCE, aside(move || blocked.recv()));
+        let releasing = async {
+            hang.begun().await;
+            drop(release);
+        };
+        let (received, ()) = tokio::join!(waiting, releasing);
+        received.unwrap_err();
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_process_that_stood_still_does_not_blame_the_disk() {

@@ -60,7 +60,8 @@ impl Replica {
     pub async fn catch_up(&self, give_up_at: Instant) -> Result<(), Unconfirmed> {
         let leading = self.leading(give_up_at).await?;
         let index = leading.committed.map_or(0, |committed| committed.index);
-        self.hear_majority(&leading, give_up_at).await?;
+        self.hear_majority(leading.vote, &leading.members, give_up_at)
+            .await?;
         let mut applied = self.applied();
         let applied = applied.wait_for(|applied| *applied >= index);
         match timeout_at(give_up_at, applied).await {
@@ -100,14 +101,16 @@ impl Replica {
         }
     }
 
-    async fn hear_majority(
+    /// Sends heartbeats as the leader with this vote, and waits until a majority has accepted them.
+    pub(crate) async fn hear_majority(
         &self,
-        leading: &Leading,
+        vote: Vote,
+        members: &Membership,
         give_up_at: Instant,
     ) -> Result<(), Unconfirmed> {
         let within = give_up_at.saturating_duration_since(Instant::now());
-        let asked = || Request::Append(sign_of_life(leading.vote));
-        let heard = self.ask_majority(&leading.members, asked, within, |response| match response {
+        let asked = || Request::Append(sign_of_life(vote));
+        let heard = self.ask_majority(members, asked, within, |response| match response {
             Response::Append(AppendEntriesResponse::Success) => Ok(true),
             Response::Append(AppendEntriesResponse::HigherVote(_)) => Err(Unconfirmed::NotLeading),
             _ => Ok(false),

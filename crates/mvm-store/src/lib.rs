@@ -22,11 +22,14 @@ mod lead;
 mod log;
 mod members;
 mod memory;
+mod open;
 mod planted;
 mod rebuild;
 mod replica;
 mod restore;
-mod spare;
+mod room;
+mod salvage;
+mod set_aside;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -38,12 +41,15 @@ mod write;
 pub use self::{
     compare::Compared,
     disk::{Disk, DiskFile, Folder},
-    hiqlite::{ImportError, is_hiqlite, migrate},
+    hiqlite::{ImportError, is_hiqlite, is_migrated, migrate},
     lead::Unconfirmed,
     rebuild::rebuild,
     replica::{ENTRY_BYTES_MAX, Ended, OpenError, Options, Replica, View, WriteError},
     restore::restore,
+    room::free_bytes,
+    salvage::{reach, salvage},
+    set_aside::SetAside,
     tune::tune,
-    types::{Answer, Incarnation},
+    types::{Answer, Incarnation, Reach},
     wire::{NoAnswer, Rejected, Sending, Wire},
 };

@@ -2,20 +2,25 @@
 //!
 //! A member is a number and a data directory ([`Incarnation`]). Who lost its disk is taken out by the others, as long as they are a
 //! majority without it, and comes in again as a new one: what it had promised before no longer counts.
+//!
+//! Raft changes the voters in two steps, with a joint membership between them that needs a majority of the old voters and of the new
+//! ones. The request that began a change may be gone before the second step, so every leader finishes what it finds.
 
 use async_recursion::async_recursion as boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
-use openraft::{ChangeMembers, error::RaftError};
-use tokio::time::{sleep, timeout};
+use openraft::{ChangeMembers, ServerState, error::RaftError};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    planted::{self, Bug},
     replica::Replica,
-    types::{Incarnation, Membership},
+    types::{Incarnation, Membership, StoredMembership},
     wire::{Envelope, Request, Response, ask},
 };
 
@@ -25,6 +30,29 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(2);
 const BEHIND_MAX: u64 = 64;
 /// Between two looks whether the others are there.
 const MEETING_PAUSE: Duration = Duration::from_millis(10);
+/// Between two requests to become a voter.
+const JOINING_PAUSE: Duration = Duration::from_millis(50);
+/// Between two looks at whether this node is still a member.
+const MEMBER_LOOK: Duration = Duration::from_secs(1);
+
+/// Finishes joint memberships whenever this node leads. Works until the replica is gone.
+pub(crate) async fn finish_changes(replica: Weak<Replica>) {
+    while let Some(replica) = replica.upgrade() {
+        if is_joint(replica.members().membership()) && replica.leads() {
+            let _one_at_a_time = replica.admitting.lock().await;
+            if let Err(reason) = replica.settle_members().await {
+                tracing::debug!(reason, "the membership is still joint");
+            }
+        }
+        let pause = replica.options().heartbeat;
+        drop(replica);
+        sleep(pause).await;
+    }
+}
+
+fn is_joint(members: &Membership) -> bool {
+    members.get_joint_config().len() > 1
+}
 
 impl Replica {
     /// Founds a cluster of these members, of which this node is one, once a majority answers. Does nothing if it has entries or
@@ -43,7 +71,10 @@ impl Replica {
 
     /// Waits until a majority answers. Who still opens its files cannot vote, and is asked again only an election's time later.
     async fn meet(&self, members: &Membership) {
-        let asked = || Request::Canvass { last: None };
+        let asked = || Request::Canvass {
+            last: None,
+            incarnation: None,
+        };
         let within = self.options().election_max;
         loop {
             let met = self.ask_majority(members, asked, within, |_answer| Ok::<_, ()>(true));
@@ -61,13 +92,92 @@ impl Replica {
         let _ = self.raft().trigger().elect().await;
     }
 
-    /// Whether this node, with the data directory that it has, is a voter.
+    /// The newest membership in this node's log, committed or not.
+    pub(crate) fn members(&self) -> Arc<StoredMembership> {
+        self.raft().metrics().borrow().membership_config.clone()
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.raft().metrics().borrow().state == ServerState::Leader
+    }
+
+    /// Whether this node, with the data directory that it has, is a voter of a membership that is committed and not joint.
     pub fn is_voter(&self) -> bool {
-        let metrics = self.raft().metrics();
-        let members = metrics.borrow().membership_config.clone();
-        let members = members.membership();
+        let members = self.members();
+        self.is_among_voters(members.membership()) && self.is_settled(&members)
+    }
+
+    /// Whether this node, with the data directory that it has, votes in the newest membership of its log.
+    pub(crate) fn has_vote(&self) -> bool {
+        self.is_among_voters(self.members().membership())
+    }
+
+    fn is_among_voters(&self, members: &Membership) -> bool {
         members.get_node(&self.node()) == Some(&self.incarnation())
             && members.voter_ids().any(|voter| voter == self.node())
+    }
+
+    fn is_settled(&self, members: &StoredMembership) -> bool {
+        let applied = self.raft().metrics().borrow().last_applied;
+        *members.log_id() <= applied && !is_joint(members.membership())
+    }
+
+    /// Asks the other nodes to make this one a voter until it [is one](Self::is_voter), which may be never. `waiting` gets their
+    /// reasons after each round in vain.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn join(&self, others: &[u64], waiting: &(dyn Fn(String) + Sync)) {
+        while !self.is_voter() {
+            if !self.has_vote() || self.misses_leader() {
+                let mut reasons = Vec::new();
+                for other in others {
+                    match self.request_membership(*other).await {
+                        Ok(()) => break,
+                        Err(reason) => reasons.push(format!("node {other} answers: {reason}")),
+                    }
+                }
+                if reasons.len() == others.len() {
+                    waiting(reasons.join("; "));
+                }
+            }
+            if !self.is_voter() {
+                sleep(JOINING_PAUSE).await;
+            }
+        }
+    }
+
+    /// Keeps this node a voter. Returns only if another data directory has taken its place, with the leader that says so.
+    ///
+    /// That happens when a node has run without its volume for a while. No leader sends anything to its earlier directory.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn stay_member(&self, others: &[u64]) -> u64 {
+        loop {
+            sleep(MEMBER_LOOK).await;
+            let is_missed = self.misses_leader() && !planted::has(Bug::IgnoresReplacement);
+            for other in others {
+                if is_missed && self.is_disowned_by(*other).await {
+                    return *other;
+                }
+                // Only a leader that this node hears is known to be of its cluster.
+                let is_heard = !self.misses_leader() && self.view().leader == Some(*other);
+                if is_heard && !self.has_vote() {
+                    drop(self.request_membership(*other).await);
+                }
+            }
+        }
+    }
+
+    async fn is_disowned_by(&self, other: u64) -> bool {
+        let envelope = Envelope {
+            from: self.node(),
+            to: None,
+            asked: Request::Member {
+                incarnation: self.incarnation(),
+            },
+        };
+        let answer = ask(&self.links().wire, other, envelope, 2 * ADMIT_TIMEOUT).await;
+        matches!(answer, Ok(Response::Done(Err(_))))
     }
 
     /// Asks a node, which should lead, to make this one a voter.
@@ -91,7 +201,10 @@ impl Replica {
     /// Makes a node a voter, if this one leads. An error says how far it is, and is no reason not to ask again.
     pub(crate) async fn admit(&self, node: u64, incarnation: Incarnation) -> Result<(), String> {
         let _one_at_a_time = self.admitting.lock().await;
-        let members = self.raft().metrics().borrow().membership_config.clone();
+        if !self.leads() {
+            return Err("it does not lead".into());
+        }
+        let members = self.settle_members().await?;
         let members = members.membership();
         let is_voter = members.voter_ids().any(|voter| voter == node);
         match members.get_node(&node) {
@@ -112,11 +225,47 @@ impl Replica {
             }
             None => self.add(node, incarnation).await?,
         }
-        self.wait_for_log_of(node).await?;
+        let caught_up = self.wait_for_log_of(node).await;
+        caught_up.map_err(|late| self.links().copy_failures.reason(node).unwrap_or(late))?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node])))
             .await?;
         tracing::info!(node, "the node has caught up and is a voter");
         Ok(())
+    }
+
+    /// Waits until the membership is applied, finishes it if it is joint, and returns it. This node must lead.
+    async fn settle_members(&self) -> Result<Arc<StoredMembership>, String> {
+        loop {
+            let members = self.members();
+            // Applied, and so also on this node's own disk, which a commit alone does not say.
+            let index = members.log_id().map_or(0, |id| id.index);
+            let mut applied = self.applied();
+            let applied = applied.wait_for(|applied| *applied >= index);
+            within(async { applied.await.map(drop).map_err(|error| error.to_string()) }).await?;
+            if !is_joint(members.membership()) || planted::has(Bug::LeavesJoint) {
+                return Ok(members);
+            }
+            // Adding no voter is a step to the newer half. Voters that only the older half has are dropped.
+            let step = ChangeMembers::AddVoterIds(BTreeSet::new());
+            let finished = self.raft().change_membership(step, false);
+            within(async { finished.await.map(drop).map_err(|error| error.to_string()) }).await?;
+            tracing::info!(node = self.node(), "finished a change of the members");
+        }
+    }
+
+    /// Whether a node with this data directory is a member now. Only a leader with a majority knows.
+    pub(crate) async fn has_member(
+        &self,
+        node: u64,
+        incarnation: Incarnation,
+    ) -> Result<bool, String> {
+        let members = self.members();
+        let caught_up = self.catch_up(Instant::now() + ADMIT_TIMEOUT).await;
+        caught_up.map_err(|error| error.to_string())?;
+        match self.is_settled(&members) && self.members() == members {
+            true => Ok(members.membership().get_node(&node) == Some(&incarnation)),
+            false => Err("the membership is changing".into()),
+        }
     }
 
     async fn add(&self, node: u64, incarnation: Incarnation) -> Result<(), String> {

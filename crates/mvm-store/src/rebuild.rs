@@ -10,9 +10,9 @@ use std::{
 
 use crate::{
     blocking::aside,
-    disk::Folder,
+    disk::{Disk, Folder},
     log::Log,
-    replica::Options,
+    replica::{LOG, Options},
     state::{self, settle},
     wire::{Envelope, Request, Response, Wire, ask, download},
 };
@@ -27,9 +27,22 @@ pub async fn rebuild(
     wire: &Arc<dyn Wire>,
     others: &[u64],
 ) -> Result<(), String> {
+    let folder = options.folder.join(LOG);
+    let disk = aside(move || Folder::open(&folder)).await;
+    let disk = Arc::new(disk.map_err(|error| error.to_string())?);
+    rebuild_on(options, wire, others, disk).await
+}
+
+/// The same, with the log on another disk.
+pub(crate) async fn rebuild_on(
+    options: &Options,
+    wire: &Arc<dyn Wire>,
+    others: &[u64],
+    disk: Arc<dyn Disk>,
+) -> Result<(), String> {
     let mut reasons = Vec::new();
     for other in others {
-        match rebuild_from(options, wire, *other).await {
+        match rebuild_from(options, wire, *other, Arc::clone(&disk)).await {
             Ok(()) => {
                 tracing::info!(
                     node = options.node,
@@ -47,7 +60,12 @@ pub async fn rebuild(
     }
 }
 
-async fn rebuild_from(options: &Options, wire: &Arc<dyn Wire>, other: u64) -> Result<(), String> {
+async fn rebuild_from(
+    options: &Options,
+    wire: &Arc<dyn Wire>,
+    other: u64,
+    disk: Arc<dyn Disk>,
+) -> Result<(), String> {
     let envelope = Envelope {
         from: options.node,
         to: None,
@@ -70,8 +88,7 @@ async fn rebuild_from(options: &Options, wire: &Arc<dyn Wire>, other: u64) -> Re
     .await?;
     let placed = aside(move || {
         let position = settle(&path).map_err(|error| error.to_string())?;
-        let disk = Folder::open(&folder.join("log")).map_err(|error| error.to_string())?;
-        let log = Log::open(Arc::new(disk)).map_err(|error| error.to_string())?;
+        let log = Log::open(disk).map_err(|error| error.to_string())?;
         if position.applied < log.purged() {
             return Err("its database lacks entries that this node's log no longer has".into());
         }

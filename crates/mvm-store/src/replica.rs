@@ -26,10 +26,11 @@ use crate::{
     blocking::aside,
     disk::{Disk, Folder},
     elect::{self, Silence},
-    log::{Log, LogStore},
-    state::{self, Machine, OwnCopy, Position, State},
-    types::{Answer, Incarnation, LogId, Raft, Vote},
-    wire::{Fetching, Links, Wire},
+    log::LogStore,
+    open::{Opened, open_files},
+    state::{self, Machine, State},
+    types::{Answer, Incarnation, Raft, Reach},
+    wire::{Backlog, Fetching, Links, Loan, Wire},
     write::Work,
 };
 
@@ -122,7 +123,7 @@ pub struct View {
     pub last_log_index: u64,
     /// The last entry that its database has.
     pub applied_index: u64,
-    /// The members that vote.
+    /// The members that vote. While the membership changes, those that vote both before and after.
     pub voters: Vec<u64>,
     /// On a leader only: how long ago a majority last answered it, or it began to lead if none has.
     pub quorum_age: Option<Duration>,
@@ -145,7 +146,10 @@ pub struct Replica {
     /// One change of members at a time.
     pub(crate) admitting: AsyncMutex<()>,
     /// A copy that another node gets without being told to by Raft.
-    lent: Mutex<Option<Arc<OwnCopy>>>,
+    loan: Loan,
+    backlog: Backlog,
+    /// The node whose reads failed in a way that damage would explain, until the databases have been compared.
+    pub(crate) suspect: watch::Sender<Option<u64>>,
     /// Set when the others say that this database is not theirs.
     differs: watch::Sender<Option<u64>>,
     /// Set once most others had the same.
@@ -185,11 +189,17 @@ impl Replica {
             let options = options.clone();
             move || open_files(&options, disk)
         };
-        let (log, state, led) = aside(opening).await?;
+        let Opened {
+            log,
+            state,
+            has_led,
+        } = aside(opening).await?;
         let log = LogStore::new(options.node, log);
         let machine = Machine::new(Arc::clone(&state), log.clone());
         let links = Links {
             node: options.node,
+            incarnation: options.incarnation,
+            copy_failures: Arc::default(),
             wire: Arc::clone(&wire),
             heartbeat: options.heartbeat,
             log: log.clone(),
@@ -219,17 +229,21 @@ impl Replica {
             leadership: watch::Sender::default(),
             unanswered: Mutex::new((0, Instant::now())),
             admitting: AsyncMutex::default(),
-            lent: Mutex::default(),
+            loan: Loan::default(),
+            backlog: Backlog::default(),
+            suspect: watch::Sender::default(),
             differs: watch::Sender::default(),
             confirmed: watch::Sender::default(),
             _tasks: Mutex::default(),
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(replica.log.clone().keep_synced());
-        tasks.spawn(crate::compact::keep_short(Arc::downgrade(&replica)));
+        tasks.spawn(crate::compact::keep_small(Arc::downgrade(&replica)));
+        tasks.spawn(crate::members::finish_changes(Arc::downgrade(&replica)));
+        tasks.spawn(crate::compare::on_suspicion(Arc::downgrade(&replica)));
         tasks.spawn(elect::stand_when_silent(Arc::downgrade(&replica)));
         tasks.spawn(Self::tell_of_leaders(Arc::downgrade(&replica)));
-        if led {
+        if has_led {
             tasks.spawn(elect::lead_again(Arc::downgrade(&replica)));
         }
         *replica
@@ -276,6 +290,26 @@ impl Replica {
         &self.fetching
     }
 
+    pub(crate) const fn loan(&self) -> &Loan {
+        &self.loan
+    }
+
+    pub(crate) const fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    /// The last entry that this node has on its disk.
+    #[doc(hidden)]
+    pub fn reach(&self) -> Option<Reach> {
+        self.log.synced().map(Reach::from)
+    }
+
+    /// Changes each time that this node has written a backup.
+    #[doc(hidden)]
+    pub fn backed_up(&self) -> watch::Receiver<()> {
+        self.state.backed_up()
+    }
+
     /// Looks at the group. Asks nobody.
     pub fn view(&self) -> View {
         let metrics = self.raft.metrics();
@@ -284,12 +318,15 @@ impl Replica {
         // A candidate's vote names itself, and a leader that was removed does not lead.
         let leader = metrics.current_leader.filter(|_| runs);
         let leads = metrics.state == ServerState::Leader;
+        let members = metrics.membership_config.membership();
+        let configs = members.get_joint_config();
+        let is_in_all = |node: &u64| configs.iter().all(|voters| voters.contains(node));
         View {
             leader,
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
             applied_index: *self.state.applied().borrow(),
-            voters: metrics.membership_config.voter_ids().collect(),
+            voters: members.voter_ids().filter(is_in_all).collect(),
             quorum_age: (runs && leads).then(|| match metrics.millis_since_quorum_ack {
                 Some(millis) => Duration::from_millis(millis),
                 None => self.unanswered_for(metrics.current_term),
@@ -297,7 +334,7 @@ impl Replica {
         }
     }
 
-    /// For how long this node has led in a term. One that was started again leads on, even if it is alone.
+    /// For how long this node has led in a term.
     fn unanswered_for(&self, term: u64) -> Duration {
         let unanswered = self.unanswered.lock();
         let mut unanswered = unanswered.unwrap_or_else(PoisonError::into_inner);
@@ -451,8 +488,7 @@ impl Replica {
                 None => Ended::Failed("Raft has panicked".into()),
             },
             Ok(index) = differs.wait_for(Option::is_some) => {
-                let index = (*index).unwrap_or_default();
-                Ended::Damaged(format!("after entry {index} it differs from the other nodes"))
+                Ended::Damaged(difference((*index).unwrap_or_default()))
             }
         }
     }
@@ -471,22 +507,6 @@ impl Replica {
         let _ = self.confirmed.subscribe().wait_for(|is| *is).await;
     }
 
-    /// A copy for a node that has no database. It is kept until the next one is asked for, or some time has passed.
-    pub(crate) async fn lend_copy(&self) -> Result<crate::state::CopyInfo, String> {
-        let copy = self.state.copy().await?;
-        *self.lent.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&copy));
-        let made = aside(move || copy.make()).await;
-        if made.is_err() {
-            // As long as it is kept, nobody gets another.
-            self.end_loan();
-        }
-        made
-    }
-
-    pub(crate) fn end_loan(&self) {
-        *self.lent.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
     /// Takes no part any more. Its files may be opened again when this returns, which takes as long as the disk hangs.
     #[boxed]
     pub async fn close(&self) {
@@ -498,6 +518,21 @@ impl Replica {
         if let Err(error) = self.state.close().await {
             tracing::debug!(%error, "the database had failed");
         }
+        if let Some(detail) = self.damage() {
+            let folder = self.options.folder.clone();
+            if let Err(error) = aside(move || state::note_damage(&folder, &detail)).await {
+                tracing::warn!(%error, "could not note that the database is damaged");
+            }
+        }
+    }
+
+    /// Why the database is of no use any more, if it is not. The replica then ends as [`Ended::Damaged`].
+    #[doc(hidden)]
+    pub fn damage(&self) -> Option<String> {
+        let stuck = self.state.stuck().borrow().clone();
+        let broken = stuck.filter(|stuck| stuck.is_broken);
+        let differs = self.differs.borrow().map(difference);
+        broken.map(|stuck| stuck.to_string()).or(differs)
     }
 }
 
@@ -518,6 +553,10 @@ impl Drop for PendingQuestion<'_> {
     }
 }
 
+fn difference(index: u64) -> String {
+    format!("after entry {index} it differs from the other nodes")
+}
+
 fn write_error(error: RaftError<u64, ClientWriteError<u64, Incarnation>>) -> WriteError {
     WriteError::Unknown(error.to_string())
 }
@@ -527,64 +566,6 @@ fn first_question(node: u64) -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let micros = since.map_or(0, |since| since.as_micros());
     (node << 52) ^ u64::try_from(micros).unwrap_or_default()
-}
-
-/// Whether this node was leader and must be elected anew. One that is back leads on, unless
-///
-/// - the host was started again: entries may be gone that its followers have, and others would get their numbers;
-/// - its database lacks entries: it cannot know which of them were acknowledged, and reads must see those.
-fn step_down(log: &mut Log, node: u64, applied: Option<LogId>) -> io::Result<bool> {
-    match log.vote() {
-        Some(vote)
-            if vote.committed
-                && vote.leader_id.node_id == node
-                && (log.is_new_boot() || log.last() > applied) =>
-        {
-            log.save_vote(Vote {
-                committed: false,
-                ..vote
-            })?;
-            Ok(true)
-        }
-        Some(_) | None => Ok(false),
-    }
-}
-
-/// Opens the log and the database, and says whether this node was leader and must be elected anew.
-fn open_files(
-    options: &Options,
-    disk: Arc<dyn Disk>,
-) -> Result<(Log, Arc<State>, bool), OpenError> {
-    let mut log = Log::open(disk)?;
-    let (state, position) = open_state(options, &log)?;
-    let led = step_down(&mut log, options.node, position.applied)?;
-    Ok((log, state, led))
-}
-
-/// Opens the database, if it goes with the log, and says up to where it is.
-fn open_state(options: &Options, log: &Log) -> Result<(Arc<State>, Position), OpenError> {
-    let folder = &options.folder;
-    if log.purged().is_some() && !state::exists(folder) {
-        return Err(OpenError::DatabaseDamaged("it is not there".into()));
-    }
-    let opened = State::open(folder, &options.backups);
-    let (state, position) = opened.map_err(|error| match state::is_broken(&error) {
-        true => OpenError::DatabaseDamaged(error.to_string()),
-        false => OpenError::Host(error.to_string()),
-    })?;
-    state::tidy(folder);
-    if position.applied < log.purged() {
-        return Err(OpenError::DatabaseDamaged(
-            "it lacks entries that the log no longer has".into(),
-        ));
-    }
-    let applied = position.applied.map_or(0, |applied| applied.index);
-    if position.applied > log.last() && applied > position.log_from {
-        return Err(OpenError::LogDamaged(format!(
-            "the log ends before entry {applied}, which the database has"
-        )));
-    }
-    Ok((state, position))
 }
 
 fn raft_config(options: &Options) -> Result<Config, String> {

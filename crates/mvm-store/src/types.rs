@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::state::Copy;
 
@@ -32,6 +33,31 @@ pub(crate) type Raft = openraft::Raft<Types>;
 /// one promised until the log says that it is a member again.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Incarnation(pub u64);
+
+/// The last entry that some data has. Of two nodes, the one with the greater reach has the newer data, as in an election.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Reach {
+    term: u64,
+    leader: u64,
+    index: u64,
+}
+
+impl From<LogId> for Reach {
+    fn from(id: LogId) -> Self {
+        Self {
+            term: id.leader_id.term,
+            leader: id.leader_id.node_id,
+            index: id.index,
+        }
+    }
+}
+
+impl fmt::Display for Reach {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "entry {} of term {}", self.index, self.term)
+    }
+}
 
 /// What an entry of the log has for the database; see [`crate::write`].
 #[derive(Clone, PartialEq)]

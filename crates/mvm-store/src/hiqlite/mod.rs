@@ -10,6 +10,7 @@
 //! terms and the vote, and Raft decides.
 
 mod bytes;
+mod origin;
 mod wal;
 
 use std::{
@@ -21,6 +22,7 @@ use std::{
 use ::bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension as _};
 
+pub use self::origin::is_migrated;
 use self::{bytes::HiqliteBytes, wal::HiqliteLog};
 use crate::{
     disk::Folder,
@@ -62,6 +64,7 @@ pub fn migrate(options: &Options, data_dir: &Path) -> Result<(), ImportError> {
     }
     fs::create_dir_all(&fresh)?;
     let hiqlite = wal::read(&data_dir.join("logs"))?;
+    origin::note(&fresh, &hiqlite)?;
     let base = base(&data_dir.join("state_machine"));
     let mut position = Position::default();
     if let Some(base) = &base {
@@ -88,9 +91,18 @@ fn base(state: &Path) -> Option<PathBuf> {
         return Some(database);
     }
     let snapshots = fs::read_dir(state.join("snapshots")).into_iter().flatten();
-    // Their names begin with the time.
-    let whole = snapshots.flatten().map(|entry| entry.path());
-    whole.filter(|path| path.extension().is_none()).max()
+    // A whole one is named by a UUID that begins with the time. One that is still being received is named `temp`.
+    let whole = snapshots
+        .flatten()
+        .filter(|entry| is_uuid(entry.file_name().as_encoded_bytes()));
+    whole.map(|entry| entry.path()).max()
+}
+
+fn is_uuid(name: &[u8]) -> bool {
+    name.len() == 36
+        && name
+            .iter()
+            .all(|byte| byte.is_ascii_hexdigit() || *byte == b'-')
 }
 
 /// Copies a database and notes in the copy up to which entry it is.

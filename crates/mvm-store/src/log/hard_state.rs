@@ -1,7 +1,7 @@
 //! What the log keeps beside its entries: the vote, and up to where entries were given up.
 //!
-//! One file with two places that are written in turn, so that a torn write leaves the other one, which is older by one
-//! change that nobody was told of.
+//! One file with two places. A change is written to one place and synced, so a torn write leaves the other, which is older by one
+//! change that no other node has heard of. The change is then repeated in the other place, so that damage to one place loses nothing.
 
 use std::io;
 
@@ -17,6 +17,8 @@ use crate::{
 const FILE: &str = "vote";
 /// Each place has a block of the disk.
 const PLACE_BYTES: u64 = 4096;
+/// The part of a place that is used.
+const BLOCK_BYTES: usize = 512;
 const MAGIC: u32 = u32::from_le_bytes(*b"vote");
 
 /// What is kept.
@@ -25,8 +27,8 @@ pub(super) struct HardState {
     pub(super) vote: Option<Vote>,
     /// The last entry that is not kept any more.
     pub(super) purged: Option<LogId>,
-    /// The host's run in which the log was last opened, as a sum.
-    pub(super) boot: u32,
+    /// The first index of the newest file of entries, so that the loss of that file is noticed.
+    pub(super) newest_file: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -38,57 +40,77 @@ pub(super) struct HardStateFile {
 }
 
 impl HardStateFile {
-    pub(super) fn open(disk: &dyn Disk) -> io::Result<Self> {
-        if !disk.names()?.iter().any(|name| name == FILE) {
-            return Ok(Self {
-                file: disk.create(FILE, 2 * PLACE_BYTES)?,
-                kept: HardState::default(),
-                number: 0,
-            });
-        }
-        let file = disk.open(FILE)?;
-        let mut newest = None;
-        let mut written = false;
-        for place in [0, PLACE_BYTES] {
-            let mut block = vec![0; 512];
-            file.read_at(&mut block, place)?;
-            written |= block.iter().any(|byte| *byte != 0);
-            if let Ok(found) = read(Bytes::from(block))
-                && newest.as_ref().is_none_or(|(number, _)| *number < found.0)
-            {
-                newest = Some(found);
+    /// Opens the file, or creates it for a node that has never taken part. `is_used` says that other files show that it has.
+    pub(super) fn open(disk: &dyn Disk, is_used: bool) -> io::Result<Self> {
+        let (file, (number, kept)) = match newest(disk)? {
+            Some(found) => (disk.open(FILE)?, found),
+            None if is_used && !planted::has(Bug::IgnoresLostVote) => {
+                return Err(damaged("is missing or empty"));
             }
-        }
-        // A first vote that was torn was told to nobody. Two bad places are no power loss.
-        let (number, kept) = match newest {
-            Some(found) => found,
-            None if !written => (0, HardState::default()),
-            None => {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "no vote is readable",
-                ));
-            }
+            None => (
+                disk.create(FILE, 2 * PLACE_BYTES)?,
+                (1, HardState::default()),
+            ),
         };
-        Ok(Self { file, kept, number })
+        let opened = Self { file, kept, number };
+        // After a sync that failed, what was read may be in memory alone.
+        opened.write(number, &opened.kept)?;
+        Ok(opened)
     }
 
     pub(super) const fn get(&self) -> &HardState {
         &self.kept
     }
 
-    /// Returns when the disk has it.
-    pub(super) fn save(&mut self, kept: HardState) -> io::Result<()> {
-        let number = self.number + 1;
-        self.file
-            .write_at(&written(number, &kept), (number & 1) * PLACE_BYTES)?;
+    /// Returns when the disk has the change.
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut HardState)) -> io::Result<()> {
+        let mut kept = self.kept.clone();
+        change(&mut kept);
+        if kept != self.kept {
+            self.write(self.number + 1, &kept)?;
+            self.number += 1;
+            self.kept = kept;
+        }
+        Ok(())
+    }
+
+    /// The second place is not synced: the next change goes there first, while this one is safe in the first.
+    fn write(&self, number: u64, kept: &HardState) -> io::Result<()> {
+        let block = written(number, kept);
+        self.file.write_at(&block, (number & 1) * PLACE_BYTES)?;
         if !planted::has(Bug::ForgetsVotes) {
             self.file.sync()?;
         }
-        self.number = number;
-        self.kept = kept;
-        Ok(())
+        self.file.write_at(&block, (!number & 1) * PLACE_BYTES)
     }
+}
+
+/// The last change and its number; nothing if the file is missing or has only zeros.
+fn newest(disk: &dyn Disk) -> io::Result<Option<(u64, HardState)>> {
+    if !disk.names()?.iter().any(|name| name == FILE) {
+        return Ok(None);
+    }
+    let file = disk.open(FILE)?;
+    let bytes = file.bytes()?;
+    let mut blocks = Vec::new();
+    for place in [0, PLACE_BYTES] {
+        if place + BLOCK_BYTES as u64 <= bytes {
+            let mut block = vec![0; BLOCK_BYTES];
+            file.read_at(&mut block, place)?;
+            blocks.push(Bytes::from(block));
+        }
+    }
+    blocks.retain(|block| block.iter().any(|byte| *byte != 0));
+    let readable = blocks.iter().filter_map(|block| read(block.clone()).ok());
+    match readable.max_by_key(|(number, _)| *number) {
+        None if !blocks.is_empty() => Err(damaged("is not readable")),
+        found => Ok(found),
+    }
+}
+
+fn damaged(problem: &str) -> io::Error {
+    let problem = format!("the log is damaged: its file `{FILE}` {problem}");
+    io::Error::new(io::ErrorKind::InvalidData, problem)
 }
 
 fn written(number: u64, kept: &HardState) -> Vec<u8> {
@@ -99,7 +121,11 @@ fn written(number: u64, kept: &HardState) -> Vec<u8> {
         put_vote(&mut body, vote);
     }
     put_log_id(&mut body, kept.purged.as_ref());
-    body.put_u32_le(kept.boot);
+    // Release a8cd51e expects a checksum of the host's boot id here, and ignores what follows.
+    body.put_u32_le(0);
+    if let Some(first) = kept.newest_file {
+        body.put_u64_le(first);
+    }
     let mut block = Vec::new();
     block.put_u32_le(MAGIC);
     block.put_u32_le(crc32fast::hash(&body));
@@ -120,10 +146,12 @@ fn read(mut block: Bytes) -> Result<(u64, HardState), Malformed> {
         0 => None,
         _ => Some(get_vote(&mut body)?),
     };
+    let purged = get_log_id(&mut body)?;
+    let _boot = body.try_get_u32_le()?;
     let kept = HardState {
         vote,
-        purged: get_log_id(&mut body)?,
-        boot: body.try_get_u32_le()?,
+        purged,
+        newest_file: body.try_get_u64_le().ok(),
     };
     Ok((number, kept))
 }

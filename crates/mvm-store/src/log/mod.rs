@@ -16,14 +16,15 @@ mod tests;
 
 use std::{collections::VecDeque, io, sync::Arc};
 
-pub(crate) use self::storage::LogStore;
 use self::{
-    hard_state::{HardState, HardStateFile},
+    hard_state::HardStateFile,
     segment::{Ended, Place, Segment, put_record},
 };
+pub(crate) use self::{segment::read_intact, storage::LogStore};
 use crate::{
     codec::entry_bytes,
     disk::{Disk, DiskFile},
+    planted::{self, Bug},
     types::{Entry, LogId, Vote},
 };
 
@@ -44,8 +45,6 @@ pub(crate) struct Log {
     last: Option<LogId>,
     /// Counts what was cut off.
     cuts: u64,
-    /// Whether the host has been started since the log was last open.
-    is_new_boot: bool,
 }
 
 /// The end of the log at one moment, which is to be synced.
@@ -66,10 +65,21 @@ impl Tail {
 impl Log {
     /// Reads what is there. A record that was being written when the host lost power is cut off; nobody was told of it.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> io::Result<Self> {
-        let hard_state = HardStateFile::open(&*disk)?;
+        Self::open_used(disk, false)
+    }
+
+    /// The same. `is_used` says that the node has taken part before, so that a log without a vote file is damaged.
+    pub(crate) fn open_used(disk: Arc<dyn Disk>, is_used: bool) -> io::Result<Self> {
         let mut names = disk.names()?;
         names.retain(|name| segment::number(name).is_some());
         names.sort();
+        let hard_state = HardStateFile::open(&*disk, is_used || !names.is_empty())?;
+        let newest_file = hard_state.get().newest_file;
+        if let Some(first) = newest_file
+            && names.last().and_then(|name| segment::number(name)) < newest_file
+        {
+            return Err(missing(first));
+        }
         let mut log = Self {
             last: hard_state.get().purged,
             disk,
@@ -79,14 +89,13 @@ impl Log {
             recent: VecDeque::new(),
             recent_bytes: 0,
             cuts: 0,
-            is_new_boot: false,
         };
-        log.note_boot()?;
         let count = names.len();
         let mut ended = Ended::Clean;
         for (number, name) in names.into_iter().enumerate() {
             let Some((mut segment, before)) = Segment::open(&*log.disk, name.clone())? else {
-                if number + 1 == count {
+                // A power loss may have interrupted the creation of the last file.
+                if number + 1 == count && segment::number(&name) > newest_file {
                     log.disk.remove(&name)?;
                     continue;
                 }
@@ -114,26 +123,25 @@ impl Log {
         }
         // A purge may have been cut short, or everything been given up for a copy of the database.
         log.drop_purged()?;
+        let first_needed = log.purged().map_or(0, |purged| purged.index + 1);
+        if log.first() > first_needed && !planted::has(Bug::IgnoresLostVote) {
+            return Err(missing(first_needed));
+        }
         // What a process wrote before it was killed may not be on the disk yet. After a sync that failed it may be in memory
         // alone, and no later sync would write it: the kernel takes it for written. Of two syncs at the same time only one is told,
         // so that the next segment may have been begun.
         for segment in log.segments.iter().rev().take(2) {
             segment.write_again()?;
         }
+        log.note_newest_file(u64::MAX)?;
         Ok(log)
     }
 
-    fn note_boot(&mut self) -> io::Result<()> {
-        let boot = crc32fast::hash(self.disk.boot().unwrap_or_default().as_bytes());
-        self.is_new_boot = boot != self.hard_state.get().boot;
-        // In any case, since what was read may never have reached the disk.
-        let kept = self.hard_state.get().clone();
-        self.hard_state.save(HardState { boot, ..kept })
-    }
-
-    /// Whether entries that were not synced may be lost since the log was last open.
-    pub(crate) const fn is_new_boot(&self) -> bool {
-        self.is_new_boot
+    /// Records the newest of the files that begin before entry `below`. Its head must be on the disk.
+    fn note_newest_file(&mut self, below: u64) -> io::Result<()> {
+        let mut firsts = self.segments.iter().map(|segment| segment.first);
+        let newest = firsts.rfind(|first| *first < below);
+        self.hard_state.change(|kept| kept.newest_file = newest)
     }
 
     /// The end of the log, to be synced, if the log has entries.
@@ -162,11 +170,7 @@ impl Log {
 
     /// Returns when the disk has it.
     pub(crate) fn save_vote(&mut self, vote: Vote) -> io::Result<()> {
-        let kept = HardState {
-            vote: Some(vote),
-            ..self.hard_state.get().clone()
-        };
-        self.hard_state.save(kept)
+        self.hard_state.change(|kept| kept.vote = Some(vote))
     }
 
     /// The last entry that was given up.
@@ -221,6 +225,8 @@ impl Log {
                     self.places.clear();
                 }
                 self.segments.push_back(segment);
+                self.sync()?;
+                self.note_newest_file(u64::MAX)?;
             }
             let end = self.segments.back().map_or(0, |segment| segment.end);
             let place = put_record(&mut records, end, chain, entry);
@@ -246,6 +252,7 @@ impl Log {
     /// Takes away the entries from one on, which no majority has.
     pub(crate) fn truncate(&mut self, from: u64) -> io::Result<()> {
         self.cuts += 1;
+        self.note_newest_file(from)?;
         while let Some(segment) = self.segments.back()
             && segment.first >= from
         {
@@ -277,11 +284,11 @@ impl Log {
 
     /// Gives up the entries up to one, which the database has for good. They go a file at a time.
     pub(crate) fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let kept = HardState {
-            purged: Some(upto),
-            ..self.hard_state.get().clone()
-        };
-        self.hard_state.save(kept)?;
+        let keeps_files = self.last > Some(upto);
+        self.hard_state.change(|kept| {
+            kept.purged = Some(upto);
+            kept.newest_file = kept.newest_file.filter(|_| keeps_files);
+        })?;
         self.drop_purged()
     }
 
@@ -392,6 +399,11 @@ impl Log {
     fn chain(&self) -> u32 {
         self.places.back().map_or(0, |place| place.chain)
     }
+}
+
+fn missing(index: u64) -> io::Error {
+    let problem = format!("the log is damaged: the file with entry {index} is missing");
+    io::Error::new(io::ErrorKind::InvalidData, problem)
 }
 
 fn damaged(name: &str) -> io::Error {

@@ -7,7 +7,12 @@
 //!
 //! What is left behind the last record from before it was cut off does not continue its chain, so it never comes back.
 
-use std::{io, sync::Arc};
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    sync::Arc,
+};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
@@ -54,8 +59,8 @@ enum Found {
     Record(Place, Entry),
     /// Zeros, or what does not belong here.
     End,
-    /// A record of this log that is not whole.
-    Torn,
+    /// A record of this log that is not whole, and the place that its head claims.
+    Torn(Place),
 }
 
 pub(super) fn chained(before: u32, sum: u32) -> u32 {
@@ -100,7 +105,6 @@ impl Segment {
         head.put_u64_le(first);
         head.put_u32_le(chain);
         head.put_u32_le(crc32fast::hash(&head));
-        // Synced with the first record.
         file.write_at(&head, 0)?;
         Ok(Self {
             first,
@@ -113,7 +117,10 @@ impl Segment {
 
     /// Opens one that is there, with the chain before it; nothing if its head was never synced.
     pub(super) fn open(disk: &dyn Disk, name: String) -> io::Result<Option<(Self, u32)>> {
-        let file: Arc<dyn DiskFile> = Arc::from(disk.open(&name)?);
+        Self::of(Arc::from(disk.open(&name)?), name)
+    }
+
+    fn of(file: Arc<dyn DiskFile>, name: String) -> io::Result<Option<(Self, u32)>> {
         let bytes = file.bytes()?;
         let mut head = vec![0; usize::try_from(HEAD_BYTES.min(bytes)).unwrap_or_default()];
         file.read_at(&mut head, 0)?;
@@ -146,7 +153,7 @@ impl Segment {
                     each(place, entry);
                 }
                 Found::End => return Ok(Ended::Clean),
-                Found::Torn => return Ok(Ended::Torn),
+                Found::Torn(_) => return Ok(Ended::Torn),
             }
         }
     }
@@ -163,21 +170,20 @@ impl Segment {
         if length == 0 || !follows {
             return Ok(Found::End);
         }
+        let place = Place {
+            offset: u32::try_from(offset).unwrap_or(u32::MAX),
+            length,
+            chain,
+        };
         let end = offset + RECORD_HEAD as u64 + u64::from(length);
         if end > self.bytes {
-            return Ok(Found::Torn);
+            return Ok(Found::Torn(place));
         }
         let mut body = vec![0; length as usize];
         self.file.read_at(&mut body, offset + RECORD_HEAD as u64)?;
         if crc32fast::hash(&body) != sum {
-            return Ok(Found::Torn);
+            return Ok(Found::Torn(place));
         }
-        let offset = u32::try_from(offset).unwrap_or(u32::MAX);
-        let place = Place {
-            offset,
-            length,
-            chain,
-        };
         match get_entry(Bytes::from(body)) {
             Ok(entry) if entry.log_id.index == index => Ok(Found::Record(place, entry)),
             Ok(_) | Err(Malformed) => Err(damaged(&self.name, index)),
@@ -236,6 +242,35 @@ impl Segment {
 
     pub(super) fn remove(self, disk: &dyn Disk) -> io::Result<()> {
         disk.remove(&self.name)
+    }
+}
+
+/// Passes every entry that can still be read in the folder of a damaged log to `each`, in order and perhaps with gaps. Writes
+/// nothing.
+pub(crate) fn read_intact(folder: &Path, mut each: impl FnMut(Entry)) {
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    let names = files.filter_map(|file| file.file_name().into_string().ok());
+    let mut names: Vec<String> = names.filter(|name| number(name).is_some()).collect();
+    names.sort();
+    for name in names {
+        let file = File::open(folder.join(&name));
+        let opened = file.and_then(|file| Segment::of(Arc::new(file), name));
+        let Ok(Some((segment, mut chain))) = opened else {
+            continue;
+        };
+        let mut offset = HEAD_BYTES;
+        for index in segment.first.. {
+            let place = match segment.record(offset, chain, index) {
+                Ok(Found::Record(place, entry)) => {
+                    each(entry);
+                    place
+                }
+                Ok(Found::Torn(place)) => place,
+                Ok(Found::End) | Err(_) => break,
+            };
+            offset += RECORD_HEAD as u64 + u64::from(place.length);
+            chain = place.chain;
+        }
     }
 }
 

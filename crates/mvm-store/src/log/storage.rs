@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 use super::Log;
 use crate::{
     blocking::aside,
+    disk::Disk,
     hang::{Hang, LOG_PATIENCE},
     types::{Entry, LogId, StorageError, StorageIoError, Types, Vote},
 };
@@ -54,6 +55,7 @@ struct Shared {
     /// Whether the disk is writing what a leader appended.
     is_syncing: AtomicBool,
     hang: Hang,
+    disk: Arc<dyn Disk>,
 }
 
 type Synced = Result<Option<LogId>, String>;
@@ -104,6 +106,7 @@ impl LogStore {
             synced: watch::Sender::new(Ok(log.last())),
             failure: watch::Sender::default(),
             hang: Hang::new(Arc::clone(&log.disk)),
+            disk: Arc::clone(&log.disk),
             log: Arc::new(Mutex::new(log)),
             dirty: Notify::new(),
             proposed: watch::Sender::default(),
@@ -119,6 +122,12 @@ impl LogStore {
     /// Whether the disk hangs.
     pub(crate) fn hang(&self) -> &Hang {
         &self.0.hang
+    }
+
+    /// The free space of the disk that holds the store.
+    pub(crate) async fn free_bytes(&self) -> u64 {
+        let disk = Arc::clone(&self.0.disk);
+        aside(move || disk.free_bytes()).await
     }
 
     /// Changes the log and waits for the disk.

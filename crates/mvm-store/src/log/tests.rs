@@ -11,6 +11,7 @@ use rand_pcg::{
 
 use super::{Log, LogStore};
 use crate::{
+    Disk as _,
     planted::{self, Bug},
     tests::SimulatedDisk,
     types::{Data, Entry, LogId, Payload, Vote},
@@ -97,7 +98,10 @@ fn is_right(seed: u64) -> bool {
             _ => {
                 drop(log);
                 disk.crash(Some(|| random.next_u32().is_multiple_of(2)));
-                log = opened(&disk);
+                match Log::open(Arc::new(disk.clone())) {
+                    Ok(opened) => log = opened,
+                    Err(_damaged) => return false,
+                }
             }
         }
         if !model.is(&log) {
@@ -248,6 +252,59 @@ fn a_damaged_log_says_so() {
     disk.damage("00000000000000000000.log", 1_000);
     let error = Log::open(Arc::new(disk)).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidData, "{error}");
+}
+
+/// A log of three files, with a vote.
+fn used_disk() -> SimulatedDisk {
+    let disk = SimulatedDisk::default();
+    let mut log = opened(&disk);
+    let large: Vec<_> = (0..5).map(|index| entry(1, index, 30_000)).collect();
+    log.append(large).unwrap();
+    log.sync().unwrap();
+    log.save_vote(Vote::new(6, 2)).unwrap();
+    log.save_vote(Vote::new(7, 3)).unwrap();
+    disk
+}
+
+#[test]
+fn a_lost_vote_or_file_is_damage_however_often_the_log_is_opened() {
+    let harms: [fn(&SimulatedDisk); 7] = [
+        |disk| disk.remove("vote").unwrap(),
+        |disk| disk.zero("vote", 0..8192),
+        |disk| drop(disk.create("vote", 0).unwrap()),
+        |disk| disk.remove("00000000000000000000.log").unwrap(),
+        |disk| disk.remove("00000000000000000002.log").unwrap(),
+        |disk| disk.remove("00000000000000000004.log").unwrap(),
+        |disk| disk.zero("00000000000000000004.log", 0..512),
+    ];
+    for (number, harm) in harms.into_iter().enumerate() {
+        let disk = used_disk();
+        harm(&disk);
+        for _ in 0..2 {
+            let error = Log::open(Arc::new(disk.clone())).unwrap_err();
+            assert_eq!(error.kind(), std::io::ErrorKind::InvalidData, "{number}");
+        }
+    }
+}
+
+#[test]
+fn damage_to_one_place_of_the_vote_loses_nothing() {
+    for place in [0, 4096] {
+        let disk = used_disk();
+        disk.zero("vote", place..place + 4096);
+        assert_eq!(opened(&disk).vote(), Some(Vote::new(7, 3)), "{place}");
+    }
+}
+
+#[test]
+fn a_first_start_that_was_interrupted_is_no_damage() {
+    for steps in 0..4 {
+        let disk = SimulatedDisk::default();
+        disk.die_after(steps);
+        Log::open(Arc::new(disk.clone())).unwrap_err();
+        disk.crash(Some(|| false));
+        assert_eq!(opened(&disk).vote(), None);
+    }
 }
 
 #[test]

@@ -12,12 +12,13 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use rusqlite::{Connection, backup::Backup};
 
-use super::{Position, lock};
+use super::{Check, Health, Position, Size, check, lock};
 use crate::{
     blocking::detached,
+    planted::{self, Bug},
+    room,
     types::{LogId, SnapshotMeta},
 };
 
@@ -40,7 +41,10 @@ pub(crate) enum Source {
 pub(crate) struct OwnCopy {
     pub(crate) number: u64,
     pub(crate) position: Position,
+    /// The size of the database.
+    pub(super) bytes: u64,
     path: PathBuf,
+    health: Health,
     /// The database as it was, until it is copied.
     made: Mutex<Making>,
 }
@@ -48,8 +52,7 @@ pub(crate) struct OwnCopy {
 #[derive(Debug)]
 enum Making {
     Pinned(Connection),
-    Done(CopyInfo),
-    Failed(String),
+    Ended(Result<CopyInfo, String>),
 }
 
 /// What a node must know to fetch a copy.
@@ -69,29 +72,36 @@ impl OwnCopy {
         }
     }
 
-    /// Copies the database if that is not done. Takes as long as reading and writing it.
-    pub(crate) fn make(&self) -> Result<CopyInfo, String> {
-        let mut made = lock(&self.made);
-        if let Making::Pinned(pinned) = &*made {
-            *made = match write(pinned, &self.path, self.number) {
-                Ok(info) => Making::Done(info),
-                Err(error) => Making::Failed(error),
-            };
-        }
-        match &*made {
-            Making::Done(info) => Ok(info.clone()),
-            Making::Failed(error) => Err(error.clone()),
-            Making::Pinned(_) => Err("it was not made".into()),
-        }
+    /// Copies and checks the database if that is not done, on a disk with so many bytes free. Takes as long as reading it twice
+    /// and writing it.
+    pub(crate) fn make(&self, free_bytes: u64) -> Result<CopyInfo, String> {
+        let mut making = lock(&self.made);
+        let interrupted = Making::Ended(Err("the copy was interrupted".into()));
+        let made = match std::mem::replace(&mut *making, interrupted) {
+            Making::Pinned(pinned) => self.write(pinned, free_bytes),
+            Making::Ended(made) => made,
+        };
+        *making = Making::Ended(made.clone());
+        made
     }
 
-    /// A piece of a copy that has been made.
-    pub(crate) fn read(&self, offset: u64, bytes: usize) -> io::Result<Bytes> {
+    fn write(&self, pinned: Connection, free_bytes: u64) -> Result<CopyInfo, String> {
+        room::check_for_copy(self.bytes, free_bytes)?;
+        copy(pinned, &self.path).map_err(|error| self.health.examine(&error))?;
+        let (hash, bytes) = hashed(&self.path).map_err(|error| error.to_string())?;
+        Ok(CopyInfo {
+            number: self.number,
+            bytes,
+            hash,
+        })
+    }
+
+    /// Fills `piece` from a copy that has been made, and shortens it at the end of the file.
+    pub(crate) fn read(&self, offset: u64, piece: &mut Vec<u8>) -> io::Result<()> {
         let file = File::open(&self.path)?;
         let left = file.metadata()?.len().saturating_sub(offset);
-        let mut piece = vec![0; bytes.min(usize::try_from(left).unwrap_or(usize::MAX))];
-        file.read_exact_at(&mut piece, offset)?;
-        Ok(Bytes::from(piece))
+        piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        file.read_exact_at(piece, offset)
     }
 }
 
@@ -120,6 +130,7 @@ impl Copies {
     pub(super) fn current(
         &self,
         folder: &Path,
+        health: &Health,
         pin: impl FnOnce() -> Result<Connection, rusqlite::Error>,
     ) -> Result<Arc<OwnCopy>, rusqlite::Error> {
         let mut latest = lock(&self.latest);
@@ -134,20 +145,18 @@ impl Copies {
         let copy = Arc::new(OwnCopy {
             number,
             position: Position::look(&pinned)?,
+            bytes: Size::of(&pinned)?.bytes(),
             path: folder.join(format!("copy-{number}")),
+            health: health.clone(),
             made: Mutex::new(Making::Pinned(pinned)),
         });
         *latest = Arc::downgrade(&copy);
         Ok(copy)
     }
 
-    pub(super) fn are_used(&self) -> bool {
-        lock(&self.latest).strong_count() > 0
-    }
-
-    pub(super) fn numbered(&self, number: u64) -> Option<Arc<OwnCopy>> {
-        let latest = lock(&self.latest).upgrade();
-        latest.filter(|copy| copy.number == number)
+    /// The newest copy, if it is still in use.
+    pub(super) fn latest(&self) -> Option<Arc<OwnCopy>> {
+        lock(&self.latest).upgrade()
     }
 }
 
@@ -172,27 +181,27 @@ fn next_number() -> u64 {
     next
 }
 
-fn write(pinned: &Connection, path: &Path, number: u64) -> Result<CopyInfo, String> {
-    copy(pinned, path).map_err(|error| error.to_string())?;
-    let (hash, bytes) = hashed(path).map_err(|error| error.to_string())?;
-    Ok(CopyInfo {
-        number,
-        bytes,
-        hash,
-    })
-}
-
-fn copy(pinned: &Connection, path: &Path) -> Result<(), rusqlite::Error> {
+/// SQLite copies pages without looking into them, so the copy is checked. Damage in it is the database's.
+fn copy(pinned: Connection, path: &Path) -> Result<(), rusqlite::Error> {
     const PAGES: i32 = 1024;
     let mut copy = Connection::open(path)?;
     copy.execute_batch("PRAGMA synchronous = OFF")?;
-    let backup = Backup::new(pinned, &mut copy)?;
-    backup.run_to_completion(PAGES, Duration::ZERO, None)
+    Backup::new(&pinned, &mut copy)?.run_to_completion(PAGES, Duration::ZERO, None)?;
+    // The write-ahead log grows for as long as the database is pinned.
+    drop(pinned);
+    match planted::has(Bug::SpreadsDamage) {
+        true => Ok(()),
+        false => check(&copy, Check::Everything),
+    }
 }
 
-/// Notes in a copy that came from elsewhere that the log need not have what led to it. Returns up to where it is.
+/// Checks a copy that came from elsewhere, and notes in it that the log need not have what led to it. Returns up to where it is.
 pub(crate) fn settle(received: &Path) -> Result<Position, rusqlite::Error> {
     let connection = Connection::open(received)?;
+    // A node of release a8cd51e sends its copies unchecked.
+    if !planted::has(Bug::SpreadsDamage) {
+        check(&connection, Check::Pages)?;
+    }
     let mut position = Position::look(&connection)?;
     position.log_from = position.applied.map_or(0, |applied| applied.index);
     position.write(&connection)?;
@@ -219,10 +228,17 @@ pub(crate) fn hashed(path: &Path) -> io::Result<([u8; 32], u64)> {
     }
 }
 
-/// Writes a backup under its final name only when it is whole.
-pub(super) fn back_up(pinned: &Connection, folder: &Path, name: &str) -> Result<(), String> {
+/// Writes a backup under its final name only when it is whole and checked.
+pub(super) fn back_up(
+    pinned: Connection,
+    health: &Health,
+    folder: &Path,
+    name: &str,
+) -> Result<(), String> {
+    let size = Size::of(&pinned).map_err(|error| health.examine(&error))?;
+    room::check_for_copy(size.bytes(), room::free_bytes(folder))?;
     let (path, fresh) = (folder.join(name), folder.join(format!("{name}~")));
-    let made = copy(pinned, &fresh).map_err(|error| error.to_string());
+    let made = copy(pinned, &fresh).map_err(|error| health.examine(&error));
     let made = made.and_then(|()| {
         let renamed = File::open(&fresh)
             .and_then(|file| file.sync_all())

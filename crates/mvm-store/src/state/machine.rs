@@ -9,7 +9,10 @@ use openraft::{
     AnyError, OptionalSend, RaftSnapshotBuilder, StorageIOError, storage::RaftStateMachine,
 };
 
-use super::{Copy, Source, State};
+use super::{
+    Copy, Source, State,
+    writer::{self, BYTES_OPEN_MAX, ENTRIES_OPEN_MAX},
+};
 use crate::{
     hang::DATABASE_PATIENCE,
     log::LogStore,
@@ -38,6 +41,20 @@ impl Machine {
     pub(crate) fn runs(&self) {
         self.runs.store(true, Ordering::Relaxed);
     }
+}
+
+/// Takes as many entries as a transaction may have. A node that catches up gets its whole backlog from Raft at once, and the time
+/// limit for the disk is meant for one commit.
+fn one_transaction(entries: &mut impl Iterator<Item = Entry>) -> Vec<Entry> {
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    while part.len() < ENTRIES_OPEN_MAX
+        && bytes < BYTES_OPEN_MAX
+        && let Some(entry) = entries.next()
+    {
+        bytes += writer::bytes(&entry);
+        part.push(entry);
+    }
+    part
 }
 
 impl RaftSnapshotBuilder<Types> for Machine {
@@ -79,9 +96,15 @@ impl RaftStateMachine<Types> for Machine {
         }
         // Answers and entries for other nodes go out first, so that those nodes work meanwhile.
         tokio::task::yield_now().await;
-        let applying = self.state.apply(entries);
-        let applied = self.log.hang().watch(DATABASE_PATIENCE, applying).await;
-        applied.map_err(|stuck| StorageIOError::write_state_machine(AnyError::new(&stuck)).into())
+        let mut answers = Vec::with_capacity(entries.len());
+        let mut entries = entries.into_iter().peekable();
+        while entries.peek().is_some() {
+            let applying = self.state.apply(one_transaction(&mut entries));
+            let applied = self.log.hang().watch(DATABASE_PATIENCE, applying).await;
+            let failed = |stuck| StorageIOError::write_state_machine(AnyError::new(&stuck));
+            answers.extend(applied.map_err(failed)?);
+        }
+        Ok(answers)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

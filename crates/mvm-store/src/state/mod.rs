@@ -1,10 +1,5 @@
 //! What the entries of the log have led to: a SQLite database on this node.
 //!
-//! ```text
-//!   state-00000001.db   the database; its table `_position` says up to which entry it is, in the same transaction
-//!   state-00000002.db   one that came from another node takes the next number, and the place of the one before
-//! ```
-//!
 //! The log is the truth. A transaction has many entries and is not synced, so after the end of the process or a power loss the
 //! database may be some entries behind, and gets them again; before entries are given up, it is synced (`State::sync`).
 //!
@@ -13,19 +8,25 @@
 
 mod copy;
 mod digest;
+mod files;
+mod health;
 mod machine;
 mod position;
 mod readers;
+mod reclaim;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 use std::{
     collections::HashMap,
-    fs::{self, File},
+    fs::File,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 use mvm_queue::sql::Statement;
@@ -35,14 +36,20 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, oneshot, watch};
 pub(crate) use self::{
     copy::{Copy, CopyInfo, OwnCopy, Source, hashed, settle},
     digest::Digest,
+    files::{exists, first_path, newest, note_damage, noted_damage, place, tidy},
+    health::{Check, Stuck, check, is_broken},
     machine::Machine,
     position::Position,
-    writer::is_broken,
+    writer::Writer,
 };
-use self::{readers::Readers, writer::Writer};
+use self::{
+    health::Health,
+    readers::Readers,
+    reclaim::{Size, Step},
+};
 use crate::{
     blocking::{aside, blocking, detached},
-    spare::SpareTime,
+    planted::{self, Bug},
     types::{Answer, Entry, Payload, SnapshotMeta},
     write::Work,
 };
@@ -50,20 +57,11 @@ use crate::{
 /// Statements are prepared once; there are fewer than this.
 const STATEMENTS: usize = 256;
 
+/// A write-ahead log that grew during a long read is cut back to this, which is a little more than it takes between checkpoints.
+const WAL_BYTES_KEPT: i64 = 24 * 1024 * 1024;
+
 /// More entries at once are applied on a thread of their own, so that a follower goes on answering its leader.
 const ENTRIES_HERE_MAX: usize = 4;
-/// Up to so many are applied in spare time. A node that gets more at once is catching up.
-const ENTRIES_SPARE_MAX: usize = 64;
-
-/// A local failure: this database lacks what the others have, and applies nothing more.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("could not bring the database up to entry {index}: {detail}")]
-pub(crate) struct Stuck {
-    index: u64,
-    detail: String,
-    /// Whether the database itself is of no use any more.
-    pub(crate) is_broken: bool,
-}
 
 /// The database of a node.
 #[derive(Debug)]
@@ -75,12 +73,17 @@ pub(crate) struct State {
     questions: Mutex<HashMap<u64, Statement>>,
     backups: Mutex<HashMap<u64, oneshot::Sender<Result<(), String>>>>,
     backup_folder: PathBuf,
+    /// The backups that entries up to this index ask for are in the past.
+    backlog: AtomicU64,
+    /// Changes with each backup that is written.
+    backed_up: watch::Sender<()>,
     applied: watch::Sender<u64>,
     /// What it held when it was last asked to count.
     digest: watch::Sender<Option<Digest>>,
-    stuck: watch::Sender<Option<Stuck>>,
+    health: Health,
     copies: copy::Copies,
-    spare: SpareTime,
+    /// Whether free pages are being given back.
+    is_reclaiming: AtomicBool,
 }
 
 impl State {
@@ -107,9 +110,11 @@ impl State {
             backup_folder: backup_folder.to_owned(),
             applied: watch::Sender::new(applied),
             digest: watch::Sender::default(),
-            stuck: watch::Sender::default(),
+            backlog: AtomicU64::new(0),
+            backed_up: watch::Sender::default(),
+            health: Health::default(),
             copies: copy::Copies::default(),
-            spare: SpareTime::default(),
+            is_reclaiming: AtomicBool::new(false),
         };
         Ok((Arc::new(state), position))
     }
@@ -119,16 +124,12 @@ impl State {
         Arc::clone(&self.writer).lock_owned().await
     }
 
-    /// The same, to go on from entry `index`. Raft may still want to when another replica has the files.
-    async fn open_writer(&self, index: u64) -> Result<OwnedMutexGuard<Writer>, Stuck> {
+    /// The same, to change the database. Raft may still want to when another replica has the files.
+    async fn open_writer(&self) -> Result<OwnedMutexGuard<Writer>, Stuck> {
         let writer = self.writer().await;
         match writer.is_closed {
             false => Ok(writer),
-            true => Err(Stuck {
-                index,
-                detail: "the database is closed".into(),
-                is_broken: false,
-            }),
+            true => Err(Stuck::closed()),
         }
     }
 
@@ -166,7 +167,43 @@ impl State {
 
     /// Why it applies nothing any more.
     pub(crate) fn stuck(&self) -> watch::Receiver<Option<Stuck>> {
-        self.stuck.subscribe()
+        self.health.subscribe()
+    }
+
+    /// Changes each time that this node has written a backup.
+    pub(crate) fn backed_up(&self) -> watch::Receiver<()> {
+        self.backed_up.subscribe()
+    }
+
+    /// Makes no backups for the entries up to `index`, which this node only catches up on.
+    pub(crate) fn skip_backups(&self, index: u64) {
+        self.backlog.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// Gives some free pages back to the file system if there are many, and returns whether to continue at once.
+    pub(crate) async fn reclaim(self: &Arc<Self>, is_short_of_room: bool) -> bool {
+        let Ok(mut writer) = self.open_writer().await else {
+            return false;
+        };
+        let is_wasteful = |size: Size| size.is_wasteful(is_short_of_room);
+        if !self.is_reclaiming.load(Ordering::Relaxed)
+            && !Size::of(writer.connection()).is_ok_and(is_wasteful)
+        {
+            return false;
+        }
+        let state = Arc::clone(self);
+        let stepping = aside(move || {
+            state.commit(&mut writer).ok()?;
+            // A step that fails, as on a full disk, is rolled back and takes nothing with it.
+            let step = reclaim::step(writer.connection());
+            let step = step.map_err(|error| state.health.examine(&error));
+            step.inspect_err(|detail| tracing::debug!(detail, "could not shrink the database"))
+                .ok()
+        });
+        let step = stepping.await;
+        self.is_reclaiming
+            .store(step != Some(Step::Done), Ordering::Relaxed);
+        step == Some(Step::Freed)
     }
 
     /// Lets others than the writer see all that was applied.
@@ -228,34 +265,38 @@ impl State {
     ) -> Result<Vec<String>, String> {
         self.settle().await.map_err(|stuck| stuck.to_string())?;
         let read = self.readers.read(statement).await;
-        read.map_err(|error| error.to_string())
+        read.map_err(|error| self.read_error(&error))
     }
 
     /// The same by the writer itself, which then need not commit for it. New entries wait meanwhile.
     pub(crate) async fn glance(&self, statement: &Statement) -> Result<Vec<String>, String> {
         let writer = self.writer().await;
         // The task that had the writer before may have failed, and lost what was not committed.
-        if let Some(stuck) = &*self.stuck.borrow() {
+        if let Some(stuck) = self.health.failure() {
             return Err(stuck.to_string());
         }
         let read = writer.read(statement);
-        read.map_err(|error| error.to_string())
+        read.map_err(|error| self.read_error(&error))
+    }
+
+    fn read_error(&self, error: &rusqlite::Error) -> String {
+        match planted::has(Bug::IgnoresReadDamage) {
+            true => error.to_string(),
+            false => self.health.examine(error),
+        }
     }
 
     /// Applies entries in their order.
     pub(crate) async fn apply(self: &Arc<Self>, entries: Vec<Entry>) -> Result<Vec<Answer>, Stuck> {
-        let index = entries.first().map_or(0, |entry| entry.log_id.index);
-        let mut writer = self.open_writer(index).await?;
-        let entries_count = entries.len();
+        let mut writer = self.open_writer().await?;
         let commits = writer.is_filled_by(&entries) || entries.iter().any(pins);
+        // Without a commit all of it is in memory.
+        let is_quick = !commits && entries.len() <= ENTRIES_HERE_MAX;
         let state = Arc::clone(self);
         let applying = move || state.apply_now(&mut writer, &entries);
-        // Without a commit all of it is in memory.
-        match entries_count {
-            _ if commits => aside(applying).await,
-            ..=ENTRIES_HERE_MAX => blocking(applying),
-            count if count <= ENTRIES_SPARE_MAX => self.spare.run(applying).await,
-            _ => aside(applying).await,
+        match is_quick {
+            true => blocking(applying),
+            false => aside(applying).await,
         }
     }
 
@@ -289,18 +330,7 @@ impl State {
 
     /// Returns the first error: later ones follow from it.
     fn fail(&self, index: u64, error: &rusqlite::Error) -> Stuck {
-        let mut first = None;
-        self.stuck.send_if_modified(|stuck| {
-            let is_first = stuck.is_none();
-            let stuck = stuck.get_or_insert_with(|| Stuck {
-                index,
-                detail: error.to_string(),
-                is_broken: writer::is_broken(error),
-            });
-            first = Some(stuck.clone());
-            is_first
-        });
-        first.expect("there is one")
+        self.health.fail(Stuck::at(index, error))
     }
 
     /// Answers what was asked on this node about an entry; most replicas were asked nothing.
@@ -314,7 +344,8 @@ impl State {
             return Vec::new();
         };
         writer.read(&statement).unwrap_or_else(|error| {
-            tracing::warn!(%error, "applied, but its outcome could not be read");
+            let error = self.read_error(&error);
+            tracing::warn!(error, "applied, but its outcome could not be read");
             Vec::new()
         })
     }
@@ -324,34 +355,47 @@ impl State {
         let Payload::Normal(data) = &entry.payload else {
             return;
         };
-        let pinned = self.readers.pin();
+        let index = entry.log_id.index;
         match Work::decode(data) {
-            Ok(Work::Compare) => {
-                let (state, index) = (Arc::clone(self), entry.log_id.index);
-                detached(
-                    move || match pinned.and_then(|pinned| digest::count(&pinned)) {
-                        Ok(hash) => drop(state.digest.send_replace(Some(Digest { index, hash }))),
-                        Err(error) => tracing::warn!(%error, "the database could not be compared"),
-                    },
-                );
+            Ok(Work::Compare) => self.count(index),
+            Ok(Work::BackUp { question, name }) if index > self.backlog.load(Ordering::Relaxed) => {
+                self.back_up(question, name);
             }
-            Ok(Work::BackUp { question, name }) => {
-                let state = Arc::clone(self);
-                detached(move || {
-                    let made = pinned
-                        .map_err(|error| error.to_string())
-                        .and_then(|pinned| copy::back_up(&pinned, &state.backup_folder, &name));
-                    if let Err(detail) = &made {
-                        tracing::error!(name, detail, "could not make a backup");
-                    }
-                    if let Some(tell) = lock(&state.backups).remove(&question) {
-                        // The caller may have given up.
-                        let _ = tell.send(made);
-                    }
-                });
-            }
+            Ok(Work::BackUp { name, .. }) => tracing::debug!(name, "skipped a backup of the past"),
             Ok(Work::Write { .. }) | Err(_) => {}
         }
+    }
+
+    fn count(self: &Arc<Self>, index: u64) {
+        let (state, pinned) = (Arc::clone(self), self.readers.pin());
+        detached(
+            move || match pinned.and_then(|pinned| digest::count(&pinned)) {
+                Ok(hash) => drop(state.digest.send_replace(Some(Digest { index, hash }))),
+                Err(error) => {
+                    let error = state.read_error(&error);
+                    tracing::warn!(error, "the database could not be compared");
+                }
+            },
+        );
+    }
+
+    fn back_up(self: &Arc<Self>, question: u64, name: String) {
+        let (state, pinned) = (Arc::clone(self), self.readers.pin());
+        detached(move || {
+            let made = pinned
+                .map_err(|error| state.health.examine(&error))
+                .and_then(|pinned| {
+                    copy::back_up(pinned, &state.health, &state.backup_folder, &name)
+                });
+            match &made {
+                Ok(()) => state.backed_up.send_replace(()),
+                Err(detail) => tracing::error!(name, detail, "could not make a backup"),
+            }
+            if let Some(tell) = lock(&state.backups).remove(&question) {
+                // The caller may have given up.
+                let _ = tell.send(made);
+            }
+        });
     }
 
     /// Returns up to where the database is for good: no power loss takes it back behind that.
@@ -379,18 +423,19 @@ impl State {
     /// A copy of what has been applied, for another node.
     pub(crate) async fn copy(self: &Arc<Self>) -> Result<Arc<OwnCopy>, String> {
         self.settle().await.map_err(|stuck| stuck.to_string())?;
-        let copy = self.copies.current(&self.folder, || self.readers.pin());
-        copy.map_err(|error| error.to_string())
+        let pin = || self.readers.pin();
+        let copy = self.copies.current(&self.folder, &self.health, pin);
+        copy.map_err(|error| self.health.examine(&error))
     }
 
-    /// Whether another node is getting a copy.
-    pub(crate) fn is_copied(&self) -> bool {
-        self.copies.are_used()
+    /// The size of the copy that another node is getting, if one is.
+    pub(crate) fn copied_bytes(&self) -> Option<u64> {
+        self.copies.latest().map(|copy| copy.bytes)
     }
 
     /// The copy with this number, if it is still kept.
     pub(crate) fn copy_numbered(&self, number: u64) -> Option<Arc<OwnCopy>> {
-        self.copies.numbered(number)
+        self.copies.latest().filter(|copy| copy.number == number)
     }
 
     /// Takes a database that came from another node in the place of this one.
@@ -400,7 +445,7 @@ impl State {
         meta: &SnapshotMeta,
     ) -> Result<(), Stuck> {
         let index = meta.last_log_id.map_or(0, |last| last.index);
-        let (state, mut writer) = (Arc::clone(self), self.open_writer(index).await?);
+        let (state, mut writer) = (Arc::clone(self), self.open_writer().await?);
         aside(move || state.replace_now(&mut writer, &received, index)).await
     }
 
@@ -410,11 +455,7 @@ impl State {
             self.readers.move_to(path);
             Ok(())
         });
-        replaced.map_err(|error| Stuck {
-            index,
-            detail: error.to_string(),
-            is_broken: writer::is_broken(&error),
-        })?;
+        replaced.map_err(|error| Stuck::at(index, &error))?;
         tidy(&self.folder);
         self.applied.send_replace(index);
         Ok(())
@@ -424,60 +465,6 @@ impl State {
 /// Whether what the database holds right after an entry is looked at later.
 fn pins(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Normal(data) if Work::pins(data))
-}
-
-/// Gives a whole database, which is on the disk, the next number, so that it is the one that counts.
-pub(crate) fn place(folder: &Path, received: &Path) -> Result<PathBuf, rusqlite::Error> {
-    let failed = |error: io::Error| rusqlite::Error::ToSqlConversionFailure(Box::new(error));
-    let next = newest(folder).map_or(1, |(number, _)| number + 1);
-    let path = path_of(folder, next);
-    fs::rename(received, &path).map_err(failed)?;
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(failed)?;
-    Ok(path)
-}
-
-/// Removes databases that others have taken the place of.
-pub(crate) fn tidy(folder: &Path) {
-    let Some((newest, _)) = newest(folder) else {
-        return;
-    };
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if number(&name).is_some_and(|number| number < newest) {
-            // Another try comes with the next start.
-            let _ = fs::remove_file(entry.path());
-        }
-    }
-}
-
-/// Whether there is a database, of whatever kind.
-pub(crate) fn exists(folder: &Path) -> bool {
-    newest(folder).is_some()
-}
-
-/// Where the first database of a store goes.
-pub(crate) fn first_path(folder: &Path) -> PathBuf {
-    path_of(folder, 1)
-}
-
-fn path_of(folder: &Path, number: u64) -> PathBuf {
-    folder.join(format!("state-{number:08}.db"))
-}
-
-/// The number of a database by the name of it or of a file that SQLite keeps beside it.
-fn number(name: &str) -> Option<u64> {
-    let (number, rest) = name.strip_prefix("state-")?.split_once('.')?;
-    rest.starts_with("db").then(|| number.parse().ok())?
-}
-
-fn newest(folder: &Path) -> Option<(u64, PathBuf)> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let databases = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(".db"));
-    databases
-        .filter_map(|entry| Some((number(&entry.file_name().to_string_lossy())?, entry.path())))
-        .max()
 }
 
 /// Opens a database to read it.
@@ -493,6 +480,7 @@ fn set_up(connection: Connection) -> Result<Connection, rusqlite::Error> {
          PRAGMA foreign_keys = ON;
          PRAGMA wal_autocheckpoint = 4000;",
     )?;
+    connection.pragma_update(None, "journal_size_limit", WAL_BYTES_KEPT)?;
     connection.set_prepared_statement_cache_capacity(STATEMENTS);
     Ok(connection)
 }

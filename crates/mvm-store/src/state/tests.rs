@@ -76,11 +76,11 @@ async fn copies_of_a_process_that_was_killed_are_removed() {
     let (state, _position) = State::open(folder.path(), folder.path()).unwrap();
     // It is not dropped, as in a process that is killed.
     let copy = state.copy().await.unwrap();
-    copy.make().unwrap();
-    copy.read(0, 1).unwrap();
+    copy.make(u64::MAX).unwrap();
+    copy.read(0, &mut vec![0]).unwrap();
     drop(state);
     State::open(folder.path(), folder.path()).unwrap();
-    copy.read(0, 1).unwrap_err();
+    copy.read(0, &mut vec![0]).unwrap_err();
 }
 
 #[tokio::test]

@@ -11,19 +11,18 @@ use rusqlite::{Connection, ErrorCode, Statement as Prepared};
 use super::{Position, rows, set_up};
 use crate::{
     planted::{self, Bug},
-    spare::give_way,
     types::{Entry, Payload, StoredMembership},
     write::Work,
 };
 
 /// What one transaction may have. A node that was killed applies so much again.
-const ENTRIES_OPEN_MAX: usize = 256;
-const BYTES_OPEN_MAX: usize = 4 * 1024 * 1024;
+pub(super) const ENTRIES_OPEN_MAX: usize = 256;
+pub(super) const BYTES_OPEN_MAX: usize = 4 * 1024 * 1024;
 /// Pages in memory, in KiB: what a transaction changes should find room.
 const CACHE_KIB: u32 = 32 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(crate) struct Writer {
     connection: Connection,
     /// Up to where it is, with what is not committed.
     position: Position,
@@ -43,7 +42,7 @@ struct Open {
 }
 
 impl Writer {
-    pub(super) fn open(path: &Path) -> Result<Self, rusqlite::Error> {
+    pub(crate) fn open(path: &Path) -> Result<Self, rusqlite::Error> {
         let connection = Connection::open(path)?;
         // Has an effect on an empty database only, and is a write each time. So readers leave it out.
         connection.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
@@ -63,6 +62,7 @@ impl Writer {
     #[cfg(test)]
     pub(super) fn kill(&mut self) {
         self.has_failed = true;
+        self.is_closed = true;
         self.connection = Connection::open_in_memory().unwrap();
         self.connection
             .execute_batch("PRAGMA query_only = ON")
@@ -86,8 +86,13 @@ impl Writer {
             .unwrap();
     }
 
-    pub(super) const fn position(&self) -> &Position {
+    pub(crate) const fn position(&self) -> &Position {
         &self.position
+    }
+
+    /// The connection, for maintenance between two transactions.
+    pub(super) const fn connection(&self) -> &Connection {
+        &self.connection
     }
 
     pub(super) fn read(&self, statement: &Statement) -> Result<Vec<String>, rusqlite::Error> {
@@ -96,7 +101,7 @@ impl Writer {
 
     /// Applies entries, and says of each why the database refused it, if it did. An error is this node's alone, and ends this
     /// writer.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         entries: &[Entry],
     ) -> Result<Vec<Option<String>>, rusqlite::Error> {
@@ -124,7 +129,7 @@ impl Writer {
     }
 
     /// Lets others see all that was applied.
-    pub(super) fn commit(&mut self) -> Result<(), rusqlite::Error> {
+    pub(crate) fn commit(&mut self) -> Result<(), rusqlite::Error> {
         if self.has_failed {
             return Err(rusqlite::Error::InvalidQuery);
         }
@@ -196,7 +201,6 @@ impl Writer {
         let times = 1 + u8::from(planted::strikes(Bug::AppliesTwice));
         for _ in 0..times {
             for statement in &statements {
-                give_way();
                 run(&self.connection, statement)?;
             }
         }
@@ -204,7 +208,7 @@ impl Writer {
     }
 }
 
-fn bytes(entry: &Entry) -> usize {
+pub(super) fn bytes(entry: &Entry) -> usize {
     match &entry.payload {
         Payload::Normal(data) => data.0.len(),
         Payload::Blank | Payload::Membership(_) => 0,
@@ -272,12 +276,4 @@ fn is_local(error: &rusqlite::Error) -> bool {
         ) => true,
         Some(_) | None => false,
     }
-}
-
-/// Whether a database with this error is of no use any more.
-pub(crate) fn is_broken(error: &rusqlite::Error) -> bool {
-    matches!(
-        error.sqlite_error_code(),
-        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)
-    ) || matches!(error, rusqlite::Error::FromSqlConversionFailure(..))
 }

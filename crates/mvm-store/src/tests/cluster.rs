@@ -1,166 +1,20 @@
 //! The ways of a cluster, one after the other: found, write, lose a node, a leader, a disk, a database.
 
-use std::{any::Any, collections::BTreeMap, path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{any::Any, pin::pin, sync::Arc, time::Duration};
 
-use mvm_queue::sql::{Statement, Value};
+use mvm_queue::sql::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{disk::SimulatedDisk, network::Network};
+use super::{
+    disk::SimulatedDisk,
+    harness::{Cluster, options, statement},
+};
 use crate::{
-    Answer, ENTRY_BYTES_MAX, Ended, Incarnation, OpenError, Options, Replica,
+    Answer, Ended, Incarnation, Replica,
     hang::{DATABASE_PATIENCE, LOG_PATIENCE},
     types::{SnapshotMeta, Vote},
     wire::Progress,
 };
-
-struct Cluster {
-    network: Network,
-    folder: tempfile::TempDir,
-    disks: BTreeMap<u64, SimulatedDisk>,
-    incarnations: BTreeMap<u64, Incarnation>,
-}
-
-fn statement(sql: &'static str, parameters: Vec<Value>) -> Statement {
-    Statement {
-        sql: sql.into(),
-        parameters,
-    }
-}
-
-fn options(folder: &Path, node: u64, incarnation: Incarnation) -> Options {
-    let folder = folder.join(node.to_string());
-    Options {
-        node,
-        incarnation,
-        backups: folder.join("backups"),
-        folder,
-        heartbeat: Duration::from_millis(100),
-        election_min: Duration::from_millis(400),
-        election_max: Duration::from_millis(800),
-    }
-}
-
-impl Cluster {
-    fn new(size: u64) -> Self {
-        Self {
-            network: Network::new(size),
-            folder: tempfile::tempdir().unwrap(),
-            disks: (1..=size)
-                .map(|node| (node, SimulatedDisk::default()))
-                .collect(),
-            incarnations: (1..=size)
-                .map(|node| (node, Incarnation(100 + node)))
-                .collect(),
-        }
-    }
-
-    async fn start(&self, node: u64) -> Result<Arc<Replica>, OpenError> {
-        let options = options(self.folder.path(), node, self.incarnations[&node]);
-        std::fs::create_dir_all(&options.folder).unwrap();
-        let disk = Arc::new(self.disks[&node].clone());
-        let replica = Replica::open_on(options, self.network.wire(node), disk).await?;
-        self.network.join(Arc::clone(&replica));
-        Ok(replica)
-    }
-
-    async fn kill(&self, node: u64) {
-        let replica = self.network.leave(node).unwrap();
-        self.disks[&node].crash(None::<fn() -> bool>);
-        replica.close().await;
-    }
-
-    async fn formed(size: u64) -> Self {
-        let cluster = Self::new(size);
-        for node in 1..=size {
-            cluster.start(node).await.unwrap();
-        }
-        let first = cluster.network.replica(1).unwrap();
-        first
-            .initialize(cluster.incarnations.clone())
-            .await
-            .unwrap();
-        let made = cluster
-            .write(statement("CREATE TABLE t (n INTEGER PRIMARY KEY)", vec![]))
-            .await;
-        assert_eq!(made, Answer::Done(vec![]));
-        cluster
-    }
-
-    async fn leader(&self) -> Arc<Replica> {
-        let began = Instant::now();
-        loop {
-            for replica in self.network.replicas() {
-                if replica
-                    .catch_up(Instant::now() + Duration::from_millis(300))
-                    .await
-                    .is_ok()
-                {
-                    return replica;
-                }
-            }
-            assert!(began.elapsed() < Duration::from_secs(30), "nobody leads");
-            sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    async fn write(&self, statement: Statement) -> Answer {
-        self.leader()
-            .await
-            .write(vec![statement], None)
-            .await
-            .unwrap()
-    }
-
-    async fn insert(&self, number: i64) {
-        let written = self.write(statement(
-            "INSERT INTO t VALUES (?1)",
-            vec![Value::Integer(number)],
-        ));
-        assert_eq!(written.await, Answer::Done(vec![]));
-    }
-
-    /// Nothing before the node has the table.
-    async fn counted(&self, node: u64) -> Option<u64> {
-        let replica = self.network.replica(node).unwrap();
-        let count = statement("SELECT CAST(count(*) AS TEXT) FROM t", vec![]);
-        let read = replica.read(&count).await.ok()?;
-        Some(read[0].parse().unwrap())
-    }
-
-    /// Does to a node's database what no entry of the log has done.
-    fn spoil(&self, node: u64) {
-        let folder = self.folder.path().join(node.to_string());
-        let database = rusqlite::Connection::open(folder.join("state-00000001.db")).unwrap();
-        database.execute("DELETE FROM t", ()).unwrap();
-    }
-
-    /// Kills a follower, and writes so much without it, in the largest entries and one row of `t`. Returns which one it was.
-    async fn leave_behind(&self, bytes: usize) -> u64 {
-        const LARGEST: usize = ENTRY_BYTES_MAX - 1024;
-        let made = statement("CREATE TABLE large (bytes BLOB)", vec![]);
-        assert_eq!(self.write(made).await, Answer::Done(vec![]));
-        let away = 1 + self.leader().await.node() % 3;
-        self.kill(away).await;
-        for offset in (0..bytes).step_by(LARGEST) {
-            let blob = vec![Value::Blob(vec![7; LARGEST.min(bytes - offset)])];
-            let written = self.write(statement("INSERT INTO large VALUES (?1)", blob));
-            assert_eq!(written.await, Answer::Done(vec![]));
-        }
-        self.insert(1).await;
-        away
-    }
-
-    async fn wait_count(&self, node: u64, expected: u64) {
-        let began = Instant::now();
-        while self.counted(node).await != Some(expected) {
-            assert!(
-                began.elapsed() < Duration::from_secs(30),
-                "node {node} has not caught up"
-            );
-            sleep(Duration::from_millis(10)).await;
-        }
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn what_is_left_of_a_node_holds_no_lock() {
@@ -217,25 +71,6 @@ async fn a_cluster_forms_writes_and_outlives_its_leader() {
         (3, 0),
         "{compared:?}"
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leader_that_comes_back_alone_knows_that_nobody_answers() {
-    const ALONE: Duration = Duration::from_secs(10);
-    let cluster = Cluster::formed(3).await;
-    let leader = cluster.leader().await.node();
-    for follower in (1..=3).filter(|node| *node != leader) {
-        cluster.kill(follower).await;
-    }
-    cluster.kill(leader).await;
-    let replica = cluster.start(leader).await.unwrap();
-    // It leads on without an election.
-    replica
-        .wait_for_leader(|known, _term| known == Some(leader))
-        .await;
-    sleep(ALONE).await;
-    let view = replica.view();
-    assert!(view.quorum_age >= Some(ALONE), "{view:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -639,7 +474,7 @@ async fn a_node_without_its_disk_comes_in_as_another() {
         }
         cluster.insert(10 + node as i64).await;
         cluster.wait_count(node, rows).await;
-        assert!(replica.is_voter());
+        assert!(replica.has_vote());
     }
     for node in 1..=3 {
         cluster.wait_count(node, 3).await;

@@ -1,10 +1,12 @@
-//! A disk in memory that forgets and tears what was not synced, fills up, fails, and hangs.
+//! A disk in memory that forgets and tears what was not synced, fills up, fails, hangs, is damaged, and ends its process at any step.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
+    fs,
     future::Future,
     io,
     ops::Range,
+    path::Path,
     pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard,
@@ -53,6 +55,10 @@ struct Shared {
     hangs: watch::Sender<u32>,
     /// Whether a thread has waited for it since.
     keeps_thread: AtomicBool,
+    /// How many more changes succeed before the process dies, if it is to.
+    steps_left: Mutex<Option<u32>>,
+    /// What it reports as its free space.
+    free_bytes: Mutex<Option<u64>>,
 }
 
 impl Shared {
@@ -62,6 +68,19 @@ impl Shared {
             true => Ok(()),
             false => Err(io::Error::other("the process is gone")),
         }
+    }
+
+    /// Counts a change, at which the process may die.
+    fn step(&self, incarnation: u64) -> io::Result<()> {
+        self.lives(incarnation)?;
+        let mut left = self.steps_left.lock().unwrap();
+        if let Some(steps) = *left {
+            *left = steps.checked_sub(1);
+            if left.is_none() {
+                self.incarnation.fetch_add(1, Ordering::SeqCst);
+            }
+        }
+        self.lives(incarnation)
     }
 
     /// Keeps this thread while the disk hangs, if there are others.
@@ -121,6 +140,71 @@ impl SimulatedDisk {
         self.shared.failing.store(failing, Ordering::SeqCst);
     }
 
+    /// Forgets what failed syncs left in memory alone, as the kernel does when it needs the pages or the disk is mounted again.
+    pub(crate) fn drop_cache(&self) {
+        for file in self.files().values_mut() {
+            let clean = file
+                .before
+                .extract_if(|sector, _| !file.dirty.contains(sector));
+            file.written.extend(clean);
+        }
+    }
+
+    /// Lets so many more writes, syncs, creations and removals succeed. At the next one the process dies.
+    pub(crate) fn die_after(&self, steps: u32) {
+        *self.shared.steps_left.lock().unwrap() = Some(steps);
+    }
+
+    /// Whether the process has not yet got to the step at which it dies.
+    pub(crate) fn is_to_die(&self) -> bool {
+        self.shared.steps_left.lock().unwrap().is_some()
+    }
+
+    pub(crate) fn report_free(&self, bytes: u64) {
+        *self.shared.free_bytes.lock().unwrap() = Some(bytes);
+    }
+
+    /// Another disk with what this one has now.
+    pub(crate) fn image(&self) -> Self {
+        let image = Self::default();
+        image.files().clone_from(&self.files());
+        image
+    }
+
+    /// Writes its files into a folder.
+    pub(crate) fn export(&self, folder: &Path) {
+        fs::create_dir_all(folder).unwrap();
+        for name in self.names().unwrap() {
+            let file = self.clone().handle(&name);
+            let mut bytes = vec![0; file.bytes().unwrap() as usize];
+            file.read_at(&mut bytes, 0).unwrap();
+            fs::write(folder.join(name), bytes).unwrap();
+        }
+    }
+
+    /// A disk with the files of a folder, which is removed.
+    pub(crate) fn import(folder: &Path) -> Self {
+        let disk = Self::default();
+        for entry in fs::read_dir(folder).unwrap().flatten() {
+            let bytes = fs::read(entry.path()).unwrap();
+            let name = entry.file_name().into_string().unwrap();
+            let file = disk.create(&name, bytes.len() as u64).unwrap();
+            file.write_at(&bytes, 0).unwrap();
+            file.sync().unwrap();
+        }
+        fs::remove_dir_all(folder).unwrap();
+        disk
+    }
+
+    /// Overwrites a part of a file with zeros, on the platter too.
+    pub(crate) fn zero(&self, name: &str, bytes: Range<u64>) {
+        let mut files = self.files();
+        let file = files.get_mut(name).unwrap();
+        let stays = |sector: &u64| !bytes.contains(&(sector * SECTOR));
+        file.written.retain(|sector, _| stays(sector));
+        file.before.retain(|sector, _| stays(sector));
+    }
+
     /// Lets it give no answer, and no error either.
     pub(crate) fn hang(&self) -> Hanging {
         self.shared.keeps_thread.store(false, Ordering::SeqCst);
@@ -136,14 +220,16 @@ impl SimulatedDisk {
     /// Turns the bits of a byte.
     pub(crate) fn damage(&self, name: &str, offset: u64) {
         let mut files = self.files();
-        let sectors = &mut files.get_mut(name).unwrap().written;
-        sectors.get_mut(&(offset / SECTOR)).unwrap()[(offset % SECTOR) as usize] ^= 0xff;
+        let file = files.get_mut(name).unwrap();
+        file.before.remove(&(offset / SECTOR));
+        file.written.get_mut(&(offset / SECTOR)).unwrap()[(offset % SECTOR) as usize] ^= 0xff;
     }
 
     /// The process is gone. With `keeps`, so is the host's power: of each sector that was not synced, it says whether it
     /// reached the platter.
     pub(crate) fn crash(&self, keeps: Option<impl FnMut() -> bool>) {
         self.shared.incarnation.fetch_add(1, Ordering::SeqCst);
+        *self.shared.steps_left.lock().unwrap() = None;
         // Those who waited are gone.
         self.shared.hangs.send_modify(|_| {});
         let Some(mut keeps) = keeps else {
@@ -185,7 +271,7 @@ impl Disk for SimulatedDisk {
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Box<dyn DiskFile>> {
         self.shared.keep_thread();
-        self.shared.lives(self.incarnation)?;
+        self.shared.step(self.incarnation)?;
         if self.shared.full.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -202,13 +288,17 @@ impl Disk for SimulatedDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.shared.keep_thread();
-        self.shared.lives(self.incarnation)?;
+        self.shared.step(self.incarnation)?;
         self.files().remove(name);
         Ok(())
     }
 
     fn boot(&self) -> io::Result<String> {
         Ok(self.shared.boots.load(Ordering::SeqCst).to_string())
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.shared.free_bytes.lock().unwrap().unwrap_or(u64::MAX)
     }
 
     fn answers(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -264,6 +354,7 @@ impl DiskFile for Handle {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.shared.step(self.incarnation)?;
         self.with(|file| {
             for (number, within, part) in pieces(offset, bytes.len()) {
                 let sector = file.written.entry(number).or_insert([0; SECTOR as usize]);
@@ -277,6 +368,7 @@ impl DiskFile for Handle {
 
     fn sync(&self) -> io::Result<()> {
         self.shared.keep_thread();
+        self.shared.step(self.incarnation)?;
         let fails = self.shared.failing.load(Ordering::SeqCst);
         self.with(|file| {
             for sector in file.dirty.drain().filter(|_| !fails) {

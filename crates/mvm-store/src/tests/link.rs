@@ -47,6 +47,8 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
     let disk = Arc::new(SimulatedDisk::default());
     let mut links = Links {
         node: 1,
+        incarnation: Incarnation(1),
+        copy_failures: Arc::default(),
         wire: Arc::new(Late),
         heartbeat: BEAT,
         log: LogStore::new(1, Log::open(disk).unwrap()),

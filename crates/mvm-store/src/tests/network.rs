@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    future::{Future, poll_fn},
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard},
+    task::Poll,
     time::Duration,
 };
 
@@ -28,6 +31,8 @@ struct Inner {
     /// Of so many messages one is lost; 0 for none.
     lossy: u32,
     delay_max: Duration,
+    /// Whether nodes drop some of their answers at an await, as a server does whose client has gone.
+    drops_answers: bool,
     /// Bytes per second each way between two nodes; what is sent at the same time waits for its turn.
     rate: Option<u64>,
     /// Until when the way from one node to another is taken.
@@ -46,6 +51,7 @@ impl Network {
             cut: BTreeSet::new(),
             lossy: 0,
             delay_max: Duration::from_millis(2),
+            drops_answers: false,
             rate: None,
             taken: BTreeMap::new(),
             carried: BTreeMap::new(),
@@ -89,12 +95,35 @@ impl Network {
         let mut inner = self.inner();
         inner.cut.clear();
         inner.lossy = 0;
+        inner.drops_answers = false;
         inner.delay_max = Duration::from_millis(2);
     }
 
     pub(super) fn lose_one_in(&self, lossy: u32, delay_max: Duration) {
         let mut inner = self.inner();
         (inner.lossy, inner.delay_max) = (lossy, delay_max);
+    }
+
+    pub(super) fn drop_answers(&self) {
+        self.inner().drops_answers = true;
+    }
+
+    /// Runs a future, but while answers are dropped, drops one in three at one of its first awaits.
+    pub(super) async fn interrupt<F: Future>(&self, future: F) -> Option<F::Output> {
+        let drops = self.inner().drops_answers;
+        let mut polls_left = (drops && self.below(3) == 0).then(|| self.below(8));
+        let mut future = pin!(future);
+        poll_fn(
+            |context| match (future.as_mut().poll(context), &mut polls_left) {
+                (Poll::Ready(output), _) => Poll::Ready(Some(output)),
+                (Poll::Pending, Some(0)) => Poll::Ready(None),
+                (Poll::Pending, left) => {
+                    *left = left.map(|left| left - 1);
+                    Poll::Pending
+                }
+            },
+        )
+        .await
     }
 
     pub(super) fn limit(&self, bytes_per_s: u64) {
@@ -166,8 +195,11 @@ impl Wire for End {
                 let gone = || NoAnswer::NotSent("connection refused".into());
                 let replica = network.replica(node).ok_or_else(gone)?;
                 // What has arrived is done, whether or not anybody waits for it.
-                let answering = tokio::spawn(async move { replica.answer(message).await });
-                let answer = answering.await.map_err(|_| NoAnswer::Lost)?;
+                let answering = tokio::spawn({
+                    let network = network.clone();
+                    async move { network.interrupt(replica.answer(message)).await }
+                });
+                let answer = answering.await.ok().flatten().ok_or(NoAnswer::Lost)?;
                 let answer = answer.map_err(|away| NoAnswer::NotSent(away.to_string()))?;
                 let Some(delay) = network.passes(node, from) else {
                     return std::future::pending().await;

@@ -22,6 +22,7 @@ use tokio::{task::JoinSet, time::Instant};
 use super::{Envelope, Progress, Request, Response, Wire, link::ask};
 use crate::{
     blocking::aside,
+    room,
     state::{Copy, CopyInfo, Source, hashed, settle},
     types::{Raft, Snapshot, SnapshotMeta, Vote},
 };
@@ -160,9 +161,11 @@ pub(crate) async fn download(
 ) -> Result<PathBuf, String> {
     let failed = |error: io::Error| error.to_string();
     let (partial, received) = (folder.join(PARTIAL), folder.join(RECEIVED));
-    let mut options = File::options();
-    let file = options.read(true).write(true).create(true).open(&partial);
-    let file = Arc::new(file.map_err(failed)?);
+    let opening = aside({
+        let (partial, bytes) = (partial.clone(), copy.bytes);
+        move || open_partial(&partial, bytes)
+    });
+    let file = Arc::new(opening.await?);
     let offsets = (0..copy.bytes.div_ceil(PIECE_BYTES)).map(|piece| piece * PIECE_BYTES);
     let pieces = stream::iter(offsets).map(|offset| {
         let file = Arc::clone(&file);
@@ -204,6 +207,17 @@ pub(crate) async fn download(
     }
     fs::rename(partial, &received).map_err(failed)?;
     Ok(received)
+}
+
+/// Opens the file that takes a copy of so many bytes, if the disk has room for the rest of it.
+fn open_partial(path: &Path, bytes: u64) -> Result<File, String> {
+    let failed = |error: io::Error| error.to_string();
+    let mut options = File::options();
+    let file = options.read(true).write(true).create(true).open(path);
+    let file = file.map_err(failed)?;
+    let rest = bytes.saturating_sub(file.metadata().map_err(failed)?.len());
+    room::check_for_copy(rest, room::free_bytes(path))?;
+    Ok(file)
 }
 
 /// The hash of a piece of a file, if the file reaches so far.

@@ -8,7 +8,7 @@
 
 use std::{
     future::Future,
-    pin::{Pin, pin},
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -26,15 +26,18 @@ use openraft::{
 };
 use tokio::{
     task::JoinHandle,
-    time::{Instant, sleep_until, timeout, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
-use super::{Envelope, NoAnswer, Progress, Request, Response, Wire};
+use super::{
+    Envelope, NoAnswer, Request, Response, Wire,
+    offer::{CopyFailures, Offer},
+};
 use crate::{
-    blocking::aside,
     codec::entry_bytes,
     log::LogStore,
-    state::{Copy, OwnCopy, Source},
+    planted::{self, Bug},
+    state::{Copy, Source},
     types::{Incarnation, LogId, Snapshot, Types, Vote},
 };
 
@@ -46,9 +49,7 @@ const BYTES_A_SECOND: usize = 16 * 1024;
 const DOUBLED_MAX: u32 = 3;
 const REOPENED: Duration = Duration::from_millis(300);
 /// A sign of life without an answer for so long has none.
-const SILENCE: Duration = Duration::from_secs(2);
-/// A node that fetches a copy may be silent for so long.
-const FETCHING_SILENCE: Duration = Duration::from_secs(60);
+pub(super) const SILENCE: Duration = Duration::from_secs(2);
 
 /// How long the news of a commit waits for the next entries, which carry it along.
 const COMMIT_LINGER: Duration = Duration::from_millis(4);
@@ -82,6 +83,8 @@ pub(crate) async fn ask(
 #[derive(Clone, Debug)]
 pub(crate) struct Links {
     pub(crate) node: u64,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) copy_failures: Arc<CopyFailures>,
     pub(crate) wire: Arc<dyn Wire>,
     pub(crate) heartbeat: Duration,
     pub(crate) log: LogStore,
@@ -139,6 +142,8 @@ struct Sending {
     vote: Vote,
     before: Option<LogId>,
     last: Option<LogId>,
+    /// Whether the other node had already said that it has the log up to `before`.
+    was_matched: bool,
     began: Instant,
     answer: Task,
 }
@@ -178,6 +183,7 @@ impl Link {
             vote,
             before,
             last,
+            was_matched: before.is_some() && self.matched >= before,
             began: Instant::now(),
             answer: Task(tokio::spawn(sending)),
         }
@@ -229,7 +235,9 @@ impl Link {
             (Ok(_), None) => {}
             (Err(_), _) => self.silent = Some(now),
         }
-        Ok(match appended(answer)? {
+        let response = appended(answer)?;
+        self.notice_loss(&beat, &response);
+        Ok(match response {
             AppendEntriesResponse::Success => {
                 self.matched = self.matched.max(beat.before);
                 AppendEntriesResponse::Success
@@ -240,6 +248,21 @@ impl Link {
             }
             said => said,
         })
+    }
+
+    /// Forgets what the other node had if it now lacks it: its disk has gone back to an earlier state. Raft then sends it again.
+    fn notice_loss(&mut self, sent: &Sending, response: &AppendEntriesResponse<u64>) {
+        if sent.was_matched
+            && matches!(response, AppendEntriesResponse::Conflict)
+            && !planted::has(Bug::IgnoresLostEntries)
+            && let Some(matched) = self.matched.take()
+        {
+            tracing::warn!(
+                node = self.target,
+                had = matched.index,
+                "the node has lost entries that it had acknowledged; sending them again"
+            );
+        }
     }
 
     /// Sends as much of a request as goes at once.
@@ -351,7 +374,7 @@ impl RaftNetwork<Types> for Link {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
-        let envelope = self.envelope(Request::Vote(request));
+        let envelope = self.envelope(Request::Vote(request, Some(self.links.incarnation)));
         match ask(&self.links.wire, self.target, envelope, option.hard_ttl()).await {
             Ok(Response::Vote(response)) => Ok(response),
             Ok(_) => Err(failed(&NoAnswer::Lost)),
@@ -370,9 +393,15 @@ impl RaftNetwork<Types> for Link {
             let none = NoAnswer::NotSent("there is no copy to send".into());
             return Err(NetworkError::new(&none).into());
         };
+        let offer = Offer {
+            links: &self.links,
+            target: self.target,
+            incarnation: self.incarnation,
+            vote,
+        };
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            ended = self.offer(vote, copy) => ended
+            ended = offer.make(copy) => ended
                 .map(SnapshotResponse::new)
                 .map_err(|error| Unreachable::new(&error).into()),
         }
@@ -396,6 +425,7 @@ impl Link {
             Err(NoAnswer::Lost) => self.lost + 1,
         };
         let response = appended(answer)?;
+        self.notice_loss(sending, &response);
         self.pace(sending.began.elapsed());
         if matches!(response, AppendEntriesResponse::Success) {
             self.matched = self.matched.max(sending.last);
@@ -408,53 +438,6 @@ impl Link {
             other => other,
         })
     }
-
-    /// Has the other node fetch a copy, and waits until it has installed it. Returns its vote.
-    async fn offer(&self, vote: Vote, copy: Arc<OwnCopy>) -> Result<Vote, NoAnswer> {
-        let mut making = pin!(aside({
-            let copy = Arc::clone(&copy);
-            move || copy.make()
-        }));
-        let mut made = None;
-        let (mut heard, mut is_there) = (Instant::now(), false);
-        let mut next = Instant::now();
-        loop {
-            if self.links.log.hang().is_long() {
-                return Err(hangs());
-            }
-            let asked = match &made {
-                Some(copy) => Request::Fetch {
-                    vote,
-                    copy: Clone::clone(copy),
-                },
-                // A follower that hears nothing of its leader meanwhile would elect another.
-                None => Request::Append(AppendEntriesRequest {
-                    vote,
-                    prev_log_id: None,
-                    entries: Vec::new(),
-                    leader_commit: None,
-                }),
-            };
-            next += self.links.heartbeat;
-            match ask(&self.links.wire, self.target, self.envelope(asked), SILENCE).await {
-                Ok(Response::Fetch(Progress::Ended(vote))) => return Ok(vote),
-                Ok(Response::Append(AppendEntriesResponse::HigherVote(vote))) => return Ok(vote),
-                Ok(Response::Fetch(Progress::Failed(detail))) => {
-                    return Err(NoAnswer::NotSent(detail));
-                }
-                Ok(_) => (heard, is_there) = (Instant::now(), true),
-                Err(error) if heard.elapsed() > FETCHING_SILENCE => return Err(error),
-                Err(_) => {}
-            }
-            // A node may be away for days, and the database is not copied for it every minute.
-            if made.is_some() || !is_there {
-                sleep_until(next).await;
-            } else if let Ok(done) = timeout_at(next, &mut making).await {
-                made = Some(done.map_err(NoAnswer::NotSent)?);
-            }
-            next = next.max(Instant::now());
-        }
-    }
 }
 
 fn appended(answer: Called) -> Result<AppendEntriesResponse<u64>, CallError> {
@@ -466,7 +449,7 @@ fn appended(answer: Called) -> Result<AppendEntriesResponse<u64>, CallError> {
 }
 
 /// Why nothing is sent any more.
-fn hangs() -> NoAnswer {
+pub(super) fn hangs() -> NoAnswer {
     NoAnswer::NotSent("the disk of this node hangs".into())
 }
 

@@ -26,8 +26,8 @@ pub(crate) struct Envelope {
 pub(crate) enum Request {
     /// To take entries.
     Append(AppendEntriesRequest<Types>),
-    /// To vote.
-    Vote(VoteRequest<u64>),
+    /// To vote for the sender, which has this data directory. Release a8cd51e does not name it.
+    Vote(VoteRequest<u64>, Option<Incarnation>),
     /// To fetch a copy of the sender's database, and to say how far it is.
     Fetch { vote: Vote, copy: CopyInfo },
     /// For a piece of the receiver's copy. The answer is empty if the piece has the hash of what the sender `has`.
@@ -49,7 +49,14 @@ pub(crate) enum Request {
     /// To know that its database was what most others had.
     Same,
     /// Whether it would elect the sender, whose log ends there.
-    Canvass { last: Option<LogId> },
+    Canvass {
+        last: Option<LogId>,
+        incarnation: Option<Incarnation>,
+    },
+    /// Whether the sender, which has this incarnation, is still a member. Only a leader with a majority answers.
+    Member { incarnation: Incarnation },
+    /// To compare the databases, because reads of the sender's fail. Only a leader can.
+    Compare,
 }
 
 /// How far a copy is that is being fetched.
@@ -85,6 +92,8 @@ const DIGEST: u8 = 8;
 const RENEW: u8 = 9;
 const SAME: u8 = 10;
 const CANVASS: u8 = 11;
+const MEMBER: u8 = 12;
+const COMPARE: u8 = 13;
 
 impl Envelope {
     pub(crate) fn encode(&self) -> Bytes {
@@ -97,10 +106,11 @@ impl Envelope {
                 out.put_u8(APPEND);
                 put_append(&mut out, request);
             }
-            Request::Vote(request) => {
+            Request::Vote(request, incarnation) => {
                 out.put_u8(VOTE);
                 put_vote(&mut out, &request.vote);
                 put_log_id(&mut out, request.last_log_id.as_ref());
+                put_sender(&mut out, *incarnation);
             }
             Request::Fetch { vote, copy } => {
                 out.put_u8(FETCH);
@@ -128,10 +138,16 @@ impl Envelope {
                 out.put_u64_le(*index);
             }
             Request::Same => out.put_u8(SAME),
-            Request::Canvass { last } => {
+            Request::Canvass { last, incarnation } => {
                 out.put_u8(CANVASS);
                 put_log_id(&mut out, last.as_ref());
+                put_sender(&mut out, *incarnation);
             }
+            Request::Member { incarnation } => {
+                out.put_u8(MEMBER);
+                out.put_u64_le(incarnation.0);
+            }
+            Request::Compare => out.put_u8(COMPARE),
         }
         Bytes::from(out)
     }
@@ -142,10 +158,10 @@ impl Envelope {
         let incarnation = Incarnation(from.try_get_u64_le()?);
         let asked = match from.try_get_u8()? {
             APPEND => Request::Append(get_append(&mut from)?),
-            VOTE => Request::Vote(VoteRequest::new(
-                get_vote(&mut from)?,
-                get_log_id(&mut from)?,
-            )),
+            VOTE => Request::Vote(
+                VoteRequest::new(get_vote(&mut from)?, get_log_id(&mut from)?),
+                get_sender(&mut from),
+            ),
             FETCH => Request::Fetch {
                 vote: get_vote(&mut from)?,
                 copy: get_copy(&mut from)?,
@@ -169,7 +185,12 @@ impl Envelope {
             SAME => Request::Same,
             CANVASS => Request::Canvass {
                 last: get_log_id(&mut from)?,
+                incarnation: get_sender(&mut from),
             },
+            MEMBER => Request::Member {
+                incarnation: Incarnation(from.try_get_u64_le()?),
+            },
+            COMPARE => Request::Compare,
             _ => return Err(Malformed),
         };
         Ok(Self {
@@ -178,6 +199,17 @@ impl Envelope {
             asked,
         })
     }
+}
+
+/// It comes last, where release a8cd51e ignores it.
+fn put_sender(out: &mut Vec<u8>, incarnation: Option<Incarnation>) {
+    if let Some(Incarnation(number)) = incarnation {
+        out.put_u64_le(number);
+    }
+}
+
+fn get_sender(from: &mut Bytes) -> Option<Incarnation> {
+    from.try_get_u64_le().ok().map(Incarnation)
 }
 
 fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<Types>) {

@@ -10,9 +10,12 @@
 //!    Piece                                     ◀─────────────
 //! ```
 
+mod backlog;
 mod fetch;
 mod link;
+mod loan;
 mod message;
+mod offer;
 mod serve;
 
 use std::{fmt, future::Future, pin::Pin, time::Duration};
@@ -21,8 +24,10 @@ use bytes::Bytes;
 
 pub use self::serve::Rejected;
 pub(crate) use self::{
+    backlog::Backlog,
     fetch::{Fetching, download},
     link::{Links, ask},
+    loan::Loan,
     message::{Envelope, Progress, Request, Response},
     serve::sign_of_life,
 };

@@ -1,5 +1,7 @@
 //! Answers to other nodes.
 
+use std::io;
+
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -40,6 +42,9 @@ impl Replica {
         let stopped = |error: &dyn std::error::Error| format!("the store has stopped: {error}");
         Ok(match asked {
             Request::Append(request) => {
+                if let Some(index) = self.backlog().end(&request) {
+                    self.state().skip_backups(index);
+                }
                 let appended = raft.append_entries(request).await;
                 let appended = appended.map_err(|error| stopped(&error))?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
@@ -47,7 +52,9 @@ impl Replica {
                 }
                 Response::Append(appended)
             }
-            Request::Vote(request) => {
+            Request::Vote(request, incarnation) => {
+                self.check_candidate(from, incarnation, request.last_log_id)
+                    .await?;
                 let voted = self.vote(from, request).await;
                 Response::Vote(voted.map_err(|error| stopped(&error))?)
             }
@@ -66,22 +73,11 @@ impl Replica {
                 }
             }
             Request::Piece { copy, offset, has } => {
-                let kept = self.state().copy_numbered(copy);
-                let kept = kept.ok_or_else(|| format!("there is no copy {copy}"))?;
-                let is_known =
-                    move |piece: &Bytes| has.is_some_and(|has| blake3::hash(piece) == has);
-                let unless_known = move |piece| {
-                    if is_known(&piece) {
-                        Bytes::new()
-                    } else {
-                        piece
-                    }
-                };
-                let read = aside(move || kept.read(offset, PIECE_BYTES).map(unless_known)).await;
-                Response::Piece(read.map_err(|error| error.to_string())?)
+                Response::Piece(self.piece(copy, offset, has).await?)
             }
             Request::Copy => Response::Copy(self.lend_copy().await?),
             Request::Admit { incarnation } => Response::Done(self.admit(from, incarnation).await),
+            Request::Lead if !self.has_vote() => Response::Done(Err("it is not a voter".into())),
             Request::Lead => Response::Done(
                 raft.trigger()
                     .elect()
@@ -100,8 +96,36 @@ impl Replica {
                 self.confirm();
                 Response::Done(Ok(()))
             }
-            Request::Canvass { last } => Response::Done(self.would_elect(from, last).await),
+            Request::Canvass { last, incarnation } => {
+                self.check_candidate(from, incarnation, last).await?;
+                Response::Done(self.would_elect(from, last).await)
+            }
+            Request::Member { incarnation } => {
+                Response::Done(match self.has_member(from, incarnation).await? {
+                    true => Ok(()),
+                    false => Err("another data directory has taken its place".into()),
+                })
+            }
+            Request::Compare => Response::Done(self.compare_soon(from)),
         })
+    }
+
+    /// A piece of a copy; an empty one if it has the hash of what the other node `has`.
+    async fn piece(&self, copy: u64, offset: u64, has: Option<[u8; 32]>) -> Result<Bytes, String> {
+        let kept = self.state().copy_numbered(copy);
+        let kept = kept.ok_or_else(|| format!("there is no copy {copy}"))?;
+        self.loan().extend(copy);
+        // Allocated on the thread that frees it. mimalloc takes back what another thread has freed only after many further
+        // allocations, which the threads for blocking work do not make: they kept most of the copy in memory.
+        let mut piece = vec![0; PIECE_BYTES];
+        let reading = aside(move || {
+            kept.read(offset, &mut piece)?;
+            if has.is_some_and(|has| blake3::hash(&piece) == has) {
+                piece.clear();
+            }
+            Ok(Bytes::from(piece))
+        });
+        reading.await.map_err(|error: io::Error| error.to_string())
     }
 }
 

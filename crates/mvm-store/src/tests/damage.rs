@@ -1,0 +1,178 @@
+//! Databases with damage that no write meets, and what is left of a store whose log is damaged.
+
+use std::{fs, os::unix::fs::FileExt as _, path::Path, sync::Arc, time::Duration};
+
+use mvm_queue::sql::Statement;
+use rusqlite::Connection;
+use tokio::time::timeout;
+
+use super::harness::{Cluster, statement};
+use crate::{Ended, OpenError, Replica, replica::LOG, state};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn read_old() -> Statement {
+    statement("SELECT json(text) FROM old", vec![])
+}
+
+/// A cluster with a table that no later write touches. Its one value ends in a page of its own.
+async fn with_old_rows(size: u64) -> Cluster {
+    let cluster = Cluster::formed(size).await;
+    let create = "CREATE TABLE old AS SELECT json_quote(format('%.6000c', 'x') || 'END') AS text";
+    cluster.write(statement(create, vec![])).await;
+    cluster.insert(1).await;
+    for node in 1..=size {
+        cluster.wait_count(node, 1).await;
+    }
+    cluster
+}
+
+/// Overwrites bytes of the database of a killed node, at the offset that `find` returns.
+fn overwrite(store: &Path, bytes: &[u8], find: impl FnOnce(&Connection, &[u8]) -> usize) {
+    let (_, path) = state::newest(store).unwrap();
+    let connection = Connection::open(&path).unwrap();
+    let checkpoint = "PRAGMA wal_checkpoint(TRUNCATE)";
+    connection.query_row(checkpoint, (), |_| Ok(())).unwrap();
+    let offset = find(&connection, &fs::read(&path).unwrap());
+    let file = fs::File::options().write(true).open(&path).unwrap();
+    file.write_all_at(bytes, offset as u64).unwrap();
+}
+
+fn zero_old_page(store: &Path) {
+    overwrite(store, &[0; 4096], |connection, _| {
+        let root = "SELECT rootpage FROM sqlite_schema WHERE name = 'old'";
+        let page: u32 = connection.query_row(root, (), |row| row.get(0)).unwrap();
+        (page as usize - 1) * 4096
+    });
+}
+
+/// Restarts the leader with some damage, and has it lead again.
+async fn damaged_leader(cluster: &Cluster, damage: impl FnOnce(&Path)) -> Arc<Replica> {
+    let node = cluster.leader().await.node();
+    cluster.kill(node).await;
+    damage(&cluster.store(node));
+    let replica = cluster.start(node).await.unwrap();
+    assert_eq!(cluster.leader().await.node(), node);
+    replica
+}
+
+/// The replica ends, stays out of service after a restart, and returns with another node's database.
+async fn check_is_replaced(cluster: &Cluster, replica: &Replica) {
+    let ended = timeout(MINUTE, replica.ended()).await;
+    assert!(matches!(ended, Ok(Ended::Damaged(_))), "{ended:?}");
+    let node = replica.node();
+    cluster.kill(node).await;
+    let refused = cluster.start(node).await.unwrap_err();
+    assert!(
+        matches!(refused, OpenError::DatabaseDamaged(_)),
+        "{refused}"
+    );
+    cluster.rebuild(node).await.unwrap();
+    let replica = cluster.start(node).await.unwrap();
+    assert_eq!(replica.read(&read_old()).await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_that_a_read_meets_ends_the_replica() {
+    for is_glance in [false, true] {
+        let cluster = with_old_rows(3).await;
+        let replica = damaged_leader(&cluster, zero_old_page).await;
+        cluster.insert(2).await;
+        match is_glance {
+            true => replica.glance(&read_old()).await.unwrap_err(),
+            false => replica.read(&read_old()).await.unwrap_err(),
+        };
+        check_is_replaced(&cluster, &replica).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_database_makes_no_backup() {
+    let cluster = with_old_rows(3).await;
+    let replica = damaged_leader(&cluster, zero_old_page).await;
+    replica.back_up("backup".into()).await.unwrap().unwrap_err();
+    let backups = fs::read_dir(cluster.store(replica.node()).join("backups"));
+    assert_eq!(backups.unwrap().count(), 0);
+    check_is_replaced(&cluster, &replica).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_database_is_not_sent_to_another_node() {
+    let cluster = with_old_rows(3).await;
+    let replica = damaged_leader(&cluster, zero_old_page).await;
+    replica.lend_copy().await.unwrap_err();
+    check_is_replaced(&cluster, &replica).await;
+}
+
+/// A node of release a8cd51e sends such copies.
+#[tokio::test(start_paused = true)]
+async fn a_damaged_copy_is_not_installed() {
+    let cluster = with_old_rows(1).await;
+    cluster.kill(1).await;
+    zero_old_page(&cluster.store(1));
+    let (_, path) = state::newest(&cluster.store(1)).unwrap();
+    assert!(state::is_broken(&state::settle(&path).unwrap_err()));
+}
+
+/// Two nodes have no majority to decide, and the leader's database would otherwise replace the intact one.
+#[tokio::test(start_paused = true)]
+async fn a_damaged_value_is_found_by_a_comparison() {
+    for size in [2, 3] {
+        let cluster = with_old_rows(size).await;
+        let damage = |store: &Path| {
+            let end = |file: &[u8]| file.windows(4).position(|bytes| bytes == b"END\"");
+            overwrite(store, &[b'\\'; 4], |_, file| end(file).unwrap());
+        };
+        let replica = damaged_leader(&cluster, damage).await;
+        replica.read(&read_old()).await.unwrap_err();
+        assert_eq!(replica.damage(), None);
+        replica.suspect_damage();
+        check_is_replaced(&cluster, &replica).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_fails_on_all_nodes_ends_none() {
+    let cluster = with_old_rows(3).await;
+    let leader = cluster.leader().await;
+    let (follower, before) = (1 + leader.node() % 3, leader.view());
+    let follower = cluster.network.replica(follower).unwrap();
+    let wrong = statement("SELECT CAST(x'ff' AS TEXT)", vec![]);
+    follower.read(&wrong).await.unwrap_err();
+    follower.suspect_damage();
+    timeout(MINUTE, follower.ended()).await.unwrap_err();
+    let compared = leader.view().last_log_index - before.last_log_index;
+    assert_eq!((compared, leader.damage()), (1, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_is_salvaged_from_its_database_and_the_rest_of_its_log() {
+    let cluster = with_old_rows(1).await;
+    let replica = cluster.network.leave(1).unwrap();
+    for insert in ["INSERT INTO t VALUES (2)", "INSERT INTO t VALUES (3)"] {
+        let insert = vec![statement(insert, vec![])];
+        replica.write(insert, None).await.unwrap();
+    }
+    // These two are acknowledged, and only the log has them.
+    replica.state().kill();
+    let (store, backup) = (cluster.store(1), cluster.folder.path().join("backup"));
+    let salvaged_rows = || {
+        cluster.disks[&1].export(&store.join(LOG));
+        let reach = crate::salvage(&store, &backup).map_err(|error| error.to_string())?;
+        assert_eq!(Some(reach), replica.reach());
+        let count = "SELECT count(*) FROM t, old";
+        let backup = Connection::open(&backup).unwrap();
+        Ok::<u32, String>(backup.query_row(count, (), |row| row.get(0)).unwrap())
+    };
+    let damage_first_entry = || cluster.disks[&1].damage("00000000000000000000.log", 40);
+
+    damage_first_entry();
+    assert_eq!(salvaged_rows(), Ok(3));
+    assert_eq!(crate::reach(&store), replica.reach());
+    zero_old_page(&store);
+    let refused = salvaged_rows().unwrap_err();
+    assert!(refused.contains("its database is damaged"), "{refused}");
+    // That turns the bits back.
+    damage_first_entry();
+    assert_eq!(salvaged_rows(), Ok(3));
+}

@@ -1,0 +1,56 @@
+//! The copy of the database that this node keeps for a node which asked for one, outside Raft.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::{
+    blocking::aside,
+    replica::Replica,
+    state::{CopyInfo, OwnCopy},
+};
+
+/// A copy is removed when no piece of it was fetched for so long.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The copy, and when it was last used.
+#[derive(Debug, Default)]
+pub(crate) struct Loan(Mutex<Option<(Arc<OwnCopy>, Instant)>>);
+
+impl Loan {
+    /// Notes that a piece of the copy with this number was fetched.
+    pub(super) fn extend(&self, number: u64) {
+        if let Some((copy, used)) = &mut *self.lent()
+            && copy.number == number
+        {
+            *used = Instant::now();
+        }
+    }
+
+    pub(crate) fn end_if_idle(&self) {
+        self.lent().take_if(|(_, used)| used.elapsed() > IDLE_MAX);
+    }
+
+    fn lent(&self) -> MutexGuard<'_, Option<(Arc<OwnCopy>, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Replica {
+    /// Makes a copy for a node whose database is damaged.
+    pub(crate) async fn lend_copy(&self) -> Result<CopyInfo, String> {
+        let copy = self.state().copy().await?;
+        let free_bytes = self.log().free_bytes().await;
+        let (copy, made) = aside(move || {
+            let made = copy.make(free_bytes);
+            (copy, made)
+        })
+        .await;
+        let info = made?;
+        *self.loan().lent() = Some((copy, Instant::now()));
+        Ok(info)
+    }
+}
