@@ -134,7 +134,7 @@ pub struct ServeArgs {
     /// How many jobs of kind `process` this node runs at once [default: 0]
     #[arg(long, value_name = "JOBS")]
     pub slots: Option<u32>,
-    /// Found the cluster with what is in a backup: on node 1, with an empty data directory
+    /// Found the cluster from a backup, or from a stopped node's data directory: on node 1, with an empty data directory
     #[arg(long, value_name = "FILE")]
     pub restore: Option<PathBuf>,
     /// All nodes, this one included, as ID=HOST or ID=HOST:HTTP:RAFT:STORE [default: this node alone]

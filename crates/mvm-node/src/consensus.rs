@@ -57,8 +57,8 @@ pub enum Unavailable {
         /// Whom it waits for.
         detail: String,
     },
-    /// The node's store has failed, and it takes no part until it works again.
-    #[error("this node's store has failed and is being recovered: {detail}")]
+    /// The node's store has failed, or the stores of a majority have. The node serves nothing until they work again.
+    #[error("this node's store is out of service: {detail}")]
     Recovering {
         /// What has failed.
         detail: String,

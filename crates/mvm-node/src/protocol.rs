@@ -2,7 +2,7 @@
 //!
 //! [`crate::http`] serves these routes and [`crate::store`] calls them. Both depend on this module, and it depends on neither.
 
-use mvm_store::Incarnation;
+use mvm_store::{Incarnation, Reach};
 use serde::{Deserialize, Serialize};
 
 /// Takes commands that a follower forwards, and answers the outcome of each.
@@ -11,7 +11,7 @@ pub(crate) const PROPOSE: &str = "/internal/v1/propose";
 pub(crate) const READ: &str = "/internal/v1/read";
 /// Takes nothing, and answers the last entry that the node has applied as leader, or why it cannot act as one.
 pub(crate) const LEAD: &str = "/internal/v1/lead";
-/// Takes nothing, and answers a [`Standing`]. Served before the node has joined.
+/// Takes nothing, and answers an [`Introduction`]. Served before the node has joined.
 pub(crate) const STANDING: &str = "/internal/v1/standing";
 /// Takes nothing, makes a backup, and answers the outcome.
 pub(crate) const BACK_UP: &str = "/internal/v1/back-up";
@@ -60,4 +60,48 @@ impl Standing {
     pub(crate) const fn incarnation(&self) -> Incarnation {
         Incarnation(self.incarnation)
     }
+}
+
+/// The answer to [`STANDING`].
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Introduction {
+    #[serde(flatten)]
+    pub(crate) standing: Standing,
+    /// Release a8cd51e sends none.
+    #[serde(default)]
+    pub(crate) condition: Option<Condition>,
+}
+
+impl Introduction {
+    /// The condition that the node reports, or the one that follows from its phase.
+    pub(crate) fn condition(&self) -> Condition {
+        let data = match self.standing.phase {
+            Phase::New => Data::Missing,
+            Phase::Founding | Phase::Restoring | Phase::Joining | Phase::Member => Data::Intact,
+        };
+        self.condition.unwrap_or(Condition { data, reach: None })
+    }
+}
+
+/// The state of a node's data.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Condition {
+    pub(crate) data: Data,
+    /// How far a restore from this node's data directory would get.
+    pub(crate) reach: Option<Reach>,
+}
+
+/// Whether a node's data is usable.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Data {
+    /// No damage is known.
+    Intact,
+    /// The data directory is empty.
+    Missing,
+    /// The node has set its store aside, and is not a voter again yet.
+    SetAside,
+    /// The database is damaged. Any node with an intact one can replace it, also without a majority.
+    DatabaseDamaged,
 }

@@ -1,19 +1,27 @@
-//! What is checked before a new cluster is started from a backup, on node 1.
+//! What is checked before a new cluster is started from a backup, on node 1, and how the data directory of a stopped node
+//! becomes such a backup.
 //!
 //! What lives elsewhere: how the other nodes join ([`crate::join`]), and making backups ([`crate::store`]).
 
 use std::{
     ffi::OsString,
-    fs::File,
+    fs::{self, File, TryLockError},
     io,
     os::unix::ffi::{OsStrExt as _, OsStringExt as _},
     path::{Path, PathBuf},
 };
 
 use mvm_queue::sql;
+use mvm_store::SetAside;
 use rusqlite::{Connection, OpenFlags};
 
-use crate::protocol::{Phase, Standing};
+use crate::{
+    join::{Directory, LOCK_FILE, STORE},
+    protocol::Phase,
+};
+
+/// The backup that is made of another data directory, in this node's.
+const SALVAGED: &str = "salvaged.sqlite";
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +45,7 @@ pub enum RestoreError {
     },
     /// There is something to lose.
     #[error(
-        "could not restore into {path}: there is data in it; stop all nodes and empty their data directories first"
+        "could not restore into {path}: there is data in it; stop all nodes and move the contents of their data directories away first"
     )]
     NotEmpty {
         /// Which directory.
@@ -45,7 +53,7 @@ pub enum RestoreError {
     },
     /// The others have not been stopped.
     #[error(
-        "could not restore: the other nodes are a cluster; stop all nodes and empty their data directories first"
+        "could not restore: the other nodes are a cluster; stop all nodes and move the contents of their data directories away first"
     )]
     ClusterExists,
     /// Never returned: only the store of the first release read such variables.
@@ -67,8 +75,71 @@ pub fn variable(backup: &Path) -> io::Result<(&'static str, String)> {
     Ok(("HQL_BACKUP_RESTORE", format!("file:{}", path.display())))
 }
 
+/// The file that a cluster is founded from. One that was made for this purpose is removed when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Source {
+    path: PathBuf,
+    is_temporary: bool,
+}
+
+impl Source {
+    /// Checks a backup. Writes nothing.
+    pub(crate) fn backup(path: &Path) -> Result<Self, RestoreError> {
+        validate(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+            is_temporary: false,
+        })
+    }
+
+    /// Makes a backup in `data_dir` of the newest data in the data directory `from` of a stopped node, or in one store of it.
+    pub(crate) fn salvage(from: &Path, data_dir: &Path) -> Result<Self, RestoreError> {
+        let bad = |detail: String| RestoreError::Backup {
+            path: from.to_owned(),
+            detail,
+        };
+        let lock = File::open(from.join(LOCK_FILE)).map(|lock| lock.try_lock_shared());
+        if let Ok(Err(TryLockError::WouldBlock)) = lock {
+            return Err(bad("a node is running on it; stop all nodes, and move their data directories away first".into()));
+        }
+        fs::read_dir(from).map_err(|error| bad(error.to_string()))?;
+        let mut stores = SetAside::of(&from.join(STORE)).stores();
+        stores.push(from.join(STORE));
+        stores.retain(|store| store.is_dir());
+        let newest = stores
+            .into_iter()
+            .max_by_key(|store| mvm_store::reach(store));
+        let store = newest.unwrap_or_else(|| from.to_owned());
+        let source = Self {
+            path: data_dir.join(SALVAGED),
+            is_temporary: true,
+        };
+        let reach =
+            mvm_store::salvage(&store, &source.path).map_err(|error| bad(error.to_string()))?;
+        validate(&source.path).map_err(|error| match error {
+            RestoreError::Backup { detail, .. } => bad(detail),
+            other => other,
+        })?;
+        tracing::info!(store = %store.display(), "restoring the data up to {reach}");
+        Ok(source)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        if self.is_temporary {
+            // It is not there if nothing could be salvaged.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
 /// Looks at a backup from end to end. Writes nothing.
-pub(crate) fn validate(backup: &Path) -> Result<(), RestoreError> {
+fn validate(backup: &Path) -> Result<(), RestoreError> {
     let bad = |detail: String| RestoreError::Backup {
         path: backup.to_owned(),
         detail,
@@ -123,13 +194,14 @@ fn unchanging(path: &Path) -> PathBuf {
 }
 
 /// Refuses to restore anywhere but on a node 1 that has nothing.
-pub(crate) fn check_target(standing: &Standing, path: &Path) -> Result<(), RestoreError> {
+pub(crate) fn check_target(directory: &Directory, path: &Path) -> Result<(), RestoreError> {
+    let standing = directory.standing();
     if standing.node != 1 {
         return Err(RestoreError::NotTheFounder {
             node: standing.node,
         });
     }
-    if standing.phase != Phase::New {
+    if standing.phase != Phase::New || !directory.set_aside().is_empty() {
         return Err(RestoreError::NotEmpty {
             path: path.to_owned(),
         });

@@ -10,6 +10,7 @@
 mod again;
 mod doors;
 mod error;
+mod first_release;
 mod host;
 mod part;
 mod pulse;
@@ -18,6 +19,7 @@ mod work;
 use std::{fs, future::Future, path::Path, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
+use mvm_queue::UnixMillis;
 use tokio::{
     sync::{oneshot, watch},
     task::JoinSet,
@@ -32,10 +34,10 @@ use crate::{
     config::Config,
     descriptors, disk, flow,
     http::{self, App, HEAD_TIMEOUT, Host, Limits},
-    join::Directory,
+    join::{self, Directory},
     notify::Manager,
-    restore,
-    store::{BACKUPS, ClusterStore, Store},
+    restore::{self, Source},
+    store::{BACKUPS, ClusterStore, Store, remove_unfinished_backups},
     worker::{Control, Outputs},
 };
 
@@ -69,7 +71,7 @@ pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result
 /// Founds a cluster with the contents of a backup, and then does as [`serve`].
 ///
 /// For node 1 with an empty data directory only; the other nodes are started without data, as for a new cluster. Fails
-/// before anything is written if the backup is not whole.
+/// before anything is written if the backup is not whole. `backup` may also be the data directory of a stopped node.
 pub async fn serve_restored(
     config: Config,
     backup: &Path,
@@ -106,13 +108,15 @@ async fn run(
     let manager = Manager::from_environment();
     mvm_store::tune();
     descriptors::make_room(config.access.connections_max);
-    if let Some(backup) = backup {
-        restore::validate(backup)?;
-    }
+    let file = backup.filter(|path| !path.is_dir());
+    let mut source = file.map(Source::backup).transpose()?;
     let _lock = prepare_data_directory(&config.data_dir)?;
     let mut directory = Directory::open(&config.data_dir, config.node_id)?;
-    if backup.is_some() {
-        restore::check_target(directory.standing(), &config.data_dir)?;
+    if let Some(backup) = backup {
+        restore::check_target(&directory, &config.data_dir)?;
+        if source.is_none() {
+            source = Some(Source::salvage(backup, &config.data_dir)?);
+        }
     }
     let doors = Doors::open(&config)?;
     let Ports {
@@ -131,12 +135,15 @@ async fn run(
 
     let backups = config.data_dir.join(BACKUPS);
     fs::create_dir_all(&backups).map_err(|source| ServeError::DataDirectory {
-        path: backups,
+        path: backups.clone(),
         source,
     })?;
+    remove_unfinished_backups(&backups, UnixMillis(i64::MAX)).await;
     // So that others may count on what this node says that it is.
     directory.note(directory.standing().clone())?;
     let store = ClusterStore::new(&config, directory.standing().clone(), doors.client.clone());
+    // Before other nodes can ask: they must not take this one for new.
+    part::report_set_aside(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));
     let outputs = Arc::new(Outputs::new(&config.data_dir));
     let members = config.members.iter();
@@ -241,10 +248,11 @@ async fn run(
     });
 
     let outcome = tokio::select! {
-        outcome = part::take_part(&config, &store, &mut directory, backup, client_tls) => match outcome {
+        outcome = part::take_part(&config, &store, &mut directory, source, client_tls) => match outcome {
             Err(error) => Err(error),
             Ok(never) => match never {},
         },
+        never = join::report_lost_majority(&store) => match never {},
         _ = &mut shutdown => Ok(()),
         ended = http.join_next() => Err(http_ended(ended)),
     };

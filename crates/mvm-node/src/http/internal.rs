@@ -16,7 +16,7 @@ use mvm_queue::{Query, Versioned, WIRE_VERSION};
 
 use crate::{
     consensus::{Reading, Unavailable},
-    protocol::{DEADLINE_HEADER, Standing},
+    protocol::{DEADLINE_HEADER, Introduction},
     request,
     store::{BackupMade, Deadline, FORWARDED_MAX, ForwardedCommand, ForwardedOutcome, Store},
 };
@@ -122,9 +122,12 @@ pub(super) async fn standing<S: Store>(
     State(app): Shared<S>,
     headers: HeaderMap,
     body: Body,
-) -> Answered<Standing> {
+) -> Answered<Introduction> {
     let () = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
-    Ok(Json(Versioned::new(app.store.standing())))
+    Ok(Json(Versioned::new(Introduction {
+        standing: app.store.standing(),
+        condition: app.store.condition(),
+    })))
 }
 
 async fn admit<S: Store, T: DeserializeOwned>(

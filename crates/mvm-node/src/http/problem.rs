@@ -354,7 +354,7 @@ impl Problem {
             ),
             Unavailable::ShuttingDown => problem.hint("ask another node"),
             Unavailable::Recovering { .. } => problem.hint(
-                "ask another node; this one recovers by itself when its host works again, see its log",
+                "ask another node; unless the detail names other steps, this one recovers by itself when its host works again",
             ),
             Unavailable::Behind { .. } => {
                 problem.hint("it catches up by itself; ask another node meanwhile")

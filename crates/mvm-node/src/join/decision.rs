@@ -12,6 +12,8 @@ pub(super) enum Heard {
     Silent(String),
     /// It answered, and no linearizable read could be made through it.
     Says(Phase),
+    /// It has set its data aside, so there has been a cluster.
+    SetAside,
     /// A linearizable read was made through it, just now and without us.
     Commits,
     /// A node with this other number answered at its address. That may be this node itself.
@@ -30,20 +32,22 @@ pub(super) enum Step {
 }
 
 /// Decides for node `node`, which has no data, by what it heard of all others.
-pub(super) fn decide(node: u64, others: &[(u64, Heard)]) -> Step {
+///
+/// A node that `has_set_aside` its data only joins a cluster that runs: a new one would begin without that data.
+pub(super) fn decide(node: u64, has_set_aside: bool, others: &[(u64, Heard)]) -> Step {
     let all = |fits: fn(&Heard) -> bool| others.iter().all(|(_, heard)| fits(heard));
     let any = |wanted: Heard| others.iter().any(|(_, heard)| *heard == wanted);
     // If another node has our number, the cluster would remove it, as if we were that node with a new disk.
     if any(Heard::Commits) && !any(Heard::IsNode(node)) {
         return Step::Join;
     }
-    if node == FOUNDER && all(|heard| *heard == Heard::Says(Phase::New)) {
+    if !has_set_aside && node == FOUNDER && all(|heard| *heard == Heard::Says(Phase::New)) {
         return Step::Found;
     }
     let is_founded_now = others
         .iter()
         .any(|(peer, heard)| *peer == FOUNDER && is_founding(heard));
-    if is_founded_now && all(|heard| is_founding(heard) || has_nothing(heard)) {
+    if !has_set_aside && is_founded_now && all(|heard| is_founding(heard) || has_nothing(heard)) {
         return Step::Join;
     }
     let reasons: Vec<_> = others
@@ -72,6 +76,7 @@ fn reason(peer: u64, heard: &Heard) -> String {
         Heard::Says(Phase::Member) => {
             "is a member of a cluster, but has no majority without this node".into()
         }
+        Heard::SetAside => "has set its data aside".into(),
         Heard::Commits => "has a majority".into(),
         Heard::IsNode(number) => {
             format!("says that it is node {number}: its node_id, or its host in members, is wrong")
@@ -91,6 +96,7 @@ mod tests {
             "restoring" => Heard::Says(Phase::Restoring),
             "joining" => Heard::Says(Phase::Joining),
             "member" => Heard::Says(Phase::Member),
+            "aside" => Heard::SetAside,
             "commits" => Heard::Commits,
             "is-1" => Heard::IsNode(1),
             other => panic!("{other}"),
@@ -102,7 +108,7 @@ mod tests {
     fn check(node: u64, others: &str, expected: &str) {
         let numbers = (1..).filter(|peer| *peer != node);
         let others: Vec<_> = numbers.zip(others.split_whitespace().map(heard)).collect();
-        let step = match decide(node, &others) {
+        let step = match decide(node, false, &others) {
             Step::Found => "found",
             Step::Join => "join",
             Step::Wait(_) => "wait",
@@ -166,6 +172,7 @@ mod tests {
             "restoring",
             "joining",
             "member",
+            "aside",
             "commits",
             "is-1",
         ];
@@ -174,7 +181,13 @@ mod tests {
                 for two in words {
                     let numbers = (1..=3).filter(|peer| *peer != node);
                     let others: Vec<_> = numbers.zip([heard(one), heard(two)]).collect();
-                    let founds = decide(node, &others) == Step::Found;
+                    let founds = decide(node, false, &others) == Step::Found;
+                    let after_damage = decide(node, true, &others);
+                    let runs = one == "commits" || two == "commits";
+                    assert!(
+                        matches!(after_damage, Step::Wait(_)) || after_damage == Step::Join && runs,
+                        "{others:?}"
+                    );
                     assert_eq!(
                         founds,
                         node == 1 && (one, two) == ("new", "new"),
@@ -188,7 +201,7 @@ mod tests {
     #[test]
     fn a_wait_names_whom_it_waits_for() {
         let others = [(2, heard("member")), (3, heard("silent"))];
-        let Step::Wait(reason) = decide(1, &others) else {
+        let Step::Wait(reason) = decide(1, false, &others) else {
             panic!("no wait");
         };
         expect_test::expect![[

@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_store::SetAside;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -21,6 +22,9 @@ const FILE: &str = "node.json";
 
 /// Of the file.
 const VERSION: u32 = 1;
+
+/// Locked while a node uses the directory.
+pub(crate) const LOCK_FILE: &str = "node.lock";
 
 /// The store.
 pub(crate) const STORE: &str = "store";
@@ -81,7 +85,7 @@ pub enum DirectoryError {
     /// There is a database, and the log that led to it is missing.
     #[error(
         "could not use the data directory {path}: it has a database and no Raft log; \
-         empty it, and the node gets its data from the others"
+         move its contents away, and the node gets its data from the others"
     )]
     NoLog {
         /// Which directory.
@@ -121,6 +125,7 @@ impl Directory {
         // A node that took no part has left nothing, and its `node_id` may have been corrected.
         let is_used = |kept: &Standing| kept.phase != Phase::New || has_log || has_database;
         let known = kept(&path.join(FILE))?.filter(|kept| kept.node == node || is_used(kept));
+        let is_known = known.is_some();
         let mut standing = match known {
             Some(kept) if kept.node != node => {
                 return Err(DirectoryError::OtherNode {
@@ -139,6 +144,8 @@ impl Directory {
         };
         match standing.phase {
             Phase::Restoring => return Err(DirectoryError::HalfRestored { path }),
+            // The node sets such a store aside.
+            Phase::New | Phase::Member if is_known && has_entries(&path.join(STORE))? => {}
             Phase::New | Phase::Member if !has_log => {
                 if has_database {
                     return Err(DirectoryError::NoLog { path });
@@ -148,7 +155,9 @@ impl Directory {
                     standing.incarnation = id::random_incarnation();
                 }
                 standing.phase = Phase::New;
-                standing.cluster = None;
+                if SetAside::of(&path.join(STORE)).is_empty() {
+                    standing.cluster = None;
+                }
             }
             Phase::New | Phase::Founding | Phase::Joining | Phase::Member => {}
         }
@@ -160,14 +169,27 @@ impl Directory {
         &self.standing
     }
 
-    /// Notes that what was here is lost: the node is new, and another than it was.
+    /// The stores that this node no longer uses.
+    pub(crate) fn set_aside(&self) -> SetAside {
+        SetAside::of(&self.path.join(STORE))
+    }
+
+    /// Whether there are any files of a store.
+    pub(crate) fn has_store(&self) -> Result<bool, DirectoryError> {
+        has_entries(&self.path.join(STORE))
+    }
+
+    /// Whether the node has been a voter, and all files of its log are gone.
+    pub(crate) fn has_lost_log(&self) -> Result<bool, DirectoryError> {
+        Ok(self.standing.phase == Phase::Member && !has_entries(&self.path.join(LOGS[0]))?)
+    }
+
+    /// Notes that the store is given up: the node is new, and another member than it was, of the same cluster.
     pub(crate) fn forget(&mut self) -> Result<(), DirectoryError> {
-        let node = self.standing.node;
         self.note(Standing {
-            node,
             phase: Phase::New,
-            cluster: None,
             incarnation: id::random_incarnation(),
+            ..self.standing.clone()
         })
     }
 
@@ -272,6 +294,7 @@ mod tests {
             (vec![marked("founding")], Phase::Founding),
             (vec![marked("joining"), LOG_FILE], Phase::Joining),
             (vec![marked("member"), LOG_FILE], Phase::Member),
+            (vec![marked("member"), DATABASE], Phase::Member),
             // The note survived its data.
             (vec![marked("member")], Phase::New),
             // Another node's, which waited and took no part.

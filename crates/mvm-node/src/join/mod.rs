@@ -15,10 +15,13 @@
 //! Who joins is made a voter by the leader, which first takes out what the node was before it lost its disk
 //! ([`mvm_store::Incarnation`]). That needs a majority without the node, which has all that was acknowledged.
 //!
+//! A node that has set its store aside takes the same way, but never founds a cluster and joins only its own.
+//!
 //! What lives elsewhere: taking part, and what follows when that fails ([`crate::store`]).
 
 mod decision;
 mod directory;
+mod lost;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -26,16 +29,21 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use mvm_store::Incarnation;
 use tokio::{task::JoinSet, time::Instant};
 
 use self::decision::{Heard, Step, decide};
 pub use self::directory::DirectoryError;
-pub(crate) use self::directory::{Directory, STORE};
+pub(crate) use self::{
+    directory::{Directory, LOCK_FILE, STORE},
+    lost::report_lost_majority,
+};
 pub use crate::protocol::{Phase, Standing};
 use crate::{
     config::Config,
-    id, protocol,
+    id,
+    protocol::{self, Data, Introduction},
     store::{ClusterStore, Exchange, Peers, Role, Store as _},
     tls::ClientTls,
 };
@@ -47,28 +55,39 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 const EARLIER_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A wait is told in the log when it begins, and then so seldom.
-const LOG_PERIOD: Duration = Duration::from_secs(30);
+pub(crate) const LOG_PERIOD: Duration = Duration::from_secs(30);
 
 /// Waits until a node without data may take part, and says in which phase and which cluster it then is.
 ///
-/// That may be never. Nothing is lost by dropping the future.
-pub(crate) async fn admission(store: &Arc<ClusterStore>) -> Standing {
+/// That may be never. Nothing is lost by dropping the future. The error is a node of another cluster than the one whose data this
+/// node `has_set_aside`.
+pub(crate) async fn admission(
+    store: &Arc<ClusterStore>,
+    has_set_aside: bool,
+) -> Result<Standing, u64> {
     let own = store.standing();
     let mut logged: Option<Instant> = None;
     loop {
         let heard = ask_all(store).await;
-        let cluster = heard.iter().find_map(|(_, _, standing)| {
-            let standing = standing.as_ref()?;
-            standing.cluster.clone()
-        });
+        let named = heard
+            .iter()
+            .find_map(|(peer, _, standing)| Some((*peer, cluster_of(standing.as_ref()?)?)));
         let others: Vec<_> = heard
             .into_iter()
             .map(|(peer, heard, _)| (peer, heard))
             .collect();
-        let (phase, cluster) = match decide(own.node, &others) {
+        let (phase, cluster) = match decide(own.node, has_set_aside, &others) {
             Step::Found => (Phase::Founding, Some(id::random_cluster())),
-            Step::Join => (Phase::Joining, cluster),
-            Step::Wait(reason) => {
+            Step::Join => match named {
+                Some((peer, name)) if has_set_aside && Some(&name) != own.cluster.as_ref() => {
+                    return Err(peer);
+                }
+                named => (Phase::Joining, named.map(|(_, name)| name)),
+            },
+            Step::Wait(mut reason) => {
+                if has_set_aside {
+                    reason.insert_str(0, "it has set its store aside; ");
+                }
                 if logged.is_none_or(|logged| logged.elapsed() >= LOG_PERIOD) {
                     tracing::warn!(node = own.node, %reason, "this node has no data and is waiting to join");
                     logged = Some(Instant::now());
@@ -78,12 +97,18 @@ pub(crate) async fn admission(store: &Arc<ClusterStore>) -> Standing {
                 continue;
             }
         };
-        return Standing {
+        return Ok(Standing {
             phase,
             cluster,
             ..own
-        };
+        });
     }
+}
+
+/// The name of the cluster that a node takes part in.
+fn cluster_of(standing: &Standing) -> Option<String> {
+    let name = standing.cluster.clone();
+    name.filter(|_| standing.phase != Phase::New)
 }
 
 /// The data directories of all members, once each has said which it has and that it takes part. This node founds the
@@ -101,8 +126,8 @@ pub(crate) async fn founders(store: &Arc<ClusterStore>) -> BTreeMap<u64, Incarna
             return members;
         }
         for peer in missing {
-            match store.standing_of(peer).await {
-                Ok(standing) if standing.phase != Phase::New => {
+            match store.introduction_of(peer).await {
+                Ok(Introduction { standing, .. }) if standing.phase != Phase::New => {
                     members.insert(peer, standing.incarnation());
                 }
                 Ok(_) | Err(_) => {}
@@ -144,36 +169,36 @@ pub(crate) async fn stranger(store: &Arc<ClusterStore>) -> Option<u64> {
     heard
         .into_iter()
         .find(|(_, _, standing)| {
-            let theirs = standing
-                .as_ref()
-                .and_then(|standing| standing.cluster.as_ref());
-            theirs.is_some_and(|theirs| *theirs != own)
+            let theirs = standing.as_ref().and_then(cluster_of);
+            theirs.is_some_and(|theirs| theirs != own)
         })
         .map(|(peer, ..)| peer)
 }
 
-/// One question to each other node, all at once; two to those that have data.
+/// One question to each other node, all at once. An error says why there is no answer.
+async fn introductions(store: &Arc<ClusterStore>) -> Vec<(u64, Result<Introduction, String>)> {
+    let others = store.others().into_iter();
+    join_all(others.map(async |peer| (peer, store.introduction_of(peer).await))).await
+}
+
+/// The same, and a second question to those that have data.
 async fn ask_all(store: &Arc<ClusterStore>) -> Vec<(u64, Heard, Option<Standing>)> {
-    let mut asking = JoinSet::new();
-    for peer in store.others() {
-        let store = Arc::clone(store);
-        asking.spawn(async move {
-            let standing = match store.standing_of(peer).await {
-                Ok(standing) => standing,
-                Err(detail) => return (peer, Heard::Silent(detail), None),
-            };
-            let is_new = store.standing().phase == Phase::New;
-            let heard = match standing.phase {
-                _ if standing.node != peer => Heard::IsNode(standing.node),
-                Phase::Member if is_new && store.role_of(peer).await == Role::Commits => {
-                    Heard::Commits
-                }
-                phase => Heard::Says(phase),
-            };
-            (peer, heard, Some(standing))
-        });
-    }
-    let mut heard = asking.join_all().await;
+    let is_new = store.standing().phase == Phase::New;
+    let asking = store.others().into_iter().map(async |peer| {
+        let introduction = match store.introduction_of(peer).await {
+            Ok(introduction) => introduction,
+            Err(detail) => return (peer, Heard::Silent(detail), None),
+        };
+        let (data, standing) = (introduction.condition().data, introduction.standing);
+        let heard = match standing.phase {
+            _ if standing.node != peer => Heard::IsNode(standing.node),
+            _ if data == Data::SetAside => Heard::SetAside,
+            Phase::Member if is_new && store.role_of(peer).await == Role::Commits => Heard::Commits,
+            phase => Heard::Says(phase),
+        };
+        (peer, heard, Some(standing))
+    });
+    let mut heard = join_all(asking).await;
     heard.sort_by_key(|(peer, ..)| *peer);
     heard
 }

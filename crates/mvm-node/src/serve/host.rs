@@ -10,10 +10,7 @@ use std::{
 use tokio::net::TcpListener;
 
 use super::ServeError;
-use crate::config::Config;
-
-/// In the data directory; locked while a node uses it.
-const LOCK_FILE: &str = "node.lock";
+use crate::{config::Config, join::LOCK_FILE};
 
 /// Open ports that nobody serves yet.
 pub(super) struct Ports {

@@ -5,25 +5,26 @@
 //!  no data ──▶ [`join`] ──┐                       ┌──▶ the disk failed: wait, and go on where it was
 //!  data ──────────────────┴─▶ open ──▶ take part ─┼──▶ the disk hangs: the same, once it answers
 //!                                                 ├──▶ the database is of no use: get it from another node
-//!  data of the last release ──▶ take over ─┘      └──▶ told to stop
+//!                                                 ├──▶ the log is damaged, or the directory was replaced: set it aside, and join
+//!  data of the first release ──▶ take over ─┘     └──▶ told to stop
 //! ```
 
 use std::{
     convert::Infallible,
-    fs,
-    path::Path,
-    sync::Arc,
-    time::{Duration, SystemTime},
+    fmt::Display,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant, SystemTime},
 };
 
 use jiff::Timestamp;
 use mvm_store::{Ended, OpenError, Options, Replica};
 
-use super::ServeError;
+use super::{ServeError, first_release};
 use crate::{
     config::Config,
-    join::{self, Directory, DirectoryError, Phase, STORE, Standing},
-    restore::RestoreError,
+    join::{self, Directory, DirectoryError, LOG_PERIOD, Phase, STORE, Standing},
+    protocol::{Condition, Data},
+    restore::{RestoreError, Source},
     store::{BACKUPS, ClusterStore, Store as _},
     tls::ClientTls,
 };
@@ -31,26 +32,33 @@ use crate::{
 /// Between two tries, at first and at most.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Between two wishes to come in.
-const ADMISSION_PAUSE: Duration = Duration::from_millis(50);
-/// Between two comparisons of databases that were taken over.
-const PROOF_PAUSE: Duration = Duration::from_secs(5);
+/// A node that takes longer to become a voter reports why.
+const JOINING: Duration = Duration::from_secs(3);
 
-/// What the last release left in the data directory. Its backups stay.
-const FORMER: [&str; 5] = [
-    "logs",
-    "state_machine/db",
-    "state_machine/snapshots",
-    "state_machine/lock",
-    "state_machine/backups/restore.sqlite",
-];
+/// Why a replica does not take part.
+enum Setback {
+    /// It was told to stop, or could not start or continue.
+    Ended(Ended),
+    /// The store is of no use to the cluster any more, for this reason.
+    Unusable(String),
+}
+
+impl From<OpenError> for Setback {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Host(detail) => Self::Ended(Ended::Failed(detail)),
+            OpenError::DatabaseDamaged(detail) => Self::Ended(Ended::Damaged(detail)),
+            OpenError::LogDamaged(detail) => Self::Unusable(detail),
+        }
+    }
+}
 
 /// Takes part until dropped. An error is one that a person must see to.
 pub(super) async fn take_part(
     config: &Config,
     store: &Arc<ClusterStore>,
     directory: &mut Directory,
-    backup: Option<&Path>,
+    backup: Option<Source>,
     tls: Option<Arc<ClientTls>>,
 ) -> Result<Infallible, ServeError> {
     let is_hiqlite = mvm_store::is_hiqlite(&config.data_dir);
@@ -62,95 +70,68 @@ pub(super) async fn take_part(
     if directory.standing().phase == Phase::New {
         join_cluster(config, store, directory, backup).await?;
     } else if let Some(peer) = join::stranger(store).await {
-        return Err(ServeError::Directory(DirectoryError::OtherCluster {
-            path: config.data_dir.clone(),
-            peer,
-        }));
+        return Err(other_cluster(config, peer));
     }
-    if is_hiqlite && !config.data_dir.join(STORE).exists() {
-        let options = options(config, directory.standing());
-        let data_dir = config.data_dir.clone();
-        let taken = tokio::task::spawn_blocking(move || mvm_store::migrate(&options, &data_dir));
-        let taken = taken.await.map_err(|error| failed(config, &error))?;
-        taken.map_err(|error| failed(config, &error))?;
+    if is_hiqlite {
+        take_over(config, store, directory).await?;
     }
+    let is_alone = store.others().is_empty();
     let mut pause = PAUSE_MIN;
     let mut is_first = true;
     let mut hangs = false;
     loop {
         let options = options(config, directory.standing());
-        let opened = Replica::open(options.clone(), store.wire()).await;
-        if hangs {
-            hangs = false;
+        let opened = match directory.has_lost_log() {
+            Ok(true) => Err(OpenError::LogDamaged("the log is missing".into())),
+            Ok(false) => Replica::open(options.clone(), store.wire()).await,
+            Err(error) => Err(OpenError::Host(error.to_string())),
+        };
+        if std::mem::take(&mut hangs) {
             store.metrics().store.hangs_since(0);
             store.recover("its disk answers again".into());
             tracing::info!(node = config.node_id, "the disk answers again");
         }
-        let reason = match opened {
+        let setback = match opened {
             Ok(replica) => {
-                store.answers(Some(Arc::clone(&replica)));
-                let early = tokio::select! {
-                    joined = become_member(store, directory, &replica) => {
-                        joined?;
-                        None
-                    }
-                    ended = replica.ended() => Some(ended),
-                };
                 is_first = false;
-                let ended = match early {
-                    Some(ended) => ended,
-                    None => {
-                        pause = PAUSE_MIN;
-                        tokio::select! {
-                            ended = store.serve(Arc::clone(&replica), config) => ended,
-                            never = prove(config, store, &replica) => match never {},
-                        }
-                    }
-                };
-                store.answers(None);
-                if ended == Ended::Stopped {
-                    // The one that stopped it ends this as well.
-                    std::future::pending::<()>().await;
+                let began = Instant::now();
+                let setback = run(config, store, directory, &replica).await?;
+                if began.elapsed() > pause {
+                    pause = PAUSE_MIN;
                 }
-                if let Ended::Hangs(since) = ended {
-                    hangs = true;
-                    tell_of_hang(config, store, since);
-                }
-                replica.close().await;
-                match ended {
-                    Ended::Damaged(detail) => OpenError::DatabaseDamaged(detail),
-                    Ended::Failed(detail) => OpenError::Host(detail),
-                    // The next to open the files waits for the disk.
-                    Ended::Hangs(_) | Ended::Stopped => continue,
-                }
+                setback
             }
-            Err(error) => error,
+            Err(error) => error.into(),
         };
-        let alone = store.others().is_empty();
-        if is_first && matches!(reason, OpenError::Host(_))
-            || alone && !matches!(reason, OpenError::Host(_))
-        {
-            return Err(failed(config, &reason));
-        }
-        store.metrics().store.failed();
-        store.recover(reason.to_string());
-        tracing::error!(node = config.node_id, %reason, "this node serves nothing until its store works again");
-        match reason {
-            OpenError::Host(_) => {}
-            OpenError::DatabaseDamaged(_) => {
-                let renewed = mvm_store::rebuild(&options, &store.wire(), &store.others()).await;
-                if let Err(reason) = renewed {
-                    tracing::warn!(
-                        node = config.node_id,
-                        reason,
-                        "could not fetch the database from another node yet"
-                    );
-                }
+        match setback {
+            // The one that stopped it ends this as well.
+            Setback::Ended(Ended::Stopped) => std::future::pending().await,
+            // The next to open the files waits for the disk.
+            Setback::Ended(Ended::Hangs(_)) => {
+                hangs = true;
+                continue;
             }
-            OpenError::LogDamaged(_) => {
-                let folder = config.data_dir.join(STORE);
-                fs::remove_dir_all(&folder).map_err(|error| failed(config, &error))?;
+            Setback::Ended(Ended::Failed(detail)) if is_first => {
+                return Err(failed(config, &OpenError::Host(detail)));
+            }
+            Setback::Ended(Ended::Failed(detail)) => {
+                tell_of_failure(config, store, &OpenError::Host(detail));
+            }
+            Setback::Ended(Ended::Damaged(detail)) if is_alone => {
+                return Err(lost_alone(
+                    config,
+                    &format!("the database is damaged ({detail})"),
+                ));
+            }
+            Setback::Ended(Ended::Damaged(detail)) => {
+                tell_of_failure(config, store, &OpenError::DatabaseDamaged(detail));
+                fetch_database(config, store, directory, options).await?;
+            }
+            Setback::Unusable(detail) if is_alone => return Err(lost_alone(config, &detail)),
+            Setback::Unusable(detail) => {
+                tell_of_failure(config, store, &OpenError::LogDamaged(detail));
                 directory.forget()?;
+                report_set_aside(config, store, directory).await?;
                 store.stands(directory.standing().clone());
                 join_cluster(config, store, directory, None).await?;
             }
@@ -158,6 +139,160 @@ pub(super) async fn take_part(
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);
     }
+}
+
+/// Takes part with an open replica until it ends, and closes it unless it was told to stop.
+async fn run(
+    config: &Config,
+    store: &Arc<ClusterStore>,
+    directory: &mut Directory,
+    replica: &Arc<Replica>,
+) -> Result<Setback, ServeError> {
+    store.answers(Some(Arc::clone(replica)));
+    if directory.set_aside().is_empty() {
+        store.set_damage(None);
+    }
+    let early = tokio::select! {
+        joined = become_member(config, store, directory, replica) => joined.map(|()| None)?,
+        ended = replica.ended() => Some(ended),
+    };
+    let setback = match early {
+        Some(ended) => Setback::Ended(ended),
+        None => tokio::select! {
+            ended = store.serve(Arc::clone(replica), config) => Setback::Ended(ended),
+            reason = replaced(config, store, replica) => Setback::Unusable(reason?),
+            never = first_release::prove(&config.data_dir, store, replica) => match never {},
+        },
+    };
+    store.answers(None);
+    match setback {
+        Setback::Ended(Ended::Stopped) => return Ok(setback),
+        Setback::Ended(Ended::Hangs(since)) => tell_of_hang(config, store, since),
+        Setback::Ended(Ended::Failed(_) | Ended::Damaged(_)) | Setback::Unusable(_) => {}
+    }
+    replica.close().await;
+    Ok(setback)
+}
+
+/// Waits until a leader of this node's cluster says that another data directory has taken the place of this one.
+async fn replaced(
+    config: &Config,
+    store: &ClusterStore,
+    replica: &Replica,
+) -> Result<String, ServeError> {
+    loop {
+        let leader = replica.stay_member(&store.others()).await;
+        match store.introduction_of(leader).await {
+            Ok(other) if other.standing.cluster == store.standing().cluster => {
+                return Ok(
+                    "this data directory is out of date: the node has run with another one since"
+                        .into(),
+                );
+            }
+            Ok(_) => return Err(other_cluster(config, leader)),
+            Err(reason) => tracing::debug!(leader, reason, "the leader's cluster is not known"),
+        }
+    }
+}
+
+/// Sets the store aside if the node has given it up, and lets other nodes know if there is data that was set aside.
+pub(super) async fn report_set_aside(
+    config: &Config,
+    store: &ClusterStore,
+    directory: &Directory,
+) -> Result<(), ServeError> {
+    let is_given_up = directory.standing().phase == Phase::New && directory.has_store()?;
+    let (set_aside, data_dir) = (directory.set_aside(), config.data_dir.clone());
+    let damage = blocking(config, move || -> std::io::Result<Option<Condition>> {
+        if is_given_up {
+            first_release::move_into(&data_dir.join(STORE), &data_dir)?;
+            let folder = set_aside.add()?;
+            tracing::warn!(folder = %folder.display(), "set the store aside; it is kept until this node is a voter again");
+        }
+        let stores = set_aside.stores();
+        let reach = stores.iter().map(|store| mvm_store::reach(store)).max();
+        let data = Data::SetAside;
+        Ok(reach.map(|reach| Condition { data, reach }))
+    });
+    store.set_damage(damage.await?);
+    Ok(())
+}
+
+/// Tries once to get the database from another node.
+async fn fetch_database(
+    config: &Config,
+    store: &ClusterStore,
+    directory: &Directory,
+    options: Options,
+) -> Result<(), ServeError> {
+    let Err(reason) = mvm_store::rebuild(&options, &store.wire(), &store.others()).await else {
+        return Ok(());
+    };
+    tracing::warn!(
+        node = config.node_id,
+        reason,
+        "could not fetch the database from another node yet"
+    );
+    store.recover(format!(
+        "the database is damaged, and could not be fetched from another node yet: {reason}"
+    ));
+    if directory.set_aside().is_empty() {
+        let reach = blocking(config, move || {
+            Ok::<_, Infallible>(mvm_store::reach(&options.folder))
+        });
+        let (data, reach) = (Data::DatabaseDamaged, reach.await?);
+        store.set_damage(Some(Condition { data, reach }));
+    }
+    Ok(())
+}
+
+async fn take_over(
+    config: &Config,
+    store: &ClusterStore,
+    directory: &mut Directory,
+) -> Result<(), ServeError> {
+    if !config.data_dir.join(STORE).exists() {
+        // The members in the first release's log have no incarnations.
+        directory.note(Standing {
+            incarnation: 0,
+            ..directory.standing().clone()
+        })?;
+        store.stands(directory.standing().clone());
+    }
+    let (options, data_dir) = (
+        options(config, directory.standing()),
+        config.data_dir.clone(),
+    );
+    blocking(config, move || {
+        first_release::take_over(&options, &data_dir)
+    })
+    .await
+}
+
+/// Does work on the data directory in a thread of its own.
+async fn blocking<T: Send + 'static, E: Display + Send + 'static>(
+    config: &Config,
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, ServeError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    let done = done.map_err(|error| failed(config, &error))?;
+    done.map_err(|error| failed(config, &error))
+}
+
+fn tell_of_failure(config: &Config, store: &ClusterStore, reason: &OpenError) {
+    store.metrics().store.failed();
+    store.recover(reason.to_string());
+    tracing::error!(node = config.node_id, %reason, "this node serves nothing until its store works again");
+}
+
+fn lost_alone(config: &Config, detail: &str) -> ServeError {
+    let advice = "no other node has the data; delete nothing, and follow \"A majority is damaged\" in docs/operations.md";
+    failed(config, &format!("{detail}; {advice}"))
+}
+
+fn other_cluster(config: &Config, peer: u64) -> ServeError {
+    let path = config.data_dir.clone();
+    DirectoryError::OtherCluster { path, peer }.into()
 }
 
 fn tell_of_hang(config: &Config, store: &ClusterStore, since: SystemTime) {
@@ -173,7 +308,7 @@ fn tell_of_hang(config: &Config, store: &ClusterStore, since: SystemTime) {
     );
 }
 
-fn failed(config: &Config, detail: &dyn std::fmt::Display) -> ServeError {
+fn failed(config: &Config, detail: &dyn Display) -> ServeError {
     ServeError::Store {
         path: config.data_dir.clone(),
         detail: detail.to_string(),
@@ -197,9 +332,10 @@ async fn join_cluster(
     config: &Config,
     store: &Arc<ClusterStore>,
     directory: &mut Directory,
-    backup: Option<&Path>,
+    backup: Option<Source>,
 ) -> Result<(), ServeError> {
-    let mut standing = join::admission(store).await;
+    let admitted = join::admission(store, !directory.set_aside().is_empty()).await;
+    let mut standing = admitted.map_err(|peer| other_cluster(config, peer))?;
     if backup.is_some() {
         if standing.phase != Phase::Founding {
             return Err(RestoreError::ClusterExists.into());
@@ -210,17 +346,18 @@ async fn join_cluster(
     store.stands(directory.standing().clone());
     if let Some(backup) = backup {
         let members = join::founders(store).await;
-        let (options, backup) = (options(config, directory.standing()), backup.to_owned());
-        let seeded = move || mvm_store::restore(&options, &backup, &members);
-        let seeded = tokio::task::spawn_blocking(seeded).await;
-        let seeded = seeded.map_err(|error| failed(config, &error))?;
-        seeded.map_err(|error| failed(config, &error))?;
+        let options = options(config, directory.standing());
+        blocking(config, move || {
+            mvm_store::restore(&options, backup.path(), &members)
+        })
+        .await?;
     }
     Ok(())
 }
 
-/// Returns once this node votes and knows a leader; on a node that cannot reach a majority that may be never.
+/// Returns once this node has been a voter; on a new node that cannot reach a majority that may be never.
 async fn become_member(
+    config: &Config,
     store: &Arc<ClusterStore>,
     directory: &mut Directory,
     replica: &Replica,
@@ -236,64 +373,42 @@ async fn become_member(
         // Nobody else has any data, so there is nothing to wait for. Should it fail, the replica stands again by itself.
         replica.campaign().await;
     }
-    loop {
-        if phase != Phase::Member && !replica.is_voter() {
-            for peer in store.others() {
-                match replica.request_membership(peer).await {
-                    Ok(()) => break,
-                    Err(reason) => tracing::debug!(peer, reason, "not a voter yet"),
-                }
-            }
-        }
-        let leads_or_follows = replica.wait_for_leader(|leader, _term| leader.is_some());
-        let known = tokio::time::timeout(ADMISSION_PAUSE, leads_or_follows).await;
-        if known.is_ok() && replica.is_voter() {
-            break;
-        }
-        if !replica.is_voter() {
-            tokio::time::sleep(ADMISSION_PAUSE).await;
-        }
-    }
     if phase != Phase::Member {
+        become_voter(store, replica).await;
+        let set_aside = directory.set_aside();
+        blocking(config, move || set_aside.discard()).await?;
         directory.note(Standing {
             phase: Phase::Member,
             ..directory.standing().clone()
         })?;
         store.stands(directory.standing().clone());
+        store.set_damage(None);
     }
     tracing::info!(node = replica.node(), "joined the cluster");
     Ok(())
 }
 
-/// Has databases that were taken over compared, and then removes what they were taken from.
-async fn prove(config: &Config, store: &Arc<ClusterStore>, replica: &Replica) -> Infallible {
-    if mvm_store::is_hiqlite(&config.data_dir) {
-        let comparing = async {
-            loop {
-                tokio::time::sleep(PROOF_PAUSE).await;
-                store.compare().await;
-            }
-        };
-        tokio::select! {
-            () = replica.confirmed() => {}
-            () = comparing => {}
+/// Returns once this node is a voter and knows a leader, and reports why if that takes long.
+async fn become_voter(store: &ClusterStore, replica: &Replica) {
+    let began = Instant::now();
+    let next_line = Mutex::new(began);
+    let waiting = |reason: String| {
+        if began.elapsed() < JOINING {
+            return;
         }
-        for name in FORMER {
-            let path = config.data_dir.join(name);
-            let removed = match path.is_dir() {
-                true => fs::remove_dir_all(&path),
-                false => fs::remove_file(&path),
-            };
-            if let Err(error) = removed
-                && error.kind() != std::io::ErrorKind::NotFound
-            {
-                tracing::warn!(%error, path = %path.display(), "could not remove a file of the earlier release");
-            }
+        let mut next_line = next_line.lock().unwrap_or_else(PoisonError::into_inner);
+        if Instant::now() >= *next_line {
+            tracing::warn!(
+                node = replica.node(),
+                reason,
+                "this node is not a voter yet"
+            );
+            *next_line = Instant::now() + LOG_PERIOD;
         }
-        tracing::info!(
-            node = replica.node(),
-            "the data of the earlier release was verified and its files removed"
-        );
-    }
-    std::future::pending().await
+        store.wait_for(reason);
+    };
+    replica.join(&store.others(), &waiting).await;
+    replica
+        .wait_for_leader(|leader, _term| leader.is_some())
+        .await;
 }

@@ -188,20 +188,36 @@ pub(super) async fn daily() {
     }
 }
 
-/// Removes backups that are older than they are kept, but never the newest.
+/// Removes backups that are older than they are kept, but never the newest, and unfinished ones of that age.
 pub(super) async fn forget(folder: &Path, keep: Duration) {
     let oldest = SystemTime::now().checked_sub(keep);
     let oldest = oldest.and_then(|oldest| oldest.duration_since(SystemTime::UNIX_EPOCH).ok());
     let oldest = oldest.map_or(0, |oldest| i64::try_from(oldest.as_millis()).unwrap_or(0));
     let made = list(folder).await.unwrap_or_default();
-    for backup in made
-        .iter()
-        .skip(1)
-        .filter(|made| made.created_at_ms.0 < oldest)
-    {
-        if let Err(error) = tokio::fs::remove_file(folder.join(&backup.name)).await {
-            tracing::warn!(%error, name = backup.name, "could not remove an old backup");
+    let expired = made.iter().skip(1);
+    for backup in expired.filter(|made| made.created_at_ms.0 < oldest) {
+        remove(folder, &backup.name).await;
+    }
+    remove_unfinished(folder, UnixMillis(oldest)).await;
+}
+
+/// Removes what is left of backups that were begun before a time and never finished, with the files that SQLite keeps beside them.
+pub(crate) async fn remove_unfinished(folder: &Path, before: UnixMillis) {
+    let Ok(mut files) = tokio::fs::read_dir(folder).await else {
+        return;
+    };
+    while let Ok(Some(file)) = files.next_entry().await {
+        let name = file.file_name().to_string_lossy().into_owned();
+        let begun = name.split_once('~').and_then(|(name, _)| created_at(name));
+        if begun.is_some_and(|begun| begun < before) {
+            remove(folder, &name).await;
         }
+    }
+}
+
+async fn remove(folder: &Path, name: &str) {
+    if let Err(error) = tokio::fs::remove_file(folder.join(name)).await {
+        tracing::warn!(%error, name, "could not remove an old backup");
     }
 }
 

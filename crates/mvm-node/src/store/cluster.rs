@@ -37,7 +37,7 @@ use crate::{
     config::{Config, Member},
     consensus::{Barrier, Proposal, Reading, Unavailable},
     metrics::Metrics,
-    protocol::{self, Standing},
+    protocol::{self, Condition, Data, Introduction, Phase, Standing},
     tls::ClientTls,
 };
 
@@ -76,6 +76,10 @@ pub(crate) struct ClusterStore {
     standing: Mutex<Standing>,
     /// Why it takes no part now, if that is more than that it has just started.
     absent: Mutex<Option<Unavailable>>,
+    /// What is wrong with this node's data, if anything is.
+    damage: Mutex<Option<Condition>>,
+    /// Why the cluster cannot continue without an operator, if it cannot.
+    lost: Mutex<Option<String>>,
     /// This node's part in the group, while it has one.
     local: watch::Sender<Option<Arc<LocalRaft>>>,
     /// The same, of before this node is a voter: other nodes reach it.
@@ -89,6 +93,16 @@ pub(crate) struct ClusterStore {
     /// What is left on the disk.
     room: Arc<Room>,
     metrics: Arc<Metrics>,
+}
+
+/// Takes the replica out of service when dropped.
+struct Serving<'a>(&'a ClusterStore);
+
+impl Drop for Serving<'_> {
+    fn drop(&mut self) {
+        self.0.has_schema.store(false, Ordering::Relaxed);
+        self.0.local.send_replace(None);
+    }
 }
 
 /// What another node does in the cluster.
@@ -124,6 +138,8 @@ impl ClusterStore {
             peers,
             standing: Mutex::new(standing),
             absent: Mutex::default(),
+            damage: Mutex::default(),
+            lost: Mutex::default(),
             local: watch::Sender::default(),
             replica: Mutex::default(),
             has_schema: AtomicBool::new(false),
@@ -151,6 +167,22 @@ impl ClusterStore {
         *lock(&self.absent) = Some(Unavailable::Recovering { detail: reason });
     }
 
+    /// Reports this damage to other nodes from now on, or none.
+    pub(crate) fn set_damage(&self, damage: Option<Condition>) {
+        *lock(&self.damage) = damage;
+    }
+
+    /// Refuses all but local reads, because the cluster needs an operator for this reason; or ends that.
+    pub(crate) fn set_lost(&self, reason: Option<String>) {
+        *lock(&self.lost) = reason;
+    }
+
+    /// Whether this node neither leads nor hears a leader, and no election under way explains that.
+    pub(crate) fn misses_leader(&self) -> bool {
+        let replica = lock(&self.replica).clone();
+        replica.is_none_or(|replica| replica.misses_leader())
+    }
+
     /// All members but this node.
     pub(crate) fn others(&self) -> Vec<u64> {
         let ids = self.members.iter().map(|member| member.id);
@@ -158,14 +190,14 @@ impl ClusterStore {
     }
 
     /// Asks another node what it is. An error says why there is no answer.
-    pub(crate) async fn standing_of(&self, peer: u64) -> Result<Standing, String> {
+    pub(crate) async fn introduction_of(&self, peer: u64) -> Result<Introduction, String> {
         let give_up_at = Instant::now() + STANDING_TIMEOUT;
         match self
             .peers
             .call(peer, protocol::STANDING, &(), give_up_at)
             .await
         {
-            Exchange::Answered(standing) => Ok(standing),
+            Exchange::Answered(introduction) => Ok(introduction),
             Exchange::NotSent { detail } => Err(detail),
             Exchange::Lost => Err("no answer".into()),
         }
@@ -208,6 +240,7 @@ impl ClusterStore {
     /// Takes part with a replica that votes, until it ends or this is dropped. Says why it ended.
     pub(crate) async fn serve(&self, replica: Arc<Replica>, config: &Config) -> Ended {
         let (tell, applied) = mpsc::unbounded_channel();
+        let mut backed_up = replica.backed_up();
         let local = Arc::new(LocalRaft::new(
             replica,
             config.election_min,
@@ -218,19 +251,23 @@ impl ClusterStore {
         ));
         *lock(&self.absent) = None;
         self.local.send_replace(Some(Arc::clone(&local)));
+        let _serving = Serving(self);
         let timekeeper = Timekeeper::new(config, applied, Arc::clone(&self.metrics));
         let keeping = async {
             self.settle_schema(&local).await;
             timekeeper.keep(&local).await;
             std::future::pending::<()>().await;
         };
-        let ended = tokio::select! {
-            ended = local.ended() => ended,
-            () = keeping => Ended::Stopped,
+        let expiring = async {
+            // The sender lives as long as the replica.
+            while backed_up.changed().await.is_ok() {
+                backups::forget(&self.backups, config.backup_keep).await;
+            }
         };
-        self.has_schema.store(false, Ordering::Relaxed);
-        self.local.send_replace(None);
-        ended
+        tokio::select! {
+            ended = local.ended() => ended,
+            _ = async { tokio::join!(keeping, expiring) } => Ended::Stopped,
+        }
     }
 
     /// From now on every new request of a client is refused. What other nodes ask is still answered.
@@ -338,6 +375,9 @@ impl ClusterStore {
         if self.shutting_down.load(Ordering::Relaxed) {
             return Err(Unavailable::ShuttingDown);
         }
+        if let Some(detail) = lock(&self.lost).clone() {
+            return Err(Unavailable::Recovering { detail });
+        }
         self.local()
     }
 
@@ -430,7 +470,7 @@ async fn read_replica(local: &LocalRaft, query: &Query) -> Reading {
         biased;
         answered = local.query(query) => match answered {
             Ok(answer) => Reading::Done { answer, log_index },
-            Err(detail) => Reading::Broken { detail },
+            Err(detail) => local.failed_read(detail),
         },
         () = local.hangs() => Reading::Unavailable {
             cause: Unavailable::Recovering { detail: "its disk gives no answer".into() },
@@ -532,7 +572,10 @@ impl Store for ClusterStore {
             None => None,
         };
         Glance {
-            closed: self.open().err(),
+            closed: match self.shutting_down.load(Ordering::Relaxed) {
+                true => Some(Unavailable::ShuttingDown),
+                false => self.local().err(),
+            },
             raft,
         }
     }
@@ -636,6 +679,20 @@ impl Store for ClusterStore {
 
     fn standing(&self) -> Standing {
         lock(&self.standing).clone()
+    }
+
+    fn condition(&self) -> Option<Condition> {
+        let damage = *lock(&self.damage);
+        let data = match damage {
+            Some(damage) => damage.data,
+            None if self.standing().phase == Phase::New => Data::Missing,
+            None => Data::Intact,
+        };
+        let in_use = lock(&self.replica)
+            .as_ref()
+            .and_then(|replica| replica.reach());
+        let reach = in_use.max(damage.and_then(|damage| damage.reach));
+        Some(Condition { data, reach })
     }
 }
 

@@ -36,22 +36,22 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::applied::above;
-pub(crate) use self::{
-    backups::FOLDER as BACKUPS,
-    cluster::{ClusterStore, Role},
-    forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
-    peers::{Exchange, Peers},
-};
 pub use self::{
     backups::{Backup, BackupContents, BackupMade, BackupsUnread},
     memory::{MemoryStore, Outage},
+};
+pub(crate) use self::{
+    backups::{FOLDER as BACKUPS, remove_unfinished as remove_unfinished_backups},
+    cluster::{ClusterStore, Role},
+    forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
+    peers::{Exchange, Peers},
 };
 use mvm_queue::{Command, Query};
 
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
     metrics::Metrics,
-    protocol::Standing,
+    protocol::{Condition, Standing},
 };
 
 /// After so long a request that was handed to nobody is answered as not applied (HTTP 503).
@@ -169,6 +169,12 @@ pub trait Store: Send + Sync + 'static {
 
     /// Says how far this node is on the way into its cluster, for another node that asks.
     fn standing(&self) -> Standing;
+
+    /// Reports the state of this node's data, for another node that asks.
+    #[doc(hidden)]
+    fn condition(&self) -> Option<Condition> {
+        None
+    }
 }
 
 /// One node of the cluster, as configured.

@@ -29,7 +29,7 @@ use super::{
     writes::{Applied, Writer},
 };
 use crate::{
-    consensus::{Proposal, Unavailable},
+    consensus::{Proposal, Reading, Unavailable},
     metrics::{Entry, Metrics},
 };
 
@@ -175,6 +175,18 @@ impl LocalRaft {
             _ => self.replica.read(&statement).await?,
         };
         sql::answer(query, rows).map_err(|error| error.to_string())
+    }
+
+    /// The outcome of a read that failed with `detail`. If SQLite has found damage, the replica ends and another node can answer.
+    /// Otherwise damage is still a possible cause, and the databases are compared.
+    pub(super) fn failed_read(&self, detail: String) -> Reading {
+        if let Some(damage) = self.replica.damage() {
+            let detail = format!("its database is damaged ({damage})");
+            let cause = Unavailable::Recovering { detail };
+            return Reading::Unavailable { cause };
+        }
+        self.replica.suspect_damage();
+        Reading::Broken { detail }
     }
 
     /// Makes a backup on every node if this node leads.

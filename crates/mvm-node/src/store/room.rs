@@ -33,7 +33,8 @@ impl Room {
     /// Looks now and then, until dropped.
     pub(super) async fn keep(&self) {
         loop {
-            self.free.store(free(&self.path), Ordering::Relaxed);
+            self.free
+                .store(mvm_store::free_bytes(&self.path), Ordering::Relaxed);
             tokio::time::sleep(LOOK).await;
         }
     }
@@ -82,14 +83,6 @@ pub(super) fn is_new(change: &Change) -> bool {
         | Change::RemoveSchedule { .. }
         | Change::Prune { .. }
         | Change::Park { .. } => false,
-    }
-}
-
-/// File systems in memory that have no limit of their own tell no sizes.
-fn free(path: &Path) -> u64 {
-    match rustix::fs::statvfs(path) {
-        Ok(told) if told.f_blocks > 0 => told.f_bavail.saturating_mul(told.f_frsize),
-        Ok(_) | Err(_) => u64::MAX,
     }
 }
 
