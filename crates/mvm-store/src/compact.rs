@@ -30,8 +30,8 @@ const USUAL: Limits = Limits {
 };
 /// Otherwise the log alone could keep a small disk too full for new work.
 const SHORT_OF_ROOM: Limits = Limits {
-    bytes_max: 16 * MIB,
-    bytes_kept: 4 * MIB,
+    bytes_max: 10 * MIB,
+    bytes_kept: 2 * MIB,
 };
 
 /// Works until the replica is gone.

@@ -8,17 +8,22 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::{Instant, sleep};
+
 use crate::{
     blocking::aside,
     disk::{Disk, Folder},
     log::Log,
     replica::{LOG, Options},
-    state::{self, settle},
-    wire::{Envelope, Request, Response, Wire, ask, download},
+    state::{self, CopyInfo, settle},
+    wire::{Envelope, NoAnswer, Request, Response, Wire, ask, download},
 };
 
 /// The other node first copies its database.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+/// A node that has not answered by then may be paused or cut off, so the next is asked. It continues its copy for the next round.
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// Gets the database from the first of these nodes that has one which goes with this node's log.
 #[boxed]
@@ -40,42 +45,62 @@ pub(crate) async fn rebuild_on(
     others: &[u64],
     disk: Arc<dyn Disk>,
 ) -> Result<(), String> {
-    let mut reasons = Vec::new();
-    for other in others {
-        match rebuild_from(options, wire, *other, Arc::clone(&disk)).await {
-            Ok(()) => {
-                tracing::info!(
-                    node = options.node,
-                    from = other,
-                    "fetched the database from another node"
-                );
-                return Ok(());
-            }
-            Err(reason) => reasons.push(format!("node {other}: {reason}")),
-        }
+    if others.is_empty() {
+        return Err("there is no other node that has it; restore a backup".into());
     }
-    match reasons.is_empty() {
-        true => Err("there is no other node that has it; restore a backup".into()),
-        false => Err(reasons.join("; ")),
+    let began = Instant::now();
+    loop {
+        let (mut reasons, mut may_be_copying) = (Vec::new(), false);
+        for other in others {
+            let fetched = match ask_for_copy(options, wire, *other).await {
+                Ok(copy) => fetch(options, wire, *other, copy, Arc::clone(&disk)).await,
+                Err(error) => {
+                    may_be_copying |= error == NoAnswer::Lost;
+                    Err(error.to_string())
+                }
+            };
+            match fetched {
+                Ok(()) => {
+                    tracing::info!(
+                        node = options.node,
+                        from = other,
+                        "fetched the database from another node"
+                    );
+                    return Ok(());
+                }
+                Err(reason) => reasons.push(format!("node {other}: {reason}")),
+            }
+        }
+        if !may_be_copying || began.elapsed() > COPY_TIMEOUT {
+            return Err(reasons.join("; "));
+        }
+        sleep(PAUSE).await;
     }
 }
 
-async fn rebuild_from(
+async fn ask_for_copy(
     options: &Options,
     wire: &Arc<dyn Wire>,
     other: u64,
-    disk: Arc<dyn Disk>,
-) -> Result<(), String> {
+) -> Result<CopyInfo, NoAnswer> {
     let envelope = Envelope {
         from: options.node,
         to: None,
         asked: Request::Copy,
     };
-    let copy = match ask(wire, other, envelope, COPY_TIMEOUT).await {
-        Ok(Response::Copy(copy)) => copy,
-        Ok(_) => return Err("it answered something else".into()),
-        Err(error) => return Err(error.to_string()),
-    };
+    match ask(wire, other, envelope, ASK_TIMEOUT).await? {
+        Response::Copy(copy) => Ok(copy),
+        _ => Err(NoAnswer::NotSent("it answered something else".into())),
+    }
+}
+
+async fn fetch(
+    options: &Options,
+    wire: &Arc<dyn Wire>,
+    other: u64,
+    copy: CopyInfo,
+    disk: Arc<dyn Disk>,
+) -> Result<(), String> {
     let folder = options.folder.clone();
     let path = download(
         wire,

@@ -185,9 +185,8 @@ impl State {
         let Ok(mut writer) = self.open_writer().await else {
             return false;
         };
-        let is_wasteful = |size: Size| size.is_wasteful(is_short_of_room);
         if !self.is_reclaiming.load(Ordering::Relaxed)
-            && !Size::of(writer.connection()).is_ok_and(is_wasteful)
+            && !reclaim::is_due(writer.connection(), is_short_of_room)
         {
             return false;
         }

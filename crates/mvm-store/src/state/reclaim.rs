@@ -2,6 +2,8 @@
 //!
 //! Each replica does this by itself: it moves pages and changes no row. SQLite shortens the file at the next checkpoint.
 
+use std::{fs, time::Duration};
+
 use rusqlite::Connection;
 
 /// Fewer free bytes are left for the next rows.
@@ -10,6 +12,23 @@ const BYTES_MIN: u64 = 2 * 1024 * 1024;
 const PART_MIN: u64 = 4;
 /// The writer waits for one step at a time.
 const STEP_BYTES: u64 = 4 * 1024 * 1024;
+/// How long rusqlite lets a connection wait for a lock by default.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether there is enough to give back to begin.
+pub(super) fn is_due(connection: &Connection, is_short_of_room: bool) -> bool {
+    let Ok(size) = Size::of(connection) else {
+        return false;
+    };
+    let is_much = size.free_pages * size.page_bytes >= BYTES_MIN;
+    if !is_short_of_room {
+        return is_much && size.free_pages * PART_MIN >= size.pages;
+    }
+    let wal = connection
+        .path()
+        .map(|path| fs::metadata(format!("{path}-wal")));
+    is_much || wal.is_some_and(|wal| wal.is_ok_and(|wal| wal.len() >= BYTES_MIN))
+}
 
 /// The size of a database.
 #[derive(Clone, Copy, Debug)]
@@ -35,12 +54,6 @@ impl Size {
     pub(super) const fn bytes(self) -> u64 {
         self.pages * self.page_bytes
     }
-
-    /// Whether enough is free to begin.
-    pub(super) const fn is_wasteful(self, is_short_of_room: bool) -> bool {
-        self.free_pages * self.page_bytes >= BYTES_MIN
-            && (is_short_of_room || self.free_pages * PART_MIN >= self.pages)
-    }
 }
 
 /// What a step has found.
@@ -56,10 +69,11 @@ pub(super) enum Step {
 
 /// Shortens the file by what the last step freed, and frees some more. No transaction may be open.
 pub(super) fn step(connection: &Connection) -> Result<Step, rusqlite::Error> {
-    let is_whole = connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", (), |row| {
-        Ok(row.get::<_, i64>(0)? == 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?)
-    })?;
-    if !is_whole {
+    // This kind of checkpoint also empties the write-ahead log. It would wait for readers, and all writes with it.
+    connection.busy_timeout(Duration::ZERO)?;
+    let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", (), |row| row.get(0));
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    if is_busy? {
         return Ok(Step::Blocked);
     }
     let before = Size::of(connection)?;

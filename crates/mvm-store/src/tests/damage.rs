@@ -104,6 +104,14 @@ async fn a_damaged_database_is_not_sent_to_another_node() {
     check_is_replaced(&cluster, &replica).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_does_not_keep_a_database_from_being_fetched_from_the_next() {
+    let cluster = with_old_rows(3).await;
+    cluster.kill(3).await;
+    cluster.network.cut(3, 1);
+    timeout(MINUTE, cluster.rebuild(3)).await.unwrap().unwrap();
+}
+
 /// A node of release a8cd51e sends such copies.
 #[tokio::test(start_paused = true)]
 async fn a_damaged_copy_is_not_installed() {

@@ -40,17 +40,15 @@ impl Loan {
 }
 
 impl Replica {
-    /// Makes a copy for a node whose database is damaged.
+    /// Makes a copy for a node whose database is damaged. If this is dropped, the copy is still made, and the next call waits for it.
     pub(crate) async fn lend_copy(&self) -> Result<CopyInfo, String> {
         let copy = self.state().copy().await?;
         let free_bytes = self.log().free_bytes().await;
-        let (copy, made) = aside(move || {
-            let made = copy.make(free_bytes);
-            (copy, made)
-        })
-        .await;
-        let info = made?;
-        *self.loan().lent() = Some((copy, Instant::now()));
-        Ok(info)
+        *self.loan().lent() = Some((Arc::clone(&copy), Instant::now()));
+        let making = Arc::clone(&copy);
+        let made = aside(move || making.make(free_bytes)).await;
+        // As long as a failed one is kept, no other is made.
+        *self.loan().lent() = made.is_ok().then(|| (copy, Instant::now()));
+        made
     }
 }

@@ -1,6 +1,9 @@
 //! What the clients of `mvm-check` ask, as a node would pass it on to its replica.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use mvm_check::{Action, Ask, At, Consistency, JobSeen, Target, Token, Told};
@@ -31,6 +34,9 @@ impl Cluster {
         let Some(asked) = self.network.replica(node) else {
             return unknown();
         };
+        if self.is_idle.load(Ordering::Relaxed) {
+            return refused("the cluster is to be idle");
+        }
         let Some(leader) = asked.view().leader else {
             return refused("no leader");
         };

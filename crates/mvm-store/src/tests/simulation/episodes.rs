@@ -1,6 +1,11 @@
 //! Faults that begin in a healthy cluster, because they come with a demand of their own or Raft does not survive them beside others.
 
-use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::time::{sleep, timeout};
 
@@ -105,12 +110,16 @@ impl Cluster {
         let node = 1 + leader % self.size;
         let image = self.take_image(node).await;
         self.start(node);
+        self.is_idle.store(true, Ordering::Relaxed);
         self.write("a healthy cluster accepts a write").await?;
+        sleep(Duration::from_millis(200)).await;
         self.recover().await?;
         if self.leader().is_some_and(|still| still.node() == leader) {
             self.restore_image(node, image);
         }
-        self.recover().await
+        let recovered = self.recover().await;
+        self.is_idle.store(false, Ordering::Relaxed);
+        recovered
     }
 
     /// The logs of a majority are damaged while all are stopped. The operator then follows the manual.

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -64,6 +64,8 @@ pub(super) struct Cluster {
     pub(super) findings: Arc<Findings>,
     /// Faults that last while others happen.
     pub(super) lasting: Mutex<JoinSet<()>>,
+    /// Whether the writes of clients are refused, so that the log stays as it is.
+    pub(super) is_idle: AtomicBool,
     directories: Mutex<BTreeMap<u64, Directory>>,
     /// The task of each node that runs, and what its wires need to work.
     processes: Mutex<BTreeMap<u64, (JoinSet<()>, Arc<()>)>>,
@@ -80,6 +82,7 @@ impl Cluster {
             clocks: Mutex::default(),
             findings: Arc::default(),
             lasting: Mutex::default(),
+            is_idle: AtomicBool::new(false),
             directories: Mutex::default(),
             processes: Mutex::default(),
             incarnations: AtomicU64::new(1),
