@@ -35,23 +35,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts three nodes and waits until each serves linearizable requests.
     pub(crate) async fn formed(lease: Duration) -> Cluster {
-        let ports = free_ports(3 * NODES);
-        let members: Vec<String> = ports
-            .chunks(3)
-            .zip(1..)
-            .map(|(ports, id)| format!("{id}=127.0.0.1:{}:{}:{}", ports[0], ports[1], ports[2]))
-            .collect();
-        let http = ports.iter().step_by(3);
-        let mut cluster = Cluster {
-            processes: (0..NODES).map(|_| None).collect(),
-            addresses: http
-                .map(|port| (Ipv4Addr::LOCALHOST, *port).into())
-                .collect(),
-            members: members.join(","),
-            lease,
-            began: Instant::now(),
-            folder: tempfile::tempdir().unwrap(),
-        };
+        let mut cluster = Cluster::new(lease);
         for node in cluster.nodes() {
             cluster.start(node);
         }
@@ -60,6 +44,27 @@ impl Cluster {
         }
         cluster.began = Instant::now();
         cluster
+    }
+
+    /// Reserves ports for three nodes, and starts none.
+    pub(crate) fn new(lease: Duration) -> Cluster {
+        let ports = free_ports(3 * NODES);
+        let members: Vec<String> = ports
+            .chunks(3)
+            .zip(1..)
+            .map(|(ports, id)| format!("{id}=127.0.0.1:{}:{}:{}", ports[0], ports[1], ports[2]))
+            .collect();
+        let http = ports.iter().step_by(3);
+        Cluster {
+            processes: (0..NODES).map(|_| None).collect(),
+            addresses: http
+                .map(|port| (Ipv4Addr::LOCALHOST, *port).into())
+                .collect(),
+            members: members.join(","),
+            lease,
+            began: Instant::now(),
+            folder: tempfile::tempdir().unwrap(),
+        }
     }
 
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
@@ -81,6 +86,22 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, node: NodeId) {
+        // Faster than the default: nothing stalls here as an emulated machine does.
+        let times = [
+            ("MVM_CI_HEARTBEAT_MS", "100"),
+            ("MVM_CI_ELECTION_MIN_MS", "400"),
+            ("MVM_CI_ELECTION_MAX_MS", "800"),
+        ];
+        self.start_with(node, &[], &times);
+    }
+
+    /// Starts a node with the default times, and these further arguments and variables.
+    pub(crate) fn start_with(
+        &mut self,
+        node: NodeId,
+        arguments: &[&str],
+        variables: &[(&str, &str)],
+    ) {
         let log = File::options()
             .create(true)
             .append(true)
@@ -94,10 +115,8 @@ impl Cluster {
             .arg(self.folder.path().join(format!("node{}", node.0)))
             .env("MVM_CI_SECRET_RAFT", "raft-secret-for-tests")
             .env("MVM_CI_SECRET_STORE", "store-secret-for-tests")
-            // Faster than the default: nothing stalls here as an emulated machine does.
-            .env("MVM_CI_HEARTBEAT_MS", "100")
-            .env("MVM_CI_ELECTION_MIN_MS", "400")
-            .env("MVM_CI_ELECTION_MAX_MS", "800")
+            .args(arguments)
+            .envs(variables.iter().copied())
             .env("MVM_CI_LEASE_MS", milliseconds(self.lease))
             .current_dir(self.folder.path())
             .stdin(Stdio::null())
@@ -114,6 +133,19 @@ impl Cluster {
             process.kill().unwrap();
             process.wait().unwrap();
         }
+    }
+
+    /// The most memory that a node has had.
+    pub(crate) fn peak_mib(&self, node: NodeId) -> u64 {
+        let process = self.processes[place(node)].as_ref().unwrap();
+        let status = fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
+        let (_, peak) = status.split_once("VmHWM:").unwrap();
+        peak.split_whitespace()
+            .next()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+            / 1024
     }
 
     /// Freezes a node: its connections stay open and nobody answers.
@@ -160,7 +192,7 @@ impl Cluster {
         .await
     }
 
-    async fn get(&self, node: NodeId, path: &str) -> Result<(u16, Value), String> {
+    pub(crate) async fn get(&self, node: NodeId, path: &str) -> Result<(u16, Value), String> {
         let request = http::Request {
             method: "GET",
             path: path.to_owned(),
@@ -185,7 +217,7 @@ impl Cluster {
         self.folder.path().join(format!("node{}.log", node.0))
     }
 
-    fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let read = |node| fs::read_to_string(self.log(node)).unwrap_or_default();
         self.nodes().into_iter().map(read).collect()
     }

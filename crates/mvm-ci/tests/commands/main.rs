@@ -13,6 +13,7 @@ mod failures;
 mod follow;
 mod generate;
 mod help;
+mod host;
 mod invariants;
 mod life;
 mod loopback;

@@ -164,6 +164,7 @@ async fn run(
             never = first_release::prove(&config.data_dir, store, replica) => match never {},
         },
     };
+    store.withdraw();
     store.answers(None);
     match setback {
         Setback::Ended(Ended::Stopped) => return Ok(setback),

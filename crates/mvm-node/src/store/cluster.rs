@@ -95,16 +95,6 @@ pub(crate) struct ClusterStore {
     metrics: Arc<Metrics>,
 }
 
-/// Takes the replica out of service when dropped.
-struct Serving<'a>(&'a ClusterStore);
-
-impl Drop for Serving<'_> {
-    fn drop(&mut self) {
-        self.0.has_schema.store(false, Ordering::Relaxed);
-        self.0.local.send_replace(None);
-    }
-}
-
 /// What another node does in the cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Role {
@@ -251,7 +241,6 @@ impl ClusterStore {
         ));
         *lock(&self.absent) = None;
         self.local.send_replace(Some(Arc::clone(&local)));
-        let _serving = Serving(self);
         let timekeeper = Timekeeper::new(config, applied, Arc::clone(&self.metrics));
         let keeping = async {
             self.settle_schema(&local).await;
@@ -264,10 +253,18 @@ impl ClusterStore {
                 backups::forget(&self.backups, config.backup_keep).await;
             }
         };
-        tokio::select! {
+        let ended = tokio::select! {
             ended = local.ended() => ended,
             _ = async { tokio::join!(keeping, expiring) } => Ended::Stopped,
-        }
+        };
+        self.withdraw();
+        ended
+    }
+
+    /// Takes the replica out of service. One whose [`ClusterStore::serve`] was dropped stays in service, so that it can hand over.
+    pub(crate) fn withdraw(&self) {
+        self.has_schema.store(false, Ordering::Relaxed);
+        self.local.send_replace(None);
     }
 
     /// From now on every new request of a client is refused. What other nodes ask is still answered.

@@ -2,7 +2,7 @@
 //!
 //! What a green run does not prove: that a backup of a large queue is quick, or that its disk keeps it.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use serde_json::{Value, json};
 
@@ -200,6 +200,41 @@ fn change(cluster: &Cluster, job: &str, what: &str, body: &Value) {
     let path = format!("/api/v1/jobs/{job}/{what}");
     let answer = post_json(cluster.address(1), &path, body).unwrap();
     assert_eq!(answer.status, 200, "{what}: {}", answer.text());
+}
+
+#[test]
+fn every_node_removes_unfinished_backups_at_its_start_and_expired_ones_with_each_new_one() {
+    let mut cluster = Cluster::new(3);
+    let now = jiff::Timestamp::now().as_second();
+    let name = |days_ago: i64, ending: &str| {
+        format!("backup_node_1_{}.sqlite{ending}", now - days_ago * 86_400)
+    };
+    let folders = [1, 2, 3].map(|node| cluster.data_dir(node).join("state_machine/backups"));
+    let kept = [name(6, ""), "notes~".to_owned()];
+    for folder in &folders {
+        fs::create_dir_all(folder).unwrap();
+        let gone = [name(8, ""), name(0, "~"), name(0, "~-journal")];
+        for name in kept.iter().chain(&gone) {
+            fs::write(folder.join(name), "old").unwrap();
+        }
+    }
+    (1..=3).for_each(|node| cluster.start(node));
+    (1..=3).for_each(|node| cluster.wait_ready(node));
+    let made = post_json(cluster.address(1), "/api/v1/backups", &json!({})).unwrap();
+    assert_eq!(made.status, 201, "{}", made.text());
+    let mut expected = BTreeSet::from(kept);
+    expected.insert(made.json()["name"].as_str().unwrap().to_owned());
+    for folder in &folders {
+        wait("only these files are left", || {
+            let files = fs::read_dir(folder).unwrap().flatten();
+            let names: BTreeSet<_> = files
+                .map(|it| it.file_name().into_string().unwrap())
+                .collect();
+            (names == expected)
+                .then_some(())
+                .ok_or(format!("{names:?}"))
+        });
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod backups;
 mod browser;
 mod cluster;
 mod counting;
+mod damage;
 #[path = "../support/exposition.rs"]
 mod exposition;
 mod largest;

@@ -12,11 +12,11 @@ use crate::{
     support::{get, new_job},
 };
 
-const JOBS: usize = 5;
-const DATABASE: &str = "state-00000001.db";
+pub(crate) const JOBS: usize = 5;
+pub(crate) const DATABASE: &str = "state-00000001.db";
 
 /// Submits jobs at the leader; returns a follower.
-fn submit(cluster: &Cluster) -> usize {
+pub(crate) fn submit(cluster: &Cluster) -> usize {
     let leader = cluster.leader();
     for number in 0..JOBS {
         wait("a job is accepted", || {
@@ -30,12 +30,12 @@ fn submit(cluster: &Cluster) -> usize {
     1 + leader % 3
 }
 
-fn store(cluster: &Cluster, node: usize) -> PathBuf {
+pub(crate) fn store(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.data_dir(node).join("store")
 }
 
 #[track_caller]
-fn wait_has_all(cluster: &Cluster, node: usize) {
+pub(crate) fn wait_has_all(cluster: &Cluster, node: usize) {
     cluster.wait_ready(node);
     wait("the node has all jobs", || {
         match cluster.ids(node, "local") {
@@ -47,7 +47,7 @@ fn wait_has_all(cluster: &Cluster, node: usize) {
 
 /// Waits until `/ready` is refused with these words, and returns the whole answer.
 #[track_caller]
-fn wait_not_ready(cluster: &Cluster, node: usize, words: &str) -> String {
+pub(crate) fn wait_not_ready(cluster: &Cluster, node: usize, words: &str) -> String {
     wait(words, || match get(cluster.address(node), "/ready") {
         Ok(answer) if answer.status == 503 && answer.text().contains(words) => Ok(answer.text()),
         other => Err(format!("{:?}", other.map(|answer| answer.text()))),
@@ -55,7 +55,7 @@ fn wait_not_ready(cluster: &Cluster, node: usize, words: &str) -> String {
 }
 
 #[track_caller]
-fn wait_failure_counted(cluster: &Cluster, node: usize) {
+pub(crate) fn wait_failure_counted(cluster: &Cluster, node: usize) {
     wait("the failure is counted", || {
         let metrics = get(cluster.address(node), "/metrics").map_err(|error| error.to_string())?;
         let metrics = Exposition::prometheus(&metrics.text())?;
@@ -81,6 +81,7 @@ fn a_damaged_database_or_log_comes_from_the_others() {
     cluster.start(node);
     wait_failure_counted(&cluster, node);
     wait_has_all(&cluster, node);
+    assert!(!cluster.data_dir(node).join("store.set-aside").exists());
 
     step("a damaged database: the node says so for as long as no other node answers");
     cluster.stop(node);

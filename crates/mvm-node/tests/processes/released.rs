@@ -1,12 +1,12 @@
-//! Data directories of the first release (commit e2947e4): everything that was acknowledged is there afterwards.
+//! Data directories of the releases (commits e2947e4 and a8cd51e): everything that was acknowledged is there afterwards.
 
-use std::{collections::BTreeMap, io::Read as _, net::TcpListener, path::Path};
+use std::{collections::BTreeMap, fs, io::Read as _, net::TcpListener, path::Path};
 
 use serde_json::{Value, json};
 
 use crate::{
     cluster::{Cluster, wait},
-    support::{get, new_job},
+    support::{get, new_job, post_json},
 };
 
 /// The fields of a job that say what was submitted.
@@ -190,4 +190,133 @@ fn a_node_among_nodes_of_the_first_release_says_so_and_changes_nothing() {
     let said = cluster.wait_refused(1);
     assert!(said.contains("node 2 runs an earlier release"), "{said}");
     assert!(!cluster.data_dir(1).join("store").exists());
+}
+
+/// Lays the files of three killed nodes over the data directories, as `cp -r` does.
+fn lay_over(cluster: &Cluster, archive: &str) {
+    unpack(archive, cluster.directory());
+    for node in 1..=3 {
+        let from = cluster.directory().join(format!("data{node}/."));
+        let mut copy = std::process::Command::new("cp");
+        let copied = copy
+            .arg("-r")
+            .arg(from)
+            .arg(cluster.data_dir(node))
+            .status();
+        assert!(copied.unwrap().success());
+    }
+}
+
+#[track_caller]
+fn check_acknowledged(cluster: &Cluster, list: &str) {
+    let list: Value = serde_json::from_str(list).unwrap();
+    for node in 1..=3 {
+        cluster.wait_ready(node);
+        let ids = cluster.ids(node, "linearizable").unwrap();
+        for id in list["acknowledged"].as_array().unwrap() {
+            assert!(ids.iter().any(|listed| listed == id), "{id} on node {node}");
+        }
+    }
+}
+
+/// Makes a log of the first release end after so many entries.
+fn shorten_log(data_dir: &Path, entries: usize) {
+    let path = data_dir.join("logs/0000000000000001.wal");
+    let (mut log, mut end) = (fs::read(&path).unwrap(), 32);
+    for _ in 0..entries {
+        end += 17 + u32::from_be_bytes(log[end + 12..end + 16].try_into().unwrap()) as usize;
+    }
+    log[end..].fill(0);
+    fs::write(path, log).unwrap();
+}
+
+#[test]
+fn work_of_the_first_release_after_an_upgrade_is_not_deleted_by_the_next() {
+    let mut cluster = Cluster::new(3);
+    lay_over(&cluster, "three-nodes.tar.zst");
+    (1..=3).for_each(|node| shorten_log(&cluster.data_dir(node), 25));
+    (1..=3).for_each(|node| cluster.start(node));
+    (1..=3).for_each(|node| wait_proven(&cluster, node));
+    (1..=3).for_each(|node| cluster.stop(node));
+
+    lay_over(&cluster, "three-nodes.tar.zst");
+    // Release a8cd51e made its stores without this file.
+    fs::remove_file(cluster.data_dir(3).join("store/origin")).unwrap();
+    for node in 1..=3 {
+        cluster.start(node);
+        let said = cluster.wait_refused(node);
+        assert!(said.contains("the first release has run here"), "{said}");
+        // As the message says.
+        fs::remove_dir_all(cluster.data_dir(node).join("store")).unwrap();
+    }
+    (1..=3).for_each(|node| cluster.start(node));
+    check_acknowledged(&cluster, include_str!("../released/acknowledged.json"));
+}
+
+#[test]
+fn a_half_received_snapshot_and_an_unproven_store_of_a8cd51e_prevent_no_start() {
+    let mut cluster = Cluster::new(3);
+    lay_over(&cluster, "three-nodes.tar.zst");
+    let state = cluster.data_dir(2).join("state_machine");
+    let whole = fs::read(state.join("db/queue.db")).unwrap();
+    fs::create_dir_all(state.join("snapshots")).unwrap();
+    fs::write(state.join("snapshots/temp"), &whole[..whole.len() / 2]).unwrap();
+    cluster.start(2);
+    let origin = cluster.data_dir(2).join("store/origin");
+    wait("the data is taken over", || {
+        fs::metadata(&origin).map_err(|error| error.to_string())
+    });
+    cluster.stop(2);
+    fs::remove_file(origin).unwrap();
+    (1..=3).for_each(|node| cluster.start(node));
+    check_acknowledged(&cluster, include_str!("../released/acknowledged.json"));
+}
+
+#[test]
+fn three_killed_nodes_of_a8cd51e_lose_nothing_acknowledged() {
+    let mut cluster = Cluster::new(3);
+    lay_over(&cluster, "a8cd51e/three-nodes.tar.zst");
+    (1..=3).for_each(|node| cluster.start(node));
+    let list = fs::read_to_string(cluster.directory().join("acknowledged.json"));
+    check_acknowledged(&cluster, &list.unwrap());
+}
+
+#[test]
+fn a_node_of_a8cd51e_has_all_that_it_had_and_passes_the_check_of_a_backup() {
+    let mut cluster = Cluster::new(1);
+    unpack("a8cd51e/node.tar.zst", cluster.directory());
+    fs::rename(cluster.directory().join("node"), cluster.data_dir(1)).unwrap();
+    cluster.start(1);
+    cluster.wait_ready(1);
+    let check = |lines: &str, listed: &Value, names: &[&str]| {
+        assert_eq!(listed.as_array().unwrap().len(), lines.lines().count());
+        for line in lines.lines() {
+            let then: Value = serde_json::from_str(line).unwrap();
+            let is_same = |now: &Value| names.iter().all(|name| now[name] == then[name]);
+            assert!(listed.as_array().unwrap().iter().any(is_same), "{line}");
+        }
+    };
+    let list = |address, path| get(address, path).unwrap().json();
+    let jobs = list(cluster.address(1), "/api/v1/jobs");
+    let names = [
+        "id",
+        "kind",
+        "payload",
+        "state",
+        "created_at_ms",
+        "finished_at_ms",
+    ];
+    check(
+        include_str!("../released/a8cd51e/jobs.jsonl"),
+        &jobs["jobs"],
+        &names,
+    );
+    let schedules = list(cluster.address(1), "/api/v1/schedules");
+    let then = include_str!("../released/a8cd51e/schedules.jsonl");
+    check(then, &schedules["schedules"], &["name", "cron", "job"]);
+    let workflows = list(cluster.workflows(1), "/api/v1/workflows");
+    let then = include_str!("../released/a8cd51e/workflows.jsonl");
+    check(then, &workflows, &["id", "state", "reason"]);
+    let made = post_json(cluster.address(1), "/api/v1/backups", &json!({})).unwrap();
+    assert_eq!(made.status, 201, "{}", made.text());
 }

@@ -1,6 +1,6 @@
 //! Nodes that come back without their disk: nothing acknowledged is lost, and there is never a second cluster.
 //!
-//! What a green run does not prove: a disk that comes back old instead of empty. No node can tell that.
+//! Directories that come back old or damaged are in [`crate::damage`].
 
 use std::collections::HashSet;
 

@@ -29,14 +29,27 @@ fn on_small_disk(command: &[&str]) -> Option<std::process::Output> {
 
 #[test]
 fn little_room_is_refused_before_anything_breaks() {
+    run_on_small_disk(
+        "room::little_room_is_refused_before_anything_breaks",
+        fill_and_empty,
+    );
+}
+
+#[test]
+fn jobs_are_accepted_again_once_those_that_filled_the_disk_are_pruned() {
+    let test = "room::jobs_are_accepted_again_once_those_that_filled_the_disk_are_pruned";
+    run_on_small_disk(test, fill_and_prune);
+}
+
+/// Starts this program again for the one test, which then runs `body`.
+fn run_on_small_disk(test: &str, body: fn()) {
     if env::var_os(ON_SMALL_DISK).is_some() {
-        return fill_and_empty();
+        return body();
     }
     if !on_small_disk(&["true"]).is_some_and(|tried| tried.status.success()) {
         return eprintln!("skipped: this host does not let us mount a file system");
     }
     let program = env::current_exe().unwrap();
-    let test = "room::little_room_is_refused_before_anything_breaks";
     let ended = on_small_disk(&[program.to_str().unwrap(), "--exact", test]).unwrap();
     let said = String::from_utf8_lossy(&ended.stdout);
     assert!(said.contains("1 passed"), "{said}");
@@ -77,4 +90,41 @@ fn fill_and_empty() {
     filler.set_len(0).unwrap();
     wait_status(201, || submit("later"));
     assert_eq!(cluster.urls(1), ["http://x/first", "http://x/later"]);
+}
+
+fn fill_and_prune() {
+    let mut cluster = Cluster::new(1);
+    cluster.set("MVM_CI_RETAIN_JOBS", "1");
+    cluster.set("MVM_CI_RATE_LIMIT_PER_S", "0");
+    cluster.start(1);
+    cluster.wait_ready(1);
+    let node = cluster.address(1);
+    let free = || {
+        let disk = statvfs(cluster.directory()).unwrap();
+        disk.f_bavail * disk.f_frsize
+    };
+    let filler = File::create(cluster.directory().join("filler")).unwrap();
+    fallocate(&filler, FallocateFlags::empty(), 0, free() - 90 * MIB).unwrap();
+    let job = json!({ "kind": "x", "payload": "y".repeat(60_000) });
+    let submit = || post_json(node, "/api/v1/jobs", &job).unwrap();
+    let mut ids = Vec::new();
+    wait("the jobs fill the disk", || {
+        for _ in 0..5 {
+            match submit() {
+                answer if answer.status == 201 => ids.push(answer.json()["id"].clone()),
+                answer if answer.status == 507 && ids.len() > 400 => return Ok(()),
+                _ => {}
+            }
+        }
+        Err(format!("{} jobs, {} bytes free", ids.len(), free()))
+    });
+    for id in ids {
+        let cancel = format!("/api/v1/jobs/{}/cancel", id.as_str().unwrap());
+        wait_status(200, || post_json(node, &cancel, &json!({})).unwrap());
+    }
+    wait("the room comes back", || match free() {
+        free if free > 70 * MIB => Ok(()),
+        free => Err(format!("{free} bytes free")),
+    });
+    wait_status(201, submit);
 }
