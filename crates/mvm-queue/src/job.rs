@@ -244,10 +244,11 @@ impl JobSpec {
     ///
     /// A plain job has the digest that the first version of the store recorded for it.
     pub fn digest(&self) -> String {
-        let mut asked = serde_json::json!(["submit", self.kind, self.payload]);
+        // In this order there is one copy of the payload at a time.
         let mut bare = self.clone();
         bare.idempotency_key = None;
         bare.payload = Value::Null;
+        let mut asked = serde_json::json!(["submit", self.kind, self.payload]);
         if bare != Self::new(&*self.kind, Value::Null)
             && let (Value::Array(parts), Ok(rest)) = (&mut asked, serde_json::to_value(&bare))
         {
