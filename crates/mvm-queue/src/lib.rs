@@ -103,7 +103,8 @@ pub use self::{
     model::Queue,
     query::{
         Answer, Cursor, Execution, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Frame, KeeperFact,
-        LogChunk, Message, Module, Order, PAGE_MAX, PAGE_SCAN_MAX, Query, StoredSchedule,
+        LogChunk, Message, Module, Order, PAGE_BYTES_MAX, PAGE_MAX, PAGE_SCAN_MAX, Query,
+        StoredSchedule,
     },
     refusal::Refusal,
 };

@@ -15,6 +15,10 @@ use crate::{
 /// Jobs on a page at most.
 pub const PAGE_MAX: u32 = 500;
 
+/// A page ends with the job that brings it to this size. The size of a job is that of its spec and its result as JSON, its error
+/// and the reason of its pause.
+pub const PAGE_BYTES_MAX: u64 = 1024 * 1024;
+
 /// Jobs that one page looks at for those that fit its filter, so that a page costs the same in a queue of any length.
 pub const PAGE_SCAN_MAX: u32 = 1_000;
 
@@ -184,7 +188,8 @@ pub enum Answer {
         /// The job.
         job: Option<Box<Job>>,
     },
-    /// A page. It may be short, even empty, while there is more: it ends where it has looked at [`PAGE_SCAN_MAX`].
+    /// A page. It may be short, even empty, while there is more: it ends where it has looked at [`PAGE_SCAN_MAX`] jobs,
+    /// or has reached [`PAGE_BYTES_MAX`].
     Jobs {
         /// The jobs.
         jobs: Vec<Job>,

@@ -7,7 +7,7 @@ use crate::{
     job::{FLOW_KIND, Job, JobState, WaitsFor},
     query::{
         Answer, Cursor, Execution, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Frame, KeeperFact,
-        Module, Order, PAGE_MAX, PAGE_SCAN_MAX, Query,
+        Module, Order, PAGE_BYTES_MAX, PAGE_MAX, PAGE_SCAN_MAX, Query,
     },
 };
 
@@ -154,7 +154,14 @@ impl Queue {
         scanned.truncate(PAGE_SCAN_MAX as usize);
         let end = scanned.last().map(|(seq, _)| Cursor(*seq));
         scanned.retain(|(_, job)| filter.fits(job));
-        let limit = limit.min(PAGE_MAX) as usize;
+        let mut bytes = 0;
+        let has_room = |(_, job): &&(i64, &Job)| {
+            let before = bytes;
+            bytes += size(job);
+            before < PAGE_BYTES_MAX
+        };
+        let wanted = scanned.iter().take(limit.min(PAGE_MAX) as usize);
+        let limit = wanted.take_while(has_room).count();
         let next = if scanned.len() > limit {
             scanned.truncate(limit);
             scanned.last().map(|(seq, _)| Cursor(*seq))
@@ -217,4 +224,13 @@ impl Queue {
             ])
             .collect()
     }
+}
+
+/// The bytes that a job counts for in a page.
+fn size(job: &Job) -> u64 {
+    let spec = serde_json::to_string(&job.spec).ok();
+    let result = job.result.as_ref().map(ToString::to_string);
+    let texts = [&spec, &result, &job.error, &job.paused];
+    let lengths = texts.into_iter().flatten().map(|text| text.len() as u64);
+    lengths.sum()
 }

@@ -27,6 +27,7 @@
 
 mod call;
 mod outcome;
+mod part;
 mod procedures;
 mod read;
 mod schema;
@@ -34,6 +35,8 @@ mod upgrade;
 
 use std::borrow::Cow;
 
+#[doc(hidden)]
+pub use self::part::Part;
 pub use self::{
     call::{encoded_bytes, merged, statements},
     outcome::{interpret, outcomes, returning},

@@ -7,8 +7,8 @@ use super::{Corrupt, Statement, Value, call::number, schema::NEXT_RUN_AFTER};
 use crate::{
     job::{Job, JobState},
     query::{
-        Answer, Cursor, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Order, PAGE_MAX, PAGE_SCAN_MAX,
-        Query,
+        Answer, Cursor, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Order, PAGE_BYTES_MAX, PAGE_MAX,
+        PAGE_SCAN_MAX, Query,
     },
 };
 
@@ -20,7 +20,15 @@ const JOB: &str = "json_object('id', id, 'spec', json(spec), 'state', state, 'wa
     'cancel_requested', json(iif(cancel_requested, 'true', 'false')), 'paused', paused, 'dependencies_open', dependencies_open, \
     'error', error, 'result', json(result))";
 
-const SCHEDULE: &str = "json_object('name', name, 'revision', revision, 'cron', cron, 'missed', missed, \
+/// The bytes that a row of `jobs` counts for in a page. `octet_length` does not load the value.
+const JOB_BYTES: &str = "octet_length(spec) + coalesce(octet_length(result), 0) + coalesce(octet_length(error), 0) \
+    + coalesce(octet_length(paused), 0)";
+
+pub(super) const ATTEMPT: &str = "json_object('token', token, 'worker', worker, 'node', node, 'claimed_at_ms', claimed_at_ms, \
+    'started_at_ms', started_at_ms, 'ended_at_ms', ended_at_ms, 'outcome', outcome, 'error', error, \
+    'log_next', log_next, 'log_bytes', log_bytes, 'log_dropped_bytes', log_dropped_bytes)";
+
+pub(super) const SCHEDULE: &str = "json_object('name', name, 'revision', revision, 'cron', cron, 'missed', missed, \
     'spec', json(spec), 'next_ms', next_ms)";
 
 const MODULE: &str = "json_object('name', name, 'version', version, 'hash', hash, 'bytes', bytes, 'chunks', chunks, \
@@ -58,10 +66,9 @@ pub fn select(query: &Query) -> Statement {
             ],
         ),
         Query::Attempts { job } => Statement::new(
-            "SELECT json_object('token', token, 'worker', worker, 'node', node, 'claimed_at_ms', claimed_at_ms, \
-                'started_at_ms', started_at_ms, 'ended_at_ms', ended_at_ms, 'outcome', outcome, 'error', error, \
-                'log_next', log_next, 'log_bytes', log_bytes, 'log_dropped_bytes', log_dropped_bytes) AS row \
-             FROM attempts WHERE job_seq = (SELECT seq FROM jobs WHERE id = ?1) ORDER BY token",
+            format!(
+                "SELECT {ATTEMPT} AS row FROM attempts WHERE job_seq = (SELECT seq FROM jobs WHERE id = ?1) ORDER BY token"
+            ),
             vec![Value::from(&*job.0)],
         ),
         Query::Log {
@@ -84,7 +91,7 @@ pub fn select(query: &Query) -> Statement {
             format!("SELECT {SCHEDULE} AS row FROM schedules ORDER BY name"),
             vec![],
         ),
-        Query::Keeper => keeper(),
+        Query::Keeper => keeper(SCHEDULE),
         Query::Execution { job } => Statement::new(
             "SELECT json_object('frames', frames, 'bytes', bytes, 'response', response, 'messages', messages, \
                 'paused', json(iif(paused IS NULL, 'false', 'true'))) AS row \
@@ -184,24 +191,32 @@ fn page(after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Sta
         }
     }
     let bounds = bounds.join(" AND ");
+    let sorted = format!("ORDER BY seq {direction}");
+    // Only the jobs that are on the page are loaded. Of those beyond it, one at least has a row that says so.
+    let rows_of = |candidates: String| {
+        format!(
+            "SELECT iif(place < ?1 AND before < {PAGE_BYTES_MAX}, \
+                    (SELECT json_object('seq', seq, 'job', {JOB}) FROM jobs WHERE seq = page.seq), \
+                    json_object('seq', seq)) AS row \
+             FROM (SELECT seq, count(*) OVER so_far AS place, sum(size) OVER so_far - size AS before \
+                FROM ({candidates} {sorted} LIMIT ?1) WINDOW so_far AS ({sorted} ROWS UNBOUNDED PRECEDING)) AS page"
+        )
+    };
     if checks.is_empty() {
-        return Statement::new(
-            format!(
-                "SELECT json_object('seq', seq, 'job', {JOB}) AS row FROM jobs \
-                 WHERE {bounds} ORDER BY seq {direction} LIMIT ?1"
-            ),
-            parameters,
-        );
+        let candidates = format!("SELECT seq, {JOB_BYTES} AS size FROM jobs WHERE {bounds}");
+        return Statement::new(rows_of(candidates), parameters);
     }
     let checks = checks.join(" AND ");
+    let rows = rows_of(format!(
+        "SELECT seq, size FROM \
+            (SELECT seq, {JOB_BYTES} AS size, {checks} AS fits FROM jobs WHERE {bounds} {sorted} LIMIT {PAGE_SCAN_MAX}) \
+         WHERE fits"
+    ));
     let last = PAGE_SCAN_MAX - 1;
     Statement::new(
         format!(
-            "SELECT row FROM (SELECT json_object('seq', seq, 'job', {JOB}) AS row FROM \
-                (SELECT * FROM jobs WHERE {bounds} ORDER BY seq {direction} LIMIT {PAGE_SCAN_MAX}) \
-                WHERE {checks} ORDER BY seq {direction} LIMIT ?1) \
-             UNION ALL SELECT json_object('end', max(seq * {sign}) * {sign}) FROM \
-                (SELECT seq FROM jobs WHERE {bounds} ORDER BY seq {direction} LIMIT 2 OFFSET {last}) \
+            "{rows} UNION ALL SELECT json_object('seq', max(seq * {sign}) * {sign}, 'ends_scan', json('true')) FROM \
+                (SELECT seq FROM jobs WHERE {bounds} {sorted} LIMIT 2 OFFSET {last}) \
                 HAVING count(*) = 2",
             sign = match order {
                 Order::OldestFirst => "-1",
@@ -212,7 +227,8 @@ fn page(after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Sta
     )
 }
 
-fn keeper() -> Statement {
+/// The facts for the keeper; `schedule` is the expression for a row of `schedules`.
+pub(super) fn keeper(schedule: &str) -> Statement {
     Statement::new(
         format!(
             "SELECT json_object('fact', 'lease', 'job', id, 'token', token, 'renewals', renewals, \
@@ -224,17 +240,19 @@ fn keeper() -> Statement {
              UNION ALL SELECT json_object('fact', 'run_after', 'next_ms', {NEXT_RUN_AFTER}) \
              UNION ALL SELECT json_object('fact', 'settling', 'more', \
                 json(iif(EXISTS (SELECT 1 FROM settling), 'true', 'false'))) \
-             UNION ALL SELECT json_object('fact', 'schedule', 'schedule', {SCHEDULE}) FROM schedules"
+             UNION ALL SELECT json_object('fact', 'schedule', 'schedule', {schedule}) FROM schedules"
         ),
         vec![],
     )
 }
 
+/// A job on a page, a job beyond it, or the last job that a filter examined. Not an enum, for which serde would buffer the job.
 #[derive(Deserialize)]
-#[serde(untagged)]
-enum PageRow {
-    Job { seq: i64, job: Box<Job> },
-    End { end: i64 },
+struct PageRow {
+    seq: i64,
+    job: Option<Box<Job>>,
+    #[serde(default)]
+    ends_scan: bool,
 }
 
 #[derive(Deserialize)]
@@ -255,7 +273,7 @@ pub fn answer(query: &Query, rows: impl IntoIterator<Item = String>) -> Result<A
         Query::Job { .. } | Query::JobOfKey { .. } => Answer::Job {
             job: parse(rows)?.pop().map(Box::new),
         },
-        Query::List { limit, .. } => jobs(parse(rows)?, (*limit).min(PAGE_MAX) as usize),
+        Query::List { order, .. } => jobs(parse(rows)?, *order),
         Query::Stats => {
             let counts: Vec<CountRow> = parse(rows)?;
             let of = |state| {
@@ -302,23 +320,21 @@ pub fn answer(query: &Query, rows: impl IntoIterator<Item = String>) -> Result<A
     })
 }
 
-fn jobs(rows: Vec<PageRow>, limit: usize) -> Answer {
-    let mut page = Vec::new();
-    let mut scanned_to = None;
-    for row in rows {
-        match row {
-            PageRow::Job { seq, job } => page.push((seq, job)),
-            PageRow::End { end } => scanned_to = Some(Cursor(end)),
-        }
+fn jobs(mut rows: Vec<PageRow>, order: Order) -> Answer {
+    // Sorted here, because SQLite would copy the rows to sort them.
+    rows.sort_by_key(|row| row.seq);
+    if order == Order::NewestFirst {
+        rows.reverse();
     }
-    let next = if page.len() > limit {
-        page.truncate(limit);
-        page.last().map(|(seq, _)| Cursor(*seq))
-    } else {
-        scanned_to
+    let is_full = rows.iter().any(|row| row.job.is_none() && !row.ends_scan);
+    let last = match is_full {
+        true => rows.iter().rfind(|row| row.job.is_some()),
+        false => rows.iter().find(|row| row.ends_scan),
     };
+    let next = last.map(|row| Cursor(row.seq));
+    let jobs = rows.into_iter().filter_map(|row| row.job);
     Answer::Jobs {
-        jobs: page.into_iter().map(|(_, job)| *job).collect(),
+        jobs: jobs.map(|job| *job).collect(),
         next,
     }
 }

@@ -10,6 +10,7 @@ mod flow;
 mod invariants;
 mod keeper;
 mod model;
+mod pages;
 mod plans;
 mod planted;
 mod properties;
