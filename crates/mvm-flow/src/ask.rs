@@ -14,7 +14,8 @@ use crate::{
         Refused, Shown, Start, State, Watch,
     },
     module::{Description, NotAModule, describe},
-    record::{Record, What, read},
+    record::{Record, What},
+    records::Records,
 };
 
 /// Why a client does not get what it asks for.
@@ -271,8 +272,13 @@ impl<J: Journal> Engine<J> {
     }
 
     async fn response_at(&self, id: ExecutionId, frame: u64) -> Result<String, Denied> {
-        let records = self.records(id).await?;
-        let response = records.into_iter().find(|(first, _)| *first == frame);
+        let mut records = Records::open(self.journal(), id).await?;
+        let response = loop {
+            match records.next().await? {
+                Some((first, _)) if first != frame => {}
+                found => break found,
+            }
+        };
         match response {
             Some((
                 _,
@@ -321,33 +327,38 @@ impl<J: Journal> Engine<J> {
     /// Lets an execution that failed or was cancelled go on, from the record that begins at a frame, or from where it went wrong.
     #[boxed]
     pub async fn retry(&self, id: ExecutionId, from: Option<u64>) -> Result<(), Denied> {
-        let records = self.records(id).await?;
+        let mut records = Records::open(self.journal(), id).await?;
+        let (mut wrong, mut is_record) = (WentWrong::default(), false);
+        while let Some((frame, record)) = records.next().await? {
+            is_record |= from == Some(frame);
+            wrong.push(frame, &record);
+        }
         let from = match from {
-            Some(from) if records.iter().any(|(frame, _)| *frame == from) => from,
+            Some(from) if is_record => from,
             Some(from) => return Err(Denied::NoRecord(from)),
-            None => where_it_went_wrong(&records),
+            None => wrong.frame(),
         };
         // The beginning stays.
         let from = from.max(1);
-        let forgotten = records.into_iter().filter(|(frame, _)| *frame >= from);
-        let received = forgotten.filter_map(|(_, record)| message_of(record));
-        Ok(self.journal().retry(id, from, received.collect()).await?)
+        let mut received = Vec::new();
+        if wrong.last_message >= Some(from) {
+            let mut records = Records::open(self.journal(), id).await?;
+            while let Some((frame, record)) = records.next().await? {
+                received.extend(message_of(record).filter(|_| frame >= from));
+            }
+        }
+        Ok(self.journal().retry(id, from, received).await?)
     }
 
     /// What the journal of an execution says, with the frame at which each record begins.
     #[boxed]
     pub async fn records(&self, id: ExecutionId) -> Result<Vec<(u64, Record)>, Denied> {
-        // Also says whether there is such an execution.
-        let count = self.journal().show_changed(id).await?.frames;
-        let mut frames = Vec::new();
-        while (frames.len() as u64) < count {
-            let more = self.journal().frames(id, frames.len() as u64).await?;
-            if more.is_empty() {
-                break;
-            }
-            frames.extend(more);
+        let mut records = Records::open(self.journal(), id).await?;
+        let mut all = Vec::new();
+        while let Some(record) = records.next().await? {
+            all.push(record);
         }
-        read(&frames).map_err(|error| broken(error.to_string()))
+        Ok(all)
     }
 }
 
@@ -363,30 +374,42 @@ fn message_of(record: Record) -> Option<Message> {
     }
 }
 
-/// The frame from which on a failed execution is done again: that of the last request that had no good answer, else that of the
-/// line which a panic logs.
-fn where_it_went_wrong(records: &[(u64, Record)]) -> u64 {
-    let failed_request = records.iter().rposition(|(_, record)| {
-        matches!(
-            record,
+/// Finds the frame from which on a failed execution is done again: that of the last request that had no good answer, else that
+/// of the line which a panic logs.
+#[derive(Default)]
+struct WentWrong {
+    /// The first frame of the request that has no answer yet.
+    asked: Option<u64>,
+    failed_request: Option<u64>,
+    /// Where to continue if no request failed.
+    otherwise: Option<u64>,
+    /// The last record that says that a message was received.
+    last_message: Option<u64>,
+}
+
+impl WentWrong {
+    fn push(&mut self, frame: u64, record: &Record) {
+        self.otherwise = Some(u64::MAX);
+        let asked = self.asked.take().unwrap_or(frame);
+        match record {
+            Record::Asked { .. } | Record::Taken { .. } => self.asked = Some(asked),
             Record::Answered {
                 answer: Answer::HttpResponse(Err(_)),
                 ..
-            }
-        )
-    });
-    if let Some(answer) = failed_request {
-        let before = records[..answer].iter().rev();
-        let asked = before.take_while(|(_, record)| {
-            matches!(record, Record::Asked { .. } | Record::Taken { .. })
-        });
-        return asked.last().map_or(records[answer].0, |(frame, _)| *frame);
+            } => self.failed_request = Some(asked),
+            Record::Answered {
+                message: Some(_), ..
+            } => self.last_message = Some(frame),
+            Record::Answered {
+                what: Some(What::Log { level, .. }),
+                ..
+            } if level == "error" => self.otherwise = Some(frame),
+            Record::Began { .. } | Record::Waiting { .. } | Record::Answered { .. } => {}
+        }
     }
-    let is_error = |record: &Record| matches!(record, Record::Answered { what: Some(What::Log { level, .. }), .. } if level == "error");
-    match records.last() {
-        Some((frame, record)) if is_error(record) => *frame,
-        Some(_) => u64::MAX,
-        None => 1,
+
+    fn frame(&self) -> u64 {
+        self.failed_request.or(self.otherwise).unwrap_or(1)
     }
 }
 

@@ -18,6 +18,7 @@ pub mod limits;
 pub mod metrics;
 pub mod module;
 pub mod record;
+mod records;
 mod refusal;
 pub mod replay;
 mod run;

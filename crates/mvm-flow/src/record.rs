@@ -333,42 +333,63 @@ pub fn frames(record: &Record) -> Vec<Vec<u8>> {
 pub fn read<F: AsRef<[u8]>>(
     frames: impl IntoIterator<Item = F>,
 ) -> Result<Vec<(u64, Record)>, BadJournal> {
-    let mut records = Vec::new();
-    let mut begun: Option<(u64, Vec<u8>)> = None;
-    for (number, frame) in (0..).zip(frames) {
+    let mut reader = Reader::default();
+    let records = frames.into_iter().map(|frame| reader.push(frame.as_ref()));
+    records.filter_map(Result::transpose).collect()
+}
+
+/// Does what [`read`] does frame by frame, and holds one record at most.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Reader {
+    frames: u64,
+    records: usize,
+    /// The first frame of the record that is not finished, and its bytes so far.
+    begun: Option<(u64, Vec<u8>)>,
+}
+
+impl Reader {
+    /// The number of the next frame.
+    pub const fn frames(&self) -> u64 {
+        self.frames
+    }
+
+    /// Takes the next frame. Returns the record that ends with it, if one does, and the number of that record's first frame.
+    pub fn push(&mut self, frame: &[u8]) -> Result<Option<(u64, Record)>, BadJournal> {
+        let number = self.frames;
+        self.frames += 1;
         let damaged = |why: &str| BadJournal::Frame {
             frame: number,
             why: why.into(),
         };
-        let (flags, piece) = frame
-            .as_ref()
-            .split_first()
-            .ok_or_else(|| damaged("it is empty"))?;
+        let (flags, piece) = frame.split_first().ok_or_else(|| damaged("it is empty"))?;
         if *flags > BEGINS | ENDS {
             return Err(damaged("its flags are unknown"));
         }
         if flags & BEGINS != 0 {
-            begun = Some((number, Vec::new()));
+            self.begun = Some((number, Vec::new()));
         }
-        let (_, record) = begun
+        let (_, bytes) = self
+            .begun
             .as_mut()
             .ok_or_else(|| damaged("its record's first frame is missing"))?;
-        record.extend_from_slice(piece);
-        if flags & ENDS != 0
-            && let Some((first, record)) = begun.take()
-        {
-            let parsed = serde_json::from_slice(&record).map_err(|error| BadJournal::Record {
-                record: records.len(),
-                why: error.to_string(),
-            })?;
-            records.push((first, parsed));
+        bytes.extend_from_slice(piece);
+        let Some((first, bytes)) = self.begun.take_if(|_| flags & ENDS != 0) else {
+            return Ok(None);
+        };
+        let record = serde_json::from_slice(&bytes).map_err(|error| BadJournal::Record {
+            record: self.records,
+            why: error.to_string(),
+        })?;
+        match (self.records, &record) {
+            (0, Record::Began { format, .. }) if *format > FORMAT => {
+                return Err(BadJournal::Newer { found: *format });
+            }
+            (0, Record::Began { .. }) | (1.., _) => {}
+            (0, _) => return Err(BadJournal::NoBeginning),
         }
-    }
-    match records.first() {
-        None => Ok(records),
-        Some((_, Record::Began { format, .. })) if *format <= FORMAT => Ok(records),
-        Some((_, Record::Began { format, .. })) => Err(BadJournal::Newer { found: *format }),
-        Some(_) => Err(BadJournal::NoBeginning),
+        self.records += 1;
+        Ok(Some((first, record)))
     }
 }
 

@@ -15,6 +15,8 @@ use crate::journal::INPUT_BYTES_MAX;
 
 /// The largest body with an input or a message: JSON writes some bytes as six, and it is a text within a text.
 const JSON_BYTES_MAX: usize = 8 * INPUT_BYTES_MAX;
+/// No body with an acceptable input has more punctuation. One that has is refused unparsed: it could take 64 MiB.
+const PUNCTUATION_MAX: usize = INPUT_BYTES_MAX + 64;
 /// How long a body may take to arrive.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// So much of a body that is too large is read and thrown away: a client that is still writing when the connection closes would see
@@ -37,8 +39,31 @@ pub(super) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, ApiError>
             error.valid_up_to()
         ))
     })?;
+    if punctuation(text) > PUNCTUATION_MAX {
+        return Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!(
+                "the body has more values than fit into an input of {INPUT_BYTES_MAX} bytes; pass large input by reference"
+            ),
+        ));
+    }
     serde_json::from_str(text)
         .map_err(|error| ApiError::bad_request(format!("the body's JSON: {error}")))
+}
+
+/// Counts the brackets, braces, commas and colons outside of strings.
+fn punctuation(json: &str) -> usize {
+    let (mut count, mut in_string) = (0, false);
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => drop(bytes.next()),
+            b'[' | b']' | b'{' | b'}' | b',' | b':' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 /// The same, where no body, or `null`, means the default.

@@ -8,6 +8,7 @@
 //!
 //! Every error is `{"error": "..."}` and says what to do. This makes a [`Router`]; who listens is not its business.
 
+mod array;
 mod body;
 mod error;
 mod flawless;

@@ -1,6 +1,6 @@
 //! Our own routes: what executions there are, what they did, and what they are told to do.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use axum::{
     Json,
@@ -12,21 +12,25 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use futures_util::{TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 
-use super::{body, error::ApiError, named::Named};
+use super::{array, body, error::ApiError, named::Named};
 use crate::{
     ask::Started,
     engine::Engine,
     id::{ExecutionId, ModuleHash, UnixMillis},
-    journal::{self, Journal, Module, Shown},
+    journal::{self, INPUT_BYTES_MAX, Journal, Module, Refused, Shown},
     record::{Record, What},
+    records::Records,
 };
 
 /// Executions of one page.
 const PAGE_MAX: usize = 500;
 const PAGE: usize = 50;
+/// Executions that are read from the store at a time. Each may have an input of 64 KiB.
+const BATCH_MAX: usize = 100;
 
 type App<J> = State<Arc<Engine<J>>>;
 
@@ -98,7 +102,7 @@ pub(super) struct List {
 pub(super) async fn list<J: Journal>(
     State(engine): App<J>,
     query: Result<Query<List>, QueryRejection>,
-) -> Result<Json<Vec<Shown>>, ApiError> {
+) -> Result<Response, ApiError> {
     let Query(list) = query.map_err(|error| ApiError::bad_request(error.body_text()))?;
     let before = list.before.map(|id| id.parse()).transpose()?;
     let page = journal::Page {
@@ -107,7 +111,33 @@ pub(super) async fn list<J: Journal>(
         before,
         limit: list.limit.unwrap_or(PAGE).clamp(1, PAGE_MAX),
     };
-    Ok(Json(engine.journal().list(page).await?))
+    let batches = stream::try_unfold(page, move |rest| batch(Arc::clone(engine.journal()), rest));
+    let batches = batches.map_ok(|batch| stream::iter(batch.into_iter().map(Ok)));
+    array::respond(batches.try_flatten()).await
+}
+
+/// The first executions of a page, and the rest of the page.
+async fn batch<J: Journal>(
+    journal: Arc<J>,
+    mut page: journal::Page,
+) -> Result<Option<(Vec<Shown>, journal::Page)>, Refused> {
+    let limit = page.limit.min(BATCH_MAX);
+    if limit == 0 {
+        return Ok(None);
+    }
+    let batch = journal
+        .list(journal::Page {
+            limit,
+            ..page.clone()
+        })
+        .await?;
+    page.before = batch.last().map(|shown| shown.id);
+    page.limit = if batch.len() < limit {
+        0
+    } else {
+        page.limit - limit
+    };
+    Ok(Some((batch, page)))
 }
 
 /// Answers at once, or with the query `until=ended` when the execution has ended.
@@ -137,10 +167,10 @@ pub struct Entry {
 pub(super) async fn journal<J: Journal>(
     State(engine): App<J>,
     Named(id): Named,
-) -> Result<Json<Vec<Entry>>, ApiError> {
-    let records = engine.records(id).await?;
+) -> Result<Response, ApiError> {
+    let records = Records::open(engine.journal(), id).await?.stream();
     let entry = |(frame, record)| Entry { frame, record };
-    Ok(Json(records.into_iter().map(entry).collect()))
+    array::respond(records.map_ok(entry)).await
 }
 
 /// A line that a workflow logged.
@@ -157,8 +187,8 @@ pub struct LogLine {
 pub(super) async fn logs<J: Journal>(
     State(engine): App<J>,
     Named(id): Named,
-) -> Result<Json<Vec<LogLine>>, ApiError> {
-    let records = engine.records(id).await?;
+) -> Result<Response, ApiError> {
+    let records = Records::open(engine.journal(), id).await?.stream();
     let line = |(_, record)| match record {
         Record::Answered {
             what: Some(What::Log { level, text }),
@@ -167,7 +197,7 @@ pub(super) async fn logs<J: Journal>(
         } => Some(LogLine { at, level, text }),
         _ => None,
     };
-    Ok(Json(records.into_iter().filter_map(line).collect()))
+    array::respond(records.try_filter_map(move |record| ready(Ok(line(record))))).await
 }
 
 /// What a workflow responded with.
@@ -179,17 +209,31 @@ pub struct ResponseReply {
     pub response: Value,
 }
 
+/// A [`ResponseReply`] whose response is not parsed.
+#[derive(Serialize)]
+struct RawResponseReply<'a> {
+    id: ExecutionId,
+    response: &'a RawValue,
+}
+
 /// Waits for the response. The same as the answer of the public interface to a start.
 pub(super) async fn response<J: Journal>(
     State(engine): App<J>,
     Named(id): Named,
-) -> Result<Json<ResponseReply>, ApiError> {
+) -> Result<Response, ApiError> {
     let response = match engine.response(id).await? {
+        // Parsed, it could take a hundred times its size.
+        Started::Response(text) if text.len() > INPUT_BYTES_MAX => {
+            match serde_json::from_str(&text) {
+                Ok(response) => return Ok(Json(RawResponseReply { id, response }).into_response()),
+                Err(_) => Value::String(text),
+            }
+        }
         Started::Response(text) => serde_json::from_str(&text).unwrap_or(Value::String(text)),
         Started::Silent => Value::Null,
         Started::Ended { reason } => return Err(ApiError::new(StatusCode::CONFLICT, reason)),
     };
-    Ok(Json(ResponseReply { id, response }))
+    Ok(Json(ResponseReply { id, response }).into_response())
 }
 
 /// Why to cancel.
