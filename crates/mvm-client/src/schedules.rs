@@ -1,6 +1,6 @@
 //! Schedules: jobs that the cluster submits at times.
 
-use mvm_queue::{JobSpec, Missed};
+use mvm_queue::{JobSpec, Missed, SCHEDULES_MAX};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -12,6 +12,9 @@ use crate::{
 };
 
 const PATH: [&str; 3] = ["api", "v1", "schedules"];
+
+/// A schedule in the list is smaller than this: its payload is the largest part.
+const SCHEDULE_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Deserialize)]
 struct Schedules {
@@ -25,7 +28,9 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn schedules(&self) -> Result<Vec<ScheduleView>, ClientError> {
-        Ok(self.read::<Schedules>(Call::get(PATH)).await?.schedules)
+        let mut call = Call::get(PATH);
+        call.bytes_max = SCHEDULES_MAX * SCHEDULE_BYTES_MAX;
+        Ok(self.read::<Schedules>(call).await?.schedules)
     }
 
     /// Adds a schedule, or replaces the one of that name.
