@@ -40,7 +40,7 @@ use super::{
 use crate::{
     consensus::{Barrier, Proposal},
     id::IdMaker,
-    store::Store,
+    store::{Store, quoted},
     worker::Control,
 };
 
@@ -292,7 +292,7 @@ impl<S: Store> Journal for FlowJournal<S> {
             version: Some(start.version.clone()),
             hash: Some(start.hash.clone()),
             workflow: start.workflow.clone(),
-            input: Value::Null,
+            input: None,
             input_text: Some(start.input.clone()),
             parent: start.parent,
         };
@@ -501,7 +501,7 @@ impl<S: Store> Journal for FlowJournal<S> {
         let message = |message: mvm_queue::Message| Message {
             number: message.number,
             kind: message.kind,
-            data: message.data.to_string(),
+            data: quoted::text(&message.data).to_owned(),
         };
         Ok(messages.into_iter().map(message).collect())
     }

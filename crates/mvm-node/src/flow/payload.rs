@@ -6,13 +6,15 @@ use mvm_flow::{
 };
 use mvm_queue::{Concurrency, FLOW_KIND, JobSpec, Module};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::store::quoted;
 
 /// Of an execution's job: it may lose its machine many times before it is given up.
 pub(super) const LOSSES_MAX: u32 = mvm_queue::ATTEMPTS_MAX;
 
 /// A workflow to run.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Payload {
     /// The module.
@@ -26,8 +28,8 @@ pub(crate) struct Payload {
     /// The workflow.
     pub(crate) workflow: String,
     /// Its input.
-    #[serde(default, skip_serializing_if = "Value::is_null")]
-    pub(crate) input: Value,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) input: Option<Box<RawValue>>,
     /// The same as text, to the letter; wins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) input_text: Option<String>,
@@ -39,18 +41,18 @@ pub(crate) struct Payload {
 impl Payload {
     /// Reads the payload of a job.
     pub(crate) fn of(spec: &JobSpec) -> Result<Self, String> {
-        Self::deserialize(&spec.payload).map_err(|error| {
-            format!(
-                "the payload of a job of kind {FLOW_KIND} must be {{\"module\": ..., \"workflow\": ..., \"input\": ...}}: {error}"
-            )
-        })
+        Self::deserialize(&spec.payload).map_err(malformed)
+    }
+
+    /// The same for a [`quoted`] job.
+    pub(crate) fn of_quoted(spec: &JobSpec) -> Result<Self, String> {
+        serde_json::from_str(quoted::text(&spec.payload)).map_err(malformed)
     }
 
     /// The input, as JSON text.
     pub(crate) fn input(&self) -> String {
-        self.input_text
-            .clone()
-            .unwrap_or_else(|| self.input.to_string())
+        let input = self.input.as_deref().map_or("null", RawValue::get);
+        self.input_text.as_deref().unwrap_or(input).to_owned()
     }
 
     /// A job that runs it.
@@ -73,10 +75,17 @@ impl Payload {
     }
 }
 
+fn malformed(error: serde_json::Error) -> String {
+    format!(
+        "the payload of a job of kind {FLOW_KIND} must be {{\"module\": ..., \"workflow\": ..., \"input\": ...}}: {error}"
+    )
+}
+
 /// Pins the workflow of a job that a client submits to one of the modules that are deployed.
 ///
-/// What a client says of concurrency stands, unless the operator limits the module. `known` is the job that its idempotency key
-/// has already: a request that is repeated without a version gets the same one again, whatever was deployed since.
+/// What a client says of concurrency stands, unless the operator limits the module. `known` is the [`quoted`] job that its
+/// idempotency key has already: a request that is repeated without a version gets the same one again, whatever was
+/// deployed since.
 pub(crate) fn pin(
     modules: &[Module],
     spec: &mut JobSpec,
@@ -85,7 +94,7 @@ pub(crate) fn pin(
 ) -> Result<(), String> {
     let mut payload = Payload::of(spec)?;
     if payload.version.is_none()
-        && let Some(known) = known.and_then(|known| Payload::of(known).ok())
+        && let Some(known) = known.and_then(|known| Payload::of_quoted(known).ok())
         && known.module == payload.module
     {
         payload.version = known.version;

@@ -29,9 +29,9 @@ pub(super) const fn state(job: &Job) -> State {
     }
 }
 
-/// An execution, as clients see it; nothing, if the job is none.
+/// An execution, as clients see it; nothing, if the quoted job is none.
 pub(super) fn shown(job: &Job, execution: Option<&Execution>) -> Option<Shown> {
-    let payload = Payload::of(&job.spec).ok()?;
+    let payload = Payload::of_quoted(&job.spec).ok()?;
     Some(Shown {
         id: job.id.0.parse().ok()?,
         input: payload.input(),

@@ -1,9 +1,11 @@
 //! From a request to the store and back: what every route of the queue has in common.
+//!
+//! The payloads and results in all answers of the store are [`quoted`].
 
 use axum::{
     Json,
     extract::{FromRequestParts, Path},
-    http::{HeaderMap, HeaderName, HeaderValue, request::Parts},
+    http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use mvm_queue::{
@@ -19,19 +21,22 @@ use super::{
 use crate::{
     consensus::{Barrier, Proposal, Reading},
     id,
-    store::{Deadline, Store},
+    store::{Deadline, Store, quoted},
 };
 
 const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
-/// What every read says besides its answer.
-#[derive(Serialize)]
-struct Read<T> {
-    #[serde(flatten)]
-    answer: T,
-    consistency: &'static str,
-    log_index: u64,
+/// A JSON body that has [`quoted`] payloads, which the client gets as plain JSON.
+pub(super) struct Plain<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Plain<T> {
+    fn into_response(self) -> Response {
+        match quoted::to_json(&self.0) {
+            Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+            Err(error) => Problem::broken(error.to_string()).into_response(),
+        }
+    }
 }
 
 /// What the path names.
@@ -108,7 +113,7 @@ pub(super) async fn propose<S: Store>(
         at: id::now(),
         change,
     };
-    let proposing = app.store.propose(command, Deadline::starting_now());
+    let proposing = app.store.propose_quoted(command, Deadline::starting_now());
     let problem = match app.store.metrics().store.proposal(proposing).await {
         Proposal::Committed { effect } => return Ok(effect),
         Proposal::Rejected { refusal } => Problem::refused(&refusal),
@@ -157,25 +162,29 @@ pub(super) async fn transition<S: Store>(
     Ok(of_request(told, &request))
 }
 
-/// Reads, and returns with the answer how to wrap it.
+/// Reads, and returns with the answer a function that adds to a JSON object what every read says.
 pub(super) async fn read<S: Store>(
     app: &App<S>,
     consistency: Option<&str>,
     query: Query,
 ) -> Result<(Answer, impl Fn(Value) -> Value), Problem> {
     let barrier = barrier(consistency)?;
-    let reading = app.store.read(barrier, query, Deadline::starting_now());
-    match reading.await {
-        Reading::Done { answer, log_index } => {
-            let consistency = barrier.as_str();
-            Ok((answer, move |answer| {
-                json!(Read {
-                    answer,
-                    consistency,
-                    log_index
-                })
-            }))
-        }
+    let reading = app
+        .store
+        .read_quoted(barrier, query, Deadline::starting_now());
+    let (answer, log_index) = done(reading.await)?;
+    let consistency = barrier.as_str();
+    Ok((answer, move |mut object: Value| {
+        object["consistency"] = consistency.into();
+        object["log_index"] = log_index.into();
+        object
+    }))
+}
+
+/// The answer of a reading and its log index, or why there is none.
+pub(super) fn done(reading: Reading) -> Result<(Answer, u64), Problem> {
+    match reading {
+        Reading::Done { answer, log_index } => Ok((answer, log_index)),
         Reading::Unavailable { cause } => Err(Problem::unavailable(&cause)),
         Reading::Broken { detail } => {
             tracing::error!(detail, "a read failed");

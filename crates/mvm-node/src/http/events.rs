@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     consensus::{Barrier, Reading, Unavailable},
-    store::{Deadline, Store},
+    store::{Deadline, Store, quoted},
 };
 
 /// Streams that one node serves at a time. Each costs a connection, and a read whenever something changes.
@@ -120,7 +120,7 @@ pub(super) async fn log<S: Store>(
 /// One stream's view of its job.
 struct Reader<S> {
     app: Arc<App<S>>,
-    /// As last read.
+    /// As last read, [`quoted`].
     job: Box<Job>,
     /// How far the log was applied then.
     seen: u64,
@@ -314,9 +314,8 @@ impl std::fmt::Display for Place {
 }
 
 fn event(named: Event, data: &impl serde::Serialize) -> Result<Next, Problem> {
-    named
-        .json_data(data)
-        .map(Next::Event)
+    quoted::to_json(data)
+        .map(|json| Next::Event(named.data(json)))
         .map_err(|error| Problem::broken(error.to_string()))
 }
 
@@ -333,7 +332,7 @@ async fn read_job<S: Store>(app: &App<S>, job: &JobId) -> Result<(Box<Job>, u64)
 async fn read_local<S: Store>(app: &App<S>, query: Query) -> Result<(Answer, u64), Problem> {
     let reading = app
         .store
-        .read(Barrier::Local, query, Deadline::starting_now());
+        .read_quoted(Barrier::Local, query, Deadline::starting_now());
     match reading.await {
         Reading::Done { answer, log_index } => Ok((answer, log_index)),
         Reading::Unavailable { cause } => Err(Problem::unavailable(&cause)),

@@ -21,6 +21,7 @@ mod observe;
 mod openapi;
 mod output;
 mod page;
+mod parts;
 mod problem;
 mod queue;
 mod rate;

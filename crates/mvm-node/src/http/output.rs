@@ -10,16 +10,17 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mvm_exec::Stream;
-use mvm_queue::{Answer, FencingToken, JobId, Query};
+use mvm_queue::{Answer, FencingToken, JobId, sql::Part};
 use tokio::fs::File;
 
 use super::{
     App,
     asking::{self, Named, mismatch, number},
     download::download,
+    parts,
     problem::Problem,
 };
-use crate::store::Store;
+use crate::{consensus::Barrier, store::Store};
 
 pub(super) async fn output<S: Store>(
     State(app): State<Arc<App<S>>>,
@@ -61,7 +62,9 @@ async fn elsewhere<S: Store>(
     job: JobId,
     token: FencingToken,
 ) -> Result<Option<String>, Problem> {
-    let (answer, _) = asking::read(app, Some("local"), Query::Attempts { job }).await?;
+    parts::catch_up(&*app.store, Barrier::Local).await?;
+    let part = Part::AttemptsAfter(job, FencingToken(token.0.saturating_sub(1)));
+    let (answer, _) = asking::done(app.store.read_part(&part).await)?;
     let Answer::Attempts { attempts } = answer else {
         return Err(mismatch(&answer));
     };

@@ -17,7 +17,7 @@ use mvm_queue::{Answer, FLOW_KIND, Filter, Job, Order, Query, UnixMillis};
 use crate::{
     consensus::{Barrier, Reading},
     id,
-    store::{Deadline, Status, Store},
+    store::{Deadline, Status, Store, quoted},
 };
 
 /// The latest jobs shown.
@@ -34,16 +34,7 @@ pub(super) const STYLE: &str = include_str!("page.css");
 /// `GET /`
 pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>) -> impl IntoResponse {
     let status = app.store.status().await;
-    let query = Query::List {
-        after: None,
-        limit: JOBS_SHOWN,
-        order: Order::NewestFirst,
-        filter: Filter::default(),
-    };
-    let reading = app
-        .store
-        .read(Barrier::Local, query, Deadline::starting_now())
-        .await;
+    let reading = latest(&*app.store).await;
     let html = render(&status, &reading, id::now());
     (
         [
@@ -52,6 +43,35 @@ pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>) -> impl IntoR
         ],
         Html(html),
     )
+}
+
+/// The latest jobs, [`quoted`]. Large ones take more than one page.
+async fn latest<S: Store>(store: &S) -> Reading {
+    let (mut latest, mut after) = (Vec::new(), None);
+    loop {
+        let query = Query::List {
+            after,
+            limit: JOBS_SHOWN.saturating_sub(u32::try_from(latest.len()).unwrap_or(u32::MAX)),
+            order: Order::NewestFirst,
+            filter: Filter::default(),
+        };
+        let mut reading = store
+            .read_quoted(Barrier::Local, query, Deadline::starting_now())
+            .await;
+        let Reading::Done {
+            answer: Answer::Jobs { jobs, next },
+            ..
+        } = &mut reading
+        else {
+            return reading;
+        };
+        latest.append(jobs);
+        after = *next;
+        if after.is_none() || latest.len() >= JOBS_SHOWN as usize {
+            *jobs = latest;
+            return reading;
+        }
+    }
 }
 
 fn render(status: &Status, reading: &Reading, now: UnixMillis) -> String {
@@ -126,9 +146,7 @@ fn jobs(reading: &Reading, now: UnixMillis) -> String {
 }
 
 fn row(job: &Job, now: UnixMillis) -> String {
-    let payload: String = redact::shown(&job.spec)
-        .payload
-        .to_string()
+    let payload: String = quoted::text(&redact::shown(&job.spec).payload)
         .chars()
         .take(PAYLOAD_CHARS_SHOWN)
         .collect();
@@ -182,7 +200,10 @@ mod tests {
     use super::*;
     use mvm_queue::{Change, Command, JobId, JobSpec, RequestId};
 
-    use crate::{consensus::Unavailable, store::MemoryStore};
+    use crate::{
+        consensus::Unavailable,
+        store::{MemoryStore, quoted::Quotable as _},
+    };
 
     fn status(unavailable: Option<Unavailable>) -> Status {
         Status {
@@ -233,7 +254,7 @@ mod tests {
             filter: Filter::default(),
         };
         let reading = Reading::Done {
-            answer: store.answer(&jobs),
+            answer: store.answer(&jobs).quoted(),
             log_index: 1,
         };
         let html = render(&status(None), &reading, UnixMillis(90_000));

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
-    Json,
     body::Body,
     extract::{RawQuery, State},
     http::{HeaderMap, StatusCode},
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{
     App,
-    asking::{self, NamedJob, of_request},
+    asking::{self, NamedJob, Plain, of_request},
     body::{self, BODY_BYTES_MAX, Encoding},
     form,
     problem::Problem,
@@ -138,7 +137,7 @@ pub(super) async fn claim<S: Store>(
     Ok(match claims.first() {
         Some(claim) => {
             let job = json!({ "job": ClaimView::from(claim), "token": claim.token });
-            of_request(Json(job), &request)
+            of_request(Plain(job), &request)
         }
         None => of_request(StatusCode::NO_CONTENT, &request),
     })

@@ -1,9 +1,11 @@
 //! Keeps secrets in payloads from whoever only looks at jobs.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use mvm_queue::JobSpec;
-use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::store::quoted;
 
 /// The field of a payload, of any kind, whose values only workers see.
 pub(super) const SECRET_FIELD: &str = "secret_environment";
@@ -11,21 +13,42 @@ pub(super) const SECRET_FIELD: &str = "secret_environment";
 /// Stands for a value.
 const HIDDEN: &str = "***";
 
-/// What of a job may be shown: all but the values of [`SECRET_FIELD`].
+/// An object whose values are not parsed.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+/// What of a [`quoted`] job may be shown: all but the values of [`SECRET_FIELD`].
 pub(super) fn shown(spec: &JobSpec) -> Cow<'_, JobSpec> {
-    if spec.payload.get(SECRET_FIELD).is_none() {
-        return Cow::Borrowed(spec);
+    let payload = match without_secrets(quoted::text(&spec.payload)) {
+        Ok(None) => return Cow::Borrowed(spec),
+        Ok(Some(payload)) => payload,
+        // What cannot be read may have secrets.
+        Err(_) => format!("\"{HIDDEN}\""),
+    };
+    Cow::Owned(JobSpec {
+        payload: payload.into(),
+        ..spec.clone()
+    })
+}
+
+/// The JSON text of a payload with its secrets hidden; nothing if it has none.
+fn without_secrets(payload: &str) -> serde_json::Result<Option<String>> {
+    if !payload.starts_with('{') {
+        return Ok(None);
     }
-    let mut spec = spec.clone();
-    match spec.payload.get_mut(SECRET_FIELD) {
-        Some(Value::Object(secrets)) => secrets
-            .values_mut()
-            .for_each(|value| *value = HIDDEN.into()),
+    let mut fields: Fields<'_> = serde_json::from_str(payload)?;
+    let Some(secrets) = fields.get(SECRET_FIELD) else {
+        return Ok(None);
+    };
+    let hidden = match serde_json::from_str::<Fields<'_>>(secrets.get()) {
+        Ok(secrets) => {
+            let names = secrets.into_keys().map(|name| (name, HIDDEN));
+            to_raw_value(&names.collect::<BTreeMap<_, _>>())?
+        }
         // Of a kind that means something else by it; no reason to show that.
-        Some(other) => *other = HIDDEN.into(),
-        None => {}
-    }
-    Cow::Owned(spec)
+        Err(_) => to_raw_value(HIDDEN)?,
+    };
+    fields.insert(SECRET_FIELD.to_owned(), &hidden);
+    serde_json::to_string(&fields).map(Some)
 }
 
 #[cfg(test)]
@@ -48,7 +71,8 @@ mod tests {
             ),
             (json!("text"), json!("text")),
         ] {
-            assert_eq!(shown(&JobSpec::new("any", payload)).payload, expected);
+            let spec = JobSpec::new("any", payload.to_string().into());
+            assert_eq!(shown(&spec).payload, expected.to_string());
         }
     }
 }

@@ -589,7 +589,7 @@ impl<S: Store> Endpoint<S> {
             .answers(
                 200,
                 "Jobs",
-                "a page; it may be short, even empty, while there is a next",
+                "a page, which ends with the job that brings it to 1 MiB; it may be short, even empty, while there is a next",
             )
     }
 

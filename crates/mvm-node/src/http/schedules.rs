@@ -7,10 +7,10 @@ use axum::{
     body::Body,
     extract::{RawQuery, State},
     http::{HeaderMap, StatusCode},
-    response::{IntoResponse, Response},
+    response::Response,
 };
 use mvm_queue::{
-    Answer, Change, Effect, FLOW_KIND, JobSpec, Missed, Query, StoredSchedule, cron_slip,
+    Answer, Change, Effect, FLOW_KIND, JobSpec, Missed, StoredSchedule, cron_slip, sql::Part,
     validate_schedule,
 };
 use serde::Deserialize;
@@ -18,12 +18,17 @@ use serde_json::{Value, json};
 
 use super::{
     App,
-    asking::{Named, mismatch, of_request, propose, read, request_id},
+    asking::{Named, done, mismatch, of_request, propose, request_id},
     body, form,
+    parts::{List, catch_up},
     problem::Problem,
     redact, v1,
 };
-use crate::{id, store::Store};
+use crate::{
+    consensus::Barrier,
+    id,
+    store::{Store, quoted},
+};
 
 type Shared<S> = State<Arc<App<S>>>;
 
@@ -52,6 +57,8 @@ pub(super) async fn set<S: Store>(
     v1::check_spec(&job)?;
     // Each of its workflows runs what is deployed now.
     let mut pinned = job.clone();
+    // Kept as text meanwhile, which is much smaller.
+    job.payload = job.payload.to_string().into();
     v1::pin(&app, &mut pinned).await?;
     let next_ms = validate_schedule(&name, &cron, &pinned, id::now()).map_err(Problem::invalid)?;
     let set = |spec: JobSpec| {
@@ -68,6 +75,7 @@ pub(super) async fn set<S: Store>(
     if job.kind == FLOW_KIND && answer.as_ref().is_err_and(Problem::is_key_reused) {
         // The same request, if it came before a deployment, has the version that was deployed then.
         let known = stored(&app, &name).await?;
+        let mut job = quoted::parse(job);
         v1::pin_like(&app, &mut job, known.as_ref()).await?;
         answer = set(job).await;
     }
@@ -80,13 +88,12 @@ pub(super) async fn set<S: Store>(
     }
 }
 
-/// The job of a schedule, if there is one of that name.
+/// The quoted job of a schedule, if there is one of that name.
 async fn stored<S: Store>(app: &App<S>, name: &str) -> Result<Option<JobSpec>, Problem> {
-    match read(app, None, Query::Schedules).await?.0 {
-        Answer::Schedules { schedules } => {
-            let schedule = schedules.into_iter().find(|stored| stored.name == name);
-            Ok(schedule.map(|schedule| schedule.spec))
-        }
+    catch_up(&*app.store, Barrier::Linearizable).await?;
+    let part = Part::Schedule(name.to_owned());
+    match done(app.store.read_part(&part).await)?.0 {
+        Answer::Schedules { mut schedules } => Ok(schedules.pop().map(|schedule| schedule.spec)),
         other => Err(mismatch(&other)),
     }
 }
@@ -110,14 +117,15 @@ pub(super) async fn list<S: Store>(
     RawQuery(query): RawQuery,
 ) -> Result<Response, Problem> {
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
-    let (answer, wrap) = read(&app, consistency.as_deref(), Query::Schedules).await?;
-    match answer {
-        Answer::Schedules { schedules } => {
-            let schedules: Vec<_> = schedules.iter().map(view).collect();
-            Ok(Json(wrap(json!({ "schedules": schedules }))).into_response())
-        }
-        other => Err(mismatch(&other)),
-    }
+    let list = List {
+        name: "schedules",
+        first: Part::SchedulesAfter(String::new()),
+        items: |answer| match answer {
+            Answer::Schedules { schedules } => Some(schedules.iter().map(view).collect()),
+            _ => None,
+        },
+    };
+    Ok(list.answer(&app, consistency.as_deref()).await?.0)
 }
 
 fn view(schedule: &StoredSchedule) -> Value {
@@ -138,7 +146,7 @@ fn view(schedule: &StoredSchedule) -> Value {
 #[cfg(test)]
 mod tests {
     use axum::http::{Request, header::CONTENT_TYPE};
-    use mvm_queue::{Command, RequestId, UnixMillis};
+    use mvm_queue::{Command, Query, RequestId, UnixMillis};
     use tower_service::Service;
 
     use super::*;

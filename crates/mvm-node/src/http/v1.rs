@@ -11,7 +11,8 @@ use axum::{
 };
 use mvm_queue::{
     Answer, Change, Claim, Cursor, Effect, FETCH_KIND, FLOW_KIND, FencingToken, Filter, JobId,
-    JobSpec, Order, PAGE_MAX, Query, Refusal, Report, RequestId, UnixMillis, validate_offer,
+    JobSpec, Order, PAGE_MAX, Query, Refusal, Report, RequestId, UnixMillis, sql::Part,
+    validate_offer,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -19,9 +20,11 @@ use serde_json::{Map, Value, json};
 use super::{
     App,
     asking::{
-        NamedJob, mismatch, number, of_request, parse_state, propose, read, request_id, transition,
+        NamedJob, Plain, mismatch, number, of_request, parse_state, propose, read, request_id,
+        transition,
     },
     body, form,
+    parts::List,
     problem::Problem,
     queue::{check_kind, check_url},
     view::{ChunkView, ClaimView, JobView},
@@ -160,7 +163,7 @@ pub(super) async fn pin<S: Store>(app: &App<S>, spec: &mut JobSpec) -> Result<()
     pin_like(app, spec, known.as_ref()).await
 }
 
-/// Pins a workflow to the version of a known one of the same module, or else to the one that is deployed now.
+/// Pins a workflow to the version of a known, quoted one of the same module, or else to the one that is deployed now.
 pub(super) async fn pin_like<S: Store>(
     app: &App<S>,
     spec: &mut JobSpec,
@@ -183,7 +186,7 @@ pub(super) async fn claim<S: Store>(
     let offer = body::json(&headers, body).await?;
     let (claims, request) = take(&app, &headers, offer).await?;
     let claims: Vec<_> = claims.iter().map(ClaimView::from).collect();
-    Ok(of_request(Json(json!({ "claims": claims })), &request))
+    Ok(of_request(Plain(json!({ "claims": claims })), &request))
 }
 
 /// Claims jobs for a worker.
@@ -310,7 +313,7 @@ pub(super) async fn job<S: Store>(
 ) -> Answered {
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
     let (job, wrap) = one_job(&app, consistency.as_deref(), &job).await?;
-    Ok(Json(wrap(json!({ "job": job }))).into_response())
+    Ok(Plain(wrap(json!({ "job": job }))).into_response())
 }
 
 /// Reads a job that must exist.
@@ -384,7 +387,7 @@ pub(super) async fn jobs<S: Store>(State(app): Shared<S>, RawQuery(query): RawQu
     match answer {
         Answer::Jobs { jobs, next } => {
             let jobs: Vec<_> = jobs.iter().map(JobView::from).collect();
-            Ok(Json(wrap(json!({ "jobs": jobs, "next": next }))).into_response())
+            Ok(Plain(wrap(json!({ "jobs": jobs, "next": next }))).into_response())
         }
         other => Err(mismatch(&other)),
     }
@@ -415,18 +418,20 @@ pub(super) async fn attempts<S: Store>(
     RawQuery(query): RawQuery,
 ) -> Answered {
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
-    let query = Query::Attempts { job: job.clone() };
-    let (answer, wrap) = read(&app, consistency.as_deref(), query).await?;
-    match answer {
-        Answer::Attempts { attempts } => {
-            if attempts.is_empty() {
-                // Nothing of a job that there is, or no such job.
-                drop(one_job(&app, consistency.as_deref(), &job).await?);
-            }
-            Ok(Json(wrap(json!({ "attempts": attempts }))).into_response())
-        }
-        other => Err(mismatch(&other)),
+    let list = List {
+        name: "attempts",
+        first: Part::AttemptsAfter(job.clone(), FencingToken(0)),
+        items: |answer| match answer {
+            Answer::Attempts { attempts } => Some(attempts.iter().map(|it| json!(it)).collect()),
+            _ => None,
+        },
+    };
+    let (response, is_empty) = list.answer(&app, consistency.as_deref()).await?;
+    if is_empty {
+        // Nothing of a job that there is, or no such job.
+        drop(one_job(&app, consistency.as_deref(), &job).await?);
     }
+    Ok(response)
 }
 
 /// `GET /api/v1/jobs/{id}/log`

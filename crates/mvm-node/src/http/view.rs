@@ -1,4 +1,6 @@
 //! How a job, a claim and output look to clients.
+//!
+//! Jobs and claims are [quoted](crate::store::quoted), so their views are written by [`super::asking::Plain`].
 
 use std::borrow::Cow;
 

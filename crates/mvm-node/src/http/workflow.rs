@@ -1,14 +1,14 @@
 //! The page for people about one workflow, at `/workflows/{id}`: where it stands, what it did and what it logged, as this node's replica
 //! has it. As [`super::page`], it is rendered here and loads nothing.
 
-use std::{fmt::Write as _, sync::Arc};
+use std::{collections::VecDeque, fmt::Write as _, sync::Arc};
 
 use axum::{
     extract::State,
     http::header,
     response::{Html, IntoResponse, Response},
 };
-use mvm_flow::record::{Record, What, read};
+use mvm_flow::record::{Reader, Record, What};
 use mvm_queue::{Answer, Execution, FLOW_KIND, FRAMES_BYTES_MAX, Job, JobId, Query};
 
 use super::{
@@ -27,6 +27,10 @@ use crate::{
 const RECORDS_SHOWN: usize = 500;
 /// What is read of a journal, in answers of the store.
 const READS_MAX: usize = 16;
+/// The latest lines of the log are shown, up to this size as HTML.
+const LOG_BYTES_SHOWN: usize = 4 * 1024 * 1024;
+/// A line of the log is cut after so many characters.
+const LINE_CHARS_SHOWN: usize = 64 * 1024;
 /// A text is cut after so many characters.
 const CHARS_SHOWN: usize = 400;
 
@@ -58,7 +62,7 @@ pub(super) async fn page<S: Store>(
 async fn ask<S: Store>(app: &App<S>, query: Query) -> Result<Answer, Problem> {
     let reading = app
         .store
-        .read(Barrier::Local, query, Deadline::starting_now());
+        .read_quoted(Barrier::Local, query, Deadline::starting_now());
     match reading.await {
         Reading::Done { answer, .. } => Ok(answer),
         Reading::Unavailable { cause } => Err(Problem::unavailable(&cause)),
@@ -67,26 +71,29 @@ async fn ask<S: Store>(app: &App<S>, query: Query) -> Result<Answer, Problem> {
 }
 
 /// What the journal says, or why nobody understands it.
-async fn journal<S: Store>(
-    app: &App<S>,
-    job: &JobId,
-) -> Result<Result<Vec<Record>, String>, Problem> {
-    let mut frames = Vec::new();
+async fn journal<S: Store>(app: &App<S>, job: &JobId) -> Result<Result<Rows, String>, Problem> {
+    let (mut reader, mut rows) = (Reader::default(), Rows::default());
     for _ in 0..READS_MAX {
         let query = Query::Frames {
             job: job.clone(),
-            from: frames.len() as u64,
+            from: reader.frames(),
             bytes_max: FRAMES_BYTES_MAX,
         };
-        match ask(app, query).await? {
-            Answer::Frames { frames: more } if !more.is_empty() => {
-                frames.extend(more.into_iter().map(|frame| frame.hex.bytes()));
-            }
+        let frames = match ask(app, query).await? {
+            Answer::Frames { frames } if !frames.is_empty() => frames,
             _ => break,
+        };
+        for frame in frames {
+            match reader.push(&frame.hex.bytes()) {
+                Ok(Some((_, record))) => rows.push(&record),
+                Ok(None) => {}
+                Err(error) => return Ok(Err(error.to_string())),
+            }
         }
+        // A local read does not wait.
+        tokio::task::yield_now().await;
     }
-    let records = read(&frames).map_err(|error| error.to_string());
-    Ok(records.map(|records| records.into_iter().map(|(_, record)| record).collect()))
+    Ok(Ok(rows))
 }
 
 fn html(id: &str, body: &str) -> Response {
@@ -106,19 +113,15 @@ fn html(id: &str, body: &str) -> Response {
     (headers, Html(text)).into_response()
 }
 
-fn render(
-    job: &Job,
-    execution: Option<&Execution>,
-    journal: &Result<Vec<Record>, String>,
-) -> String {
+fn render(job: &Job, execution: Option<&Execution>, journal: &Result<Rows, String>) -> String {
     let mut body = facts(job, execution);
     match journal {
         Err(why) => {
             let _ = write!(body, "<p class=\"bad\">{}</p>", escape(why));
         }
-        Ok(records) => {
-            body += &timeline(records);
-            body += &logs(records);
+        Ok(rows) => {
+            body += &rows.timeline();
+            body += &rows.log();
         }
     }
     body
@@ -131,7 +134,7 @@ fn facts(job: &Job, execution: Option<&Execution>) -> String {
             .map_or(String::new(), |at| format!(" until {}", time(at.0)));
         format!(", waits for {}{until}", what.as_str())
     });
-    let (what, input) = match Payload::of(&job.spec) {
+    let (what, input) = match Payload::of_quoted(&job.spec) {
         Ok(payload) => (
             format!(
                 "{} of {} {}",
@@ -150,7 +153,7 @@ fn facts(job: &Job, execution: Option<&Execution>) -> String {
          <tr><th>owner<td>{owner}, the {token}. one</tr>",
         state = job.state,
         what = escape(&what),
-        input = escape(&cut(&input)),
+        input = escape(&cut(&input, CHARS_SHOWN)),
         owner = escape(owner),
         token = job.token,
     );
@@ -167,69 +170,109 @@ fn facts(job: &Job, execution: Option<&Execution>) -> String {
     facts + "</table>"
 }
 
-/// What it did, the latest last.
-fn timeline(records: &[Record]) -> String {
-    let mut table = String::from("<h2>Journal</h2>\n");
-    let skipped = records.len().saturating_sub(RECORDS_SHOWN);
-    if skipped > 0 {
-        let _ = write!(table, "<p>{skipped} records before these are not shown</p>");
-    }
-    table += "<table><tr><th>at<th>what<th>with</tr>";
-    for record in &records[skipped..] {
-        let (at, what, with) = match record {
-            Record::Began { .. } => continue,
-            Record::Taken { epoch, by, at } => {
-                (at, format!("taken by {by}"), format!("owner {}", epoch.0))
-            }
-            Record::Asked { what, at, .. } => (at, what.to_string(), "sent".into()),
-            Record::Waiting {
-                what, until, at, ..
-            } => (at, what.to_string(), format!("until {}", time(until.0))),
-            Record::Answered {
-                what, answer, at, ..
-            } => (
-                at,
-                what.as_ref().map(ToString::to_string).unwrap_or_default(),
-                serde_json::to_string(answer).unwrap_or_default(),
-            ),
-        };
-        let _ = write!(
-            table,
-            "<tr><td>{}<td>{}<td><code>{}</code></tr>",
-            time(at.0),
-            escape(&cut(&what)),
-            escape(&cut(&with))
-        );
-    }
-    table + "</table>"
+/// The rows of the tables, for the latest records of a journal.
+#[derive(Default)]
+struct Rows {
+    timeline: VecDeque<String>,
+    records_skipped: usize,
+    log: VecDeque<String>,
+    log_bytes: usize,
+    lines_skipped: usize,
 }
 
-fn logs(records: &[Record]) -> String {
-    let mut list = String::new();
-    for record in records {
-        if let Record::Answered {
-            what: Some(What::Log { level, text }),
-            at,
-            ..
-        } = record
+impl Rows {
+    fn push(&mut self, record: &Record) {
+        self.timeline.push_back(timeline_row(record));
+        if self.timeline.len() > RECORDS_SHOWN {
+            self.timeline.pop_front();
+            self.records_skipped += 1;
+        }
+        let Some(row) = log_row(record) else {
+            return;
+        };
+        self.log_bytes += row.len();
+        self.log.push_back(row);
+        while self.log_bytes > LOG_BYTES_SHOWN
+            && let Some(oldest) = self.log.pop_front()
         {
-            let _ = write!(
-                list,
-                "<tr><td>{}<td>{}<td>{}</tr>",
-                time(at.0),
-                escape(level),
-                escape(text)
-            );
+            self.log_bytes -= oldest.len();
+            self.lines_skipped += 1;
         }
     }
-    if list.is_empty() {
-        return String::new();
+
+    /// What the workflow did, the latest last.
+    fn timeline(&self) -> String {
+        format!(
+            "<h2>Journal</h2>\n{}<table><tr><th>at<th>what<th>with</tr>{}</table>",
+            not_shown(self.records_skipped, "records"),
+            String::from_iter(self.timeline.iter().map(String::as_str))
+        )
     }
-    format!("<h2>Log</h2>\n<table><tr><th>at<th>level<th>line</tr>{list}</table>")
+
+    fn log(&self) -> String {
+        if self.log.is_empty() {
+            return String::new();
+        }
+        format!(
+            "<h2>Log</h2>\n{}<table><tr><th>at<th>level<th>line</tr>{}</table>",
+            not_shown(self.lines_skipped, "lines"),
+            String::from_iter(self.log.iter().map(String::as_str))
+        )
+    }
 }
 
-fn cut(text: &str) -> String {
-    let mut shown: String = text.chars().take(CHARS_SHOWN).collect();
+fn not_shown(skipped: usize, what: &str) -> String {
+    match skipped {
+        0 => String::new(),
+        _ => format!("<p>{skipped} {what} before these are not shown</p>"),
+    }
+}
+
+fn timeline_row(record: &Record) -> String {
+    let (at, what, with) = match record {
+        Record::Began { .. } => return String::new(),
+        Record::Taken { epoch, by, at } => {
+            (at, format!("taken by {by}"), format!("owner {}", epoch.0))
+        }
+        Record::Asked { what, at, .. } => (at, what.to_string(), "sent".into()),
+        Record::Waiting {
+            what, until, at, ..
+        } => (at, what.to_string(), format!("until {}", time(until.0))),
+        Record::Answered {
+            what, answer, at, ..
+        } => (
+            at,
+            what.as_ref().map(ToString::to_string).unwrap_or_default(),
+            serde_json::to_string(answer).unwrap_or_default(),
+        ),
+    };
+    format!(
+        "<tr><td>{}<td>{}<td><code>{}</code></tr>",
+        time(at.0),
+        escape(&cut(&what, CHARS_SHOWN)),
+        escape(&cut(&with, CHARS_SHOWN))
+    )
+}
+
+fn log_row(record: &Record) -> Option<String> {
+    let Record::Answered {
+        what: Some(What::Log { level, text }),
+        at,
+        ..
+    } = record
+    else {
+        return None;
+    };
+    Some(format!(
+        "<tr><td>{}<td>{}<td>{}</tr>",
+        time(at.0),
+        escape(level),
+        escape(&cut(text, LINE_CHARS_SHOWN))
+    ))
+}
+
+fn cut(text: &str, chars_max: usize) -> String {
+    let mut shown: String = text.chars().take(chars_max).collect();
     if shown.len() < text.len() {
         shown.push('\u{2026}');
     }
@@ -253,12 +296,12 @@ mod tests {
     use mvm_queue::{Change, JobSpec, RequestId};
 
     use super::*;
-    use crate::store::MemoryStore;
+    use crate::store::{MemoryStore, quoted::Quotable as _};
 
     #[test]
     fn nothing_a_workflow_said_becomes_markup() {
         let command = Command::Log(Line::Info("<script>".into()));
-        let records = vec![
+        let records = [
             Record::Taken {
                 epoch: Epoch(1),
                 by: "<b>".into(),
@@ -287,11 +330,13 @@ mod tests {
         };
         store.apply(&submit);
         let job = JobId("wkf_0000000000001".into());
-        let answer = store.answer(&Query::Job { job });
+        let answer = store.answer(&Query::Job { job }).quoted();
         let mvm_queue::Answer::Job { job: Some(job) } = answer else {
             panic!("{answer:?}");
         };
-        let html = render(&job, None, &Ok(records));
+        let mut rows = Rows::default();
+        records.iter().for_each(|record| rows.push(record));
+        let html = render(&job, None, &Ok(rows));
         for markup in ["<script>", "<b>", "<i>", "<u>", "<s>", "<img>"] {
             assert!(!html.contains(markup), "{markup} in {html}");
         }

@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mvm_queue::{Command, Query, sql};
+use mvm_queue::{Answer, Command, Query, sql};
 use mvm_store::{Ended, Replica, View, Wire};
 use tokio::sync::{mpsc, watch};
 
@@ -29,6 +29,7 @@ use super::{
     Status, Store, backups,
     forward::Forwarder,
     peers::{Exchange, PeerWire, Peers, until},
+    quoted::{OnWire, Quotable as _},
     raft::LocalRaft,
     room::Room,
     timekeeper::Timekeeper,
@@ -413,7 +414,7 @@ impl ClusterStore {
             .call(leader, protocol::READ, query, give_up_at)
             .await
         {
-            Exchange::Answered(reading) => reading,
+            Exchange::Answered(OnWire(reading)) => reading,
             Exchange::NotSent { detail } => unreachable(detail),
             Exchange::Lost => unreachable("no answer".into()),
         }
@@ -461,11 +462,18 @@ impl ClusterStore {
 }
 
 async fn read_replica(local: &LocalRaft, query: &Query) -> Reading {
+    read_by(local, local.query(query)).await
+}
+
+async fn read_by(
+    local: &LocalRaft,
+    query: impl Future<Output = Result<Answer, String>>,
+) -> Reading {
     // Taken before the read: the answer reflects at least this much.
     let log_index = local.view().applied_index;
     tokio::select! {
         biased;
-        answered = local.query(query) => match answered {
+        answered = query => match answered {
             Ok(answer) => Reading::Done { answer, log_index },
             Err(detail) => local.failed_read(detail),
         },
@@ -477,6 +485,31 @@ async fn read_replica(local: &LocalRaft, query: &Query) -> Reading {
 
 impl Store for ClusterStore {
     async fn propose(&self, command: Command, deadline: Deadline) -> Proposal {
+        self.propose_quoted(command, deadline).await.unquoted()
+    }
+
+    async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
+        self.read_quoted(barrier, query, deadline).await.unquoted()
+    }
+
+    async fn propose_forwarded(&self, command: Command, deadline: Deadline) -> Proposal {
+        self.propose_forwarded_quoted(command, deadline)
+            .await
+            .unquoted()
+    }
+
+    async fn read_forwarded(&self, query: Query, deadline: Deadline) -> Reading {
+        self.read_forwarded_quoted(query, deadline).await.unquoted()
+    }
+
+    async fn read_part(&self, part: &sql::Part) -> Reading {
+        match self.local() {
+            Ok(local) => read_by(&local, local.query_part(part)).await,
+            Err(cause) => Reading::Unavailable { cause },
+        }
+    }
+
+    async fn propose_quoted(&self, command: Command, deadline: Deadline) -> Proposal {
         // The leader and term that may have the command already.
         let mut handed_to: Option<(u64, u64)> = None;
         loop {
@@ -518,7 +551,7 @@ impl Store for ClusterStore {
         }
     }
 
-    async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
+    async fn read_quoted(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
         match barrier {
             Barrier::Linearizable => self.read_linearizable(&query, deadline.refuse_at).await,
             Barrier::Local => match self.local() {
@@ -581,14 +614,14 @@ impl Store for ClusterStore {
         &self.metrics
     }
 
-    async fn propose_forwarded(&self, command: Command, deadline: Deadline) -> Proposal {
+    async fn propose_forwarded_quoted(&self, command: Command, deadline: Deadline) -> Proposal {
         match self.local() {
             Ok(local) => local.propose(command, deadline.give_up_at).await,
             Err(cause) => Proposal::Unavailable { cause },
         }
     }
 
-    async fn read_forwarded(&self, query: Query, deadline: Deadline) -> Reading {
+    async fn read_forwarded_quoted(&self, query: Query, deadline: Deadline) -> Reading {
         match self.local() {
             Ok(local) => {
                 self.read_from(&local, self.node, &query, deadline.give_up_at)

@@ -26,6 +26,7 @@ use super::{
     Deadline,
     handing::{Waiting, handing},
     peers::{Exchange, Peers, until},
+    quoted::OnWire,
 };
 use crate::{
     consensus::{Proposal, Unavailable},
@@ -180,10 +181,14 @@ async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>, answered: &Answ
         .into_iter()
         .map(|forward| (forward.forwarded, forward.answer))
         .unzip();
-    let exchanged =
-        peers.call::<_, Vec<ForwardedOutcome>>(peer, protocol::PROPOSE, &commands, give_up_at);
+    let exchanged = peers.call::<_, OnWire<Vec<ForwardedOutcome>>>(
+        peer,
+        protocol::PROPOSE,
+        &commands,
+        give_up_at,
+    );
     let proposals = match exchanged.await {
-        Exchange::Answered(outcomes) => {
+        Exchange::Answered(OnWire(outcomes)) => {
             let last = outcomes.last().map(|it| (it.applied_index, Instant::now()));
             let mut answered = answered.lock().unwrap_or_else(PoisonError::into_inner);
             *answered = last.max(*answered);

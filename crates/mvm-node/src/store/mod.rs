@@ -19,10 +19,12 @@ mod handing;
 mod memory;
 mod noted;
 mod peers;
+pub(crate) mod quoted;
 mod raft;
 mod room;
 #[cfg(test)]
 mod tests;
+mod ticks;
 mod timekeeper;
 mod writes;
 
@@ -35,7 +37,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::applied::above;
+use self::{applied::above, quoted::Quotable as _};
 pub use self::{
     backups::{Backup, BackupContents, BackupMade, BackupsUnread},
     memory::{MemoryStore, Outage},
@@ -46,7 +48,7 @@ pub(crate) use self::{
     forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
     peers::{Exchange, Peers},
 };
-use mvm_queue::{Command, Query};
+use mvm_queue::{Command, Query, sql::Part};
 
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
@@ -174,6 +176,62 @@ pub trait Store: Send + Sync + 'static {
     #[doc(hidden)]
     fn condition(&self) -> Option<Condition> {
         None
+    }
+
+    /// [`Store::propose`], with payloads as raw JSON: see `quoted.rs`.
+    #[doc(hidden)]
+    fn propose_quoted(
+        &self,
+        command: Command,
+        deadline: Deadline,
+    ) -> impl Future<Output = Proposal> + Send {
+        async move { self.propose(command, deadline).await.quoted() }
+    }
+
+    /// [`Store::read`], with payloads as raw JSON.
+    #[doc(hidden)]
+    fn read_quoted(
+        &self,
+        barrier: Barrier,
+        query: Query,
+        deadline: Deadline,
+    ) -> impl Future<Output = Reading> + Send {
+        async move { self.read(barrier, query, deadline).await.quoted() }
+    }
+
+    /// [`Store::propose_forwarded`], with payloads as raw JSON.
+    #[doc(hidden)]
+    fn propose_forwarded_quoted(
+        &self,
+        command: Command,
+        deadline: Deadline,
+    ) -> impl Future<Output = Proposal> + Send {
+        async move { self.propose_forwarded(command, deadline).await.quoted() }
+    }
+
+    /// [`Store::read_forwarded`], with payloads as raw JSON.
+    #[doc(hidden)]
+    fn read_forwarded_quoted(
+        &self,
+        query: Query,
+        deadline: Deadline,
+    ) -> impl Future<Output = Reading> + Send {
+        async move { self.read_forwarded(query, deadline).await.quoted() }
+    }
+
+    /// Reads a part of an answer from this node's replica, with payloads as raw JSON.
+    #[doc(hidden)]
+    fn read_part(&self, part: &Part) -> impl Future<Output = Reading> + Send {
+        async move {
+            let whole = self.read_quoted(Barrier::Local, part.whole(), Deadline::starting_now());
+            match whole.await {
+                Reading::Done { answer, log_index } => Reading::Done {
+                    answer: part.of(answer),
+                    log_index,
+                },
+                failed => failed,
+            }
+        }
     }
 }
 

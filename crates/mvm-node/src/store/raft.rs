@@ -25,6 +25,7 @@ use tokio::{
 use super::{
     BackupMade, backups,
     peers::until,
+    quoted,
     room::{LOOK, Room},
     writes::{Applied, Writer},
 };
@@ -163,7 +164,7 @@ impl LocalRaft {
         }
     }
 
-    /// Reads this replica; an error is a defect.
+    /// Reads this replica, with [`quoted`] payloads; an error is a defect.
     pub(super) async fn query(&self, query: &Query) -> Result<Answer, String> {
         let statement = sql::select(query);
         let rows = match query {
@@ -174,7 +175,12 @@ impl LocalRaft {
             | Query::Inbox { .. } => self.replica.glance(&statement).await?,
             _ => self.replica.read(&statement).await?,
         };
-        sql::answer(query, rows).map_err(|error| error.to_string())
+        quoted::answer(query, rows)
+    }
+
+    /// The same for a part of an answer.
+    pub(super) async fn query_part(&self, part: &sql::Part) -> Result<Answer, String> {
+        quoted::answer(&part.whole(), self.replica.read(&part.select()).await?)
     }
 
     /// The outcome of a read that failed with `detail`. If SQLite has found damage, the replica ends and another node can answer.

@@ -7,10 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_queue::{Answer, Command, Keeper, KeeperConfig, KeeperFact, Query, RequestId, Retention};
+use mvm_queue::{
+    Answer, Change, Command, Keeper, KeeperConfig, KeeperFact, RequestId, Retention, sql::Part,
+};
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::{GIVE_UP_AFTER, noted, raft::LocalRaft, writes::Applied};
+use super::{GIVE_UP_AFTER, noted, raft::LocalRaft, ticks::Ticks, writes::Applied};
 use crate::{
     config::Config,
     id::{self, IdMaker},
@@ -30,7 +32,8 @@ const LOOK: Duration = Duration::from_millis(250);
 pub(super) struct Timekeeper {
     keeper: Keeper,
     node: u64,
-    ids: IdMaker,
+    ids: Arc<IdMaker>,
+    ticks: Arc<Ticks>,
     /// The term in which this node leads and its keeper knows what there is.
     led: Option<u64>,
     applied: mpsc::UnboundedReceiver<Vec<Applied>>,
@@ -63,7 +66,8 @@ impl Timekeeper {
         Self {
             keeper: Keeper::new(config),
             node,
-            ids: IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX)),
+            ids: Arc::new(IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX))),
+            ticks: Arc::new(Ticks::new()),
             led: None,
             applied,
             began: Instant::now(),
@@ -89,10 +93,9 @@ impl Timekeeper {
                     change,
                 };
                 let local = Arc::clone(local);
-                self.proposals.spawn(async move {
-                    // The keeper hears what comes of it like of any other command.
-                    local.propose(command, Instant::now() + GIVE_UP_AFTER).await;
-                });
+                let (ticks, ids) = (Arc::clone(&self.ticks), Arc::clone(&self.ids));
+                self.proposals
+                    .spawn(async move { ticks.propose(&local, &ids, command).await });
             }
             let wait = self
                 .keeper
@@ -150,7 +153,11 @@ impl Timekeeper {
         let now = self.now();
         for applied in batch {
             match applied {
-                Applied::Known(command, outcome) => {
+                Applied::Known(mut command, outcome) => {
+                    // The keeper would hold on to it. `Ticks` reads it when it is needed.
+                    if let Change::SetSchedule { spec, .. } = &mut command.change {
+                        spec.payload.take();
+                    }
                     self.keeper.applied(&command, &outcome, now);
                     noted::note(&self.metrics, self.node, &command, &outcome);
                 }
@@ -167,7 +174,7 @@ impl Timekeeper {
 
 /// What the store knows of leases, pauses and times; nothing if it cannot be read now.
 async fn facts(local: &LocalRaft) -> Option<Vec<KeeperFact>> {
-    match local.query(&Query::Keeper).await {
+    match local.query_part(&Part::KeeperWithoutJobs).await {
         Ok(Answer::Keeper { facts }) => Some(facts),
         Ok(other) => {
             tracing::error!(?other, "the store sent an unexpected answer");

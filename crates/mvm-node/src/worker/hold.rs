@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     consensus::{Proposal, Unavailable},
-    store::Store,
+    store::{Store, quoted},
 };
 
 /// Output waits so long for more of it.
@@ -101,7 +101,12 @@ struct Held<'a, S> {
 
 impl<'a, S: Store> Held<'a, S> {
     async fn run(&mut self) -> Result<(), Gone> {
-        let report = match Work::begin(&self.holder.isolation, &self.claim.spec) {
+        // The parsed payload is dropped before the work is awaited.
+        let work = Work::begin(
+            &self.holder.isolation,
+            &quoted::parse(self.claim.spec.clone()),
+        );
+        let report = match work {
             Ok(work) => self.attend(work).await?,
             Err(report) => report,
         };

@@ -210,12 +210,13 @@ async fn claim<S: Store>(
     None
 }
 
+/// Proposes a change. The payloads of claims are [quoted](crate::store::quoted).
 async fn propose<S: Store>(store: &S, request: &RequestId, change: Change) -> Proposal {
     let command = Command {
         request: request.clone(),
         at: id::now(),
         change,
     };
-    let proposing = store.propose(command, Deadline::starting_now());
+    let proposing = store.propose_quoted(command, Deadline::starting_now());
     store.metrics().store.proposal(proposing).await
 }

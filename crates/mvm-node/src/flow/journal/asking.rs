@@ -1,4 +1,6 @@
 //! How the store is asked: for an owner's changes until they are decided, for a client's a few times, and for what is there.
+//!
+//! The payloads and messages in all answers are [quoted](crate::store::quoted).
 
 use mvm_flow::{
     id::ExecutionId,
@@ -21,7 +23,7 @@ impl<S: Store> FlowJournal<S> {
             at: id::now(),
             change,
         };
-        let proposing = self.store.propose(command, Deadline::starting_now());
+        let proposing = self.store.propose_quoted(command, Deadline::starting_now());
         self.store.metrics().store.proposal(proposing).await
     }
 
@@ -108,7 +110,7 @@ impl<S: Store> FlowJournal<S> {
     pub(super) async fn read(&self, barrier: Barrier, query: Query) -> Result<Answer, Refused> {
         match self
             .store
-            .read(barrier, query, Deadline::starting_now())
+            .read_quoted(barrier, query, Deadline::starting_now())
             .await
         {
             Reading::Done { answer, .. } => Ok(answer),

@@ -84,7 +84,7 @@ impl<S: Store> FlowJournal<S> {
             )
             .await;
         };
-        let payload = match Payload::of(&claim.spec) {
+        let payload = match Payload::of_quoted(&claim.spec) {
             Ok(payload) => payload,
             Err(error) => return given_up(&error).await,
         };

@@ -34,8 +34,12 @@ impl<S: Store> FlowJournal<S> {
         let mut after = self.place.of(page.before);
         let mut skipping = page.before;
         // The newest are asked of the cluster. Of those before them this node's replica knows enough.
-        let mut barrier = Barrier::Linearizable;
+        let mut seen = 0;
         loop {
+            let barrier = match seen < PAGE_MAX as usize {
+                true => Barrier::Linearizable,
+                false => Barrier::Local,
+            };
             let query = Query::List {
                 after,
                 limit: PAGE_MAX,
@@ -46,7 +50,7 @@ impl<S: Store> FlowJournal<S> {
                 Answer::Jobs { jobs, next, .. } => (jobs, next),
                 other => return Err(mismatch(&other)),
             };
-            barrier = Barrier::Local;
+            seen += jobs.len();
             for job in jobs.iter().filter(|job| job.spec.kind == FLOW_KIND) {
                 let Some(shown) = words::shown(job, None) else {
                     continue;
@@ -75,6 +79,8 @@ impl<S: Store> FlowJournal<S> {
                 Some(next) => after = Some(next),
                 None => return Ok(found),
             }
+            // A local read does not wait, and there may be many pages.
+            tokio::task::yield_now().await;
         }
     }
 }
