@@ -263,6 +263,10 @@ impl Cluster {
         self.nodes[id - 1].paused = false;
     }
 
+    pub(crate) fn pid(&self, id: usize) -> u32 {
+        self.nodes[id - 1].process.as_ref().unwrap().id()
+    }
+
     pub(crate) fn signal(&self, id: usize, signal: Signal) {
         let process = self.nodes[id - 1].process.as_ref().unwrap();
         kill_process(Pid::from_child(process), signal).unwrap();

@@ -27,6 +27,7 @@ mod support;
 mod three_nodes;
 #[path = "../support/tls.rs"]
 mod tls;
+mod wide;
 mod workflows;
 
 /// What children run; nothing in this process.

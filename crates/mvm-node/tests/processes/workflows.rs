@@ -238,7 +238,7 @@ fn a_new_job_crawls_a_site() {
     assert_eq!(nothing.status, 404);
 }
 
-fn deploy(cluster: &Cluster, node: usize, module: &str) {
+pub(super) fn deploy(cluster: &Cluster, node: usize, module: &str) {
     let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests/built");
     let built = built.join(format!("{module}.wasm"));
     let boundary = "a-boundary-that-no-module-has";
