@@ -16,6 +16,7 @@ use crate::{
     log::Log,
     replica::{LOG, Options},
     state::{self, CopyInfo, settle},
+    types::LogId,
     wire::{Envelope, NoAnswer, Request, Response, Wire, ask, download},
 };
 
@@ -48,12 +49,14 @@ pub(crate) async fn rebuild_on(
     if others.is_empty() {
         return Err("there is no other node that has it; restore a backup".into());
     }
+    let log = aside(move || Log::open(disk)).await;
+    let purged = log.map_err(|error| error.to_string())?.purged();
     let began = Instant::now();
     loop {
         let (mut reasons, mut may_be_copying) = (Vec::new(), false);
         for other in others {
-            let fetched = match ask_for_copy(options, wire, *other).await {
-                Ok(copy) => fetch(options, wire, *other, copy, Arc::clone(&disk)).await,
+            let fetched = match ask_for_copy(options, wire, *other, purged).await {
+                Ok(copy) => fetch(options, wire, *other, copy, purged).await,
                 Err(error) => {
                     may_be_copying |= error == NoAnswer::Lost;
                     Err(error.to_string())
@@ -82,11 +85,12 @@ async fn ask_for_copy(
     options: &Options,
     wire: &Arc<dyn Wire>,
     other: u64,
+    with: Option<LogId>,
 ) -> Result<CopyInfo, NoAnswer> {
     let envelope = Envelope {
         from: options.node,
         to: None,
-        asked: Request::Copy,
+        asked: Request::Copy { with },
     };
     match ask(wire, other, envelope, ASK_TIMEOUT).await? {
         Response::Copy(copy) => Ok(copy),
@@ -99,7 +103,7 @@ async fn fetch(
     wire: &Arc<dyn Wire>,
     other: u64,
     copy: CopyInfo,
-    disk: Arc<dyn Disk>,
+    purged: Option<LogId>,
 ) -> Result<(), String> {
     let folder = options.folder.clone();
     let path = download(
@@ -113,8 +117,7 @@ async fn fetch(
     .await?;
     let placed = aside(move || {
         let position = settle(&path).map_err(|error| error.to_string())?;
-        let log = Log::open(disk).map_err(|error| error.to_string())?;
-        if position.applied < log.purged() {
+        if position.applied < purged {
             return Err("its database lacks entries that this node's log no longer has".into());
         }
         state::place(&folder, &path).map_err(|error| error.to_string())?;

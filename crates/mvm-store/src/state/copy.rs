@@ -131,12 +131,13 @@ impl Copies {
         &self,
         folder: &Path,
         health: &Health,
+        with: Option<LogId>,
         pin: impl FnOnce() -> Result<Connection, rusqlite::Error>,
     ) -> Result<Arc<OwnCopy>, rusqlite::Error> {
         let mut latest = lock(&self.latest);
         let synced = *lock(&self.synced);
         if let Some(copy) = latest.upgrade()
-            && copy.position.applied >= synced
+            && copy.position.applied >= synced.max(with)
         {
             return Ok(copy);
         }

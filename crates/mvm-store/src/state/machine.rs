@@ -131,7 +131,7 @@ impl RaftStateMachine<Types> for Machine {
         if !self.runs.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let copy = self.state.copy().await;
+        let copy = self.state.copy(None).await;
         let copy = copy.map_err(|error| {
             StorageError::from(StorageIOError::read_snapshot(None, AnyError::error(error)))
         })?;

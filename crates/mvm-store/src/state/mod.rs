@@ -50,7 +50,7 @@ use self::{
 use crate::{
     blocking::{aside, blocking, detached},
     planted::{self, Bug},
-    types::{Answer, Entry, Payload, SnapshotMeta},
+    types::{Answer, Entry, LogId, Payload, SnapshotMeta},
     write::Work,
 };
 
@@ -419,11 +419,14 @@ impl State {
         Ok(position)
     }
 
-    /// A copy of what has been applied, for another node.
-    pub(crate) async fn copy(self: &Arc<Self>) -> Result<Arc<OwnCopy>, String> {
+    /// A copy of what has been applied, for another node. One that is in use is shared if it has the entry `with`.
+    pub(crate) async fn copy(
+        self: &Arc<Self>,
+        with: Option<LogId>,
+    ) -> Result<Arc<OwnCopy>, String> {
         self.settle().await.map_err(|stuck| stuck.to_string())?;
         let pin = || self.readers.pin();
-        let copy = self.copies.current(&self.folder, &self.health, pin);
+        let copy = self.copies.current(&self.folder, &self.health, with, pin);
         copy.map_err(|error| self.health.examine(&error))
     }
 
@@ -456,6 +459,7 @@ impl State {
         });
         replaced.map_err(|error| Stuck::at(index, &error))?;
         tidy(&self.folder);
+        self.copies.synced(writer.position().applied);
         self.applied.send_replace(index);
         Ok(())
     }

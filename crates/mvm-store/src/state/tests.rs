@@ -75,7 +75,7 @@ async fn copies_of_a_process_that_was_killed_are_removed() {
     let folder = tempfile::tempdir().unwrap();
     let (state, _position) = State::open(folder.path(), folder.path()).unwrap();
     // It is not dropped, as in a process that is killed.
-    let copy = state.copy().await.unwrap();
+    let copy = state.copy(None).await.unwrap();
     copy.make(u64::MAX).unwrap();
     copy.read(0, &mut vec![0]).unwrap();
     drop(state);

@@ -425,12 +425,12 @@ async fn a_closed_database_is_not_replaced() {
 async fn a_copy_that_failed_is_made_anew() {
     let cluster = Cluster::formed(1).await;
     let replica = cluster.leader().await;
-    let copy = replica.state().copy().await.unwrap();
+    let copy = replica.state().copy(None).await.unwrap();
     let in_its_place = format!("1/copy-{}", copy.number);
     std::fs::create_dir(cluster.folder.path().join(in_its_place)).unwrap();
-    replica.lend_copy().await.unwrap_err();
+    replica.lend_copy(None).await.unwrap_err();
     drop(copy);
-    replica.lend_copy().await.unwrap();
+    replica.lend_copy(None).await.unwrap();
 }
 
 /// A leader that is elected again may offer the same copy.
@@ -441,7 +441,7 @@ async fn a_copy_that_comes_after_an_election_does_not_count_as_installed() {
     let node = 1 + leader.node() % 3;
     cluster.wait_count(node, 0).await;
     let replica = cluster.network.replica(node).unwrap();
-    let copy = leader.lend_copy().await.unwrap();
+    let copy = leader.lend_copy(None).await.unwrap();
     let former = Vote::new_committed(0, leader.node());
     let ended = loop {
         let fetching = replica.fetching();

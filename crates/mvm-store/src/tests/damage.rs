@@ -6,7 +6,7 @@ use mvm_queue::sql::Statement;
 use rusqlite::Connection;
 use tokio::time::timeout;
 
-use super::harness::{Cluster, statement};
+use super::harness::{Cluster, statement, wait_until};
 use crate::{Ended, OpenError, Replica, replica::LOG, state};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -100,7 +100,7 @@ async fn a_damaged_database_makes_no_backup() {
 async fn a_damaged_database_is_not_sent_to_another_node() {
     let cluster = with_old_rows(3).await;
     let replica = damaged_leader(&cluster, zero_old_page).await;
-    replica.lend_copy().await.unwrap_err();
+    replica.lend_copy(None).await.unwrap_err();
     check_is_replaced(&cluster, &replica).await;
 }
 
@@ -110,6 +110,25 @@ async fn a_silent_node_does_not_keep_a_database_from_being_fetched_from_the_next
     cluster.kill(3).await;
     cluster.network.cut(3, 1);
     timeout(MINUTE, cluster.rebuild(3)).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_is_still_lent_is_not_given_to_a_node_that_needs_a_newer_one() {
+    let cluster = with_old_rows(2).await;
+    let (one, two) = [1, 2]
+        .map(|node| cluster.network.replica(node).unwrap())
+        .into();
+    one.lend_copy(None).await.unwrap();
+    cluster.insert(2).await;
+    cluster.wait_count(1, 2).await;
+    cluster.wait_count(2, 2).await;
+    crate::compact::shorten(&two, u64::MAX).await.unwrap();
+    wait_until("the log is shortened", || {
+        two.raft().metrics().borrow().purged.is_some()
+    })
+    .await;
+    cluster.kill(2).await;
+    cluster.rebuild(2).await.unwrap();
 }
 
 /// A node of release a8cd51e sends such copies.

@@ -11,6 +11,7 @@ use crate::{
     blocking::aside,
     replica::Replica,
     state::{CopyInfo, OwnCopy},
+    types::LogId,
 };
 
 /// A copy is removed when no piece of it was fetched for so long.
@@ -40,9 +41,13 @@ impl Loan {
 }
 
 impl Replica {
-    /// Makes a copy for a node whose database is damaged. If this is dropped, the copy is still made, and the next call waits for it.
-    pub(crate) async fn lend_copy(&self) -> Result<CopyInfo, String> {
-        let copy = self.state().copy().await?;
+    /// Makes a copy `with` at least some entry, for a node whose database is damaged. If this is dropped, the copy is still made, and
+    /// the next call waits for it.
+    pub(crate) async fn lend_copy(&self, with: Option<LogId>) -> Result<CopyInfo, String> {
+        if self.state().position().await.applied < with {
+            return Err("its database is too old".into());
+        }
+        let copy = self.state().copy(with).await?;
         let free_bytes = self.log().free_bytes().await;
         *self.loan().lent() = Some((Arc::clone(&copy), Instant::now()));
         let making = Arc::clone(&copy);

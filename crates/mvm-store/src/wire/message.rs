@@ -36,8 +36,8 @@ pub(crate) enum Request {
         offset: u64,
         has: Option<[u8; 32]>,
     },
-    /// For a copy of the receiver's database.
-    Copy,
+    /// For a copy of the receiver's database that has at least this entry. Release a8cd51e neither sends nor reads it.
+    Copy { with: Option<LogId> },
     /// To make the sender, which has this incarnation, a member. Only a leader can.
     Admit { incarnation: Incarnation },
     /// To lead from now on.
@@ -123,7 +123,10 @@ impl Envelope {
                 out.put_u64_le(*offset);
                 out.put_slice(has.as_ref().map_or(&[], |hash| hash));
             }
-            Request::Copy => out.put_u8(COPY),
+            Request::Copy { with } => {
+                out.put_u8(COPY);
+                put_log_id(&mut out, with.as_ref());
+            }
             Request::Admit { incarnation } => {
                 out.put_u8(ADMIT);
                 out.put_u64_le(incarnation.0);
@@ -171,7 +174,9 @@ impl Envelope {
                 offset: from.try_get_u64_le()?,
                 has: from.first_chunk().copied(),
             },
-            COPY => Request::Copy,
+            COPY => Request::Copy {
+                with: get_log_id(&mut from).unwrap_or_default(),
+            },
             ADMIT => Request::Admit {
                 incarnation: Incarnation(from.try_get_u64_le()?),
             },

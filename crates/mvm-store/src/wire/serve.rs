@@ -75,7 +75,7 @@ impl Replica {
             Request::Piece { copy, offset, has } => {
                 Response::Piece(self.piece(copy, offset, has).await?)
             }
-            Request::Copy => Response::Copy(self.lend_copy().await?),
+            Request::Copy { with } => Response::Copy(self.lend_copy(with).await?),
             Request::Admit { incarnation } => Response::Done(self.admit(from, incarnation).await),
             Request::Lead if !self.has_vote() => Response::Done(Err("it is not a voter".into())),
             Request::Lead => Response::Done(

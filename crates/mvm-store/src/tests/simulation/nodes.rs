@@ -243,7 +243,8 @@ impl Cluster {
         match reason {
             OpenError::Host(_) => {}
             OpenError::DatabaseDamaged(_) => {
-                drop(rebuild_on(&options, &wire, &self.others(node), disk).await);
+                let rebuilt = rebuild_on(&options, &wire, &self.others(node), disk).await;
+                tracing::error!(node, ?rebuilt, "tried to fetch the database");
             }
             OpenError::LogDamaged(detail) => self.set_aside(node, &detail),
         }
