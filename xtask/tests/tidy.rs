@@ -261,6 +261,21 @@ fn a_wrong_arrow_is_caught() {
     assert_eq!(forbidden_arrows("mvm-new", &manifest).len(), 1);
 }
 
+/// `http` and `join` use the store, and all three use `protocol`.
+#[test]
+fn the_store_of_the_node_uses_no_module_above_it() {
+    let is_below = |path: &Path| {
+        path.starts_with("crates/mvm-node/src/store") || path.ends_with("mvm-node/src/protocol.rs")
+    };
+    let below = sources().filter(|(path, _)| is_below(path));
+    assert_none(below.flat_map(|(path, text)| {
+        let code = text.lines().filter(|line| !line.trim().starts_with("//"));
+        let upwards = code.filter(|line| line.contains("http::") || line.contains("join::"));
+        let complaints = upwards.map(|line| format!("{}: {}", path.display(), line.trim()));
+        complaints.collect::<Vec<_>>()
+    }));
+}
+
 /// A newcomer's first `cargo xtask` waits until all of them are built.
 #[test]
 fn the_automation_is_built_without_our_crates() {
