@@ -46,7 +46,11 @@ pub(crate) async fn on_suspicion(replica: Weak<Replica>) {
             return;
         };
         let is_compared = match replica.view().leader {
-            Some(_) if replica.leads() => replica.compare_doubting(Some(suspect)).await.is_ok(),
+            Some(_) if replica.leads() => tokio::select! {
+                compared = replica.compare_doubting(Some(suspect)) => compared.is_ok(),
+                // It would keep the replica, and its files open, while it waits for a digest that never comes.
+                _ = replica.ended() => return,
+            },
             Some(leader) => replica.request_comparison(leader).await,
             None => false,
         };

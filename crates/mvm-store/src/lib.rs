@@ -47,7 +47,7 @@ pub use self::{
     replica::{ENTRY_BYTES_MAX, Ended, OpenError, Options, Replica, View, WriteError},
     restore::restore,
     room::free_bytes,
-    salvage::{reach, salvage},
+    salvage::{Loss, Salvaged, reach, salvage},
     set_aside::SetAside,
     tune::tune,
     types::{Answer, Incarnation, Reach},

@@ -97,6 +97,34 @@ impl Replica {
         self.raft().metrics().borrow().membership_config.clone()
     }
 
+    /// The voters of that membership with their data directories: one set, or two while it is joint.
+    #[doc(hidden)]
+    pub fn electorates(&self) -> Vec<Vec<(u64, Incarnation)>> {
+        let members = self.members();
+        let members = members.membership();
+        let with_directory = |node: &u64| Some((*node, *members.get_node(node)?));
+        let sets = members.get_joint_config().iter();
+        sets.map(|voters| voters.iter().filter_map(with_directory).collect())
+            .collect()
+    }
+
+    /// Whether this replica's own files list its node with another data directory, or not at all.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn is_foreign(&self) -> bool {
+        let (node, own) = (self.node(), self.incarnation());
+        // The metrics may not have the membership yet.
+        let looking = self.raft().with_raft_state(move |state| {
+            state
+                .membership_state
+                .effective()
+                .membership()
+                .get_node(&node)
+                != Some(&own)
+        });
+        looking.await.unwrap_or(false)
+    }
+
     pub(crate) fn leads(&self) -> bool {
         self.raft().metrics().borrow().state == ServerState::Leader
     }

@@ -494,10 +494,12 @@ impl Replica {
     }
 
     pub(crate) fn renew(&self, index: u64) {
+        self.state.distrust_backups();
         self.differs.send_replace(Some(index));
     }
 
     pub(crate) fn confirm(&self) {
+        self.state.trust_backups();
         self.confirmed.send_replace(true);
     }
 

@@ -31,7 +31,7 @@ pub(crate) type Raft = openraft::Raft<Types>;
 
 /// Which data directory a member is. One that lost its disk comes back with another, and has no part in what the former
 /// one promised until the log says that it is a member again.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Incarnation(pub u64);
 
 /// The last entry that some data has. Of two nodes, the one with the greater reach has the newer data, as in an election.

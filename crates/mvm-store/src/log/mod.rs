@@ -284,11 +284,7 @@ impl Log {
 
     /// Gives up the entries up to one, which the database has for good. They go a file at a time.
     pub(crate) fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let keeps_files = self.last > Some(upto);
-        self.hard_state.change(|kept| {
-            kept.purged = Some(upto);
-            kept.newest_file = kept.newest_file.filter(|_| keeps_files);
-        })?;
+        self.hard_state.change(|kept| kept.purged = Some(upto))?;
         self.drop_purged()
     }
 
@@ -297,6 +293,7 @@ impl Log {
             return Ok(());
         };
         if self.last.is_none_or(|last| last <= purged) {
+            self.note_newest_file(0)?;
             self.last = Some(purged);
             self.recent.clear();
             self.recent_bytes = 0;

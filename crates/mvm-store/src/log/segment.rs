@@ -20,7 +20,7 @@ use crate::{
     codec::{Malformed, get_entry, length, put_entry},
     disk::{Disk, DiskFile},
     planted::{self, Bug},
-    types::Entry,
+    types::{Entry, LogId},
 };
 
 /// Larger ones are made for entries that need it.
@@ -190,6 +190,28 @@ impl Segment {
         }
     }
 
+    /// Searches the rest of the file for whole records that damage has cut off from the chain, and returns the last.
+    fn last_trace_after(&self, offset: u64) -> Option<LogId> {
+        let mut rest = vec![0; usize::try_from(self.bytes.checked_sub(offset)?).ok()?];
+        self.file.read_at(&mut rest, offset).ok()?;
+        let mut rest = Bytes::from(rest);
+        let mut last = None;
+        while rest.len() > RECORD_HEAD {
+            let mut head = &rest[..RECORD_HEAD];
+            let (length, sum) = (head.get_u32_le() as usize, head.get_u32_le());
+            let end = RECORD_HEAD + length;
+            // Decoding is quick, and fails for nearly all bytes that are no record.
+            let body = (length > 0 && end <= rest.len()).then(|| rest.slice(RECORD_HEAD..end));
+            let entry = body.and_then(|body| {
+                let entry = get_entry(body.clone()).ok()?;
+                (crc32fast::hash(&body) == sum).then_some(entry)
+            });
+            rest.advance(if entry.is_some() { end } else { 1 });
+            last = last.max(entry.map(|entry| entry.log_id));
+        }
+        last
+    }
+
     /// Reads an entry again.
     pub(super) fn read(&self, place: Place, index: u64) -> io::Result<Entry> {
         let mut record = vec![0; RECORD_HEAD + place.length as usize];
@@ -246,8 +268,9 @@ impl Segment {
 }
 
 /// Passes every entry that can still be read in the folder of a damaged log to `each`, in order and perhaps with gaps. Writes
-/// nothing.
-pub(crate) fn read_intact(folder: &Path, mut each: impl FnMut(Entry)) {
+/// nothing. Returns the last entry of which there is any trace.
+pub(crate) fn read_intact(folder: &Path, mut each: impl FnMut(Entry)) -> Option<LogId> {
+    let mut last = None;
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let names = files.filter_map(|file| file.file_name().into_string().ok());
     let mut names: Vec<String> = names.filter(|name| number(name).is_some()).collect();
@@ -262,6 +285,7 @@ pub(crate) fn read_intact(folder: &Path, mut each: impl FnMut(Entry)) {
         for index in segment.first.. {
             let place = match segment.record(offset, chain, index) {
                 Ok(Found::Record(place, entry)) => {
+                    last = last.max(Some(entry.log_id));
                     each(entry);
                     place
                 }
@@ -271,7 +295,9 @@ pub(crate) fn read_intact(folder: &Path, mut each: impl FnMut(Entry)) {
             offset += RECORD_HEAD as u64 + u64::from(place.length);
             chain = place.chain;
         }
+        last = last.max(segment.last_trace_after(offset));
     }
+    last
 }
 
 /// Returns when the disk has what was written.

@@ -308,6 +308,20 @@ fn a_first_start_that_was_interrupted_is_no_damage() {
 }
 
 #[test]
+fn an_interrupted_removal_of_purged_files_is_no_damage() {
+    for steps in 0..12 {
+        let disk = used_disk();
+        let mut log = opened(&disk);
+        log.purge(entry(1, 2, 0).log_id).unwrap();
+        log.truncate(3).unwrap();
+        disk.die_after(steps);
+        drop(Log::open(Arc::new(disk.clone())));
+        disk.crash(None::<fn() -> bool>);
+        assert_eq!(opened(&disk).next(), 3, "{steps}");
+    }
+}
+
+#[test]
 fn a_full_disk_is_an_error_and_costs_nothing() {
     let disk = SimulatedDisk::default();
     let mut log = opened(&disk);

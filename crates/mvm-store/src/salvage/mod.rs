@@ -2,6 +2,8 @@
 //!
 //! The last of those entries may never have been committed. Their clients got no answer, so they may count.
 
+mod rows;
+
 use std::{
     fs::{self, File},
     io,
@@ -18,30 +20,124 @@ use crate::{
     types::{Entry, LogId, Reach},
 };
 
-/// How far [`salvage`] would get with the store in this folder. Does not check the database, and so is quick.
+/// How far [`salvage`] would get with the store in this folder without losing rows. Takes as long as checking the database. The
+/// folder must be writable, for the files that SQLite keeps beside a database.
 #[doc(hidden)]
 pub fn reach(store: &Path) -> Option<Reach> {
     let applied = state::newest(store).and_then(|(_, path)| {
-        let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY);
-        Position::look(&connection.ok()?).ok()?.applied
+        let connection =
+            Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).ok()?;
+        match damage(store, &connection) {
+            Ok(None) => Position::look(&connection).ok()?.applied,
+            Ok(Some(_)) | Err(_) => None,
+        }
     });
-    let applied = applied.filter(|_| state::noted_damage(store).is_none());
     follow(store, applied, drop).map(Reach::from)
 }
 
-/// Writes a backup of the closed store in this folder to the file `to`, and returns how far it reaches. Leaves the store as it is.
-///
-/// If the database is damaged, the log takes its place, provided that it still begins with the first entry.
+/// The outcome of [`salvage`].
 #[doc(hidden)]
-pub fn salvage(store: &Path, to: &Path) -> Result<Reach, ImportError> {
-    let damage = match copy_database(store, to) {
-        Ok(()) => None,
-        Err(ImportError::Database(error)) if state::is_broken(&error) => Some(error),
-        Err(error) => return Err(error),
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Salvaged {
+    /// The file has all that the store shows any trace of, which ends with this entry.
+    Whole(Reach),
+    /// The store has no data.
+    Nothing,
+    /// The file lacks something that the store had.
+    Partial {
+        /// The last entry that the store had, if that is known.
+        had: Option<Reach>,
+        /// What the file lacks.
+        loss: Loss,
+    },
+}
+
+/// What could not be salvaged.
+#[doc(hidden)]
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Loss {
+    /// The log has a gap after this entry, and the entries after the gap cannot be applied.
+    Entries(Option<Reach>),
+    /// The database is damaged, and the log cannot take its place. The file has the rows that could be read.
+    Rows {
+        /// What is wrong with the database.
+        damage: String,
+        /// The tables that have lost rows.
+        incomplete: Vec<String>,
+    },
+}
+
+/// Writes a backup of the closed store in this folder to the file `to`. Only reads the store.
+///
+/// If the database is damaged, the log takes its place, provided that it still has all entries from the first.
+#[doc(hidden)]
+pub fn salvage(store: &Path, to: &Path) -> Result<Salvaged, ImportError> {
+    copy_database(store, to)?;
+    let connection = Connection::open(to)?;
+    let damage = damage(store, &connection)?;
+    let applied = Position::look(&connection)
+        .ok()
+        .and_then(|position| position.applied);
+    drop(connection);
+    let had = applied.max(read_intact(&store.join(LOG), drop));
+    let partial = |loss: Loss| Salvaged::Partial {
+        had: had.map(Reach::from),
+        loss,
     };
-    if damage.is_some() {
+    if let Some(damage) = damage {
+        if had.is_none() || follow(store, None, drop) < had {
+            let incomplete = keep_readable_rows(to)?;
+            apply_log(store, to)?;
+            return Ok(partial(Loss::Rows { damage, incomplete }));
+        }
         remove_database(to)?;
     }
+    Ok(match apply_log(store, to)? {
+        last if last < had => partial(Loss::Entries(last.map(Reach::from))),
+        Some(last) => Salvaged::Whole(last.into()),
+        None => Salvaged::Nothing,
+    })
+}
+
+/// What is wrong with the store's database, to which or to a copy of which this is a connection.
+fn damage(store: &Path, connection: &Connection) -> Result<Option<String>, rusqlite::Error> {
+    match check(connection, Check::Everything) {
+        Ok(()) => Ok(state::noted_damage(store)),
+        Err(error) if state::is_broken(&error) => Ok(Some(error.to_string())),
+        Err(error) => Err(error),
+    }
+}
+
+/// Copies the database with its write-ahead log, if there is one.
+fn copy_database(store: &Path, to: &Path) -> io::Result<()> {
+    remove_database(to)?;
+    // A folder that cannot be listed would count as one without a database or a log.
+    for folder in [store, &store.join(LOG)] {
+        unless_missing(fs::read_dir(folder).map(drop))?;
+    }
+    let Some((_, from)) = state::newest(store) else {
+        return Ok(());
+    };
+    ["", "-wal"].into_iter().try_for_each(|ending| {
+        // Without its mode: the directory may be read-only.
+        let copied = File::open(beside(&from, ending))
+            .and_then(|mut file| io::copy(&mut file, &mut File::create(beside(to, ending))?));
+        unless_missing(copied.map(drop))
+    })
+}
+
+/// Replaces a damaged database by one with the rows that can be read, and returns the tables that have lost some.
+fn keep_readable_rows(path: &Path) -> Result<Vec<String>, ImportError> {
+    let fresh = beside(path, "~");
+    remove_database(&fresh)?;
+    let copied = rows::copy_readable(&Connection::open(path)?, &Connection::open(&fresh)?);
+    remove_database(path)?;
+    fs::rename(fresh, path)?;
+    Ok(copied?)
+}
+
+/// Applies the entries of the store's log that follow the database `to`, and returns the last entry that it then has.
+fn apply_log(store: &Path, to: &Path) -> Result<Option<LogId>, ImportError> {
     let mut writer = Writer::open(to)?;
     let mut applied = Ok(());
     let last = follow(store, writer.position().applied, |entry| {
@@ -50,43 +146,21 @@ pub fn salvage(store: &Path, to: &Path) -> Result<Reach, ImportError> {
         }
     });
     applied?;
+    // Dropping the writer moves the write-ahead log into the file.
     writer.commit()?;
-    // Closing it moves the write-ahead log into the file.
-    drop(writer);
-    let problem = match (last, damage) {
-        (Some(last), _) => return Ok(last.into()),
-        (None, Some(damage)) => format!("its database is damaged ({damage})"),
-        (None, None) => "it has no database".to_owned(),
-    };
-    Err(io::Error::other(format!(
-        "{problem}, and its log does not begin with the first entry"
-    ))
-    .into())
-}
-
-/// Copies the database with its write-ahead log, if there is one, and checks the copy.
-fn copy_database(store: &Path, to: &Path) -> Result<(), ImportError> {
-    remove_database(to)?;
-    let Some((_, from)) = state::newest(store) else {
-        return Ok(());
-    };
-    io::copy(&mut File::open(&from)?, &mut File::create(to)?)?;
-    match File::open(beside(&from, "-wal")) {
-        Ok(mut wal) => drop(io::copy(&mut wal, &mut File::create(beside(to, "-wal"))?)?),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error.into()),
-    }
-    Ok(check(&Connection::open(to)?, Check::Everything)?)
+    Ok(last)
 }
 
 fn remove_database(path: &Path) -> io::Result<()> {
-    for ending in ["", "-wal", "-shm"] {
-        match fs::remove_file(beside(path, ending)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+    let mut endings = ["", "-wal", "-shm"].into_iter();
+    endings.try_for_each(|ending| unless_missing(fs::remove_file(beside(path, ending))))
+}
+
+fn unless_missing(done: io::Result<()>) -> io::Result<()> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        done => done,
     }
-    Ok(())
 }
 
 fn beside(database: &Path, ending: &str) -> std::path::PathBuf {

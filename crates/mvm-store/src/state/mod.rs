@@ -50,6 +50,7 @@ use self::{
 use crate::{
     blocking::{aside, blocking, detached},
     planted::{self, Bug},
+    room,
     types::{Answer, Entry, LogId, Payload, SnapshotMeta},
     write::Work,
 };
@@ -75,6 +76,8 @@ pub(crate) struct State {
     backup_folder: PathBuf,
     /// The backups that entries up to this index ask for are in the past.
     backlog: AtomicU64,
+    /// The names of the backups since the database was last found to be what the others have.
+    uncompared: Mutex<Vec<String>>,
     /// Changes with each backup that is written.
     backed_up: watch::Sender<()>,
     applied: watch::Sender<u64>,
@@ -99,6 +102,10 @@ impl State {
             None => first_path(folder),
         };
         let writer = Writer::open(&path)?;
+        if let Err(reason) = reclaim::make_shrinkable(writer.connection(), room::free_bytes(folder))
+        {
+            tracing::warn!(reason, "the database cannot give free space back yet");
+        }
         let position = writer.position().clone();
         let applied = position.applied.map_or(0, |applied| applied.index);
         let state = Self {
@@ -111,6 +118,7 @@ impl State {
             applied: watch::Sender::new(applied),
             digest: watch::Sender::default(),
             backlog: AtomicU64::new(0),
+            uncompared: Mutex::default(),
             backed_up: watch::Sender::default(),
             health: Health::default(),
             copies: copy::Copies::default(),
@@ -173,6 +181,30 @@ impl State {
     /// Changes each time that this node has written a backup.
     pub(crate) fn backed_up(&self) -> watch::Receiver<()> {
         self.backed_up.subscribe()
+    }
+
+    /// Keeps the backups that were made so far, since the database is what the others have.
+    pub(crate) fn trust_backups(&self) {
+        lock(&self.uncompared).clear();
+    }
+
+    /// Removes the backups since the last comparison, since the database differs. The other nodes have their own.
+    pub(crate) fn distrust_backups(&self) {
+        let (names, folder) = (
+            std::mem::take(&mut *lock(&self.uncompared)),
+            self.backup_folder.clone(),
+        );
+        detached(move || {
+            // First the name under which it may still be written.
+            for name in names
+                .iter()
+                .flat_map(|name| [format!("{name}~"), name.clone()])
+            {
+                if std::fs::remove_file(folder.join(&name)).is_ok() {
+                    tracing::warn!(name, "removed a backup of a database that differs");
+                }
+            }
+        });
     }
 
     /// Makes no backups for the entries up to `index`, which this node only catches up on.
@@ -379,6 +411,7 @@ impl State {
     }
 
     fn back_up(self: &Arc<Self>, question: u64, name: String) {
+        lock(&self.uncompared).push(name.clone());
         let (state, pinned) = (Arc::clone(self), self.readers.pin());
         detached(move || {
             let made = pinned

@@ -6,6 +6,8 @@ use std::{fs, time::Duration};
 
 use rusqlite::Connection;
 
+use crate::room;
+
 /// Fewer free bytes are left for the next rows.
 const BYTES_MIN: u64 = 2 * 1024 * 1024;
 /// Unless the disk is short of room, so is a smaller part of the file: a busy queue fills it again at once.
@@ -15,12 +17,34 @@ const STEP_BYTES: u64 = 4 * 1024 * 1024;
 /// How long rusqlite lets a connection wait for a lock by default.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Rewrites a database that cannot give pages back, as some of the first release cannot. Without room for that it stays as it is,
+/// until it is next opened.
+pub(super) fn make_shrinkable(connection: &Connection, free_bytes: u64) -> Result<(), String> {
+    let failed = |error: rusqlite::Error| error.to_string();
+    if is_shrinkable(connection) {
+        return Ok(());
+    }
+    // A temporary file, and the write-ahead log.
+    let size = Size::of(connection).map_err(failed)?;
+    room::check_for_copy(
+        2 * (size.pages - size.free_pages) * size.page_bytes,
+        free_bytes,
+    )?;
+    let rewrite = "PRAGMA auto_vacuum = INCREMENTAL; VACUUM; PRAGMA wal_checkpoint(TRUNCATE)";
+    connection.execute_batch(rewrite).map_err(failed)
+}
+
+fn is_shrinkable(connection: &Connection) -> bool {
+    let mode = connection.query_row("PRAGMA auto_vacuum", (), |row| row.get::<_, u8>(0));
+    mode.is_ok_and(|mode| mode != 0)
+}
+
 /// Whether there is enough to give back to begin.
 pub(super) fn is_due(connection: &Connection, is_short_of_room: bool) -> bool {
     let Ok(size) = Size::of(connection) else {
         return false;
     };
-    let is_much = size.free_pages * size.page_bytes >= BYTES_MIN;
+    let is_much = size.free_pages * size.page_bytes >= BYTES_MIN && is_shrinkable(connection);
     if !is_short_of_room {
         return is_much && size.free_pages * PART_MIN >= size.pages;
     }

@@ -105,3 +105,19 @@ async fn a_refused_entry_leaves_nothing_and_takes_nothing_from_others() {
     assert_eq!(state.read(&all).await.unwrap(), ["1", "2", "4"]);
     assert_eq!(state.position().await.applied.unwrap().index, 6);
 }
+
+/// Some databases of the first release were made without `auto_vacuum`.
+#[tokio::test]
+async fn a_database_that_could_not_shrink_does_after_it_was_opened() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = super::first_path(folder.path());
+    let fill = "PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT zeroblob(8000000) AS bytes";
+    rusqlite::Connection::open(&path)
+        .unwrap()
+        .execute_batch(fill)
+        .unwrap();
+    let (state, _position) = State::open(folder.path(), folder.path()).unwrap();
+    state.apply(vec![entry(1, "DELETE FROM t")]).await.unwrap();
+    while state.reclaim(false).await {}
+    assert!(path.metadata().unwrap().len() < 100_000);
+}

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use tokio::time::timeout;
 
 use super::harness::{Cluster, statement, wait_until};
-use crate::{Ended, OpenError, Replica, replica::LOG, state};
+use crate::{Ended, Loss, OpenError, Replica, Salvaged, replica::LOG, state};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -183,23 +183,85 @@ async fn a_store_is_salvaged_from_its_database_and_the_rest_of_its_log() {
     // These two are acknowledged, and only the log has them.
     replica.state().kill();
     let (store, backup) = (cluster.store(1), cluster.folder.path().join("backup"));
-    let salvaged_rows = || {
+    let salvage = || {
         cluster.disks[&1].export(&store.join(LOG));
-        let reach = crate::salvage(&store, &backup).map_err(|error| error.to_string())?;
-        assert_eq!(Some(reach), replica.reach());
-        let count = "SELECT count(*) FROM t, old";
+        let salvaged = crate::salvage(&store, &backup).unwrap();
         let backup = Connection::open(&backup).unwrap();
-        Ok::<u32, String>(backup.query_row(count, (), |row| row.get(0)).unwrap())
+        let count = |sql| backup.query_row(sql, (), |row| row.get::<_, u32>(0));
+        let rows = ["SELECT count(*) FROM t", "SELECT count(*) FROM old"].map(count);
+        (salvaged, rows.map(Result::unwrap))
     };
+    let whole = (Salvaged::Whole(replica.reach().unwrap()), [3, 1]);
     let damage_first_entry = || cluster.disks[&1].damage("00000000000000000000.log", 40);
 
     damage_first_entry();
-    assert_eq!(salvaged_rows(), Ok(3));
+    assert_eq!(salvage(), whole);
     assert_eq!(crate::reach(&store), replica.reach());
+
     zero_old_page(&store);
-    let refused = salvaged_rows().unwrap_err();
-    assert!(refused.contains("its database is damaged"), "{refused}");
+    let (salvaged, rows) = salvage();
+    assert!(
+        matches!(salvaged, Salvaged::Partial { loss: Loss::Rows { incomplete, .. }, .. } if incomplete == ["old"])
+    );
+    assert_eq!(rows, [3, 0]);
+    assert_eq!(crate::reach(&store), None);
+
     // That turns the bits back.
     damage_first_entry();
-    assert_eq!(salvaged_rows(), Ok(3));
+    assert_eq!(salvage(), whole);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_with_a_gap_is_not_taken_for_all_that_there_was() {
+    let cluster = with_old_rows(1).await;
+    let had = cluster.network.replica(1).unwrap().reach();
+    cluster.kill(1).await;
+    let (store, backup) = (cluster.store(1), cluster.folder.path().join("backup"));
+    // It spans heads of records.
+    for offset in 200..300 {
+        cluster.disks[&1].damage("00000000000000000000.log", offset);
+    }
+    cluster.disks[&1].export(&store.join(LOG));
+    let loss = || match crate::salvage(&store, &backup).unwrap() {
+        Salvaged::Partial { had: known, loss } if known == had => loss,
+        other => panic!("{other:?}"),
+    };
+    zero_old_page(&store);
+    assert!(crate::reach(&store) < had);
+    assert!(matches!(loss(), Loss::Rows { .. }));
+    for ending in ["db", "db-wal", "db-shm"] {
+        let _ = fs::remove_file(state::first_path(&store).with_extension(ending));
+    }
+    assert_eq!(loss(), Loss::Entries(crate::reach(&store)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backup_of_a_database_that_then_differs_is_removed() {
+    let cluster = with_old_rows(3).await;
+    let leader = cluster.leader().await;
+    let odd = 1 + leader.node() % 3;
+    let has = |node: u64, name: &str| cluster.store(node).join("backups").join(name).exists();
+    for name in ["good", "spoilt"] {
+        leader.back_up(name.into()).await.unwrap().unwrap();
+        wait_until("it has the backup", || has(odd, name)).await;
+        leader.compare().await.unwrap();
+        if name == "good" {
+            cluster.spoil(odd);
+        }
+    }
+    assert!(has(odd, "good") && !has(odd, "spoilt") && has(leader.node(), "spoilt"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_database_that_differed_from_the_others_is_not_salvaged() {
+    let cluster = with_old_rows(1).await;
+    cluster.spoil(1);
+    cluster.network.replica(1).unwrap().renew(1);
+    cluster.kill(1).await;
+    let (store, backup) = (cluster.store(1), cluster.folder.path().join("backup"));
+    cluster.disks[&1].export(&store.join(LOG));
+    crate::salvage(&store, &backup).unwrap();
+    let backup = Connection::open(&backup).unwrap();
+    let rows = backup.query_row("SELECT count(*) FROM t", (), |row| row.get(0));
+    assert_eq!(rows, Ok(1));
 }

@@ -14,7 +14,7 @@ use super::{
     database::{COUNT_ENTRY, Files, statement},
     nodes::{Cluster, Directory, Phase},
 };
-use crate::{SetAside, replica::LOG, tests::disk::SimulatedDisk};
+use crate::{Salvaged, SetAside, replica::LOG, tests::disk::SimulatedDisk};
 
 /// Several elections fit into it.
 const PROGRESS: Duration = Duration::from_secs(15);
@@ -145,7 +145,9 @@ impl Cluster {
         let newest = stores.iter().max_by_key(|store| crate::reach(store));
         let backup = self.folder.join("salvaged");
         let salvaged = crate::salvage(newest.unwrap(), &backup);
-        salvaged.map_err(|error| format!("no node has kept its data: {error}"))?;
+        if !matches!(salvaged, Ok(Salvaged::Whole(_))) {
+            return Err(format!("no node has kept its data: {salvaged:?}"));
+        }
         let mut members = BTreeMap::new();
         for node in self.nodes() {
             SetAside::of(&self.store(node)).discard().unwrap();

@@ -54,6 +54,9 @@ pub(super) struct Directory {
     pub(super) damaged_database: Option<u64>,
 }
 
+/// The task of a node that runs, and what its wires need to work.
+type Process = (JoinSet<()>, Arc<()>);
+
 pub(super) struct Cluster {
     pub(super) size: u64,
     pub(super) network: Network,
@@ -67,8 +70,7 @@ pub(super) struct Cluster {
     /// Whether the writes of clients are refused, so that the log stays as it is.
     pub(super) is_idle: AtomicBool,
     directories: Mutex<BTreeMap<u64, Directory>>,
-    /// The task of each node that runs, and what its wires need to work.
-    processes: Mutex<BTreeMap<u64, (JoinSet<()>, Arc<()>)>>,
+    processes: Mutex<BTreeMap<u64, Process>>,
     incarnations: AtomicU64,
 }
 
