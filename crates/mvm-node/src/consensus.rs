@@ -110,6 +110,19 @@ pub enum Unavailable {
     ShuttingDown,
 }
 
+impl Unavailable {
+    /// The cause as this node reports it, if its leader has answered with it. "This node" would name the wrong one.
+    pub(crate) fn of_leader(self, leader: u64) -> Self {
+        match self {
+            Self::Recovering { detail } => Self::LeaderUnreachable {
+                leader,
+                detail: format!("its store is out of service: {detail}"),
+            },
+            other => other,
+        }
+    }
+}
+
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]

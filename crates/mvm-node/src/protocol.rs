@@ -79,17 +79,32 @@ impl Introduction {
             Phase::New => Data::Missing,
             Phase::Founding | Phase::Restoring | Phase::Joining | Phase::Member => Data::Intact,
         };
-        self.condition.unwrap_or(Condition { data, reach: None })
+        let reported = self.condition.clone();
+        reported.unwrap_or_else(|| Condition::new(data, None))
     }
 }
 
 /// The state of a node's data.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Condition {
     pub(crate) data: Data,
     /// How far a restore from this node's data directory would get.
     pub(crate) reach: Option<Reach>,
+    /// The voters that the node's replica knows, if it is open: a leader needs a majority of each set.
+    #[serde(default)]
+    pub(crate) electorates: Vec<Vec<(u64, Incarnation)>>,
+}
+
+impl Condition {
+    /// That of a node whose replica is not open.
+    pub(crate) const fn new(data: Data, reach: Option<Reach>) -> Self {
+        Self {
+            data,
+            reach,
+            electorates: Vec::new(),
+        }
+    }
 }
 
 /// Whether a node's data is usable.
@@ -100,6 +115,10 @@ pub(crate) enum Data {
     Intact,
     /// The data directory is empty.
     Missing,
+    /// The node has been a voter, and its store is gone.
+    StoreMissing,
+    /// The node has set its store aside, and does not know yet how much of it is left.
+    Checking,
     /// The node has set its store aside, and is not a voter again yet.
     SetAside,
     /// The database is damaged. Any node with an intact one can replace it, also without a majority.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use mvm_queue::sql;
-use mvm_store::SetAside;
+use mvm_store::{Loss, Reach, Salvaged, SetAside};
 use rusqlite::{Connection, OpenFlags};
 
 use crate::{
@@ -20,8 +20,8 @@ use crate::{
     protocol::Phase,
 };
 
-/// The backup that is made of another data directory, in this node's.
-const SALVAGED: &str = "salvaged.sqlite";
+/// In the data directory: what could be read of a store that has lost something. The operator decides whether to restore it.
+const PARTIAL: &str = "partial.sqlite";
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +85,17 @@ pub(crate) struct Source {
 impl Source {
     /// Checks a backup. Writes nothing.
     pub(crate) fn backup(path: &Path) -> Result<Self, RestoreError> {
+        let mut wal = path.as_os_str().to_owned();
+        wal.push("-wal");
+        let has_wal = fs::metadata(wal).is_ok_and(|wal| wal.len() > 0);
+        let is_of_store =
+            path.extension().is_some_and(|it| it == "db") && path.with_file_name("log").is_dir();
+        if has_wal || is_of_store {
+            return Err(RestoreError::Backup {
+                path: path.to_owned(),
+                detail: "it is not a backup, and its newest changes are in other files; if it is a node's database, name the data directory".into(),
+            });
+        }
         validate(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -106,21 +117,36 @@ impl Source {
         let mut stores = SetAside::of(&from.join(STORE)).stores();
         stores.push(from.join(STORE));
         stores.retain(|store| store.is_dir());
-        let newest = stores
-            .into_iter()
-            .max_by_key(|store| mvm_store::reach(store));
-        let store = newest.unwrap_or_else(|| from.to_owned());
-        let source = Self {
-            path: data_dir.join(SALVAGED),
-            is_temporary: true,
-        };
-        let reach =
-            mvm_store::salvage(&store, &source.path).map_err(|error| bad(error.to_string()))?;
+        if stores.is_empty() {
+            stores.push(from.to_owned());
+        }
+        let (mut whole, mut partial) = (Vec::new(), Vec::new());
+        for (number, store) in stores.iter().enumerate() {
+            let source = Self {
+                path: data_dir.join(format!("salvaged-{number}.sqlite")),
+                is_temporary: true,
+            };
+            match mvm_store::salvage(store, &source.path).map_err(|error| bad(error.to_string()))? {
+                Salvaged::Whole(reach) => whole.push((reach, source)),
+                Salvaged::Partial { had, loss } => partial.push((had, loss, source)),
+                Salvaged::Nothing => {}
+            }
+        }
+        let whole = whole.into_iter().max_by_key(|(reach, _)| *reach);
+        let reach = whole.as_ref().map(|(reach, _)| *reach);
+        partial.retain(|(had, ..)| had.is_none() || *had > reach);
+        if let Some((had, loss, source)) = partial.into_iter().max_by_key(|(had, ..)| *had) {
+            let file = data_dir.join(PARTIAL);
+            fs::rename(&source.path, &file).map_err(|error| bad(error.to_string()))?;
+            return Err(bad(last_resort(had, &loss, &file)));
+        }
+        let (reach, source) =
+            whole.ok_or_else(|| bad("it is no data directory, or one without data".into()))?;
         validate(&source.path).map_err(|error| match error {
             RestoreError::Backup { detail, .. } => bad(detail),
             other => other,
         })?;
-        tracing::info!(store = %store.display(), "restoring the data up to {reach}");
+        tracing::info!(from = %from.display(), "restoring the data up to {reach}");
         Ok(source)
     }
 
@@ -136,6 +162,31 @@ impl Drop for Source {
             let _ = fs::remove_file(&self.path);
         }
     }
+}
+
+fn last_resort(had: Option<Reach>, loss: &Loss, file: &Path) -> String {
+    let entry =
+        |reach: Option<Reach>| reach.map_or("its beginning".to_owned(), |reach| reach.to_string());
+    let loss = match loss {
+        Loss::Entries(last) => format!(
+            "its log reaches {}, but can be applied only up to {}",
+            entry(had),
+            entry(*last)
+        ),
+        Loss::Rows { damage, incomplete } if incomplete.is_empty() => {
+            format!(
+                "its database is damaged ({damage}); all rows could be read, but values may be wrong"
+            )
+        }
+        Loss::Rows { damage, incomplete } => format!(
+            "its database is damaged ({damage}), and these tables have lost rows: {}",
+            incomplete.join(", ")
+        ),
+    };
+    format!(
+        "{loss}; prefer another node's directory or a backup; as a last resort, restore {}, which has what could be read",
+        file.display()
+    )
 }
 
 /// Looks at a backup from end to end. Writes nothing.
@@ -201,7 +252,7 @@ pub(crate) fn check_target(directory: &Directory, path: &Path) -> Result<(), Res
             node: standing.node,
         });
     }
-    if standing.phase != Phase::New || !directory.set_aside().is_empty() {
+    if standing.phase != Phase::New || directory.had_data() {
         return Err(RestoreError::NotEmpty {
             path: path.to_owned(),
         });

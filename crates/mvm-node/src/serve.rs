@@ -112,11 +112,16 @@ async fn run(
     let mut source = file.map(Source::backup).transpose()?;
     let _lock = prepare_data_directory(&config.data_dir)?;
     let mut directory = Directory::open(&config.data_dir, config.node_id)?;
-    if let Some(backup) = backup {
-        restore::check_target(&directory, &config.data_dir)?;
-        if source.is_none() {
-            source = Some(Source::salvage(backup, &config.data_dir)?);
+    match backup {
+        Some(backup) => {
+            restore::check_target(&directory, &config.data_dir)?;
+            directory.begin_restore()?;
+            if source.is_none() {
+                let salvaged = Source::salvage(backup, &config.data_dir);
+                source = Some(salvaged.inspect_err(|_refused| directory.end_restore())?);
+            }
         }
+        None => directory.check_no_restore()?,
     }
     let doors = Doors::open(&config)?;
     let Ports {
@@ -140,10 +145,12 @@ async fn run(
     })?;
     remove_unfinished_backups(&backups, UnixMillis(i64::MAX)).await;
     // So that others may count on what this node says that it is.
-    directory.note(directory.standing().clone())?;
+    if !directory.has_lost_store() {
+        directory.note(directory.standing().clone())?;
+    }
     let store = ClusterStore::new(&config, directory.standing().clone(), doors.client.clone());
     // Before other nodes can ask: they must not take this one for new.
-    part::report_set_aside(&config, &store, &directory).await?;
+    part::give_up_store(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));
     let outputs = Arc::new(Outputs::new(&config.data_dir));
     let members = config.members.iter();
@@ -252,7 +259,7 @@ async fn run(
             Err(error) => Err(error),
             Ok(never) => match never {},
         },
-        never = join::report_lost_majority(&store) => match never {},
+        never = join::report_lost_majority(&store, backup.is_some()) => match never {},
         _ = &mut shutdown => Ok(()),
         ended = http.join_next() => Err(http_ended(ended)),
     };

@@ -335,7 +335,7 @@ impl Problem {
                 cause.to_string(),
             )
             .hint(
-                "nothing was changed; make room for its data_dir, and ask again; \
+                "nothing was changed; make room for its data_dir or lower retain_jobs, and ask again; \
                  jobs that are under way can still be finished",
             );
         }

@@ -12,8 +12,8 @@ pub(super) enum Heard {
     Silent(String),
     /// It answered, and no linearizable read could be made through it.
     Says(Phase),
-    /// It has set its data aside, so there has been a cluster.
-    SetAside,
+    /// It has lost its store or set it aside, so there has been a cluster.
+    HadData,
     /// A linearizable read was made through it, just now and without us.
     Commits,
     /// A node with this other number answered at its address. That may be this node itself.
@@ -33,21 +33,21 @@ pub(super) enum Step {
 
 /// Decides for node `node`, which has no data, by what it heard of all others.
 ///
-/// A node that `has_set_aside` its data only joins a cluster that runs: a new one would begin without that data.
-pub(super) fn decide(node: u64, has_set_aside: bool, others: &[(u64, Heard)]) -> Step {
+/// A node that `had_data` only joins a cluster that runs: a new one would begin without that data.
+pub(super) fn decide(node: u64, had_data: bool, others: &[(u64, Heard)]) -> Step {
     let all = |fits: fn(&Heard) -> bool| others.iter().all(|(_, heard)| fits(heard));
     let any = |wanted: Heard| others.iter().any(|(_, heard)| *heard == wanted);
     // If another node has our number, the cluster would remove it, as if we were that node with a new disk.
     if any(Heard::Commits) && !any(Heard::IsNode(node)) {
         return Step::Join;
     }
-    if !has_set_aside && node == FOUNDER && all(|heard| *heard == Heard::Says(Phase::New)) {
+    if !had_data && node == FOUNDER && all(|heard| *heard == Heard::Says(Phase::New)) {
         return Step::Found;
     }
     let is_founded_now = others
         .iter()
         .any(|(peer, heard)| *peer == FOUNDER && is_founding(heard));
-    if !has_set_aside && is_founded_now && all(|heard| is_founding(heard) || has_nothing(heard)) {
+    if !had_data && is_founded_now && all(|heard| is_founding(heard) || has_nothing(heard)) {
         return Step::Join;
     }
     let reasons: Vec<_> = others
@@ -76,7 +76,7 @@ fn reason(peer: u64, heard: &Heard) -> String {
         Heard::Says(Phase::Member) => {
             "is a member of a cluster, but has no majority without this node".into()
         }
-        Heard::SetAside => "has set its data aside".into(),
+        Heard::HadData => "has what is left of a cluster's data directory".into(),
         Heard::Commits => "has a majority".into(),
         Heard::IsNode(number) => {
             format!("says that it is node {number}: its node_id, or its host in members, is wrong")
@@ -96,7 +96,7 @@ mod tests {
             "restoring" => Heard::Says(Phase::Restoring),
             "joining" => Heard::Says(Phase::Joining),
             "member" => Heard::Says(Phase::Member),
-            "aside" => Heard::SetAside,
+            "aside" => Heard::HadData,
             "commits" => Heard::Commits,
             "is-1" => Heard::IsNode(1),
             other => panic!("{other}"),

@@ -26,6 +26,9 @@ const VERSION: u32 = 1;
 /// Locked while a node uses the directory.
 pub(crate) const LOCK_FILE: &str = "node.lock";
 
+/// Exists from the start of a restore until the phase says the same.
+const RESTORING: &str = "restoring";
+
 /// The store.
 pub(crate) const STORE: &str = "store";
 
@@ -54,7 +57,10 @@ pub enum DirectoryError {
         source: io::Error,
     },
     /// The note on what the directory belongs to is not understood.
-    #[error("could not read {path}: {detail}; it was not written by this build or an earlier one")]
+    #[error(
+        "could not read {path}: {detail}; put the file back, or move the contents of its directory away, so that the node gets \
+         its data from the others; if a majority has this error, follow \"A majority is damaged\" in docs/operations.md"
+    )]
     Unreadable {
         /// Which file.
         path: PathBuf,
@@ -73,8 +79,9 @@ pub enum DirectoryError {
     },
     /// The others are of another cluster.
     #[error(
-        "could not use the data directory {path}: node {peer} belongs to another cluster; \
-         empty the directory to join that one"
+        "could not use the data directory {path}: node {peer} belongs to another cluster; delete nothing, and find out which \
+         cluster has your jobs: nodes that all start without their volumes found a new one; on the nodes of the wrong cluster, \
+         move the contents of the data directory away"
     )]
     OtherCluster {
         /// Which directory.
@@ -107,6 +114,9 @@ pub enum DirectoryError {
 pub(crate) struct Directory {
     path: PathBuf,
     standing: Standing,
+    /// Whether the note says that the node has been a voter, and its store is gone. The note then stays until the node joins, in
+    /// case the store is put back.
+    has_lost_store: bool,
 }
 
 impl Directory {
@@ -126,6 +136,13 @@ impl Directory {
         let is_used = |kept: &Standing| kept.phase != Phase::New || has_log || has_database;
         let known = kept(&path.join(FILE))?.filter(|kept| kept.node == node || is_used(kept));
         let is_known = known.is_some();
+        if !is_known && has_entries(&path.join(LOGS[0]))? {
+            return Err(DirectoryError::Unreadable {
+                path: path.join(FILE),
+                detail: "it is missing, and says whose the folder `store` is".into(),
+            });
+        }
+        let mut has_lost_store = false;
         let mut standing = match known {
             Some(kept) if kept.node != node => {
                 return Err(DirectoryError::OtherNode {
@@ -151,17 +168,22 @@ impl Directory {
                     return Err(DirectoryError::NoLog { path });
                 }
                 // Whatever was here is gone, so this is a new node.
+                has_lost_store = standing.phase == Phase::Member;
                 if standing.phase != Phase::New || standing.incarnation == 0 {
                     standing.incarnation = id::random_incarnation();
                 }
                 standing.phase = Phase::New;
-                if SetAside::of(&path.join(STORE)).is_empty() {
+                if !has_lost_store && SetAside::of(&path.join(STORE)).is_empty() {
                     standing.cluster = None;
                 }
             }
             Phase::New | Phase::Founding | Phase::Joining | Phase::Member => {}
         }
-        Ok(Self { path, standing })
+        Ok(Self {
+            path,
+            standing,
+            has_lost_store,
+        })
     }
 
     /// What it says.
@@ -172,6 +194,38 @@ impl Directory {
     /// The stores that this node no longer uses.
     pub(crate) fn set_aside(&self) -> SetAside {
         SetAside::of(&self.path.join(STORE))
+    }
+
+    /// Whether the node has been a voter, its store is gone, and it has not begun to join again.
+    pub(crate) const fn has_lost_store(&self) -> bool {
+        self.has_lost_store
+    }
+
+    /// Whether a node without a store has had one.
+    pub(crate) fn had_data(&self) -> bool {
+        self.has_lost_store || !self.set_aside().is_empty()
+    }
+
+    /// Notes that a restore has begun, which may wait for long before the node takes part.
+    pub(crate) fn begin_restore(&self) -> Result<(), DirectoryError> {
+        let path = self.path.join(RESTORING);
+        fs::write(&path, "").map_err(|source| DirectoryError::Io { path, source })
+    }
+
+    /// Takes that note back: the restore was refused, or the phase stands for it.
+    pub(crate) fn end_restore(&self) {
+        // It only matters in a new directory, and the error that it causes there says what to do.
+        let _ = fs::remove_file(self.path.join(RESTORING));
+    }
+
+    /// Refuses to start without a backup where a restore has begun: the node would found an empty cluster.
+    pub(crate) fn check_no_restore(&self) -> Result<(), DirectoryError> {
+        match self.standing.phase == Phase::New && self.path.join(RESTORING).exists() {
+            true => Err(DirectoryError::HalfRestored {
+                path: self.path.clone(),
+            }),
+            false => Ok(()),
+        }
     }
 
     /// Whether there are any files of a store.
@@ -214,6 +268,7 @@ impl Directory {
         let directory = File::open(&self.path).map_err(failed)?;
         directory.sync_all().map_err(failed)?;
         self.standing = standing;
+        self.has_lost_store = false;
         Ok(())
     }
 }
@@ -289,7 +344,6 @@ mod tests {
         for (files, phase) in [
             (vec![], Phase::New),
             (vec![("node.lock", "")], Phase::New),
-            (vec![LOG_FILE, DATABASE], Phase::Member),
             (vec![FORMER_LOG, FORMER_DATABASE], Phase::Member),
             (vec![marked("founding")], Phase::Founding),
             (vec![marked("joining"), LOG_FILE], Phase::Joining),
@@ -327,6 +381,10 @@ mod tests {
         ));
         assert!(matches!(
             directory_error(&[(FILE, "")]),
+            DirectoryError::Unreadable { .. }
+        ));
+        assert!(matches!(
+            directory_error(&[LOG_FILE, DATABASE]),
             DirectoryError::Unreadable { .. }
         ));
         assert!(matches!(

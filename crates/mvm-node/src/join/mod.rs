@@ -15,7 +15,7 @@
 //! Who joins is made a voter by the leader, which first takes out what the node was before it lost its disk
 //! ([`mvm_store::Incarnation`]). That needs a majority without the node, which has all that was acknowledged.
 //!
-//! A node that has set its store aside takes the same way, but never founds a cluster and joins only its own.
+//! A node that has lost its store or set it aside takes the same way, but never founds a cluster and joins only its own.
 //!
 //! What lives elsewhere: taking part, and what follows when that fails ([`crate::store`]).
 
@@ -60,11 +60,8 @@ pub(crate) const LOG_PERIOD: Duration = Duration::from_secs(30);
 /// Waits until a node without data may take part, and says in which phase and which cluster it then is.
 ///
 /// That may be never. Nothing is lost by dropping the future. The error is a node of another cluster than the one whose data this
-/// node `has_set_aside`.
-pub(crate) async fn admission(
-    store: &Arc<ClusterStore>,
-    has_set_aside: bool,
-) -> Result<Standing, u64> {
+/// node had, if it `had_data`.
+pub(crate) async fn admission(store: &Arc<ClusterStore>, had_data: bool) -> Result<Standing, u64> {
     let own = store.standing();
     let mut logged: Option<Instant> = None;
     loop {
@@ -76,17 +73,17 @@ pub(crate) async fn admission(
             .into_iter()
             .map(|(peer, heard, _)| (peer, heard))
             .collect();
-        let (phase, cluster) = match decide(own.node, has_set_aside, &others) {
+        let (phase, cluster) = match decide(own.node, had_data, &others) {
             Step::Found => (Phase::Founding, Some(id::random_cluster())),
             Step::Join => match named {
-                Some((peer, name)) if has_set_aside && Some(&name) != own.cluster.as_ref() => {
+                Some((peer, name)) if had_data && Some(&name) != own.cluster.as_ref() => {
                     return Err(peer);
                 }
                 named => (Phase::Joining, named.map(|(_, name)| name)),
             },
             Step::Wait(mut reason) => {
-                if has_set_aside {
-                    reason.insert_str(0, "it has set its store aside; ");
+                if had_data {
+                    reason.insert_str(0, "it has had data, so it founds no cluster; ");
                 }
                 if logged.is_none_or(|logged| logged.elapsed() >= LOG_PERIOD) {
                     tracing::warn!(node = own.node, %reason, "this node has no data and is waiting to join");
@@ -175,6 +172,26 @@ pub(crate) async fn stranger(store: &Arc<ClusterStore>) -> Option<u64> {
         .map(|(peer, ..)| peer)
 }
 
+/// Waits until another node of this node's cluster answers. The error is a node of another cluster.
+pub(crate) async fn meet_own_cluster(store: &Arc<ClusterStore>) -> Result<(), u64> {
+    let own = store.standing().cluster;
+    loop {
+        let mut has_met = false;
+        for (peer, answer) in introductions(store).await {
+            match answer.map(|introduction| introduction.standing) {
+                Ok(standing) if standing.phase == Phase::New => {}
+                Ok(standing) if standing.cluster != own => return Err(peer),
+                Ok(_) => has_met = true,
+                Err(_) => {}
+            }
+        }
+        if has_met {
+            return Ok(());
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+}
+
 /// One question to each other node, all at once. An error says why there is no answer.
 async fn introductions(store: &Arc<ClusterStore>) -> Vec<(u64, Result<Introduction, String>)> {
     let others = store.others().into_iter();
@@ -192,7 +209,9 @@ async fn ask_all(store: &Arc<ClusterStore>) -> Vec<(u64, Heard, Option<Standing>
         let (data, standing) = (introduction.condition().data, introduction.standing);
         let heard = match standing.phase {
             _ if standing.node != peer => Heard::IsNode(standing.node),
-            _ if data == Data::SetAside => Heard::SetAside,
+            _ if matches!(data, Data::StoreMissing | Data::Checking | Data::SetAside) => {
+                Heard::HadData
+            }
             Phase::Member if is_new && store.role_of(peer).await == Role::Commits => Heard::Commits,
             phase => Heard::Says(phase),
         };

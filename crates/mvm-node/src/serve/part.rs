@@ -35,6 +35,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A node that takes longer to become a voter reports why.
 const JOINING: Duration = Duration::from_secs(3);
 
+const FOREIGN_STORE: &str = "the folder `store` belongs to another data directory than node.json does; put the right one of either back, \
+    or move `store` away, so that the node gets its data from the others; to continue with the jobs in this `store`, restore it \
+    (\"A majority is damaged\" in docs/operations.md)";
+
 /// Why a replica does not take part.
 enum Setback {
     /// It was told to stop, or could not start or continue.
@@ -67,6 +71,12 @@ pub(super) async fn take_part(
     {
         return Err(ServeError::EarlierRelease { peer });
     }
+    let is_alone = store.others().is_empty();
+    if is_alone && directory.has_lost_store() {
+        let detail = "the folder `store` is missing (to start without any jobs, remove node.json)";
+        return Err(lost_alone(config, detail));
+    }
+    check_set_aside(config, store, directory).await?;
     if directory.standing().phase == Phase::New {
         join_cluster(config, store, directory, backup).await?;
     } else if let Some(peer) = join::stranger(store).await {
@@ -75,7 +85,6 @@ pub(super) async fn take_part(
     if is_hiqlite {
         take_over(config, store, directory).await?;
     }
-    let is_alone = store.others().is_empty();
     let mut pause = PAUSE_MIN;
     let mut is_first = true;
     let mut hangs = false;
@@ -131,8 +140,9 @@ pub(super) async fn take_part(
             Setback::Unusable(detail) => {
                 tell_of_failure(config, store, &OpenError::LogDamaged(detail));
                 directory.forget()?;
-                report_set_aside(config, store, directory).await?;
+                give_up_store(config, store, directory).await?;
                 store.stands(directory.standing().clone());
+                check_set_aside(config, store, directory).await?;
                 join_cluster(config, store, directory, None).await?;
             }
         }
@@ -148,6 +158,11 @@ async fn run(
     directory: &mut Directory,
     replica: &Arc<Replica>,
 ) -> Result<Setback, ServeError> {
+    // Before it takes any entry: those of another cluster may have the same ids.
+    if directory.standing().phase == Phase::Member && replica.is_foreign().await {
+        replica.close().await;
+        return Err(failed(config, &FOREIGN_STORE));
+    }
     store.answers(Some(Arc::clone(replica)));
     if directory.set_aside().is_empty() {
         store.set_damage(None);
@@ -196,26 +211,42 @@ async fn replaced(
     }
 }
 
-/// Sets the store aside if the node has given it up, and lets other nodes know if there is data that was set aside.
-pub(super) async fn report_set_aside(
+/// Sets the store aside if the node has given it up, and lets other nodes know if it has had data.
+pub(super) async fn give_up_store(
     config: &Config,
     store: &ClusterStore,
     directory: &Directory,
 ) -> Result<(), ServeError> {
-    let is_given_up = directory.standing().phase == Phase::New && directory.has_store()?;
-    let (set_aside, data_dir) = (directory.set_aside(), config.data_dir.clone());
-    let damage = blocking(config, move || -> std::io::Result<Option<Condition>> {
-        if is_given_up {
+    if directory.standing().phase == Phase::New && directory.has_store()? {
+        let (set_aside, data_dir) = (directory.set_aside(), config.data_dir.clone());
+        let moving = blocking(config, move || {
             first_release::move_into(&data_dir.join(STORE), &data_dir)?;
-            let folder = set_aside.add()?;
-            tracing::warn!(folder = %folder.display(), "set the store aside; it is kept until this node is a voter again");
-        }
-        let stores = set_aside.stores();
-        let reach = stores.iter().map(|store| mvm_store::reach(store)).max();
-        let data = Data::SetAside;
-        Ok(reach.map(|reach| Condition { data, reach }))
+            set_aside.add()
+        });
+        let folder = moving.await?;
+        tracing::warn!(folder = %folder.display(), "set the store aside; it is kept until this node is a voter again");
+    }
+    let data = match directory.set_aside().is_empty() {
+        true => directory.has_lost_store().then_some(Data::StoreMissing),
+        false => Some(Data::Checking),
+    };
+    store.set_damage(data.map(|data| Condition::new(data, None)));
+    Ok(())
+}
+
+/// Finds out how much of the stores that were set aside can be restored, and lets other nodes know.
+async fn check_set_aside(
+    config: &Config,
+    store: &ClusterStore,
+    directory: &Directory,
+) -> Result<(), ServeError> {
+    let stores = directory.set_aside().stores();
+    let checking = blocking(config, move || {
+        Ok::<_, Infallible>(stores.iter().map(|store| mvm_store::reach(store)).max())
     });
-    store.set_damage(damage.await?);
+    if let Some(reach) = checking.await? {
+        store.set_damage(Some(Condition::new(Data::SetAside, reach)));
+    }
     Ok(())
 }
 
@@ -241,8 +272,7 @@ async fn fetch_database(
         let reach = blocking(config, move || {
             Ok::<_, Infallible>(mvm_store::reach(&options.folder))
         });
-        let (data, reach) = (Data::DatabaseDamaged, reach.await?);
-        store.set_damage(Some(Condition { data, reach }));
+        store.set_damage(Some(Condition::new(Data::DatabaseDamaged, reach.await?)));
     }
     Ok(())
 }
@@ -335,15 +365,17 @@ async fn join_cluster(
     directory: &mut Directory,
     backup: Option<Source>,
 ) -> Result<(), ServeError> {
-    let admitted = join::admission(store, !directory.set_aside().is_empty()).await;
+    let admitted = join::admission(store, directory.had_data()).await;
     let mut standing = admitted.map_err(|peer| other_cluster(config, peer))?;
     if backup.is_some() {
         if standing.phase != Phase::Founding {
+            directory.end_restore();
             return Err(RestoreError::ClusterExists.into());
         }
         standing.phase = Phase::Restoring;
     }
     directory.note(standing)?;
+    directory.end_restore();
     store.stands(directory.standing().clone());
     if let Some(backup) = backup {
         let members = join::founders(store).await;
@@ -373,6 +405,11 @@ async fn become_member(
     if phase == Phase::Restoring {
         // Nobody else has any data, so there is nothing to wait for. Should it fail, the replica stands again by itself.
         replica.campaign().await;
+    }
+    if phase == Phase::Joining {
+        // It may have been off while the others were restored.
+        let checked = join::meet_own_cluster(store).await;
+        checked.map_err(|peer| other_cluster(config, peer))?;
     }
     if phase != Phase::Member {
         become_voter(store, replica).await;

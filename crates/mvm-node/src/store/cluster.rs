@@ -390,7 +390,12 @@ impl ClusterStore {
         if leader == self.node {
             return local.propose(command.clone(), deadline.give_up_at).await;
         }
-        self.forwarder.propose(leader, command, deadline).await
+        match self.forwarder.propose(leader, command, deadline).await {
+            Proposal::Unavailable { cause } => Proposal::Unavailable {
+                cause: cause.of_leader(leader),
+            },
+            proposal => proposal,
+        }
     }
 
     async fn read_from(
@@ -414,6 +419,9 @@ impl ClusterStore {
             .call(leader, protocol::READ, query, give_up_at)
             .await
         {
+            Exchange::Answered(OnWire(Reading::Unavailable { cause })) => Reading::Unavailable {
+                cause: cause.of_leader(leader),
+            },
             Exchange::Answered(OnWire(reading)) => reading,
             Exchange::NotSent { detail } => unreachable(detail),
             Exchange::Lost => unreachable("no answer".into()),
@@ -670,6 +678,9 @@ impl Store for ClusterStore {
                 .call(leader, protocol::BACK_UP, &(), give_up_at)
                 .await
             {
+                Exchange::Answered(BackupMade::Unavailable { cause }) => {
+                    Err(cause.of_leader(leader))
+                }
                 Exchange::Answered(made) => {
                     if let BackupMade::Done { made, is_new: true } = &made {
                         // The client may fetch it from this node next.
@@ -712,17 +723,17 @@ impl Store for ClusterStore {
     }
 
     fn condition(&self) -> Option<Condition> {
-        let damage = *lock(&self.damage);
-        let data = match damage {
-            Some(damage) => damage.data,
-            None if self.standing().phase == Phase::New => Data::Missing,
-            None => Data::Intact,
+        let data = match self.standing().phase {
+            Phase::New => Data::Missing,
+            Phase::Founding | Phase::Restoring | Phase::Joining | Phase::Member => Data::Intact,
         };
-        let in_use = lock(&self.replica)
-            .as_ref()
-            .and_then(|replica| replica.reach());
-        let reach = in_use.max(damage.and_then(|damage| damage.reach));
-        Some(Condition { data, reach })
+        let damage = lock(&self.damage).clone();
+        let mut condition = damage.unwrap_or_else(|| Condition::new(data, None));
+        if let Some(replica) = &*lock(&self.replica) {
+            condition.reach = condition.reach.max(replica.reach());
+            condition.electorates = replica.electorates();
+        }
+        Some(condition)
     }
 }
 
@@ -756,7 +767,7 @@ impl ClusterStore {
             .await
         {
             Exchange::Answered(Ok(index)) => keeps_up(&local, index).await,
-            Exchange::Answered(Err(cause)) => Err(cause),
+            Exchange::Answered(Err(cause)) => Err(cause.of_leader(leader)),
             Exchange::NotSent { detail } => Err(Unavailable::LeaderUnreachable { leader, detail }),
             Exchange::Lost => Err(Unavailable::LeaderUnreachable {
                 leader,

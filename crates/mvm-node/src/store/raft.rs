@@ -186,19 +186,26 @@ impl LocalRaft {
     /// The outcome of a read that failed with `detail`. If SQLite has found damage, the replica ends and another node can answer.
     /// Otherwise damage is still a possible cause, and the databases are compared.
     pub(super) fn failed_read(&self, detail: String) -> Reading {
-        if let Some(damage) = self.replica.damage() {
-            let detail = format!("its database is damaged ({damage})");
-            let cause = Unavailable::Recovering { detail };
+        if let Some(cause) = self.damaged() {
             return Reading::Unavailable { cause };
         }
         self.replica.suspect_damage();
         Reading::Broken { detail }
     }
 
+    fn damaged(&self) -> Option<Unavailable> {
+        let detail = format!("its database is damaged ({})", self.replica.damage()?);
+        Some(Unavailable::Recovering { detail })
+    }
+
     /// Makes a backup on every node if this node leads.
     pub(super) async fn back_up(&self) -> BackupMade {
         match self.lead() {
-            Ok(()) => backups::make(&self.replica, &self.backups).await,
+            Ok(()) => {
+                let made = backups::make(&self.replica, &self.backups).await;
+                self.damaged()
+                    .map_or(made, |cause| BackupMade::Unavailable { cause })
+            }
             Err(cause) => BackupMade::Unavailable { cause },
         }
     }

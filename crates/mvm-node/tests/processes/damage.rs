@@ -42,7 +42,7 @@ fn recover(cluster: &mut Cluster) {
     cluster.start_restored(1, &old[newest - 1]);
     (2..=3).for_each(|node| cluster.start(node));
     (1..=3).for_each(|node| wait_has_all(cluster, node));
-    assert!(!cluster.data_dir(1).join("salvaged.sqlite").exists());
+    assert!(!cluster.data_dir(1).join("salvaged-0.sqlite").exists());
     old.iter().for_each(|old| fs::remove_dir_all(old).unwrap());
 }
 
@@ -103,6 +103,9 @@ fn a_single_node_with_a_damaged_log_changes_nothing_and_is_restored_from_its_dir
         assert!(said.contains("A majority is damaged"), "{said}");
     }
     let old = move_away(&cluster, 1);
+    cluster.start_restored(1, &old.join("store").join(DATABASE));
+    let said = cluster.wait_refused(1);
+    assert!(said.contains("name the data directory"), "{said}");
     cluster.start_restored(1, &old);
     wait_has_all(&cluster, 1);
 }
@@ -155,6 +158,100 @@ fn damage_that_only_a_read_meets_is_repaired() {
 }
 
 #[test]
+fn the_readable_rows_of_the_last_database_are_restored_only_on_request() {
+    let mut cluster = Cluster::formed(1);
+    submit(&cluster);
+    cluster.stop(1);
+    let path = store(&cluster, 1).join(DATABASE);
+    let database = rusqlite::Connection::open(&path).unwrap();
+    let root = "SELECT rootpage FROM sqlite_schema WHERE name = 'attempts'";
+    let root: u32 = database.query_row(root, (), |row| row.get(0)).unwrap();
+    database
+        .execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")
+        .unwrap();
+    drop(database);
+    let file = fs::File::options().write(true).open(&path).unwrap();
+    file.write_all_at(&[0; 4096], u64::from(root - 1) * 4096)
+        .unwrap();
+    fs::remove_file(store(&cluster, 1).join(FIRST_LOG_FILE)).unwrap();
+
+    let old = move_away(&cluster, 1);
+    cluster.start_restored(1, &old);
+    let said = cluster.wait_refused(1);
+    let rows = cluster.data_dir(1).join("partial.sqlite");
+    assert!(said.contains(rows.to_str().unwrap()), "{said}");
+    assert!(
+        said.contains("these tables have lost rows: attempts;"),
+        "{said}"
+    );
+    cluster.start_restored(1, &rows);
+    wait_has_all(&cluster, 1);
+    let job = new_job(cluster.address(1), "http://x/later", "later").unwrap();
+    assert_eq!(job.status, 201, "{}", job.text());
+}
+
+#[test]
+fn nodes_whose_stores_are_gone_found_nothing_and_continue_when_they_are_back() {
+    let mut cluster = Cluster::formed(3);
+    submit(&cluster);
+    let away = |cluster: &Cluster, node: usize| cluster.directory().join(format!("store{node}"));
+    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=3 {
+        fs::rename(store(&cluster, node), away(&cluster, node)).unwrap();
+        cluster.start(node);
+    }
+    wait_not_ready(&cluster, 1, "node 3 has lost its folder `store`");
+    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=3 {
+        fs::rename(away(&cluster, node), store(&cluster, node)).unwrap();
+        cluster.start(node);
+    }
+    (1..=3).for_each(|node| wait_has_all(&cluster, node));
+
+    step("one of them alone rejoins, and then refuses its earlier store");
+    cluster.stop(3);
+    fs::rename(store(&cluster, 3), away(&cluster, 3)).unwrap();
+    cluster.start(3);
+    wait_has_all(&cluster, 3);
+    cluster.stop(3);
+    fs::remove_dir_all(store(&cluster, 3)).unwrap();
+    fs::rename(away(&cluster, 3), store(&cluster, 3)).unwrap();
+    cluster.start(3);
+    let said = cluster.wait_refused(3);
+    assert!(said.contains("belongs to another data directory"), "{said}");
+
+    step("a restore that is interrupted while it waits for the others founds nothing either");
+    (1..=2).for_each(|node| cluster.stop(node));
+    let old = move_away(&cluster, 1);
+    cluster.start_restored(1, &old);
+    wait_not_ready(&cluster, 1, "does not answer");
+    cluster.kill(1);
+    cluster.start(1);
+    let said = cluster.wait_refused(1);
+    assert!(said.contains("a restore into it was interrupted"), "{said}");
+}
+
+#[test]
+fn two_replaced_directories_that_return_are_named() {
+    let mut cluster = Cluster::formed(3);
+    submit(&cluster);
+    let old = [3, 2].map(|node| {
+        cluster.stop(node);
+        let old = move_away(&cluster, node);
+        cluster.start(node);
+        wait_has_all(&cluster, node);
+        (node, old)
+    });
+    (2..=3).for_each(|node| cluster.kill(node));
+    for (node, old) in old {
+        put_back(&cluster, node, old);
+        cluster.start(node);
+    }
+    wait_not_ready(&cluster, 3, "node 2 has a data directory that was replaced");
+    recover(&mut cluster);
+}
+
+#[test]
 fn a_directory_that_returns_rejoins_its_own_cluster_and_no_other() {
     let mut cluster = Cluster::formed(3);
     let node = submit(&cluster).max(2);
@@ -196,4 +293,17 @@ fn a_directory_that_returns_rejoins_its_own_cluster_and_no_other() {
     let said = cluster.wait_refused(node);
     assert!(said.contains("belongs to another cluster"), "{said}");
     assert!(store(&cluster, node).join("log/vote").exists());
+
+    step("the same if the directory had not finished joining");
+    let note = cluster.data_dir(node).join("node.json");
+    let joining = fs::read_to_string(&note)
+        .unwrap()
+        .replace("member", "joining");
+    fs::write(note, joining).unwrap();
+    others().for_each(|other| cluster.kill(other));
+    cluster.start(node);
+    wait_not_ready(&cluster, node, "joining");
+    others().for_each(|other| cluster.start(other));
+    let said = cluster.wait_refused(node);
+    assert!(said.contains("belongs to another cluster"), "{said}");
 }
