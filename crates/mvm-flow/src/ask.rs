@@ -15,7 +15,7 @@ use crate::{
     },
     module::{Description, NotAModule, describe},
     record::{Record, What},
-    records::Records,
+    records::{Found, Records},
 };
 
 /// Why a client does not get what it asks for.
@@ -272,21 +272,30 @@ impl<J: Journal> Engine<J> {
     }
 
     async fn response_at(&self, id: ExecutionId, frame: u64) -> Result<String, Denied> {
-        let mut records = Records::open(self.journal(), id).await?;
+        let mut records = Records::shortened(self.journal(), id).await?;
         let response = loop {
             match records.next().await? {
-                Some((first, _)) if first != frame => {}
+                Some(found) if found.frame != frame => {}
                 found => break found,
             }
         };
         match response {
-            Some((
-                _,
-                Record::Answered {
-                    what: Some(What::Response { text }),
-                    ..
-                },
-            )) => Ok(text),
+            Some(Found {
+                record:
+                    Record::Answered {
+                        what: Some(What::Response { text }),
+                        ..
+                    },
+                whole,
+                ..
+            }) => {
+                if let Some(whole) = whole
+                    && let Some(text) = whole.positions.string.clone()
+                {
+                    return Ok(whole.string(text).await?);
+                }
+                Ok(text)
+            }
             _ => Err(broken(format!(
                 "there is no response at frame {frame} of {id}"
             ))),
@@ -327,9 +336,9 @@ impl<J: Journal> Engine<J> {
     /// Lets an execution that failed or was cancelled go on, from the record that begins at a frame, or from where it went wrong.
     #[boxed]
     pub async fn retry(&self, id: ExecutionId, from: Option<u64>) -> Result<(), Denied> {
-        let mut records = Records::open(self.journal(), id).await?;
+        let mut records = Records::shortened(self.journal(), id).await?;
         let (mut wrong, mut is_record) = (WentWrong::default(), false);
-        while let Some((frame, record)) = records.next().await? {
+        while let Some(Found { frame, record, .. }) = records.next().await? {
             is_record |= from == Some(frame);
             wrong.push(frame, &record);
         }
@@ -341,9 +350,9 @@ impl<J: Journal> Engine<J> {
         // The beginning stays.
         let from = from.max(1);
         let mut received = Vec::new();
-        if wrong.last_message >= Some(from) {
+        if self.journal().restores_messages() && wrong.last_message >= Some(from) {
             let mut records = Records::open(self.journal(), id).await?;
-            while let Some((frame, record)) = records.next().await? {
+            while let Some(Found { frame, record, .. }) = records.next().await? {
                 received.extend(message_of(record).filter(|_| frame >= from));
             }
         }
@@ -355,8 +364,8 @@ impl<J: Journal> Engine<J> {
     pub async fn records(&self, id: ExecutionId) -> Result<Vec<(u64, Record)>, Denied> {
         let mut records = Records::open(self.journal(), id).await?;
         let mut all = Vec::new();
-        while let Some(record) = records.next().await? {
-            all.push(record);
+        while let Some(found) = records.next().await? {
+            all.push((found.frame, found.record));
         }
         Ok(all)
     }

@@ -99,6 +99,11 @@ pub trait Journal: Send + Sync + 'static {
         received: Vec<Message>,
     ) -> impl Future<Output = Result<(), Refused>> + Send;
 
+    /// Whether [`Self::retry`] uses the messages. If not, the engine passes none: they may be as large as the journal.
+    fn restores_messages(&self) -> bool {
+        true
+    }
+
     /// Watches an execution. Nothing is missed that changes after the call.
     fn watch(&self, id: ExecutionId) -> Watch;
 

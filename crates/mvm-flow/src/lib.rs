@@ -23,6 +23,7 @@ mod refusal;
 pub mod replay;
 mod run;
 pub mod secrets;
+mod shorten;
 mod sqlite;
 mod tail;
 

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     abi::{Answer, Command, Line},
     id::{Epoch, ExecutionId, ModuleHash, UnixMillis},
+    shorten::{Json, Shortened},
 };
 
 /// The version of the records written here.
@@ -24,8 +25,8 @@ pub const FORMAT: u32 = 1;
 /// The largest frame. A store may have to put it into one entry of a replicated log, twice encoded.
 pub const FRAME_BYTES_MAX: usize = 48 * 1024;
 
-const BEGINS: u8 = 1;
-const ENDS: u8 = 2;
+pub(crate) const BEGINS: u8 = 1;
+pub(crate) const ENDS: u8 = 2;
 
 /// One thing that happened.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -345,10 +346,21 @@ pub struct Reader {
     frames: u64,
     records: usize,
     /// The first frame of the record that is not finished, and its bytes so far.
-    begun: Option<(u64, Vec<u8>)>,
+    begun: Option<(u64, Json)>,
+    shortens: bool,
+    /// Set if the record that was returned last is shortened.
+    pub(crate) shortened: Option<Shortened>,
 }
 
 impl Reader {
+    /// A reader that keeps only the beginning of the long strings and lists of a large record, and so needs little memory.
+    pub fn shortening() -> Self {
+        Self {
+            shortens: true,
+            ..Self::default()
+        }
+    }
+
     /// The number of the next frame.
     pub const fn frames(&self) -> u64 {
         self.frames
@@ -367,16 +379,21 @@ impl Reader {
             return Err(damaged("its flags are unknown"));
         }
         if flags & BEGINS != 0 {
-            self.begun = Some((number, Vec::new()));
+            self.begun = Some((number, Json::default()));
         }
-        let (_, bytes) = self
+        let (_, json) = self
             .begun
             .as_mut()
             .ok_or_else(|| damaged("its record's first frame is missing"))?;
-        bytes.extend_from_slice(piece);
-        let Some((first, bytes)) = self.begun.take_if(|_| flags & ENDS != 0) else {
+        match self.shortens {
+            true => json.push_shortened(piece),
+            false => json.push_whole(piece),
+        }
+        let Some((first, json)) = self.begun.take_if(|_| flags & ENDS != 0) else {
             return Ok(None);
         };
+        let (bytes, shortened) = json.finish();
+        self.shortened = shortened;
         let record = serde_json::from_slice(&bytes).map_err(|error| BadJournal::Record {
             record: self.records,
             why: error.to_string(),

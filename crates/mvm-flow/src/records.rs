@@ -1,13 +1,16 @@
 //! Reads the journal of an execution record by record, for requests that must not hold all of its 64 MiB.
+//!
+//! A large record can be read twice: first [shortened](crate::shorten), to learn what it is, and then frame by frame.
 
-use std::{sync::Arc, vec};
+use std::{ops::Range, sync::Arc, vec};
 
-use futures_util::{Stream, stream};
+use futures_util::{Stream, TryStreamExt, stream};
 
 use crate::{
     id::ExecutionId,
     journal::{Journal, Refused},
-    record::{Reader, Record},
+    record::{BEGINS, ENDS, Reader, Record},
+    shorten::Shortened,
 };
 
 /// The records of a journal that have not been read yet.
@@ -18,6 +21,23 @@ pub(crate) struct Records<J> {
     count: u64,
     fetched: vec::IntoIter<Vec<u8>>,
     reader: Reader,
+}
+
+/// A record that was read.
+pub(crate) struct Found<J> {
+    /// The frame at which it begins.
+    pub(crate) frame: u64,
+    pub(crate) record: Record,
+    /// Set if `record` is shortened.
+    pub(crate) whole: Option<Whole<J>>,
+}
+
+/// The place of a shortened record's whole JSON.
+pub(crate) struct Whole<J> {
+    journal: Arc<J>,
+    id: ExecutionId,
+    frames: Range<u64>,
+    pub(crate) positions: Shortened,
 }
 
 impl<J: Journal> Records<J> {
@@ -32,22 +52,27 @@ impl<J: Journal> Records<J> {
         })
     }
 
-    /// All records that are left.
-    pub(crate) fn stream(self) -> impl Stream<Item = Result<(u64, Record), Refused>> + Send {
-        stream::try_unfold(self, |mut records| async {
-            Ok(records.next().await?.map(|record| (record, records)))
+    /// The same, with large records shortened.
+    pub(crate) async fn shortened(journal: &Arc<J>, id: ExecutionId) -> Result<Self, Refused> {
+        Ok(Self {
+            reader: Reader::shortening(),
+            ..Self::open(journal, id).await?
         })
     }
 
-    /// The next record, with the frame at which it begins.
-    pub(crate) async fn next(&mut self) -> Result<Option<(u64, Record)>, Refused> {
+    /// All records that are left.
+    pub(crate) fn stream(self) -> impl Stream<Item = Result<Found<J>, Refused>> + Send {
+        stream::try_unfold(self, |mut records| async {
+            Ok(records.next().await?.map(|found| (found, records)))
+        })
+    }
+
+    /// The next record.
+    pub(crate) async fn next(&mut self) -> Result<Option<Found<J>>, Refused> {
         loop {
-            for frame in &mut self.fetched {
-                let record = self.reader.push(&frame).map_err(|error| Refused::Broken {
-                    why: error.to_string(),
-                })?;
-                if record.is_some() {
-                    return Ok(record);
+            while let Some(frame) = self.fetched.next() {
+                if let Some((frame, record)) = self.reader.push(&frame).map_err(broken)? {
+                    return Ok(Some(self.found(frame, record)));
                 }
             }
             if self.reader.frames() >= self.count {
@@ -58,6 +83,102 @@ impl<J: Journal> Records<J> {
                 return Ok(None);
             }
             self.fetched = frames.into_iter();
+        }
+    }
+
+    fn found(&mut self, frame: u64, record: Record) -> Found<J> {
+        let whole = self.reader.shortened.take().map(|positions| Whole {
+            journal: Arc::clone(&self.journal),
+            id: self.id,
+            frames: frame..self.reader.frames(),
+            positions,
+        });
+        Found {
+            frame,
+            record,
+            whole,
+        }
+    }
+}
+
+impl<J: Journal> Whole<J> {
+    /// Reads a range of the JSON in pieces. Fails if a retry has removed the record, or put one of another size in its place.
+    pub(crate) fn read(
+        self,
+        range: Range<usize>,
+    ) -> impl Stream<Item = Result<Vec<u8>, Refused>> + Send {
+        let start = (self.frames.start, 0, range, self);
+        stream::try_unfold(start, |(mut next, mut position, range, whole)| async move {
+            let Range { start, end } = whole.frames;
+            if next == end {
+                return Ok(None);
+            }
+            let changed = || broken(format!("the journal of {} changed meanwhile", whole.id));
+            let frames = whole.journal.frames(whole.id, next).await?;
+            if frames.is_empty() {
+                return Err(changed());
+            }
+            let mut wanted = Vec::new();
+            for (number, frame) in (next..end).zip(frames) {
+                next = number + 1;
+                let flags = u8::from(number == start) * BEGINS + u8::from(next == end) * ENDS;
+                let piece = frame.strip_prefix(&[flags]).ok_or_else(changed)?;
+                let within = |bound: usize| bound.saturating_sub(position).min(piece.len());
+                wanted.extend_from_slice(&piece[within(range.start)..within(range.end)]);
+                position += piece.len();
+            }
+            if next == end && position != whole.positions.bytes {
+                return Err(changed());
+            }
+            Ok(Some((wanted, (next, position, range, whole))))
+        })
+    }
+
+    /// Reads and decodes the contents of the string at this range.
+    pub(crate) async fn string(self, range: Range<usize>) -> Result<String, Refused> {
+        let (mut string, mut rest) = (String::with_capacity(range.len()), Vec::new());
+        let mut pieces = Box::pin(self.read(range));
+        while let Some(piece) = pieces.try_next().await? {
+            rest.extend(piece);
+            string += &take_chars(&mut rest)?;
+        }
+        match rest.is_empty() {
+            true => Ok(string),
+            false => Err(broken("a string of the journal ends within a character")),
+        }
+    }
+}
+
+/// Decodes a piece of a JSON string, and leaves the bytes of an incomplete last character, which are five at most.
+fn take_chars(json: &mut Vec<u8>) -> Result<String, Refused> {
+    for end in (json.len().saturating_sub(5)..=json.len()).rev() {
+        if let Ok(chars) = serde_json::from_slice(&[b"\"", &json[..end], b"\""].concat()) {
+            json.drain(..end);
+            return Ok(chars);
+        }
+    }
+    Err(broken("a string of the journal is not valid JSON"))
+}
+
+fn broken(why: impl std::fmt::Display) -> Refused {
+    Refused::Broken {
+        why: why.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_is_decoded_wherever_its_pieces_end() {
+        let json = "a\\\"\\\\\\u0001\u{1f600}\\n".as_bytes();
+        for end in 0..=json.len() {
+            let mut rest = json[..end].to_vec();
+            let first = take_chars(&mut rest).unwrap();
+            rest.extend(&json[end..]);
+            let second = take_chars(&mut rest).unwrap();
+            assert_eq!(first + &second, "a\"\\\u{1}\u{1f600}\n");
         }
     }
 }

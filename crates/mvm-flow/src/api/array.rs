@@ -7,7 +7,10 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{
+    Stream, StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use serde::Serialize;
 
 use super::error::ApiError;
@@ -20,13 +23,42 @@ const PIECE_BYTES: usize = 1024 * 1024;
 /// several times in a row.
 const PAUSE: Duration = Duration::from_millis(1);
 
+/// An item of an array.
+pub(super) enum Item<T> {
+    Value(T),
+    /// The JSON of a large item, in pieces.
+    Pieces(Pieces),
+}
+
+type Pieces = BoxStream<'static, Result<Vec<u8>, Refused>>;
+
+impl<T> Item<T> {
+    /// The item whose JSON is `head`, all pieces of `middle`, and `tail`.
+    pub(super) fn joined(
+        head: String,
+        middle: impl Stream<Item = Result<Vec<u8>, Refused>> + Send + 'static,
+        tail: &str,
+    ) -> Self {
+        let [head, tail] = [head, tail.to_owned()].map(|end| stream::iter([Ok(end.into_bytes())]));
+        Self::Pieces(head.chain(middle).chain(tail).boxed())
+    }
+}
+
 /// Answers with an array of all items. An error within the first piece is answered as such; a later one ends the connection
 /// before the body ends.
-pub(super) async fn respond<T: Serialize + Send>(
+pub(super) async fn respond<T: Serialize + Send + 'static>(
     items: impl Stream<Item = Result<T, Refused>> + Send + 'static,
+) -> Result<Response, ApiError> {
+    respond_items(items.map_ok(Item::Value)).await
+}
+
+/// The same, where items may come in pieces.
+pub(super) async fn respond_items<T: Serialize + Send>(
+    items: impl Stream<Item = Result<Item<T>, Refused>> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let mut array = Array {
         items: Box::pin(items),
+        rest: None,
         is_begun: false,
         is_complete: false,
     };
@@ -50,17 +82,26 @@ pub(super) async fn respond<T: Serialize + Send>(
 
 struct Array<S> {
     items: S,
+    /// The rest of an item that comes in pieces.
+    rest: Option<Pieces>,
     is_begun: bool,
     is_complete: bool,
 }
 
-impl<T: Serialize, S: Stream<Item = Result<T, Refused>> + Unpin> Array<S> {
+impl<T: Serialize, S: Stream<Item = Result<Item<T>, Refused>> + Unpin> Array<S> {
     async fn piece(&mut self) -> Result<Vec<u8>, Refused> {
         let mut piece = Vec::new();
         if !self.is_begun {
             piece.push(b'[');
         }
         while piece.len() < PIECE_BYTES {
+            if let Some(rest) = &mut self.rest {
+                match rest.try_next().await? {
+                    Some(bytes) => piece.extend(bytes),
+                    None => self.rest = None,
+                }
+                continue;
+            }
             let Some(item) = self.items.next().await.transpose()? else {
                 piece.push(b']');
                 self.is_complete = true;
@@ -69,9 +110,14 @@ impl<T: Serialize, S: Stream<Item = Result<T, Refused>> + Unpin> Array<S> {
             if std::mem::replace(&mut self.is_begun, true) {
                 piece.push(b',');
             }
-            serde_json::to_writer(&mut piece, &item).map_err(|error| Refused::Broken {
-                why: error.to_string(),
-            })?;
+            match item {
+                Item::Pieces(pieces) => self.rest = Some(pieces),
+                Item::Value(value) => {
+                    serde_json::to_writer(&mut piece, &value).map_err(|error| Refused::Broken {
+                        why: error.to_string(),
+                    })?;
+                }
+            }
         }
         Ok(piece)
     }

@@ -53,17 +53,22 @@ pub(super) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, ApiError>
 
 /// Counts the brackets, braces, commas and colons outside of strings.
 fn punctuation(json: &str) -> usize {
-    let (mut count, mut in_string) = (0, false);
-    let mut bytes = json.bytes();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => in_string = !in_string,
-            b'\\' => drop(bytes.next()),
-            b'[' | b']' | b'{' | b'}' | b',' | b':' if !in_string => count += 1,
-            _ => {}
+    let is_punctuation = |byte: &u8| matches!(byte, b'[' | b']' | b'{' | b'}' | b',' | b':');
+    outside_strings(json).filter(is_punctuation).count()
+}
+
+/// The bytes of JSON without its strings.
+pub(super) fn outside_strings(json: &str) -> impl Iterator<Item = u8> {
+    let (mut in_string, mut is_escaped) = (false, false);
+    json.bytes().filter(move |byte| {
+        match (std::mem::take(&mut is_escaped), byte) {
+            (true, _) => {}
+            (false, b'"') => in_string = !in_string,
+            (false, b'\\') => is_escaped = true,
+            (false, _) => return !in_string,
         }
-    }
-    count
+        false
+    })
 }
 
 /// The same, where no body, or `null`, means the default.

@@ -1,6 +1,6 @@
 //! Our own routes: what executions there are, what they did, and what they are told to do.
 
-use std::{future::ready, sync::Arc};
+use std::{convert::Infallible, future::ready, iter, sync::Arc};
 
 use axum::{
     Json,
@@ -12,18 +12,24 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
-use super::{array, body, error::ApiError, named::Named};
+use super::{
+    array::{self, Item},
+    body,
+    error::ApiError,
+    named::Named,
+};
 use crate::{
     ask::Started,
     engine::Engine,
     id::{ExecutionId, ModuleHash, UnixMillis},
     journal::{self, INPUT_BYTES_MAX, Journal, Module, Refused, Shown},
     record::{Record, What},
-    records::Records,
+    records::{Found, Records},
 };
 
 /// Executions of one page.
@@ -31,6 +37,10 @@ const PAGE_MAX: usize = 500;
 const PAGE: usize = 50;
 /// Executions that are read from the store at a time. Each may have an input of 64 KiB.
 const BATCH_MAX: usize = 100;
+/// A large response that is not JSON is escaped in pieces of this size.
+const ESCAPED_BYTES: usize = 64 * 1024;
+/// The deepest nesting that `serde_json` parses. A deeper response is passed on as a string, whatever its size.
+const DEPTH_MAX: usize = 127;
 
 type App<J> = State<Arc<Engine<J>>>;
 
@@ -168,9 +178,25 @@ pub(super) async fn journal<J: Journal>(
     State(engine): App<J>,
     Named(id): Named,
 ) -> Result<Response, ApiError> {
-    let records = Records::open(engine.journal(), id).await?.stream();
-    let entry = |(frame, record)| Entry { frame, record };
-    array::respond(records.map_ok(entry)).await
+    let records = Records::shortened(engine.journal(), id).await?.stream();
+    array::respond_items(records.map_ok(entry)).await
+}
+
+fn entry<J: Journal>(found: Found<J>) -> Item<Entry> {
+    let Found {
+        frame,
+        record,
+        whole,
+    } = found;
+    let Some(whole) = whole else {
+        return Item::Value(Entry { frame, record });
+    };
+    let after_brace = 1..whole.positions.bytes;
+    Item::joined(
+        format!(r#"{{"frame":{frame},"#),
+        whole.read(after_brace),
+        "",
+    )
 }
 
 /// A line that a workflow logged.
@@ -188,16 +214,27 @@ pub(super) async fn logs<J: Journal>(
     State(engine): App<J>,
     Named(id): Named,
 ) -> Result<Response, ApiError> {
-    let records = Records::open(engine.journal(), id).await?.stream();
-    let line = |(_, record)| match record {
-        Record::Answered {
-            what: Some(What::Log { level, text }),
-            at,
-            ..
-        } => Some(LogLine { at, level, text }),
-        _ => None,
+    let records = Records::shortened(engine.journal(), id).await?.stream();
+    array::respond_items(records.try_filter_map(|found| ready(Ok(log_line(found))))).await
+}
+
+fn log_line<J: Journal>(found: Found<J>) -> Option<Item<LogLine>> {
+    let Record::Answered {
+        what: Some(What::Log { level, text }),
+        at,
+        ..
+    } = found.record
+    else {
+        return None;
     };
-    array::respond(records.try_filter_map(move |record| ready(Ok(line(record))))).await
+    if let Some(whole) = found.whole
+        && let Some(text) = whole.positions.string.clone()
+    {
+        let (at, level) = (at.0, Value::String(level));
+        let head = format!(r#"{{"at":{at},"level":{level},"text":""#);
+        return Some(Item::joined(head, whole.read(text), r#""}"#));
+    }
+    Some(Item::Value(LogLine { at, level, text }))
 }
 
 /// What a workflow responded with.
@@ -209,31 +246,63 @@ pub struct ResponseReply {
     pub response: Value,
 }
 
-/// A [`ResponseReply`] whose response is not parsed.
-#[derive(Serialize)]
-struct RawResponseReply<'a> {
-    id: ExecutionId,
-    response: &'a RawValue,
-}
-
 /// Waits for the response. The same as the answer of the public interface to a start.
 pub(super) async fn response<J: Journal>(
     State(engine): App<J>,
     Named(id): Named,
 ) -> Result<Response, ApiError> {
     let response = match engine.response(id).await? {
-        // Parsed, it could take a hundred times its size.
         Started::Response(text) if text.len() > INPUT_BYTES_MAX => {
-            match serde_json::from_str(&text) {
-                Ok(response) => return Ok(Json(RawResponseReply { id, response }).into_response()),
-                Err(_) => Value::String(text),
-            }
+            return Ok(large_response(id, text));
         }
         Started::Response(text) => serde_json::from_str(&text).unwrap_or(Value::String(text)),
         Started::Silent => Value::Null,
         Started::Ended { reason } => return Err(ApiError::new(StatusCode::CONFLICT, reason)),
     };
     Ok(Json(ResponseReply { id, response }).into_response())
+}
+
+/// Writes a [`ResponseReply`] without a copy of the response. Parsed, the response could take a hundred times its size.
+fn large_response(id: ExecutionId, text: String) -> Response {
+    let head = Bytes::from(format!(r#"{{"id":"{id}","response":"#));
+    let tail = Bytes::from_static(b"}");
+    let json = [(header::CONTENT_TYPE, "application/json")];
+    if is_too_deep(&text) || serde_json::from_str::<&RawValue>(&text).is_err() {
+        let quote = Bytes::from_static(b"\"");
+        let pieces = [head, quote.clone()].into_iter().chain(escaped(text));
+        let pieces = pieces.chain([quote, tail]).map(Ok::<_, Infallible>);
+        return (json, Body::from_stream(stream::iter(pieces))).into_response();
+    }
+    let text = Bytes::from(text);
+    let pieces = [head, text.slice_ref(text.trim_ascii()), tail];
+    let length: usize = pieces.iter().map(Bytes::len).sum();
+    let body = Body::from_stream(stream::iter(pieces.map(Ok::<_, Infallible>)));
+    (json, [(header::CONTENT_LENGTH, length)], body).into_response()
+}
+
+/// Checking raw JSON takes a byte for each level of nesting, which could double the memory for a response.
+fn is_too_deep(json: &str) -> bool {
+    let mut depth = 0_usize;
+    body::outside_strings(json).any(|byte| {
+        match byte {
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > DEPTH_MAX
+    })
+}
+
+/// The contents of a JSON string, in pieces.
+fn escaped(text: String) -> impl Iterator<Item = Bytes> {
+    let mut start = 0;
+    iter::from_fn(move || {
+        let rest = &text[start..];
+        let end = (1..=rest.len().min(ESCAPED_BYTES)).rfind(|end| rest.is_char_boundary(*end))?;
+        start += end;
+        let quoted = Bytes::from(Value::from(&rest[..end]).to_string());
+        Some(quoted.slice(1..quoted.len() - 1))
+    })
 }
 
 /// Why to cancel.
@@ -289,4 +358,25 @@ pub(super) async fn retry<J: Journal>(
     let retry: Retry = body::json_or_default(body).await?;
     engine.retry(id, retry.from).await?;
     Ok(Json(engine.journal().show_changed(id).await?))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::to_bytes;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_response_is_written_as_a_small_one_is() {
+        let text = "\u{20ac}\"\n".repeat(ESCAPED_BYTES);
+        let json = format!(" {}\n", Value::from(text.as_str()));
+        let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+        let id = ExecutionId::random();
+        for given in [json, text, nested(DEPTH_MAX), nested(DEPTH_MAX + 1)] {
+            let response = serde_json::from_str(&given).unwrap_or(Value::from(given.as_str()));
+            let expected = serde_json::to_vec(&ResponseReply { id, response }).unwrap();
+            let body = to_bytes(large_response(id, given).into_body(), usize::MAX);
+            assert!(body.await.unwrap() == expected);
+        }
+    }
 }

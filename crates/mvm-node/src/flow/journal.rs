@@ -436,6 +436,10 @@ impl<S: Store> Journal for FlowJournal<S> {
         }
     }
 
+    fn restores_messages(&self) -> bool {
+        false
+    }
+
     fn watch(&self, id: ExecutionId) -> Watch {
         self.hub.watch(id)
     }

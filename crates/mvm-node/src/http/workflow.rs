@@ -29,7 +29,7 @@ const RECORDS_SHOWN: usize = 500;
 const READS_MAX: usize = 16;
 /// The latest lines of the log are shown, up to this size as HTML.
 const LOG_BYTES_SHOWN: usize = 4 * 1024 * 1024;
-/// A line of the log is cut after so many characters.
+/// A line of the log is cut after so many characters. [`Reader::shortening`] keeps only one more.
 const LINE_CHARS_SHOWN: usize = 64 * 1024;
 /// A text is cut after so many characters.
 const CHARS_SHOWN: usize = 400;
@@ -72,7 +72,7 @@ async fn ask<S: Store>(app: &App<S>, query: Query) -> Result<Answer, Problem> {
 
 /// What the journal says, or why nobody understands it.
 async fn journal<S: Store>(app: &App<S>, job: &JobId) -> Result<Result<Rows, String>, Problem> {
-    let (mut reader, mut rows) = (Reader::default(), Rows::default());
+    let (mut reader, mut rows) = (Reader::shortening(), Rows::default());
     for _ in 0..READS_MAX {
         let query = Query::Frames {
             job: job.clone(),

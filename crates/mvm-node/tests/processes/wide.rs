@@ -1,7 +1,9 @@
-//! No request takes more than 64 MiB or costs the leadership, even if payloads have the shape that is largest when parsed.
+//! No request takes more than 64 MiB or costs the leadership, even if payloads and records have the shape that is largest when parsed.
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
+use mvm_flow::{abi::TEXT_BYTES_MAX, record::FRAME_BYTES_MAX};
+use mvm_queue::{Change, FencingToken, JobId};
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
@@ -162,6 +164,74 @@ fn wide_workflows_are_listed_in_little_memory() {
     assert_eq!(refused.status, 413);
 }
 
+#[test]
+fn the_largest_records_are_read_in_little_memory() {
+    let nodes = Nodes::start();
+    let text = format!("\\n{}", "x".repeat(TEXT_BYTES_MAX - 100));
+    let line = format!(r#""level":"info","text":"{text}""#);
+    // Parsed, each of these types takes 20 times its size.
+    let types = r#""a","#.repeat(1_500_000);
+    let records = [
+        answered(&format!(r#""command":"log",{line}"#), r#""Unit""#),
+        answered(
+            &format!(r#""command":"receive","types":[{types}"a"],"timeout_ms":1"#),
+            r#""Timeout""#,
+        ),
+    ];
+    let id = nodes.failed_workflow(&records, None);
+
+    let journal = nodes.measure_workflow("GET", &format!("{id}/journal"), "");
+    let second = 1 + records[0].len().div_ceil(FRAME_BYTES_MAX - 1);
+    let entries = [(0, BEGAN), (1, &records[0]), (second, &records[1])];
+    let entries = entries.map(|(frame, record)| format!(r#"{{"frame":{frame},{}"#, &record[1..]));
+    assert!(journal == format!("[{}]", entries.join(",")));
+    let logs = nodes.measure_workflow("GET", &format!("{id}/logs"), "");
+    assert!(logs == format!(r#"[{{"at":1,{line}}}]"#));
+    nodes.measure_workflow("POST", &format!("{id}/retry"), "{}");
+}
+
+#[test]
+fn the_page_of_a_workflow_with_a_wide_record_takes_little_memory() {
+    let nodes = Nodes::start();
+    let types = r#""a","#.repeat(2_500_000);
+    let what = format!(r#""command":"receive","types":[{types}"a"],"timeout_ms":1"#);
+    let id = nodes.failed_workflow(&[answered(&what, r#""Timeout""#)], None);
+    let (address, path) = (nodes.address(nodes.leader), format!("/workflows/{id}"));
+    let page = nodes.measure(&path, || send(address, "GET", &path, "").text());
+    assert!(page.contains("receive a or a"), "{page}");
+}
+
+#[test]
+fn the_largest_response_is_read_in_little_memory() {
+    let nodes = Nodes::start();
+    let text = "x".repeat(TEXT_BYTES_MAX - 100);
+    let what = format!(r#""command":"response","text":"\"{text}\"""#);
+    let id = nodes.failed_workflow(&[answered(&what, r#"{"ResponseSent":true}"#)], Some(1));
+    let response = nodes.measure_workflow("GET", &format!("{id}/response"), "");
+    assert!(response == format!(r#"{{"id":"{id}","response":"{text}"}}"#));
+}
+
+#[test]
+fn a_retry_forgets_a_journal_of_messages_in_little_memory() {
+    let nodes = Nodes::start();
+    let data = "1".repeat(48_900);
+    let received = |number| {
+        let what = r#""command":"receive","types":["a"],"timeout_ms":null"#;
+        let answer = format!(r#"{{"Message":["a","{data}"]}},"message":{number}"#);
+        answered(what, &answer)
+    };
+    let records: Vec<String> = (1..=1_366).map(received).collect();
+    let id = nodes.failed_workflow(&records, None);
+    let shown = nodes.measure_workflow("POST", &format!("{id}/retry"), r#"{"from":1}"#);
+    assert!(shown.contains(r#""frames":1,"#), "{shown}");
+}
+
+const BEGAN: &str = r#"{"record":"began","format":1,"module":"compat","version":"1","hash":"00","workflow":"echo"}"#;
+
+fn answered(what: &str, answer: &str) -> String {
+    format!(r#"{{"record":"answered","digest":"0","what":{{{what}}},"answer":{answer},"at":1}}"#)
+}
+
 struct Nodes {
     cluster: Cluster,
     leader: usize,
@@ -188,6 +258,76 @@ impl Nodes {
 
     fn address(&self, id: usize) -> SocketAddr {
         self.cluster.address(id)
+    }
+
+    /// Writes a journal as the workflow's node would, and returns the workflow's id. No node runs the workflow.
+    fn failed_workflow(&self, records: &[String], response: Option<u64>) -> String {
+        deploy(&self.cluster, self.leader, "compat");
+        let post = |path: &str, body: &str| send(self.address(self.leader), "POST", path, body);
+        let job = r#"{"kind":"flow","labels":["absent"],"payload":{"module":"compat","workflow":"echo"}}"#;
+        let job = post("/api/v1/jobs", job).json();
+        let id = job["id"].as_str().unwrap();
+        let offer = r#"{"worker":"w","kinds":["flow"],"labels":["absent"],"start":true}"#;
+        post("/api/v1/claims", offer);
+
+        let mut appends = Vec::new();
+        for record in [BEGAN]
+            .into_iter()
+            .chain(records.iter().map(String::as_str))
+        {
+            let pieces = record.as_bytes().chunks(FRAME_BYTES_MAX - 1);
+            let count = pieces.len();
+            for (index, piece) in pieces.enumerate() {
+                let flags = u8::from(index == 0) + 2 * u8::from(index + 1 == count);
+                let first = appends.len() as u64;
+                appends.push(Change::Append {
+                    job: JobId(id.into()),
+                    token: FencingToken(1),
+                    first,
+                    frames: vec![[&[flags], piece].concat()],
+                    consumed: Vec::new(),
+                    response: response.filter(|frame| *frame == first),
+                });
+            }
+        }
+        let headers = [
+            ("content-type", "application/json"),
+            ("x-mvm-secret", "store-secret-for-tests"),
+            ("x-mvm-deadline-ms", "2500"),
+        ];
+        for (number, changes) in appends.chunks(8).enumerate() {
+            let change = Change::All {
+                changes: changes.to_vec(),
+            };
+            let command = json!({ "request": number.to_string(), "at": 1, "change": change });
+            let body = json!({ "version": 5, "body": [{ "command": command }] }).to_string();
+            let propose = request("POST", "/internal/v1/propose", &headers, body.as_bytes());
+            wait("the frames are appended", || {
+                let answer = exchange(self.cluster.raft(self.leader), &propose);
+                let answer = answer.unwrap().text();
+                let is_done = answer.matches("appended").count() == changes.len();
+                is_done.then_some(()).ok_or(answer)
+            });
+        }
+        let failed = r#"{"token":1,"report":{"report":"failed","error":"e","permanent":true}}"#;
+        post(&format!("/api/v1/jobs/{id}/finish"), failed);
+        // Replication must not count as the memory of a request.
+        let address = self.cluster.workflows(self.follower);
+        send(
+            address,
+            "GET",
+            &format!("/api/v1/workflows/{id}?until=ended"),
+            "",
+        );
+        id.to_owned()
+    }
+
+    /// Measures a request to the follower for a path below `/api/v1/workflows/`.
+    #[track_caller]
+    fn measure_workflow(&self, method: &str, path: &str, body: &str) -> String {
+        let address = self.cluster.workflows(self.follower);
+        let path = format!("/api/v1/workflows/{path}");
+        self.measure(&path, || send(address, method, &path, body).text())
     }
 
     /// Checks the peak memory of the leader and the follower during `requests`, and that the term stays.
