@@ -158,18 +158,23 @@ pub(crate) async fn earlier_release(config: &Config, tls: Option<Arc<ClientTls>>
     asking.join_all().await.into_iter().flatten().min()
 }
 
-/// Looks for another node that belongs to another cluster than this node's data. Who does not answer at once is
-/// taken to belong to the same.
+/// Looks for other nodes that belong to another cluster than this node's data, and returns one if they leave this node's cluster no
+/// majority. A node that does not answer at once is taken to belong to the same.
+///
+/// Fewer are no reason to stop, since no message passes between the directories of two clusters. Those of the first release are not
+/// told apart in this way, so there one is enough.
 pub(crate) async fn stranger(store: &Arc<ClusterStore>) -> Option<u64> {
-    let own = store.standing().cluster?;
-    let heard = ask_all(store).await;
-    heard
-        .into_iter()
-        .find(|(_, _, standing)| {
-            let theirs = standing.as_ref().and_then(cluster_of);
-            theirs.is_some_and(|theirs| theirs != own)
-        })
-        .map(|(peer, ..)| peer)
+    let own = store.standing();
+    let name = own.cluster?;
+    let answers = introductions(store).await;
+    let size = answers.len() + 1;
+    let mut strangers = Vec::new();
+    for (peer, answer) in answers {
+        let theirs = answer.ok().and_then(|answer| cluster_of(&answer.standing));
+        strangers.extend(theirs.is_some_and(|theirs| theirs != name).then_some(peer));
+    }
+    let are_too_many = 2 * strangers.len() >= size || own.incarnation == 0;
+    strangers.first().copied().filter(|_| are_too_many)
 }
 
 /// Waits until another node of this node's cluster answers. The error is a node of another cluster.

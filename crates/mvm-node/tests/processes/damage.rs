@@ -306,4 +306,5 @@ fn a_directory_that_returns_rejoins_its_own_cluster_and_no_other() {
     others().for_each(|other| cluster.start(other));
     let said = cluster.wait_refused(node);
     assert!(said.contains("belongs to another cluster"), "{said}");
+    others().for_each(|other| cluster.wait_ready(other));
 }
