@@ -112,16 +112,13 @@ async fn run(
     let mut source = file.map(Source::backup).transpose()?;
     let _lock = prepare_data_directory(&config.data_dir)?;
     let mut directory = Directory::open(&config.data_dir, config.node_id)?;
-    match backup {
-        Some(backup) => {
-            restore::check_target(&directory, &config.data_dir)?;
-            directory.begin_restore()?;
-            if source.is_none() {
-                let salvaged = Source::salvage(backup, &config.data_dir);
-                source = Some(salvaged.inspect_err(|_refused| directory.end_restore())?);
-            }
+    if let Some(backup) = backup {
+        restore::check_target(&directory, &config.data_dir)?;
+        directory.begin_restore()?;
+        if source.is_none() {
+            let salvaged = Source::salvage(backup, &config.data_dir);
+            source = Some(salvaged.inspect_err(|_refused| directory.end_restore())?);
         }
-        None => directory.check_no_restore()?,
     }
     let doors = Doors::open(&config)?;
     let Ports {

@@ -214,13 +214,13 @@ impl Directory {
 
     /// Takes that note back: the restore was refused, or the phase stands for it.
     pub(crate) fn end_restore(&self) {
-        // It only matters in a new directory, and the error that it causes there says what to do.
+        // Most often there is none.
         let _ = fs::remove_file(self.path.join(RESTORING));
     }
 
-    /// Refuses to start without a backup where a restore has begun: the node would found an empty cluster.
+    /// Refuses to found an empty cluster where a restore has begun.
     pub(crate) fn check_no_restore(&self) -> Result<(), DirectoryError> {
-        match self.standing.phase == Phase::New && self.path.join(RESTORING).exists() {
+        match self.path.join(RESTORING).exists() {
             true => Err(DirectoryError::HalfRestored {
                 path: self.path.clone(),
             }),

@@ -161,7 +161,7 @@ pub(crate) async fn earlier_release(config: &Config, tls: Option<Arc<ClientTls>>
 /// Looks for other nodes that belong to another cluster than this node's data, and returns one if they leave this node's cluster no
 /// majority. A node that does not answer at once is taken to belong to the same.
 ///
-/// Fewer are no reason to stop, since no message passes between the directories of two clusters. Those of the first release are not
+/// Fewer are no reason to stop, since no entry or vote passes between the directories of two clusters. Those of the first release are not
 /// told apart in this way, so there one is enough.
 pub(crate) async fn stranger(store: &Arc<ClusterStore>) -> Option<u64> {
     let own = store.standing();
@@ -175,6 +175,15 @@ pub(crate) async fn stranger(store: &Arc<ClusterStore>) -> Option<u64> {
     }
     let are_too_many = 2 * strangers.len() >= size || own.incarnation == 0;
     strangers.first().copied().filter(|_| are_too_many)
+}
+
+/// The other nodes that answer now and take part in this node's cluster.
+pub(crate) async fn own_cluster(store: &Arc<ClusterStore>) -> Vec<u64> {
+    let own = store.standing().cluster;
+    let is_own = |standing: &Standing| standing.phase != Phase::New && standing.cluster == own;
+    let mut answers = introductions(store).await;
+    answers.retain(|(_, answer)| answer.as_ref().is_ok_and(|it| is_own(&it.standing)));
+    answers.into_iter().map(|(peer, _)| peer).collect()
 }
 
 /// Waits until another node of this node's cluster answers. The error is a node of another cluster.

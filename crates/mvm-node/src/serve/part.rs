@@ -253,11 +253,16 @@ async fn check_set_aside(
 /// Tries once to get the database from another node.
 async fn fetch_database(
     config: &Config,
-    store: &ClusterStore,
+    store: &Arc<ClusterStore>,
     directory: &Directory,
     options: Options,
 ) -> Result<(), ServeError> {
-    let Err(reason) = mvm_store::rebuild(&options, &store.wire(), &store.others()).await else {
+    let others = join::own_cluster(store).await;
+    let fetched = match others.is_empty() {
+        true => Err("no other node of this cluster answers".to_owned()),
+        false => mvm_store::rebuild(&options, &store.wire(), &others).await,
+    };
+    let Err(reason) = fetched else {
         return Ok(());
     };
     tracing::warn!(
@@ -373,6 +378,8 @@ async fn join_cluster(
             return Err(RestoreError::ClusterExists.into());
         }
         standing.phase = Phase::Restoring;
+    } else if standing.phase == Phase::Founding {
+        directory.check_no_restore()?;
     }
     directory.note(standing)?;
     directory.end_restore();

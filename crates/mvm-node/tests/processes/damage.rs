@@ -26,6 +26,15 @@ fn put_back(cluster: &Cluster, node: usize, old: PathBuf) {
     fs::rename(old, cluster.data_dir(node)).unwrap();
 }
 
+#[track_caller]
+fn wait_serves_locally(cluster: &Cluster, node: usize) {
+    wait("the node has opened its store", || {
+        let ready = get(cluster.address(node), "/ready?consistency=local");
+        let status = ready.map_err(|error| error.to_string())?.status;
+        (status == 200).then_some(()).ok_or(status.to_string())
+    });
+}
+
 fn cluster_name(cluster: &Cluster, node: usize) -> serde_json::Value {
     let note = fs::read(cluster.data_dir(node).join("node.json")).unwrap();
     serde_json::from_slice::<serde_json::Value>(&note).unwrap()["cluster"].clone()
@@ -226,9 +235,30 @@ fn nodes_whose_stores_are_gone_found_nothing_and_continue_when_they_are_back() {
     cluster.start_restored(1, &old);
     wait_not_ready(&cluster, 1, "does not answer");
     cluster.kill(1);
-    cluster.start(1);
+    (2..=3).for_each(|node| cluster.wipe(node));
+    (1..=3).for_each(|node| cluster.start(node));
     let said = cluster.wait_refused(1);
     assert!(said.contains("a restore into it was interrupted"), "{said}");
+}
+
+#[test]
+fn a_database_is_not_fetched_from_another_cluster() {
+    let mut cluster = Cluster::formed(3);
+    (1..=3).for_each(|node| cluster.stop(node));
+    let forgotten = move_away(&cluster, 1);
+    (2..=3).for_each(|node| cluster.wipe(node));
+    (1..=3).for_each(|node| cluster.start(node));
+    submit(&cluster);
+    (1..=3).for_each(|node| wait_has_all(&cluster, node));
+    (1..=3).for_each(|node| cluster.stop(node));
+    put_back(&cluster, 1, forgotten);
+    fs::write(store(&cluster, 2).join(format!("{DATABASE}-damaged")), "").unwrap();
+    for node in [1, 3] {
+        cluster.start(node);
+        wait_serves_locally(&cluster, node);
+    }
+    cluster.start(2);
+    wait_has_all(&cluster, 2);
 }
 
 #[test]
@@ -284,11 +314,7 @@ fn a_directory_that_returns_rejoins_its_own_cluster_and_no_other() {
     put_back(&cluster, node, old);
     others().for_each(|other| cluster.pause(other));
     cluster.start(node);
-    wait("the node has opened its store", || {
-        let ready = get(cluster.address(node), "/ready?consistency=local");
-        let status = ready.map_err(|error| error.to_string())?.status;
-        (status == 200).then_some(()).ok_or(status.to_string())
-    });
+    wait_serves_locally(&cluster, node);
     others().for_each(|other| cluster.resume(other));
     let said = cluster.wait_refused(node);
     assert!(said.contains("belongs to another cluster"), "{said}");

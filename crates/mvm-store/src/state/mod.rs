@@ -188,20 +188,18 @@ impl State {
         lock(&self.uncompared).clear();
     }
 
-    /// Removes the backups since the last comparison, since the database differs. The other nodes have their own.
+    /// Renames the backups since the last comparison to `NAME.differs`, since the database differs. They are not deleted: where no
+    /// majority agrees, they may be the right ones.
     pub(crate) fn distrust_backups(&self) {
-        let (names, folder) = (
-            std::mem::take(&mut *lock(&self.uncompared)),
-            self.backup_folder.clone(),
-        );
+        let names = std::mem::take(&mut *lock(&self.uncompared));
+        let folder = self.backup_folder.clone();
         detached(move || {
-            // First the name under which it may still be written.
-            for name in names
-                .iter()
-                .flat_map(|name| [format!("{name}~"), name.clone()])
-            {
-                if std::fs::remove_file(folder.join(&name)).is_ok() {
-                    tracing::warn!(name, "removed a backup of a database that differs");
+            for name in names {
+                // One that is still being written then never gets its name.
+                let _ = std::fs::remove_file(folder.join(format!("{name}~")));
+                let renamed = folder.join(format!("{name}.differs"));
+                if std::fs::rename(folder.join(&name), renamed).is_ok() {
+                    tracing::warn!(name, "renamed a backup of a database that differs");
                 }
             }
         });

@@ -236,7 +236,7 @@ async fn a_log_with_a_gap_is_not_taken_for_all_that_there_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_backup_of_a_database_that_then_differs_is_removed() {
+async fn the_backup_of_a_database_that_then_differs_is_renamed() {
     let cluster = with_old_rows(3).await;
     let leader = cluster.leader().await;
     let odd = 1 + leader.node() % 3;
@@ -249,7 +249,12 @@ async fn the_backup_of_a_database_that_then_differs_is_removed() {
             cluster.spoil(odd);
         }
     }
-    assert!(has(odd, "good") && !has(odd, "spoilt") && has(leader.node(), "spoilt"));
+    assert!(
+        has(odd, "good")
+            && has(odd, "spoilt.differs")
+            && !has(odd, "spoilt")
+            && has(leader.node(), "spoilt")
+    );
 }
 
 #[tokio::test(start_paused = true)]
