@@ -30,8 +30,14 @@ pub(super) fn make_shrinkable(connection: &Connection, free_bytes: u64) -> Resul
         2 * (size.pages - size.free_pages) * size.page_bytes,
         free_bytes,
     )?;
-    let rewrite = "PRAGMA auto_vacuum = INCREMENTAL; VACUUM; PRAGMA wal_checkpoint(TRUNCATE)";
-    connection.execute_batch(rewrite).map_err(failed)
+    // The temporary database gets a cache as large as the writer's, and neither would be of use.
+    let cache = connection.query_row("PRAGMA cache_size", (), |row| row.get::<_, i64>(0));
+    let cache = cache.map_err(failed)?;
+    let rewritten = connection.execute_batch(
+        "PRAGMA cache_size = 256; PRAGMA auto_vacuum = INCREMENTAL; VACUUM; PRAGMA wal_checkpoint(TRUNCATE)",
+    );
+    let restored = connection.pragma_update(None, "cache_size", cache);
+    rewritten.and(restored).map_err(failed)
 }
 
 fn is_shrinkable(connection: &Connection) -> bool {
