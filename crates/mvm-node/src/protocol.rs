@@ -50,7 +50,7 @@ pub struct Standing {
     pub phase: Phase,
     /// A name that the founder made up; none for clusters of earlier builds.
     pub cluster: Option<String>,
-    /// Tells this directory from one that the node had before; 0 in those of the earlier release.
+    /// Distinguishes this directory from one that the node had before; 0 in those of the earlier release.
     #[serde(default)]
     pub incarnation: u64,
 }

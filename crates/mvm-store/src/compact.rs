@@ -55,7 +55,7 @@ pub(crate) async fn keep_small(replica: Weak<Replica>) {
             log.surplus(limits.bytes_max, limits.bytes_kept)
         };
         if let Some(upto) = hang.watch(LOG_PATIENCE, surplus).await {
-            // A failure is told by Raft, which then stops.
+            // Raft reports a failure, and then stops.
             let _ = shorten(&replica, upto).await;
         }
         let began = Instant::now();

@@ -208,9 +208,9 @@ impl Replica {
             "no majority answers, so this node stops leading"
         );
         // Raft gives way only to a higher vote. This one names no member, and is lower than every vote of a later term.
-        let nobody = Vote::new(vote.leader_id.term, u64::MAX);
+        let higher = Vote::new(vote.leader_id.term, u64::MAX);
         // A store that has stopped does not lead either.
-        let _ = self.raft().append_entries(promise(nobody)).await;
+        let _ = self.raft().append_entries(promise(higher)).await;
     }
 
     /// Rejects a candidate whose data directory has been replaced. One with a longer log may know a newer membership than this node.

@@ -115,7 +115,7 @@ pub(crate) struct Directory {
     path: PathBuf,
     standing: Standing,
     /// Whether the note says that the node has been a voter, and its store is gone. The note then stays until the node joins, in
-    /// case the store is put back.
+    /// case the operator restores the folder.
     has_lost_store: bool,
 }
 

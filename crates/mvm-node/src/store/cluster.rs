@@ -9,6 +9,8 @@
 //!      │                      id, until give_up_at; then the outcome is unknown
 //! ```
 
+mod presence;
+
 use std::{
     collections::HashMap,
     path::PathBuf,
@@ -24,6 +26,7 @@ use mvm_queue::{Answer, Command, Query, sql};
 use mvm_store::{Ended, Replica, View, Wire};
 use tokio::sync::{mpsc, watch};
 
+pub(crate) use self::presence::Role;
 use super::{
     Backup, BackupContents, BackupMade, BackupsUnread, Deadline, Glance, MemberStatus, RaftGlance,
     Status, Store, backups,
@@ -38,7 +41,7 @@ use crate::{
     config::{Config, Member},
     consensus::{Barrier, Proposal, Reading, Unavailable},
     metrics::Metrics,
-    protocol::{self, Condition, Data, Introduction, Phase, Standing},
+    protocol::{self, Condition, Standing},
     tls::ClientTls,
 };
 
@@ -63,9 +66,6 @@ const LAG_MAX: Duration = Duration::from_millis(500);
 
 /// A node whose disk hangs stops as well. Its log has what its database lacks.
 const CLOSING: Duration = Duration::from_secs(10);
-
-/// How long another node may take to say what it is.
-const STANDING_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A node's view of, and way into, the replicated store.
 pub(crate) struct ClusterStore {
@@ -94,17 +94,6 @@ pub(crate) struct ClusterStore {
     /// What is left on the disk.
     room: Arc<Room>,
     metrics: Arc<Metrics>,
-}
-
-/// What another node does in the cluster.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Role {
-    /// Nothing, as far as one can see.
-    Absent,
-    /// It takes part, and does not lead a majority.
-    Follows,
-    /// It leads, and its log takes entries.
-    Commits,
 }
 
 impl ClusterStore {
@@ -140,82 +129,6 @@ impl ClusterStore {
             room: Arc::new(Room::new(&config.data_dir)),
             metrics,
         })
-    }
-
-    /// Says from now on that this node is such; it waits for nobody.
-    pub(crate) fn stands(&self, standing: Standing) {
-        *lock(&self.standing) = standing;
-        *lock(&self.absent) = None;
-    }
-
-    /// Refuses requests with this as the reason, until [`ClusterStore::stands`] is called.
-    pub(crate) fn wait_for(&self, reason: String) {
-        *lock(&self.absent) = Some(Unavailable::Waiting { detail: reason });
-    }
-
-    /// Refuses requests, since the store has failed with this as the reason.
-    pub(crate) fn recover(&self, reason: String) {
-        *lock(&self.absent) = Some(Unavailable::Recovering { detail: reason });
-    }
-
-    /// Reports this damage to other nodes from now on, or none.
-    pub(crate) fn set_damage(&self, damage: Option<Condition>) {
-        *lock(&self.damage) = damage;
-    }
-
-    /// Refuses all but local reads, because the cluster needs an operator for this reason; or ends that.
-    pub(crate) fn set_lost(&self, reason: Option<String>) {
-        *lock(&self.lost) = reason;
-    }
-
-    /// Whether this node neither leads nor hears a leader, and no election under way explains that.
-    pub(crate) fn misses_leader(&self) -> bool {
-        let replica = lock(&self.replica).clone();
-        replica.is_none_or(|replica| replica.misses_leader())
-    }
-
-    /// All members but this node.
-    pub(crate) fn others(&self) -> Vec<u64> {
-        let ids = self.members.iter().map(|member| member.id);
-        ids.filter(|id| *id != self.node).collect()
-    }
-
-    /// Asks another node what it is. An error says why there is no answer.
-    pub(crate) async fn introduction_of(&self, peer: u64) -> Result<Introduction, String> {
-        let give_up_at = Instant::now() + STANDING_TIMEOUT;
-        match self
-            .peers
-            .call(peer, protocol::STANDING, &(), give_up_at)
-            .await
-        {
-            Exchange::Answered(introduction) => Ok(introduction),
-            Exchange::NotSent { detail } => Err(detail),
-            Exchange::Lost => Err("no answer".into()),
-        }
-    }
-
-    /// What another node does in the cluster, now.
-    pub(crate) async fn role_of(&self, peer: u64) -> Role {
-        let give_up_at = Instant::now() + super::REFUSE_AFTER;
-        let exchange = self
-            .peers
-            .call(peer, protocol::READ, &Query::Stats, give_up_at)
-            .await;
-        match exchange {
-            Exchange::Answered(Reading::Done { .. }) => Role::Commits,
-            Exchange::Answered(Reading::Unavailable {
-                cause:
-                    Unavailable::Forming
-                    | Unavailable::Waiting { .. }
-                    | Unavailable::Recovering { .. }
-                    | Unavailable::ShuttingDown,
-            })
-            | Exchange::NotSent { .. }
-            | Exchange::Lost => Role::Absent,
-            Exchange::Answered(Reading::Unavailable { .. } | Reading::Broken { .. }) => {
-                Role::Follows
-            }
-        }
     }
 
     /// The way by which replicas speak to one another.
@@ -723,17 +636,7 @@ impl Store for ClusterStore {
     }
 
     fn condition(&self) -> Option<Condition> {
-        let data = match self.standing().phase {
-            Phase::New => Data::Missing,
-            Phase::Founding | Phase::Restoring | Phase::Joining | Phase::Member => Data::Intact,
-        };
-        let damage = lock(&self.damage).clone();
-        let mut condition = damage.unwrap_or_else(|| Condition::new(data, None));
-        if let Some(replica) = &*lock(&self.replica) {
-            condition.reach = condition.reach.max(replica.reach());
-            condition.electorates = replica.electorates();
-        }
-        Some(condition)
+        Some(self.own_condition())
     }
 }
 

@@ -230,7 +230,10 @@ impl Queue {
 fn size(job: &Job) -> u64 {
     let spec = serde_json::to_string(&job.spec).ok();
     let result = job.result.as_ref().map(ToString::to_string);
-    let texts = [&spec, &result, &job.error, &job.paused];
-    let lengths = texts.into_iter().flatten().map(|text| text.len() as u64);
+    let strings = [&spec, &result, &job.error, &job.paused];
+    let lengths = strings
+        .into_iter()
+        .flatten()
+        .map(|string| string.len() as u64);
     lengths.sum()
 }

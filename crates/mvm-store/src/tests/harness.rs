@@ -100,7 +100,10 @@ impl Cluster {
                     return replica;
                 }
             }
-            assert!(began.elapsed() < Duration::from_secs(30), "nobody leads");
+            assert!(
+                began.elapsed() < Duration::from_secs(30),
+                "there is no leader"
+            );
             sleep(Duration::from_millis(10)).await;
         }
     }

@@ -137,7 +137,10 @@ async fn a_node_that_catches_up_makes_only_new_backups() {
     assert_eq!(backups(), [""; 0]);
     cluster.kill(node).await;
     let replica = cluster.start_empty(node).await;
-    replica.join(&cluster.others(node), &|_| {}).await;
+    let others = cluster.others(node);
+    timeout(Duration::from_secs(60), replica.join(&others, &|_| {}))
+        .await
+        .unwrap();
 
     back_up("third").await;
     wait_until("it makes a backup", || !backups().is_empty()).await;

@@ -1,4 +1,4 @@
-//! Tells the entries that a follower catches up on from those that it gets as they are written.
+//! Distinguishes the entries that a follower catches up on from those that it gets as they are written.
 //!
 //! An entry may ask for a backup, and the log of a quiet cluster holds months of those. The clocks of two nodes are not compared:
 //! the backlog is what the leader had committed when this node heard of it after a start or a long silence.

@@ -83,7 +83,7 @@ impl Cluster {
         };
         let Some(asked) = self.network.replica(node) else {
             return Told::Unknown {
-                detail: "nobody answers".to_owned(),
+                detail: "no answer".to_owned(),
             };
         };
         let from = match (consistency, asked.view().leader) {
@@ -164,7 +164,7 @@ impl Target for Cluster {
                 reason: None,
             },
             Action::List { consistency } => return self.list(ask.node.0, *consistency).await,
-            other => panic!("nobody works here: {other}"),
+            other => panic!("the simulation has no workers: {other}"),
         };
         let command = Command {
             request: RequestId(ask.request.clone()),

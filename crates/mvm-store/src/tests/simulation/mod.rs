@@ -56,7 +56,7 @@ fn run(seed: u64, folder: &Path) -> Result<(), String> {
         cluster.findings.check()?;
         cluster.agree().await?;
         if drained == Drained::TimeIsOver {
-            return Err("after all was healed the cluster did not go on".to_owned());
+            return Err("the clients did not finish after the faults had ended".to_owned());
         }
         let rules = Rules {
             lease: None,
