@@ -332,7 +332,7 @@ pub struct DoctorArgs {
 
 /// Reads how long something lasts, which is longer than no time.
 fn lifetime(text: &str) -> Result<Duration, String> {
-    let lifetime = value::duration(text)?;
+    let lifetime = mvm_text::duration::parse(text).map_err(|error| error.to_string())?;
     match lifetime.is_zero() {
         true => Err("it must be above zero".to_owned()),
         false => Ok(lifetime),

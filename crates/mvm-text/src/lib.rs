@@ -1,7 +1,13 @@
 //! Text files as people save them: with a byte order mark, as UTF-16, with the line ends of another system. What cannot be read
-//! for sure is refused, with the line and the reason. And text for people: how many there are of something.
+//! for sure is refused, with the line and the reason. Also the parts of messages for users: counts, lists, quoted strings and durations.
+
+pub mod duration;
+mod message;
 
 use std::{fmt::Display, io, path::Path};
+
+#[doc(hidden)]
+pub use self::message::{listed, quoted};
 
 /// Why bytes are no text.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]

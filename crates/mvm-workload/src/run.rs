@@ -15,10 +15,10 @@ use mvm_lab::{
     node::Node,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     script::{Workload, WorkloadFuture},
-    topology::{FaultKind, Topology, WorkloadKind},
+    topology::{FaultKind, Topology, WorkloadKind, WorkloadPlan},
     verdict::Verdict,
 };
-use mvm_text::counted;
+use mvm_text::{counted, duration};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -91,6 +91,8 @@ impl Scripted {
             serde_json::from_value(arguments).map_err(|error| error.to_string())?;
         let time = told.seconds.map(Duration::try_from_secs_f64).transpose();
         let time = time.map_err(|error| error.to_string())?;
+        let time = time.map(|time| duration::within(time, WorkloadPlan::TIME));
+        let time = time.transpose().map_err(|error| format!("time: {error}"))?;
         let order = Order {
             kind: self.order.kind.or(told.kind),
             faults: self.order.faults.clone().or(told.faults),
@@ -402,6 +404,16 @@ async fn listens(node: &Arc<Node>, port: u16, allowed: Duration) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_script_has_the_range_of_the_topology_for_its_time() {
+        let text = "machines.a = {}\nworkload = { kind = 'set', client = 'etcd', port = 1 }";
+        let topology = Topology::parse(text, "t.toml".as_ref()).unwrap();
+        let scripted = Scripted::new(topology, Order::default()).unwrap();
+        assert!(scripted.plan(json!({ "seconds": 86_400 })).is_ok());
+        let error = scripted.plan(json!({ "seconds": 90_000 })).unwrap_err();
+        assert_eq!(error, "time: 1d 1h is out of range: it must be 1s to 1d");
+    }
 
     #[test]
     fn trouble_of_the_lab_convicts_nobody() {

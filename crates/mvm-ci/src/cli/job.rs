@@ -87,7 +87,7 @@ pub struct WorkArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub attempts: u32,
     /// How long one attempt may take: 90s, 10m, 1h 30m
-    #[arg(long, value_name = "DURATION", value_parser = value::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = mvm_text::duration::parse)]
     pub time_limit: Option<Duration>,
     /// At most this many jobs of this key at once
     #[arg(long, value_name = "KEY=LIMIT", value_parser = value::concurrency)]

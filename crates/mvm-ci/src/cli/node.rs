@@ -5,8 +5,6 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 use mvm_client::ServerUrl;
 
-use super::value;
-
 /// How to reach a cluster.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Nodes")]
@@ -29,7 +27,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "FILE", global = true)]
     pub ca: Option<PathBuf>,
     /// How long to look for a node that serves a request
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = value::duration, global = true)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = mvm_text::duration::parse, global = true)]
     pub timeout: Duration,
     /// Writes JSON to standard output
     #[arg(long, global = true)]

@@ -1,10 +1,11 @@
-//! Values as people write them: durations, sizes, times, pairs.
+//! Values as people write them: sizes, times, pairs. Durations are in [`mvm_text::duration`].
 
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 use mvm_flow::journal::State;
 use mvm_queue::{Concurrency, JobState, Missed};
+use mvm_text::duration;
 
 /// A time, or how far it is from now.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -15,21 +16,12 @@ pub enum When {
     At(Timestamp),
 }
 
-/// `90s`, `1h 30m`, `7d`, `500ms`. A day has 24 hours.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let signed = text
-        .parse::<Span>()
-        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()))
-        .map_err(|_| "write it as 90s, 10m, 1h 30m or 7d".to_owned())?;
-    Duration::try_from(signed).map_err(|_| "it must not be below zero".to_owned())
-}
-
 /// A duration, or a time of RFC 3339.
 pub(super) fn when(text: &str) -> Result<When, String> {
     let wrong = |_| "write 10m, or a time as 2027-01-31T08:00:00Z".to_owned();
     match text.parse() {
         Ok(timestamp) => Ok(When::At(timestamp)),
-        Err(_) => duration(text).map(When::Distance).map_err(wrong),
+        Err(_) => duration::parse(text).map(When::Distance).map_err(wrong),
     }
 }
 
@@ -101,20 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_sizes_and_times_are_read() {
-        for (text, millis) in [
-            ("90s", 90_000),
-            ("1h 30m", 5_400_000),
-            ("1h30m", 5_400_000),
-            ("500ms", 500),
-            ("1d", 86_400_000),
-            ("1d 12h", 129_600_000),
-        ] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
-        }
-        for text in ["", "90", "-5s", "-1d", "1 month", "soon"] {
-            assert!(duration(text).is_err(), "{text}");
-        }
+    fn sizes_and_times_are_read() {
         for (text, expected) in [
             ("0", 0),
             ("3K", 3072),

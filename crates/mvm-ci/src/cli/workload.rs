@@ -3,7 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
-use mvm_lab::topology::{FaultKind, WorkloadKind};
+use mvm_lab::topology::{FaultKind, WorkloadKind, WorkloadPlan};
+use mvm_text::duration::{self, DurationError};
 
 use super::RunArgs;
 use crate::exit_codes::SHRINK_EXIT_CODES;
@@ -24,8 +25,8 @@ pub struct WorkloadArgs {
         num_args = 1
     )]
     pub faults: Vec<FaultArg>,
-    /// For how long faults are made
-    #[arg(long, value_name = "DURATION", value_parser = super::lifetime)]
+    /// Duration of the fault phase, 1s to 1d
+    #[arg(long, value_name = "DURATION", value_parser = time)]
     pub time: Option<Duration>,
     /// Goes on when a promise was broken, instead of stopping there
     #[arg(long)]
@@ -107,13 +108,17 @@ impl WorkloadArgs {
             words.extend(["--faults".to_owned(), faults.join(",")]);
         }
         if let Some(time) = self.time {
-            words.extend(["--time".to_owned(), format!("{}ms", time.as_millis())]);
+            words.extend(["--time".to_owned(), duration::show(time).to_string()]);
         }
         if self.keep_going {
             words.push("--keep-going".to_owned());
         }
         words
     }
+}
+
+fn time(text: &str) -> Result<Duration, DurationError> {
+    duration::within(duration::parse(text)?, WorkloadPlan::TIME)
 }
 
 /// Flags of `mvm-ci replay`.
@@ -170,6 +175,33 @@ mod tests {
         workload: WorkloadArgs,
     }
 
+    /// Parses a topology with one more line in its workload.
+    fn key(line: &str) -> Result<WorkloadPlan, String> {
+        let text = format!("[machines.a]\n[workload]\nport = 1\nclient = 'etcd'\n{line}");
+        let topology = mvm_lab::topology::Topology::parse(&text, "t.toml".as_ref());
+        Ok(topology
+            .map_err(|error| error.to_string())?
+            .workload
+            .unwrap())
+    }
+
+    #[test]
+    fn the_flag_and_the_key_take_the_same_times() {
+        for (text, seconds) in [
+            ("1s", Some(1)),
+            ("1d", Some(86_400)),
+            ("999ms", None),
+            ("25h", None),
+            ("5", None),
+        ] {
+            let expected = seconds.map(Duration::from_secs);
+            let flag = Line::try_parse_from(["x", "--time", text]).ok();
+            assert_eq!(flag.and_then(|line| line.workload.time), expected, "{text}");
+            let key = key(&format!("kind = 'set'\ntime = '{text}'")).ok();
+            assert_eq!(key.map(|plan| plan.time), expected, "{text}");
+        }
+    }
+
     #[test]
     fn flags_are_told_as_they_were_read() {
         let words = [
@@ -178,7 +210,7 @@ mod tests {
             "--faults",
             "crash,pause",
             "--time",
-            "2000ms",
+            "1m 30s",
         ];
         let line = Line::parse_from(["x"].into_iter().chain(words));
         assert_eq!(line.workload.words(), words);

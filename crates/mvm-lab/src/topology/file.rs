@@ -300,13 +300,7 @@ impl<'de> Deserialize<'de> for SegmentKey {
 /// Reads a time such as `"30ms"` or `"1m 30s"`.
 pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let text = String::deserialize(deserializer)?;
-    let parsed = text.parse::<jiff::SignedDuration>();
-    let wrong = || {
-        D::Error::custom(format!(
-            "{text:?} is not a duration such as \"30ms\" or \"1m 30s\""
-        ))
-    };
-    Duration::try_from(parsed.map_err(|_| wrong())?).map_err(|_| wrong())
+    mvm_text::duration::parse(&text).map_err(D::Error::custom)
 }
 
 fn mtu<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Mtu, D::Error> {

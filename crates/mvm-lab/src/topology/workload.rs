@@ -3,13 +3,13 @@
 
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
+use mvm_text::duration::within;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
 use super::file::duration;
 
 const CLIENTS: RangeInclusive<u16> = 1..=100;
-const TIME: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
 const SETUP_DEFAULT: Duration = Duration::from_secs(300);
 const EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
@@ -99,6 +99,13 @@ pub struct WorkloadPlan {
     pub setup: Duration,
     /// The topology's folder, in which programs are started.
     pub folder: PathBuf,
+}
+
+impl WorkloadPlan {
+    /// The range of [`WorkloadPlan::time`] in files, flags and scripts.
+    #[doc(hidden)]
+    pub const TIME: RangeInclusive<Duration> =
+        Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 }
 
 /// Who uses the system.
@@ -261,22 +268,13 @@ fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> 
 }
 
 fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    within(duration(deserializer)?, &TIME).map_err(D::Error::custom)
+    let time = within(duration(deserializer)?, WorkloadPlan::TIME);
+    time.map(Some).map_err(D::Error::custom)
 }
 
 fn every<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    within(duration(deserializer)?, &EVERY).map_err(D::Error::custom)
-}
-
-fn within(time: Duration, range: &RangeInclusive<Duration>) -> Result<Option<Duration>, String> {
-    match range.contains(&time) {
-        true => Ok(Some(time)),
-        false => Err(format!(
-            "{time:?} is out of range: it must be {:?} to {:?}",
-            range.start(),
-            range.end()
-        )),
-    }
+    let every = within(duration(deserializer)?, EVERY);
+    every.map(Some).map_err(D::Error::custom)
 }
 
 #[cfg(test)]
@@ -319,7 +317,7 @@ mod tests {
             (
                 &format!("{workload}client = \"etcd\"\ntime = \"0s\"\n"),
                 6,
-                "0ns is out of range: it must be 1s to 86400s",
+                "0s is out of range: it must be 1s to 1d",
             ),
             (
                 &format!("{workload}client = \"etcd\"\nclint = 1\n"),

@@ -136,11 +136,11 @@ fn a_slip_is_found_at_its_line_and_key() {
 fn times_and_regions_are_checked() {
     check_refused(
         "boot_timeout = \"soon\"\n[machines.node1]\n",
-        "topology.toml:1: boot_timeout: \"soon\" is not a duration such as \"30ms\" or \"1m 30s\"",
+        "topology.toml:1: boot_timeout: \"soon\" is not a duration such as 30ms, 1m 30s or 7d",
     );
     check_refused(
         "boot_timeout = \"-1s\"\n[machines.node1]\n",
-        "topology.toml:1: boot_timeout: \"-1s\" is not a duration such as \"30ms\" or \"1m 30s\"",
+        "topology.toml:1: boot_timeout: the duration \"-1s\" is negative",
     );
     check_refused(
         "[machines.n1]\n[segments.1]\nmtu = 68\n",
