@@ -42,6 +42,7 @@ const ARROWS: [(&str, &[&str]); 17] = [
         "mvm-lab",
         &[
             "mvm-machine",
+            "mvm-check",
             "mvm-disk",
             "mvm-fabric",
             "mvm-agent",

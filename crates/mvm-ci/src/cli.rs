@@ -20,6 +20,9 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+pub use mvm_check::checkers::{
+    ConsistencyLevel as ConsistencyArg, Model as ModelArg, WorkloadKind as WorkloadArg,
+};
 use mvm_lab::verdict::EXIT_CODES;
 use mvm_node::{
     auth::Scope,
@@ -27,8 +30,9 @@ use mvm_node::{
 };
 use tracing_subscriber::EnvFilter;
 
+pub(crate) use self::workload::FaultsConflict;
 pub use self::{
-    check::{CheckArgs, ConsistencyArg, ModelArg},
+    check::CheckArgs,
     cluster::{BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, OneNodeArgs},
     flow::{
         CancelFlowArgs, DeployArgs, EngineArgs, FlowArgs, FlowCommand, FlowUpArgs, ListFlowArgs,
@@ -40,7 +44,7 @@ pub use self::{
     node::NodeArgs,
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
     value::When,
-    workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArg, WorkloadArgs},
+    workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this

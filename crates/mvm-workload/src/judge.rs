@@ -14,7 +14,7 @@ use mvm_check::{
         Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
     },
 };
-use mvm_lab::topology::{FaultKind, Promise, WorkloadKind, WorkloadPlan};
+use mvm_lab::topology::{FaultKind, WorkloadPlan};
 use mvm_text::counted;
 use serde::{Deserialize, Serialize};
 
@@ -25,23 +25,10 @@ const BYTES_MAX: usize = 768 << 20;
 
 /// How a workload is checked.
 pub fn options(plan: &WorkloadPlan) -> Options {
-    let model = match plan.kind {
-        WorkloadKind::Register => Model::Register,
-        WorkloadKind::Set => Model::Set,
-        WorkloadKind::Append => Model::Append,
-        WorkloadKind::Bank => Model::Bank,
-        WorkloadKind::Queue => Model::Queue,
-        WorkloadKind::Lock => Model::Lock,
-    };
     Options {
-        consistency: match plan.consistency {
-            Promise::Linearizable => Consistency::StrictSerializable,
-            Promise::Serializable => Consistency::Serializable,
-            Promise::SnapshotIsolation => Consistency::SnapshotIsolation,
-            Promise::ReadCommitted => Consistency::ReadCommitted,
-        },
+        consistency: plan.consistency.into(),
         at_least_once: plan.at_least_once,
-        ..Options::new(model)
+        ..Options::new(plan.kind.into())
     }
 }
 

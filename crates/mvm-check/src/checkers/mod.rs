@@ -17,6 +17,7 @@ mod graph;
 mod hashing;
 mod limits;
 mod lock;
+mod models;
 mod object;
 mod online;
 mod queue;
@@ -30,67 +31,11 @@ mod zones;
 
 pub use self::{
     limits::Limits,
+    models::{Consistency, ConsistencyLevel, Model, UnknownLevel, WorkloadKind},
     online::{Online, OnlineError},
     verdict::{Doubt, Finding, Validity, Verdict},
 };
-use crate::operations::{Function, History};
-
-/// What the system is to be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Model {
-    /// Registers with read, write and compare-and-set; nil at first.
-    Register,
-    /// Texts by key with get, put and append; empty at first.
-    Kv,
-    /// A set with add and read.
-    Set,
-    /// A queue with enqueue, dequeue and drain.
-    Queue,
-    /// Locks with acquire and release, and with fencing tokens if they are answered.
-    Lock,
-    /// Accounts with transfer and read.
-    Bank,
-    /// Lists in transactions, which append and read.
-    Append,
-}
-
-impl Model {
-    /// The weakest promise that a history of it can be checked for.
-    pub const fn weakest(self) -> Consistency {
-        match self {
-            Model::Append | Model::Set => Consistency::ReadCommitted,
-            Model::Bank => Consistency::SnapshotIsolation,
-            Model::Register | Model::Kv | Model::Queue | Model::Lock => {
-                Consistency::StrictSerializable
-            }
-        }
-    }
-
-    const fn functions(self) -> &'static [Function] {
-        match self {
-            Model::Register => &[Function::Read, Function::Write, Function::Cas],
-            Model::Kv => &[Function::Get, Function::Put, Function::Append],
-            Model::Set => &[Function::Add, Function::Read],
-            Model::Queue => &[Function::Enqueue, Function::Dequeue, Function::Drain],
-            Model::Lock => &[Function::Acquire, Function::Release],
-            Model::Bank => &[Function::Transfer, Function::Read],
-            Model::Append => &[Function::Txn],
-        }
-    }
-}
-
-/// What is promised, from the strongest to the weakest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Consistency {
-    /// One order of all operations explains what was seen, and keeps to real time. For single objects: linearizable.
-    StrictSerializable,
-    /// One order of all transactions explains what was seen.
-    Serializable,
-    /// Each transaction reads from a snapshot, and none overwrites what it did not see.
-    SnapshotIsolation,
-    /// Transactions read only what was committed.
-    ReadCommitted,
-}
+use crate::operations::History;
 
 /// What is checked.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,11 @@
 //! Values as people write them: sizes, times, pairs. Durations are in [`mvm_text::duration`].
 
-use std::time::Duration;
+use std::{ffi::OsStr, time::Duration};
 
+use clap::{
+    Arg, Command,
+    builder::{PossibleValue, TypedValueParser},
+};
 use jiff::Timestamp;
 use mvm_flow::journal::State;
 use mvm_queue::{Concurrency, JobState, Missed};
@@ -14,6 +18,30 @@ pub enum When {
     Distance(Duration),
     /// Then.
     At(Timestamp),
+}
+
+/// One of several names. The help lists them, but unlike with clap's own parser, ours decides what is accepted and what the error says.
+#[derive(Clone)]
+pub(super) struct Choice<T> {
+    pub(super) values: Vec<PossibleValue>,
+    pub(super) parse: fn(&str) -> Result<T, String>,
+}
+
+impl<T: Clone + Send + Sync + 'static> TypedValueParser for Choice<T> {
+    type Value = T;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        flag: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<T, clap::Error> {
+        self.parse.parse_ref(command, flag, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(self.values.iter().cloned()))
+    }
 }
 
 /// A duration, or a time of RFC 3339.

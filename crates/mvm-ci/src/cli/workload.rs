@@ -3,23 +3,26 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
-use mvm_lab::topology::{FaultKind, WorkloadKind, WorkloadPlan};
-use mvm_text::duration::{self, DurationError};
+use mvm_lab::topology::{FaultKind, FaultPlan, WorkloadKind, WorkloadPlan};
+use mvm_text::{
+    duration::{self, DurationError},
+    listed,
+};
 
-use super::RunArgs;
+use super::{RunArgs, value::Choice};
 use crate::exit_codes::SHRINK_EXIT_CODES;
 
 /// What is said instead of the sections `workload` and `faults` of a topology.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Workloads")]
 pub struct WorkloadArgs {
-    /// What clients use the system as, instead of what the topology says
+    /// Workload to run; overrides the topology
     #[arg(long, value_enum, value_name = "KIND")]
-    pub workload: Option<WorkloadArg>,
-    /// From which kinds faults are drawn, separated by commas
+    pub workload: Option<WorkloadKind>,
+    /// Fault kinds to inject, separated by commas; or none
     #[arg(
         long,
-        value_enum,
+        value_parser = faults(),
         value_name = "KINDS",
         value_delimiter = ',',
         num_args = 1
@@ -28,34 +31,17 @@ pub struct WorkloadArgs {
     /// Duration of the fault phase, 1s to 1d
     #[arg(long, value_name = "DURATION", value_parser = time)]
     pub time: Option<Duration>,
-    /// Goes on when a promise was broken, instead of stopping there
+    /// Continues after the first violation
     #[arg(long)]
     pub keep_going: bool,
 }
 
-/// What a system can be used as.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum WorkloadArg {
-    /// Values by key
-    Register,
-    /// Sets
-    Set,
-    /// Lists in transactions
-    Append,
-    /// Accounts
-    Bank,
-    /// A queue
-    Queue,
-    /// Locks
-    Lock,
-}
-
-/// What can be done to machines.
+/// A value of `--faults`: a [`FaultKind`], or `none`. It only carries the parsed value; the names come from [`FaultKind`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FaultArg {
     /// Machines are cut off
     Partition,
-    /// Machines stand still
+    /// Machines are paused
     Pause,
     /// Machines lose their power
     Power,
@@ -67,44 +53,95 @@ pub enum FaultArg {
     None,
 }
 
+impl FaultArg {
+    const fn of(kind: FaultKind) -> FaultArg {
+        match kind {
+            FaultKind::Partition => FaultArg::Partition,
+            FaultKind::Pause => FaultArg::Pause,
+            FaultKind::Power => FaultArg::Power,
+            FaultKind::Clock => FaultArg::Clock,
+            FaultKind::Crash => FaultArg::Crash,
+        }
+    }
+
+    fn kind(self) -> Option<FaultKind> {
+        let mut kinds = named_kinds().map(|(_, kind)| kind);
+        kinds.find(|kind| FaultArg::of(*kind) == self)
+    }
+
+    fn name(self) -> String {
+        let named = named_kinds().find(|(_, kind)| FaultArg::of(*kind) == self);
+        named.map_or_else(|| NO_FAULTS.to_owned(), |(name, _)| name)
+    }
+}
+
+const NO_FAULTS: &str = "none";
+
+/// Every fault kind, with its name in topology files.
+fn named_kinds() -> impl Iterator<Item = (String, FaultKind)> {
+    let name = |kind| Some(serde_json::to_value(kind).ok()?.as_str()?.to_owned());
+    let kinds = FaultPlan::default().kinds.into_iter();
+    kinds.filter_map(move |kind| Some((name(kind)?, kind)))
+}
+
+fn faults() -> Choice<FaultArg> {
+    let values = named_kinds().map(|(_, kind)| FaultArg::of(kind));
+    let values = values.chain([FaultArg::None]);
+    Choice {
+        values: values
+            .filter_map(|value| value.to_possible_value())
+            .collect(),
+        parse: fault,
+    }
+}
+
+/// Parses one value of `--faults`, which may have spaces around it.
+fn fault(text: &str) -> Result<FaultArg, String> {
+    match named_kinds().find(|(name, _)| name == text.trim()) {
+        Some((_, kind)) => Ok(FaultArg::of(kind)),
+        None if text.trim() == NO_FAULTS => Ok(FaultArg::None),
+        None => {
+            let names = listed(named_kinds().map(|(name, _)| name));
+            Err(format!("the fault kinds are {names}; or write {NO_FAULTS}"))
+        }
+    }
+}
+
+/// `--faults` has `none` and a fault kind.
+#[derive(Debug, thiserror::Error)]
+#[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
+pub(crate) struct FaultsConflict(String);
+
 impl WorkloadArgs {
     /// The kind that was asked for.
     pub fn kind(&self) -> Option<WorkloadKind> {
-        Some(match self.workload? {
-            WorkloadArg::Register => WorkloadKind::Register,
-            WorkloadArg::Set => WorkloadKind::Set,
-            WorkloadArg::Append => WorkloadKind::Append,
-            WorkloadArg::Bank => WorkloadKind::Bank,
-            WorkloadArg::Queue => WorkloadKind::Queue,
-            WorkloadArg::Lock => WorkloadKind::Lock,
-        })
+        self.workload
     }
 
     /// The faults that were asked for; nothing if none were named, not even `none`.
     pub fn fault_kinds(&self) -> Option<Vec<FaultKind>> {
-        let kinds = self.faults.iter().filter_map(|fault| match fault {
-            FaultArg::Partition => Some(FaultKind::Partition),
-            FaultArg::Pause => Some(FaultKind::Pause),
-            FaultArg::Power => Some(FaultKind::Power),
-            FaultArg::Clock => Some(FaultKind::Clock),
-            FaultArg::Crash => Some(FaultKind::Crash),
-            FaultArg::None => None,
-        });
+        let kinds = self.faults.iter().filter_map(|fault| fault.kind());
         (!self.faults.is_empty()).then(|| kinds.collect())
+    }
+
+    /// Refuses what clap cannot, because it parses each value of a list alone.
+    pub(crate) fn check(&self) -> Result<(), FaultsConflict> {
+        match self.faults.iter().find(|fault| **fault != FaultArg::None) {
+            Some(fault) if self.faults.contains(&FaultArg::None) => {
+                Err(FaultsConflict(fault.name()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The flags again, for a command that repeats the run.
     pub fn words(&self) -> Vec<String> {
-        let name = |value: Option<clap::builder::PossibleValue>| {
-            value.map_or_else(String::new, |value| value.get_name().to_owned())
-        };
         let mut words = Vec::new();
         if let Some(kind) = self.workload {
-            words.extend(["--workload".to_owned(), name(kind.to_possible_value())]);
+            words.extend(["--workload".to_owned(), kind.to_string()]);
         }
         if !self.faults.is_empty() {
-            let faults = self.faults.iter();
-            let faults: Vec<String> = faults.map(|one| name(one.to_possible_value())).collect();
+            let faults: Vec<String> = self.faults.iter().map(|fault| fault.name()).collect();
             words.extend(["--faults".to_owned(), faults.join(",")]);
         }
         if let Some(time) = self.time {
@@ -199,6 +236,35 @@ mod tests {
             assert_eq!(flag.and_then(|line| line.workload.time), expected, "{text}");
             let key = key(&format!("kind = 'set'\ntime = '{text}'")).ok();
             assert_eq!(key.map(|plan| plan.time), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_flag_and_the_key_take_the_same_workloads() {
+        for kind in WorkloadKind::value_variants() {
+            let flag = Line::parse_from(["x", "--workload", &kind.to_string()]);
+            assert_eq!(flag.workload.kind(), Some(*kind));
+            assert_eq!(key(&format!("kind = '{kind}'")).unwrap().kind, *kind);
+        }
+    }
+
+    #[test]
+    fn a_list_of_faults_may_have_spaces_but_none_stands_alone() {
+        let of = |list| Line::parse_from(["x", "--faults", list]).workload;
+        let spaced = of("power, partition ");
+        assert_eq!(
+            spaced.fault_kinds().unwrap(),
+            [FaultKind::Power, FaultKind::Partition]
+        );
+        assert!(spaced.check().is_ok() && of("none").check().is_ok());
+        let error = of("none, power").check().unwrap_err().to_string();
+        assert_eq!(
+            error,
+            "could not use --faults: none cannot be combined with power"
+        );
+        // The help lists the names that are accepted.
+        for value in faults().values {
+            assert_eq!(fault(value.get_name()).unwrap().name(), value.get_name());
         }
     }
 

@@ -9,14 +9,14 @@ use std::{
 
 use flate2::read::MultiGzDecoder;
 use mvm_check::{
-    checkers::{self, Consistency, Doubt, Limits, Model, Options, Validity, Verdict},
+    checkers::{self, Doubt, Limits, Options, Validity, Verdict},
     operations::{CutOff, History, HistoryLimits, Outcome, ReadError, read},
 };
 use serde_json::json;
 
 use super::{connect::InputError, output};
 use crate::{
-    cli::{CheckArgs, ConsistencyArg, ModelArg},
+    cli::CheckArgs,
     exit_codes::{FAILED, UNKNOWN},
 };
 
@@ -62,21 +62,8 @@ fn doubt(history: &History, cut_off: Option<CutOff>) -> Option<Doubt> {
 
 fn options(arguments: &CheckArgs) -> Options {
     Options {
-        model: match arguments.model {
-            ModelArg::Register => Model::Register,
-            ModelArg::Kv => Model::Kv,
-            ModelArg::Set => Model::Set,
-            ModelArg::Queue => Model::Queue,
-            ModelArg::Lock => Model::Lock,
-            ModelArg::Bank => Model::Bank,
-            ModelArg::Append => Model::Append,
-        },
-        consistency: match arguments.consistency {
-            ConsistencyArg::Linearizable => Consistency::StrictSerializable,
-            ConsistencyArg::Serializable => Consistency::Serializable,
-            ConsistencyArg::SnapshotIsolation => Consistency::SnapshotIsolation,
-            ConsistencyArg::ReadCommitted => Consistency::ReadCommitted,
-        },
+        model: arguments.model,
+        consistency: arguments.consistency.into(),
         at_least_once: arguments.at_least_once,
         may_be_negative: arguments.allow_negative,
         has_ended: true,

@@ -53,7 +53,7 @@ use self::{
     workload::{NoTest, NotFailed},
 };
 use crate::{
-    cli::{Cli, Command, FlowArgs, FlowCommand, LogArgs, LogFormat},
+    cli::{Cli, Command, FaultsConflict, FlowArgs, FlowCommand, LogArgs, LogFormat},
     exit_codes::{self, USAGE},
 };
 
@@ -248,6 +248,7 @@ fn code(error: &anyhow::Error) -> u8 {
     if error.is::<ConfigError>()
         || error.is::<UnknownScenario>()
         || error.is::<NothingLeft>()
+        || error.is::<FaultsConflict>()
         || error.is::<OptionsError>()
         || error.is::<InputError>()
         || error.is::<CheckError>()

@@ -3,6 +3,7 @@
 
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
+pub use mvm_check::checkers::{ConsistencyLevel as Promise, WorkloadKind};
 use mvm_text::duration::within;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
@@ -13,39 +14,6 @@ const CLIENTS: RangeInclusive<u16> = 1..=100;
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
 const SETUP_DEFAULT: Duration = Duration::from_secs(300);
 const EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
-
-/// What the system under test is used as.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum WorkloadKind {
-    /// Values by key: read, write, compare-and-set.
-    Register,
-    /// Sets to which elements are added.
-    Set,
-    /// Lists by key, in transactions that append and read.
-    Append,
-    /// Accounts between which money moves.
-    Bank,
-    /// A queue whose elements come out once.
-    Queue,
-    /// Locks that one client holds at a time.
-    Lock,
-}
-
-/// What the system under test promises, from the strongest to the weakest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Promise {
-    /// One order of all operations that keeps to real time; for transactions, strict serializability.
-    #[default]
-    Linearizable,
-    /// One order.
-    Serializable,
-    /// Reads from a snapshot.
-    SnapshotIsolation,
-    /// Reads of committed data.
-    ReadCommitted,
-}
 
 /// Which server answers reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -189,8 +157,8 @@ pub(super) struct WorkloadTable {
     /// More ports that clients can reach.
     #[serde(default)]
     ports: Vec<u16>,
-    /// What the verdict is against.
-    #[serde(default)]
+    /// The consistency level that the history is checked for.
+    #[serde(default, deserialize_with = "consistency")]
     consistency: Promise,
     /// Which server answers reads.
     #[serde(default)]
@@ -265,6 +233,11 @@ fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> 
             CLIENTS.end()
         ))),
     }
+}
+
+/// Not serde's own error, to which a suggestion would be added.
+fn consistency<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Promise, D::Error> {
+    Promise::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {

@@ -87,6 +87,7 @@ type Chosen = (String, Result<Scenario, Unbegun>);
 
 /// What the command line names; every scenario where it names none. One that cannot be read hides no other.
 fn chosen(program: &Path, arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
+    arguments.workload.check()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {
         match choose(program, name, arguments) {
