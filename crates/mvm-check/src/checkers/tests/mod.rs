@@ -8,7 +8,7 @@ mod unfinished;
 use std::time::Duration;
 
 use super::*;
-use crate::operations::{HistoryLimits, read};
+use crate::operations::{Function, HistoryLimits, read};
 
 /// Reads lines such as `0 invoke write 3`; the value is EDN.
 pub(super) fn history(lines: &str) -> History {
