@@ -13,9 +13,7 @@ for node in machines:
 
 try:
     workload.run()
-except RequestedAssertionFailed as broken:
-    if "did not recover" in str(broken):
-        raise
-    print(f"as expected: {broken}")
+except SafetyViolation as violation:
+    print(f"as expected: {violation}")
 else:
     raise MachineError("this run did not make Redis lose a write, which proves nothing; run it again")

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mvm_check::{
-    checkers::{self, Consistency, Limits, Model, Online, Options, Validity, Verdict},
+    checkers::{self, Checked, Consistency, Limits, Model, Online, Options, Validity, Verdict},
     operations::{
         Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
     },
@@ -91,9 +91,9 @@ impl Judge {
             online
                 .push(event.clone())
                 .map_err(|error| format!("a client's answer cannot be judged: {error}"))?;
-            let verdict = online.verdict_so_far();
-            if self.convicted.is_none() && verdict.validity() == Validity::Invalid {
-                self.convicted = Some(Judged::from(verdict));
+            let checked = online.checked_so_far();
+            if self.convicted.is_none() && checked.verdict.validity() == Validity::Invalid {
+                self.convicted = Some(Judged::of(checked));
             }
         }
         self.bytes += event.value.heap_bytes();
@@ -223,18 +223,19 @@ impl Case {
                 return self.convicted.unwrap_or_else(unknown);
             }
         };
-        let verdict = match checkers::check(&history, self.options, &Limits::new(&left)) {
-            Ok(verdict) => verdict,
+        let checked = match checkers::check_with_events(&history, self.options, &Limits::new(&left))
+        {
+            Ok(checked) => checked,
             Err(error) => return Judged::unknown(format!("the history cannot be judged: {error}")),
         };
-        match (verdict.validity(), self.convicted) {
+        match (checked.verdict.validity(), self.convicted) {
             // A conviction must be beyond doubt.
             (Validity::Valid, Some(_)) => Judged::unknown(
                 "the history as a whole is valid, and a part of it is not: this is a fault of mvm-ci"
                     .to_owned(),
             ),
             (Validity::Unknown, Some(convicted)) => convicted,
-            _ => Judged::from(&verdict),
+            _ => Judged::of(&checked),
         }
     }
 }
@@ -260,24 +261,22 @@ impl Judged {
             operations: Vec::new(),
         }
     }
+
+    fn of(checked: &Checked) -> Judged {
+        Judged {
+            operations: checked.events.iter().copied().map(u64::from).collect(),
+            ..Judged::from(&checked.verdict)
+        }
+    }
 }
 
+/// A verdict has no event numbers, so [`Judged::operations`] is empty; [`Case::judge`] fills it.
 impl From<&Verdict> for Judged {
     fn from(verdict: &Verdict) -> Judged {
         let of = |key: &Option<String>| match key {
             Some(key) => format!(" of key {key}"),
             None => String::new(),
         };
-        let mut operations = Vec::new();
-        for sentence in verdict
-            .findings
-            .iter()
-            .flat_map(|finding| &finding.sentences)
-        {
-            operations.extend(events_named(sentence));
-        }
-        operations.sort_unstable();
-        operations.dedup();
         let reason = match (verdict.findings.first(), verdict.doubts.first()) {
             (Some(finding), _) => {
                 let first = finding.sentences.first().map_or("", String::as_str);
@@ -294,32 +293,17 @@ impl From<&Verdict> for Judged {
                 verdict.operations
             ),
         };
-        // What is valid needs none. The first line counts operations.
-        let lines = verdict.to_string();
-        let lines = lines.lines().skip(1).map(str::trim);
         let explanation = match verdict.validity() {
             Validity::Valid => Vec::new(),
-            _ => lines
-                .filter(|line| !line.is_empty())
-                .map(str::to_owned)
-                .collect(),
+            Validity::Unknown | Validity::Invalid => verdict.explanation(),
         };
         Judged {
             validity: verdict.validity(),
             reason,
-            operations,
+            operations: Vec::new(),
             explanation,
         }
     }
-}
-
-/// The numbers in `(events 3 to 7)` or `(event 3, no answer)`, by which sentences name operations.
-fn events_named(sentence: &str) -> Vec<u64> {
-    let Some((_, told)) = sentence.rsplit_once("(event") else {
-        return Vec::new();
-    };
-    let digits = told.split(|character: char| !character.is_ascii_digit());
-    digits.filter_map(|number| number.parse().ok()).collect()
 }
 
 /// A fault that happened, on the clock of the history.
@@ -534,13 +518,40 @@ mod tests {
     }
 
     #[test]
-    fn sentences_name_their_events() {
-        for (sentence, expected) in [
-            ("process 3 did write 5 (events 12 to 40)", vec![12, 40]),
-            ("process 3 called write 5 (event 12, no answer)", vec![12]),
-            ("at first it was 7", vec![]),
+    fn a_violation_names_its_events_whatever_its_sentences_contain() {
+        let key = Value::text("(event 77)");
+        for (model, write, answer) in [
+            (Model::Register, Function::Write, Value::Int(8)),
+            (Model::Set, Function::Add, Value::list([])),
         ] {
-            assert_eq!(events_named(sentence), expected, "{sentence}");
+            let mut judge = Judge::new(Options::new(model));
+            for (kind, function, value) in [
+                (Kind::Invoke, write, Value::Int(7)),
+                (Kind::Ok, write, Value::Int(7)),
+                (Kind::Invoke, Function::Read, Value::Nil),
+                (Kind::Ok, Function::Read, answer),
+            ] {
+                let key = Some(key.clone());
+                let event = Event {
+                    function,
+                    key,
+                    value,
+                    ..event(1, 1, kind)
+                };
+                judge.push(event).unwrap();
+            }
+            let early = judge.convicted.clone();
+            assert_eq!(early.is_some(), model == Model::Register);
+            for judged in early
+                .into_iter()
+                .chain([judge.last_case().judge(Duration::MAX)])
+            {
+                assert!(judged.operations.ends_with(&[2, 3]), "{judged:?}");
+                assert!(
+                    judged.explanation[0].ends_with("(key \"(event 77)\"):"),
+                    "{judged:?}"
+                );
+            }
         }
     }
 

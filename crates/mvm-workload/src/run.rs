@@ -111,6 +111,16 @@ impl Workload for Scripted {
             run(on, &plan).await
         })
     }
+
+    fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
+        Box::pin(async move {
+            let plan = self.plan(arguments).map_err(unknown)?;
+            Ok(match run_to_end(on, &plan).await? {
+                End::Passed(counted) => counted,
+                End::Violation(kind, message) => json!({ "violation": kind, "message": message }),
+            })
+        })
+    }
 }
 
 /// Nothing is known of the system.
@@ -128,6 +138,19 @@ fn unknown(message: impl Into<String>) -> Failure {
 /// If a promise was broken, or if nothing was proved.
 #[boxed]
 pub async fn run(run: &Run, plan: &Plan) -> Outcome<Json> {
+    match run_to_end(run, plan).await? {
+        End::Passed(counted) => Ok(counted),
+        End::Violation(_, message) => Err(Failure::broken(message)),
+    }
+}
+
+/// The end of a run that proved something.
+enum End {
+    Passed(Json),
+    Violation(Broken, String),
+}
+
+async fn run_to_end(run: &Run, plan: &Plan) -> Outcome<End> {
     let reached = run
         .step("the machines are up and listen", Reached::new(run, plan))
         .await?;
@@ -276,7 +299,7 @@ async fn conclude(
     crew: &Crew<'_>,
     nemesis: &Nemesis<'_>,
     ended: Result<(), Stopped>,
-) -> Outcome<Json> {
+) -> Outcome<End> {
     let (mut saved, spans) = nemesis.happened();
     let (case, exercised, has_changes, broken) = {
         let mut state = crew.state();
@@ -328,11 +351,16 @@ async fn conclude(
     let written = saved
         .write(folder)
         .and_then(|()| saved::write_judged(folder, &judged));
-    match failure {
-        Some(failure) => Err(failure),
-        None => written
-            .map(|()| json!({ "validity": judged.validity.to_string(), "exercised": exercised }))
-            .map_err(|error| Failure::trouble(&error)),
+    match (failure, saved.broken) {
+        (Some(failure), Some(kind)) => Ok(End::Violation(kind, failure.message)),
+        (Some(failure), None) => Err(failure),
+        (None, _) => {
+            written.map_err(|error| Failure::trouble(&error))?;
+            let validity = judged.validity.to_string();
+            Ok(End::Passed(
+                json!({ "validity": validity, "exercised": exercised }),
+            ))
+        }
     }
 }
 

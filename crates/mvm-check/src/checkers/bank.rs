@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{
-    CheckError, Consistency, Options, Verdict,
+    CheckError, Checked, Consistency, Options,
     verdict::{sentence, short},
 };
 use crate::operations::{Function, History, Operation, Outcome, Value};
 
-pub(super) fn check(history: &History, options: Options) -> Result<Verdict, CheckError> {
+pub(super) fn check(history: &History, options: Options) -> Result<Checked, CheckError> {
     let operations = history.operations();
-    let mut verdict = Verdict::of(operations.len());
+    let mut checked = Checked::of(operations.len());
     let answered = |one: &&Operation| one.function == Function::Read && one.outcome == Outcome::Ok;
     let mut reads: Vec<&Operation> = operations.iter().filter(answered).collect();
     reads.sort_unstable_by_key(|read| read.returned);
@@ -31,7 +31,11 @@ pub(super) fn check(history: &History, options: Options) -> Result<Verdict, Chec
             total += i128::from(balance);
             if balance < 0 && !options.may_be_negative {
                 let why = format!("account {account} has {balance}");
-                verdict.found("negative balance", &read.key, vec![sentence(read), why]);
+                checked.found(
+                    "negative balance",
+                    &read.key,
+                    vec![sentence(read), why.into()],
+                );
             }
         }
         let (count, firsts) = (accounts.len(), keys.entry(&read.key).or_default());
@@ -46,13 +50,13 @@ pub(super) fn check(history: &History, options: Options) -> Result<Verdict, Chec
             });
         if let Some((_, (other, expected))) = other {
             let why = format!("the first total is {expected}, the second {total}");
-            let sentences = vec![sentence(other), sentence(read), why];
-            verdict.found("wrong total", &read.key, sentences);
+            let sentences = vec![sentence(other), sentence(read), why.into()];
+            checked.found("wrong total", &read.key, sentences);
         } else if firsts.len() == 1 && !firsts.contains_key(&count) {
             let reason = format!("event {} reads another number of accounts", read.called);
-            verdict.doubt(&read.key, operations.len(), reason);
+            checked.doubt(&read.key, operations.len(), reason);
         }
         firsts.entry(count).or_insert((read, total));
     }
-    Ok(verdict)
+    Ok(checked)
 }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::{CheckError, Verdict, verdict::sentence};
+use super::{CheckError, Checked, verdict::sentence};
 use crate::operations::{Function, History, Operation, Outcome, Value};
 
 struct Held<'a> {
@@ -22,8 +22,8 @@ struct Lock<'a> {
     tokens: Vec<(&'a Operation, i64)>,
 }
 
-pub(super) fn check(history: &History) -> Result<Verdict, CheckError> {
-    let mut verdict = Verdict::of(history.operations().len());
+pub(super) fn check(history: &History) -> Result<Checked, CheckError> {
+    let mut checked = Checked::of(history.operations().len());
     let mut locks: Vec<(&Value, Lock<'_>)> = Vec::new();
     let mut places = HashMap::new();
     // A process does one thing at a time, so its operations are in order.
@@ -53,13 +53,13 @@ pub(super) fn check(history: &History) -> Result<Verdict, CheckError> {
         }
     }
     for (key, lock) in &mut locks {
-        overlaps(key, &mut lock.held, &mut verdict);
-        tokens(key, &lock.tokens, &mut verdict);
+        overlaps(key, &mut lock.held, &mut checked);
+        tokens(key, &lock.tokens, &mut checked);
     }
-    Ok(verdict)
+    Ok(checked)
 }
 
-fn overlaps(key: &Value, held: &mut [Held<'_>], verdict: &mut Verdict) {
+fn overlaps(key: &Value, held: &mut [Held<'_>], checked: &mut Checked) {
     held.sort_unstable_by_key(|held| held.acquire.returned);
     let mut last: Option<&Held<'_>> = None;
     for next in held.iter() {
@@ -67,7 +67,7 @@ fn overlaps(key: &Value, held: &mut [Held<'_>], verdict: &mut Verdict) {
             && next.acquire.returned < last.release.called
         {
             let shown = [last.acquire, next.acquire, last.release, next.release];
-            verdict.found("two holders at once", key, shown.map(sentence).to_vec());
+            checked.found("two holders at once", key, shown.map(sentence).to_vec());
         }
         if last.is_none_or(|last| last.release.called < next.release.called) {
             last = Some(next);
@@ -75,7 +75,7 @@ fn overlaps(key: &Value, held: &mut [Held<'_>], verdict: &mut Verdict) {
     }
 }
 
-fn tokens(key: &Value, tokens: &[(&Operation, i64)], verdict: &mut Verdict) {
+fn tokens(key: &Value, tokens: &[(&Operation, i64)], checked: &mut Checked) {
     let mut answered = tokens.to_vec();
     answered.sort_unstable_by_key(|(acquire, _)| acquire.returned);
     let mut answered = answered.into_iter().peekable();
@@ -92,7 +92,7 @@ fn tokens(key: &Value, tokens: &[(&Operation, i64)], verdict: &mut Verdict) {
         let higher = highest.filter(|(_, highest)| highest >= token);
         if let Some(other) = higher.map(|(other, _)| other).or(same) {
             let sentences = vec![sentence(other), sentence(acquire)];
-            verdict.found("token not rising", key, sentences);
+            checked.found("token not rising", key, sentences);
         }
     }
 }

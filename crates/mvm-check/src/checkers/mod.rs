@@ -33,7 +33,7 @@ pub use self::{
     limits::Limits,
     models::{Consistency, ConsistencyLevel, Model, UnknownLevel, WorkloadKind},
     online::{Online, OnlineError},
-    verdict::{Doubt, Finding, Validity, Verdict},
+    verdict::{Checked, Doubt, Finding, Validity, Verdict},
 };
 use crate::operations::History;
 
@@ -103,6 +103,16 @@ pub fn check(
     options: Options,
     limits: &Limits<'_>,
 ) -> Result<Verdict, CheckError> {
+    check_with_events(history, options, limits).map(|checked| checked.verdict)
+}
+
+/// [`check`], with the events that show the findings.
+#[doc(hidden)]
+pub fn check_with_events(
+    history: &History,
+    options: Options,
+    limits: &Limits<'_>,
+) -> Result<Checked, CheckError> {
     if options.consistency > options.model.weakest() {
         return Err(CheckError::Consistency);
     }

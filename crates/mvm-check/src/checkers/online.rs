@@ -6,7 +6,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use super::{
-    CheckError, Limits, Model, Verdict,
+    CheckError, Checked, Limits, Model, Verdict,
     object::{Step, Values},
     register::explain,
     search::{Bounds, Found, Search},
@@ -43,7 +43,7 @@ pub struct Online {
     /// By process, the key and the place of what it called.
     open: HashMap<u64, (Value, usize)>,
     events: u32,
-    verdict: Verdict,
+    checked: Checked,
 }
 
 impl Online {
@@ -66,7 +66,7 @@ impl Online {
             keys: HashMap::new(),
             open: HashMap::new(),
             events: 0,
-            verdict: Verdict::default(),
+            checked: Checked::default(),
         })
     }
 
@@ -130,28 +130,34 @@ impl Online {
         operation.answer = event.value;
         key.open -= 1;
         match key.open {
-            0 => Ok(judge(&name, key, &mut self.verdict)?),
+            0 => Ok(judge(&name, key, &mut self.checked)?),
             _ => Ok(()),
         }
     }
 
     /// What is known so far. An invalid verdict stays one, whatever follows.
     pub const fn verdict_so_far(&self) -> &Verdict {
-        &self.verdict
+        &self.checked.verdict
+    }
+
+    /// [`Online::verdict_so_far`], with the events that show its findings.
+    #[doc(hidden)]
+    pub const fn checked_so_far(&self) -> &Checked {
+        &self.checked
     }
 
     /// Judges what is left. What was not answered is unknown.
     pub fn finish(mut self) -> Result<Verdict, CheckError> {
         for (name, key) in &mut self.keys {
-            judge(name, key, &mut self.verdict)?;
+            judge(name, key, &mut self.checked)?;
         }
-        Ok(self.verdict)
+        Ok(self.checked.verdict)
     }
 }
 
-fn judge(name: &Value, key: &mut Key, verdict: &mut Verdict) -> Result<(), CheckError> {
+fn judge(name: &Value, key: &mut Key, checked: &mut Checked) -> Result<(), CheckError> {
     let operations = std::mem::take(&mut key.operations);
-    verdict.operations += operations.len();
+    checked.verdict.operations += operations.len();
     key.judged += operations.len();
     if key.decided {
         return Ok(());
@@ -166,10 +172,10 @@ fn judge(name: &Value, key: &mut Key, verdict: &mut Verdict) -> Result<(), Check
         Found::Order => return Ok(()),
         Found::Nothing { step, values, open } => {
             let sentences = explain(&operations, &steps, &step, &values, &open);
-            verdict.found("not linearizable", name, sentences);
+            checked.found("not linearizable", name, sentences);
         }
         Found::Bound(bound) => {
-            verdict.doubt(name, key.judged, format!("{bound} ended the search"));
+            checked.doubt(name, key.judged, format!("{bound} ended the search"));
         }
     }
     key.decided = true;

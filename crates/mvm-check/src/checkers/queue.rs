@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use mvm_text::counted;
 
 use super::{
-    CheckError, Options, Verdict,
+    CheckError, Checked, Options,
     verdict::{sentence, short},
 };
 use crate::operations::{Function, History, Operation, Outcome, Value};
@@ -40,8 +40,8 @@ impl<'a> Queue<'a> {
     }
 }
 
-pub(super) fn check(history: &History, options: Options) -> Result<Verdict, CheckError> {
-    let mut verdict = Verdict::of(history.operations().len());
+pub(super) fn check(history: &History, options: Options) -> Result<Checked, CheckError> {
+    let mut checked = Checked::of(history.operations().len());
     let mut queues: Vec<(&Value, Queue<'_>)> = Vec::new();
     let mut places = HashMap::new();
     for operation in history.operations() {
@@ -80,12 +80,12 @@ pub(super) fn check(history: &History, options: Options) -> Result<Verdict, Chec
         }
     }
     for (key, queue) in &queues {
-        look(key, queue, options.at_least_once, &mut verdict);
+        look(key, queue, options.at_least_once, &mut checked);
     }
-    Ok(verdict)
+    Ok(checked)
 }
 
-fn look(key: &Value, queue: &Queue<'_>, at_least_once: bool, verdict: &mut Verdict) {
+fn look(key: &Value, queue: &Queue<'_>, at_least_once: bool, checked: &mut Checked) {
     let (mut lost, mut again): (Vec<&Operation>, _) = (Vec::new(), 0);
     for value in &queue.order {
         let element = &queue.elements[value];
@@ -100,14 +100,14 @@ fn look(key: &Value, queue: &Queue<'_>, at_least_once: bool, verdict: &mut Verdi
             let mut sentences = vec![sentence(dequeue)];
             sentences.extend(refused.or(enqueued.first().copied()).map(sentence));
             if sentences.len() == 1 {
-                sentences.push(format!("nobody put {} in", short(value)));
+                sentences.push(format!("nobody put {} in", short(value)).into());
             }
-            verdict.found("invented element", key, sentences);
+            checked.found("invented element", key, sentences);
         } else if dequeued.len() > enqueued.len() {
             again += 1;
             if !at_least_once {
                 let shown = enqueued.iter().chain(dequeued).take(8);
-                verdict.found(
+                checked.found(
                     "duplicate delivery",
                     key,
                     shown.map(|one| sentence(one)).collect(),
@@ -138,25 +138,25 @@ fn look(key: &Value, queue: &Queue<'_>, at_least_once: bool, verdict: &mut Verdi
             sentences.extend(queue.drained.map(sentence));
             if unknown > 0 {
                 let are = counted(lost.len(), "element is", "elements are");
-                sentences.push(format!(
-                    "{are} missing, and unknown dequeues took {unknown} at most"
-                ));
+                sentences.push(
+                    format!("{are} missing, and unknown dequeues took {unknown} at most").into(),
+                );
             }
-            verdict.found("lost element", key, sentences);
+            checked.found("lost element", key, sentences);
         }
     } else if !lost.is_empty() {
-        verdict.notes.push(format!(
+        checked.note(format!(
             "{} missing, which unknown dequeues may have taken",
             counted(lost.len(), "element is", "elements are")
         ));
     }
     if queue.drained.is_none() && queue.operations > 0 {
         let note = "the history has no final drain, so lost and remaining elements look alike";
-        verdict.notes.push(note.to_owned());
+        checked.note(note.to_owned());
     }
     if at_least_once && again > 0 {
         let were = counted(again, "element was", "elements were");
         let note = format!("{were} delivered more than once");
-        verdict.notes.push(note);
+        checked.note(note);
     }
 }

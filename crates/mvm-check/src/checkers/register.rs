@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use mvm_text::counted;
 
 use super::{
-    CheckError, Limits, Verdict,
+    CheckError, Checked, Limits,
     object::{self, Effect, FIRST, Sight, State, Step, UNSEEN, Values},
     search::{Bounds, Found, Search},
-    verdict::{name_of, sentence, short},
+    verdict::{Sentence, name_of, sentence, short},
     zones,
 };
 use crate::operations::{History, Operation, Value};
@@ -26,9 +26,9 @@ const TRIALS: [(u32, u64); 6] = [
     (64, 10_000_000),
 ];
 
-pub(super) fn check(history: &History, limits: &Limits<'_>) -> Result<Verdict, CheckError> {
+pub(super) fn check(history: &History, limits: &Limits<'_>) -> Result<Checked, CheckError> {
     let operations = history.operations();
-    let mut verdict = Verdict::of(operations.len());
+    let mut checked = Checked::of(operations.len());
     let mut places: HashMap<&Value, usize> = HashMap::new();
     let mut keys: Vec<(&Value, Values, Vec<Step>)> = Vec::new();
     for (place, operation) in operations.iter().enumerate() {
@@ -47,7 +47,7 @@ pub(super) fn check(history: &History, limits: &Limits<'_>) -> Result<Verdict, C
                     .steps
                     .iter()
                     .map(|step| &operations[steps[*step].place]);
-                verdict.found(conflict.name, key, shown.map(sentence).collect());
+                checked.found(conflict.name, key, shown.map(sentence).collect());
             }
             continue;
         }
@@ -55,14 +55,14 @@ pub(super) fn check(history: &History, limits: &Limits<'_>) -> Result<Verdict, C
             Found::Order => {}
             Found::Nothing { step, values, open } => {
                 let sentences = explain(operations, &steps, &step, &values, &open);
-                verdict.found("not linearizable", key, sentences);
+                checked.found("not linearizable", key, sentences);
             }
             Found::Bound(bound) => {
-                verdict.doubt(key, steps.len(), format!("{bound} ended the search"));
+                checked.doubt(key, steps.len(), format!("{bound} ended the search"));
             }
         }
     }
-    Ok(verdict)
+    Ok(checked)
 }
 
 fn search(operations: &[Operation], steps: &[Step], limits: &Limits<'_>) -> Found {
@@ -111,7 +111,7 @@ pub(super) fn explain(
     step: &Step,
     values: &[State],
     open: &[usize],
-) -> Vec<String> {
+) -> Vec<Sentence> {
     const SHOWN: usize = 8;
     let mut shown: Vec<String> = (values.iter().take(SHOWN))
         .map(|state| shown_value(operations, steps, *state))
@@ -123,15 +123,11 @@ pub(super) fn explain(
         Some(key) => format!("key {key}"),
         None => "the register".to_owned(),
     };
+    let in_sentence = |place: usize| sentence(&operations[place]);
+    let possible = shown.join(" or ");
     let mut sentences = vec![
-        format!(
-            "{}, which nothing explains",
-            sentence(&operations[step.place])
-        ),
-        format!(
-            "before that answer, {object} could only be {}",
-            shown.join(" or ")
-        ),
+        in_sentence(step.place).map(|text| format!("{text}, which nothing explains")),
+        format!("before that answer, {object} could only be {possible}").into(),
     ];
     let answered = match step.effect {
         Effect::Is(value) | Effect::Changes(value, _) => Some(value),
@@ -142,12 +138,12 @@ pub(super) fn explain(
         .filter_map(|value| last_write(steps, value, step))
         .collect();
     let earlier = writes.iter().filter(|place| !open.contains(place));
-    sentences.extend(earlier.map(|place| format!("earlier, {}", sentence(&operations[*place]))));
+    sentences
+        .extend(earlier.map(|place| in_sentence(*place).map(|text| format!("earlier, {text}"))));
     let others = open.iter().filter(|place| **place != step.place);
-    sentences.extend(others.map(|place| {
-        let operation = sentence(&operations[*place]);
-        format!("at the same time, {operation}")
-    }));
+    sentences.extend(
+        others.map(|place| in_sentence(*place).map(|text| format!("at the same time, {text}"))),
+    );
     sentences
 }
 

@@ -5,7 +5,7 @@ use std::collections::{HashMap, hash_map::Entry};
 use mvm_text::counted;
 
 use super::{
-    CheckError, Consistency, Limits, Options, Verdict,
+    CheckError, Checked, Consistency, Limits, Options,
     verdict::{sentence, short},
 };
 use crate::operations::{Function, History, Operation, Outcome, Value};
@@ -30,8 +30,8 @@ pub(super) fn check(
     history: &History,
     options: Options,
     limits: &Limits<'_>,
-) -> Result<Verdict, CheckError> {
-    let mut verdict = Verdict::of(history.operations().len());
+) -> Result<Checked, CheckError> {
+    let mut checked = Checked::of(history.operations().len());
     let mut keys: Vec<(&Value, Vec<&Operation>)> = Vec::new();
     let mut places = HashMap::new();
     for operation in history.operations() {
@@ -42,9 +42,9 @@ pub(super) fn check(
         keys[place].1.push(operation);
     }
     for (key, operations) in keys {
-        look(key, &operations, options, limits, &mut verdict)?;
+        look(key, &operations, options, limits, &mut checked)?;
     }
-    Ok(verdict)
+    Ok(checked)
 }
 
 fn look<'a>(
@@ -52,7 +52,7 @@ fn look<'a>(
     operations: &[&'a Operation],
     options: Options,
     limits: &Limits<'_>,
-    verdict: &mut Verdict,
+    checked: &mut Checked,
 ) -> Result<(), CheckError> {
     let mut elements: Vec<Element<'a>> = Vec::new();
     let mut places: HashMap<&Value, usize> = HashMap::new();
@@ -94,7 +94,7 @@ fn look<'a>(
     reads.sort_unstable_by_key(|read| read.returned);
     for (number, read) in (1..).zip(&reads) {
         if limits.is_over() {
-            verdict.doubt(key, operations.len(), "the time limit ended the check");
+            checked.doubt(key, operations.len(), "the time limit ended the check");
             return Ok(());
         }
         let found = read.answer.as_list().ok_or_else(|| CheckError::Value {
@@ -106,16 +106,16 @@ fn look<'a>(
             let place = places.get(value).copied();
             let Some(element) = place.map(|place| &mut elements[place]) else {
                 let why = format!("nobody added {}", short(value));
-                verdict.found("unexpected element", key, vec![sentence(read), why]);
+                checked.found("unexpected element", key, vec![sentence(read), why.into()]);
                 continue;
             };
             if !element.possible || element.called > read.returned {
                 let sentences = vec![sentence(element.add), sentence(read)];
-                verdict.found("unexpected element", key, sentences);
+                checked.found("unexpected element", key, sentences);
             }
             if element.seen == number {
                 let why = format!("{} is in the answer twice", short(value));
-                verdict.found("duplicate element", key, vec![sentence(read), why]);
+                checked.found("duplicate element", key, vec![sentence(read), why.into()]);
             }
             element.seen = number;
             element.shown = element.shown.min(read.returned);
@@ -140,7 +140,7 @@ fn look<'a>(
         };
         let came_back = element.seen != 0 && reads[element.seen - 1].returned > missing.called;
         if !came_back && !may_come_back {
-            verdict.found(
+            checked.found(
                 "lost element",
                 key,
                 vec![sentence(element.add), sentence(missing)],
@@ -148,10 +148,10 @@ fn look<'a>(
         } else if is_strict {
             let after = missing.time.saturating_sub(element.add.time) / 1_000_000;
             let why = format!("it was missing until {after} ms after it was added");
-            verdict.found(
+            checked.found(
                 "stale read",
                 key,
-                vec![sentence(element.add), sentence(first), why],
+                vec![sentence(element.add), sentence(first), why.into()],
             );
         } else {
             late.0 += 1;
@@ -161,9 +161,7 @@ fn look<'a>(
     if late.0 > 0 {
         let were = counted(late.0, "element was", "elements were");
         let longest = late.1 / 1_000_000;
-        verdict
-            .notes
-            .push(format!("{were} missing for a time, {longest} ms at most"));
+        checked.note(format!("{were} missing for a time, {longest} ms at most"));
     }
     Ok(())
 }

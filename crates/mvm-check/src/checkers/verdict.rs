@@ -1,6 +1,9 @@
 //! What a checker answers, and how operations read in a sentence.
 
-use std::fmt::{self, Write as _};
+use std::{
+    collections::BTreeSet,
+    fmt::{self, Write as _},
+};
 
 use mvm_text::counted;
 
@@ -62,17 +65,7 @@ pub struct Verdict {
     pub notes: Vec<String>,
 }
 
-/// So many findings are told in full; more say nothing new.
-const FINDINGS_MAX: usize = 20;
-
 impl Verdict {
-    pub(super) fn of(operations: usize) -> Verdict {
-        Verdict {
-            operations,
-            ..Verdict::default()
-        }
-    }
-
     /// The worst of what was found.
     pub fn validity(&self) -> Validity {
         match (self.findings.is_empty(), self.doubts.is_empty()) {
@@ -82,54 +75,120 @@ impl Verdict {
         }
     }
 
-    pub(super) fn found(&mut self, name: &'static str, key: &Value, sentences: Vec<String>) {
-        if self.findings.len() < FINDINGS_MAX {
-            let key = name_of(key);
-            self.findings.push(Finding {
-                name,
-                key,
-                sentences,
-            });
-        }
+    /// The lines of the report below its first, without indentation and empty lines.
+    #[doc(hidden)]
+    pub fn explanation(&self) -> Vec<String> {
+        let paragraphs = self.paragraphs();
+        let lines =
+            paragraphs.flat_map(|(heading, lines)| std::iter::once(heading).chain(lines.to_vec()));
+        lines.collect()
     }
 
-    pub(super) fn doubt(&mut self, key: &Value, operations: usize, reason: impl Into<String>) {
-        self.doubts.push(Doubt {
-            key: name_of(key),
-            operations,
-            reason: reason.into(),
+    /// The heading and the sentences of each finding, doubt and note.
+    fn paragraphs(&self) -> impl Iterator<Item = (String, &[String])> {
+        let of = |key: &Option<String>| match key {
+            Some(key) => format!(" (key {key})"),
+            None => String::new(),
+        };
+        let findings = self.findings.iter().map(move |finding| {
+            let heading = format!("{}{}:", finding.name, of(&finding.key));
+            (heading, finding.sentences.as_slice())
         });
+        let doubts = self.doubts.iter().map(move |doubt| {
+            let count = counted(doubt.operations, "operation", "operations");
+            format!("unknown{}, {count}: {}", of(&doubt.key), doubt.reason)
+        });
+        let notes = self.notes.iter().map(|note| format!("note: {note}"));
+        findings.chain(doubts.chain(notes).map(|heading| (heading, &[][..])))
     }
 }
 
 /// A report for people, of whole lines.
 impl fmt::Display for Verdict {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            formatter,
-            "{}: {}",
-            self.validity(),
-            counted(self.operations, "operation", "operations")
-        )?;
-        let of = |key: &Option<String>| match key {
-            Some(key) => format!(" (key {key})"),
-            None => String::new(),
-        };
-        for finding in &self.findings {
-            writeln!(formatter, "\n{}{}:", finding.name, of(&finding.key))?;
-            for sentence in &finding.sentences {
+        let count = counted(self.operations, "operation", "operations");
+        writeln!(formatter, "{}: {count}", self.validity())?;
+        for (heading, sentences) in self.paragraphs() {
+            writeln!(formatter, "\n{heading}")?;
+            for sentence in sentences {
                 writeln!(formatter, "  {sentence}")?;
             }
         }
-        for doubt in &self.doubts {
-            let (key, reason) = (of(&doubt.key), &doubt.reason);
-            let count = counted(doubt.operations, "operation", "operations");
-            writeln!(formatter, "\nunknown{key}, {count}: {reason}")?;
-        }
-        for note in &self.notes {
-            writeln!(formatter, "\nnote: {note}")?;
-        }
         Ok(())
+    }
+}
+
+/// A verdict, and the events that show its findings.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Checked {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The indexes of the invocation and the completion of every operation that a finding names.
+    pub events: BTreeSet<u32>,
+}
+
+/// So many findings are told in full; more say nothing new.
+const FINDINGS_MAX: usize = 20;
+
+impl Checked {
+    pub(super) fn of(operations: usize) -> Checked {
+        let mut checked = Checked::default();
+        checked.verdict.operations = operations;
+        checked
+    }
+
+    pub(super) fn found(&mut self, name: &'static str, key: &Value, sentences: Vec<Sentence>) {
+        if self.verdict.findings.len() < FINDINGS_MAX {
+            self.events
+                .extend(sentences.iter().flat_map(|sentence| &sentence.events));
+            self.verdict.findings.push(Finding {
+                name,
+                key: name_of(key),
+                sentences: sentences
+                    .into_iter()
+                    .map(|sentence| sentence.text)
+                    .collect(),
+            });
+        }
+    }
+
+    pub(super) fn doubt(&mut self, key: &Value, operations: usize, reason: impl Into<String>) {
+        self.verdict.doubts.push(Doubt {
+            key: name_of(key),
+            operations,
+            reason: reason.into(),
+        });
+    }
+
+    pub(super) fn note(&mut self, note: String) {
+        self.verdict.notes.push(note);
+    }
+}
+
+/// A sentence of a finding, and the events that it names.
+#[derive(Clone)]
+pub(super) struct Sentence {
+    text: String,
+    events: Vec<u32>,
+}
+
+impl Sentence {
+    /// Changes the text and keeps the events.
+    pub(super) fn map(self, change: impl FnOnce(String) -> String) -> Sentence {
+        Sentence {
+            text: change(self.text),
+            events: self.events,
+        }
+    }
+}
+
+/// A sentence that names no operation.
+impl From<String> for Sentence {
+    fn from(text: String) -> Sentence {
+        let events = Vec::new();
+        Sentence { text, events }
     }
 }
 
@@ -139,7 +198,7 @@ pub(super) fn name_of(key: &Value) -> Option<String> {
 }
 
 /// One operation in a sentence.
-pub(super) fn sentence(operation: &Operation) -> String {
+pub(super) fn sentence(operation: &Operation) -> Sentence {
     let Operation {
         process,
         function,
@@ -162,10 +221,15 @@ pub(super) fn sentence(operation: &Operation) -> String {
         (_, Outcome::Info) => format!("called {function} {given} with unknown outcome"),
     };
     let called = operation.called;
-    match operation.returned {
-        u32::MAX => format!("process {process} {done} (event {called}, no answer)"),
-        returned => format!("process {process} {done} (events {called} to {returned})"),
-    }
+    let (when, events) = match operation.returned {
+        u32::MAX => (format!("event {called}, no answer"), vec![called]),
+        returned => (
+            format!("events {called} to {returned}"),
+            vec![called, returned],
+        ),
+    };
+    let text = format!("process {process} {done} ({when})");
+    Sentence { text, events }
 }
 
 /// So many characters of a value are shown at most.

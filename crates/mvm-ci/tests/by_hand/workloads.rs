@@ -106,6 +106,31 @@ fn a_system_that_serves_no_more_has_not_recovered() {
 }
 
 #[test]
+fn a_script_tells_violations_apart_by_their_class() {
+    let down = r#"answer = answer if count == 1 else {"type": "fail", "error": "it is down"}"#;
+    let script = "\
+try:
+    workload.run()
+except SafetyViolation as violation:
+    assert isinstance(violation, RequestedAssertionFailed)
+    print('caught:', violation)
+";
+    for (bug, recovery, code, words) in [
+        ("values.clear()", "2m", 0, "caught: "),
+        (
+            down,
+            "1s",
+            1,
+            "LivenessViolation: the system did not recover",
+        ),
+    ] {
+        let test = Test::new(&TOPOLOGY.replace("2m", recovery), bug);
+        fs::write(test.0.path().join("test.py"), script).unwrap();
+        test.expect("test . --seed 1", code, words);
+    }
+}
+
+#[test]
 fn a_run_without_a_change_proves_nothing() {
     let bug = r#"answer = {"type": "ok"} if f == "read" else {"type": "fail"}; values.clear()"#;
     let test = Test::new(TOPOLOGY, bug);

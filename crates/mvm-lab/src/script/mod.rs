@@ -73,6 +73,13 @@ pub enum ScriptError {
 pub trait Workload: Send + Sync {
     /// Runs it on the machines of a run, with the arguments of the script, and returns what the script is told.
     fn run<'a>(&'a self, run: &'a Run, arguments: Value) -> WorkloadFuture<'a>;
+
+    /// [`Workload::run`] as a script calls it. A violation may be returned as `{"violation": "safety" or "liveness", "message": ...}`, from
+    /// which the script gets an exception of that class.
+    #[doc(hidden)]
+    fn run_for_script<'a>(&'a self, run: &'a Run, arguments: Value) -> WorkloadFuture<'a> {
+        self.run(run, arguments)
+    }
 }
 
 /// A future that [`Workload::run`] returns.

@@ -169,7 +169,7 @@ impl<'r> Session<'r> {
             Ask::Test(verb) => Ok(self.test_verb(verb)),
             Ask::PowerLoss { machines, writes } => self.power_loss(machines, writes).await,
             Ask::Workload(arguments) => match self.workload {
-                Some(workload) => Ok(workload.run(self.run, arguments).await?),
+                Some(workload) => Ok(workload.run_for_script(self.run, arguments).await?),
                 None => Err(Refusal::value(
                     "there is no workload here: only `mvm-ci test` runs one, if the topology has a section [workload]",
                 )),

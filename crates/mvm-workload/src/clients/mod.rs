@@ -46,6 +46,8 @@ pub(crate) fn may_deliver_again(name: &str) -> bool {
 enum Trouble {
     /// It was surely not done.
     NotDone(String),
+    /// It was not done because the server chose another transaction, as a healthy one does.
+    Conflict(String),
     /// Nobody knows.
     Unknown(String),
 }
@@ -53,7 +55,7 @@ enum Trouble {
 impl From<Trouble> for Answer {
     fn from(trouble: Trouble) -> Answer {
         match trouble {
-            Trouble::NotDone(why) => Answer::fail(why),
+            Trouble::NotDone(why) | Trouble::Conflict(why) => Answer::fail(why),
             Trouble::Unknown(why) => Answer::info(why),
         }
     }
@@ -63,7 +65,8 @@ impl Trouble {
     /// The same for an operation that changes nothing.
     fn of_read(self) -> Trouble {
         match self {
-            Trouble::NotDone(why) | Trouble::Unknown(why) => Trouble::NotDone(why),
+            Trouble::Unknown(why) => Trouble::NotDone(why),
+            Trouble::NotDone(_) | Trouble::Conflict(_) => self,
         }
     }
 }

@@ -40,12 +40,18 @@ impl From<Error> for Trouble {
         let Some(said) = error.as_db_error() else {
             return Trouble::Unknown(error.to_string());
         };
-        let code = said.code().code();
-        let why = format!("{code}: {}", said.message());
-        match was_rolled_back(code) {
-            true => Trouble::NotDone(why),
-            false => Trouble::Unknown(why),
-        }
+        trouble_of(said.code().code(), said.message())
+    }
+}
+
+/// Classifies an error of the server by its SQLSTATE.
+fn trouble_of(code: &str, message: &str) -> Trouble {
+    let why = format!("{code}: {message}");
+    match was_rolled_back(code) {
+        // Class 40 has serialization failures and deadlocks.
+        true if code.starts_with("40") => Trouble::Conflict(why),
+        true => Trouble::NotDone(why),
+        false => Trouble::Unknown(why),
     }
 }
 
@@ -55,13 +61,6 @@ fn was_rolled_back(code: &str) -> bool {
     const UNKNOWN: &str = "40003";
     let classes = ["22", "23", "25", "40", "42"];
     code != UNKNOWN && classes.iter().any(|class| code.starts_with(*class))
-}
-
-impl Trouble {
-    /// Whether the server chose another transaction, as it does in good health: class 40, a serialization failure or a deadlock.
-    fn is_conflict(&self) -> bool {
-        matches!(self, Trouble::NotDone(why) if why.starts_with("40"))
-    }
 }
 
 /// Connects, and tells whether the server is the primary.
@@ -145,7 +144,7 @@ impl Client for Postgres {
         };
         // After an error, the primary is looked for again. A connection with an open transaction is of no use.
         let answer = match self.carry_out(&connection, call).await {
-            Err(trouble) if trouble.is_conflict() && ["txn", "transfer"].contains(&&*call.f) => {
+            Err(Trouble::Conflict(_)) if ["txn", "transfer"].contains(&&*call.f) => {
                 let ended = rows(&connection, "rollback").await;
                 ended.map(|_| Answer::no()).map_err(Trouble::of_read)?
             }
@@ -290,6 +289,14 @@ impl Postgres {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_conflict_is_known_by_its_code_also_in_a_read() {
+        for (code, expected) in [("40001", true), ("40003", false), ("23505", false)] {
+            let trouble = trouble_of(code, "no").of_read();
+            assert_eq!(matches!(trouble, Trouble::Conflict(_)), expected, "{code}");
+        }
+    }
 
     #[test]
     fn only_what_was_rolled_back_was_surely_not_done() {

@@ -237,7 +237,7 @@ async fn drain(server: &mut MultiplexedConnection) -> Result<Value, Trouble> {
             Ok(taken) => all.push(written(taken)),
             Err(trouble) if all.is_empty() => return Err(trouble),
             // What was taken so far is gone.
-            Err(Trouble::NotDone(why) | Trouble::Unknown(why)) => {
+            Err(Trouble::NotDone(why) | Trouble::Conflict(why) | Trouble::Unknown(why)) => {
                 return Err(Trouble::Unknown(why));
             }
         }

@@ -2,9 +2,9 @@
 
 use super::{
     super::{
-        Consistency, Verdict,
+        Checked, Consistency,
         graph::{Cycle, Edge, Graph, READ_WRITE, TIME, WRITE_READ, WRITE_WRITE},
-        verdict::short,
+        verdict::{Sentence, short},
     },
     transactions::{Part, Transactions},
     versions::Versions,
@@ -68,7 +68,7 @@ pub(super) fn look<'a>(
     transactions: &Transactions<'a>,
     versions: &Versions<'a>,
     consistency: Consistency,
-    verdict: &mut Verdict,
+    checked: &mut Checked,
 ) {
     let mut edges = dependencies(transactions, versions);
     let count = transactions.operations.len();
@@ -97,14 +97,14 @@ pub(super) fn look<'a>(
                 Cycle::Found(cycle) if forbidden => {
                     found = true;
                     let name = if time == 0 { name } else { with_time };
-                    verdict.found(name, &Value::Nil, explain(transactions, &cycle, count));
+                    checked.found(name, &Value::Nil, explain(transactions, &cycle, count));
                 }
-                Cycle::Found(_) => verdict.notes.push(format!(
+                Cycle::Found(_) => checked.note(format!(
                     "there is a cycle of the kind {name}, which this consistency allows"
                 )),
                 Cycle::Bound if forbidden => {
                     let reason = format!("the limit of work ended the search for {name}");
-                    verdict.doubt(&Value::Nil, count, reason);
+                    checked.doubt(&Value::Nil, count, reason);
                 }
                 Cycle::Bound => {}
             }
@@ -239,7 +239,11 @@ fn in_time(transactions: &Transactions<'_>, edges: &mut Vec<Edge<Why<'_>>>) -> u
 }
 
 /// One sentence for each transaction, and one for each dependency.
-fn explain(transactions: &Transactions<'_>, cycle: &[Edge<Why<'_>>], count: usize) -> Vec<String> {
+fn explain(
+    transactions: &Transactions<'_>,
+    cycle: &[Edge<Why<'_>>],
+    count: usize,
+) -> Vec<Sentence> {
     // The cycle may begin between two ends.
     let is_transaction = |node: u32| (node as usize) < count;
     let begin = cycle.iter().position(|edge| is_transaction(edge.from));
@@ -254,9 +258,12 @@ fn explain(transactions: &Transactions<'_>, cycle: &[Edge<Why<'_>>], count: usiz
         let place = members.iter().position(|member| *member == node);
         format!("T{}", place.map_or(0, |place| place + 1))
     };
-    let mut sentences: Vec<String> = members
+    let mut sentences: Vec<Sentence> = members
         .iter()
-        .map(|member| format!("{}: {}", name(*member), transactions.sentence(*member)))
+        .map(|member| {
+            let sentence = transactions.sentence(*member);
+            sentence.map(|text| format!("{}: {text}", name(*member)))
+        })
         .collect();
     let mut from = cycle[0].from;
     for edge in &cycle {
@@ -268,17 +275,18 @@ fn explain(transactions: &Transactions<'_>, cycle: &[Edge<Why<'_>>], count: usiz
         }
         let (first, second) = (name(from), name(edge.to));
         let Some((key, element)) = edge.why else {
-            sentences.push(format!("{first} ended before {second} began"));
+            sentences.push(format!("{first} ended before {second} began").into());
             continue;
         };
         let (key, element) = (transactions.keys[key as usize], short(element));
-        sentences.push(match edge.kind {
+        let dependency = match edge.kind {
             WRITE_WRITE => {
                 format!("{second} appended {element} to key {key} after {first} appended to it")
             }
             WRITE_READ => format!("{second} read {element} from key {key}, which {first} appended"),
             _ => format!("{first} read key {key} without {element}, which {second} appended"),
-        });
+        };
+        sentences.push(dependency.into());
     }
     sentences
 }

@@ -8,32 +8,32 @@ mod transactions;
 mod versions;
 
 use self::{transactions::Transactions, versions::Versions};
-use super::{CheckError, Consistency, Limits, Verdict};
+use super::{CheckError, Checked, Consistency, Limits};
 use crate::operations::{History, Value};
 
 pub(super) fn check(
     history: &History,
     consistency: Consistency,
     limits: &Limits<'_>,
-) -> Result<Verdict, CheckError> {
-    let mut verdict = Verdict::of(history.operations().len());
-    let transactions = Transactions::new(history.operations(), &mut verdict)?;
-    let over = |verdict: &mut Verdict| {
-        let operations = verdict.operations;
-        verdict.doubt(&Value::Nil, operations, "the time limit ended the check");
+) -> Result<Checked, CheckError> {
+    let mut checked = Checked::of(history.operations().len());
+    let transactions = Transactions::new(history.operations(), &mut checked)?;
+    let over = |checked: &mut Checked| {
+        let operations = checked.verdict.operations;
+        checked.doubt(&Value::Nil, operations, "the time limit ended the check");
     };
     if limits.is_over() {
-        over(&mut verdict);
-        return Ok(verdict);
+        over(&mut checked);
+        return Ok(checked);
     }
     if consistency <= Consistency::SnapshotIsolation {
-        transactions.look_inside(&mut verdict);
+        transactions.look_inside(&mut checked);
     }
-    let versions = Versions::new(&transactions, &mut verdict);
+    let versions = Versions::new(&transactions, &mut checked);
     if limits.is_over() {
-        over(&mut verdict);
-        return Ok(verdict);
+        over(&mut checked);
+        return Ok(checked);
     }
-    cycles::look(&transactions, &versions, consistency, &mut verdict);
-    Ok(verdict)
+    cycles::look(&transactions, &versions, consistency, &mut checked);
+    Ok(checked)
 }

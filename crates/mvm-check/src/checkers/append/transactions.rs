@@ -1,9 +1,9 @@
 //! Transactions as they were asked for and answered, and what can be judged within one.
 
 use super::super::{
-    CheckError, Verdict,
+    CheckError, Checked,
     hashing::{QuickMap, QuickSet},
-    verdict::{sentence, short},
+    verdict::{Sentence, sentence, short},
 };
 use crate::operations::{Operation, Outcome, Value};
 
@@ -37,7 +37,7 @@ pub(super) struct Transactions<'a> {
 impl<'a> Transactions<'a> {
     pub(super) fn new(
         operations: &'a [Operation],
-        verdict: &mut Verdict,
+        checked: &mut Checked,
     ) -> Result<Self, CheckError> {
         let mut made = Transactions {
             operations,
@@ -76,11 +76,11 @@ impl<'a> Transactions<'a> {
             made.begins.push(made.parts.len() as u32);
         }
         made.ambiguous = vec![false; made.keys.len()];
-        made.find_writers(verdict);
+        made.find_writers(checked);
         Ok(made)
     }
 
-    fn find_writers(&mut self, verdict: &mut Verdict) {
+    fn find_writers(&mut self, checked: &mut Checked) {
         for transaction in 0..self.operations.len() as u32 {
             let parts = self.begins[transaction as usize]..self.begins[transaction as usize + 1];
             let parts = &self.parts[parts.start as usize..parts.end as usize];
@@ -106,7 +106,7 @@ impl<'a> Transactions<'a> {
         for (key, ambiguous) in self.ambiguous.iter().enumerate() {
             if *ambiguous {
                 let reason = "an element was appended twice, so its writer is unknown";
-                verdict.doubt(self.keys[key], self.operations.len(), reason);
+                checked.doubt(self.keys[key], self.operations.len(), reason);
             }
         }
     }
@@ -127,12 +127,12 @@ impl<'a> Transactions<'a> {
         failed(self.operations, transaction)
     }
 
-    pub(super) fn sentence(&self, transaction: u32) -> String {
+    pub(super) fn sentence(&self, transaction: u32) -> Sentence {
         sentence(&self.operations[transaction as usize])
     }
 
     /// Finds transactions that do not see what they read or appended themselves.
-    pub(super) fn look_inside(&self, verdict: &mut Verdict) {
+    pub(super) fn look_inside(&self, checked: &mut Checked) {
         for transaction in self.committed() {
             // By key, what it read last, and what it appended since.
             let mut known: QuickMap<u32, (Option<&[Value]>, Vec<&Value>)> = QuickMap::default();
@@ -157,9 +157,10 @@ impl<'a> Transactions<'a> {
                         format!(
                             "its read of key {} does not fit what it read or appended before",
                             self.keys[key as usize]
-                        ),
+                        )
+                        .into(),
                     ];
-                    verdict.found("internal", self.keys[key as usize], sentences);
+                    checked.found("internal", self.keys[key as usize], sentences);
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The order of the elements of each list, as reads show it, and reads that no order explains.
 
 use super::{
-    super::{Verdict, hashing::QuickSet, verdict::short},
+    super::{Checked, hashing::QuickSet, verdict::short},
     transactions::{Part, Transactions},
 };
 use crate::operations::Value;
@@ -25,7 +25,7 @@ pub(super) struct Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
-    pub(super) fn new(transactions: &Transactions<'a>, verdict: &mut Verdict) -> Versions<'a> {
+    pub(super) fn new(transactions: &Transactions<'a>, checked: &mut Checked) -> Versions<'a> {
         let keys = transactions.keys.len();
         let mut orders: Vec<(&'a [Value], u32)> = vec![(&[], 0); keys];
         let reads_of = |transaction: u32| {
@@ -47,7 +47,7 @@ impl<'a> Versions<'a> {
         }
         let mut sound: Vec<bool> = (0..)
             .zip(&orders)
-            .map(|(key, (order, reader))| is_sound(transactions, key, order, *reader, verdict))
+            .map(|(key, (order, reader))| is_sound(transactions, key, order, *reader, checked))
             .collect();
         let mut reads = Vec::new();
         for transaction in transactions.committed() {
@@ -60,8 +60,9 @@ impl<'a> Versions<'a> {
                         transactions.sentence(longest),
                         transactions.sentence(transaction),
                     ];
-                    sentences.push(format!("neither list of key {name} begins with the other"));
-                    verdict.found("incompatible order", name, sentences);
+                    sentences
+                        .push(format!("neither list of key {name} begins with the other").into());
+                    checked.found("incompatible order", name, sentences);
                     continue;
                 }
                 let writer = |element: &'a Value| transactions.writers.get(&(key, element));
@@ -77,9 +78,9 @@ impl<'a> Versions<'a> {
                     let sentences = vec![
                         transactions.sentence(writer.transaction),
                         transactions.sentence(transaction),
-                        format!("{} was not the last that the first appended", short(last)),
+                        format!("{} was not the last that the first appended", short(last)).into(),
                     ];
-                    verdict.found("G1b", name, sentences);
+                    checked.found("G1b", name, sentences);
                 }
                 reads.push(Read {
                     transaction,
@@ -106,7 +107,7 @@ fn is_sound(
     key: u32,
     order: &[Value],
     reader: u32,
-    verdict: &mut Verdict,
+    checked: &mut Checked,
 ) -> bool {
     let name = transactions.keys[key as usize];
     let (mut seen, mut sound) = (QuickSet::default(), true);
@@ -114,12 +115,12 @@ fn is_sound(
         let read = || transactions.sentence(reader);
         let (found, sentences) = if !seen.insert(element) {
             let why = format!("key {name} has {} twice", short(element));
-            ("duplicate element", vec![read(), why])
+            ("duplicate element", vec![read(), why.into()])
         } else {
             match transactions.writers.get(&(key, element)) {
                 None => {
                     let why = format!("nobody appended {} to key {name}", short(element));
-                    ("garbage read", vec![read(), why])
+                    ("garbage read", vec![read(), why.into()])
                 }
                 Some(writer) if transactions.failed(writer.transaction) => {
                     let writer = transactions.sentence(writer.transaction);
@@ -129,7 +130,7 @@ fn is_sound(
             }
         };
         sound = false;
-        verdict.found(found, name, sentences);
+        checked.found(found, name, sentences);
     }
     sound
 }

@@ -8,6 +8,18 @@ class RequestedAssertionFailed(Exception):
     __module__ = "builtins"
 
 
+class SafetyViolation(RequestedAssertionFailed):
+    """The clients of a workload saw what no correct system shows."""
+
+    __module__ = "builtins"
+
+
+class LivenessViolation(RequestedAssertionFailed):
+    """The system did not recover after the faults of a workload."""
+
+    __module__ = "builtins"
+
+
 class MachineError(Exception):
     """The engine or a machine is in trouble, which need not be the tested system's fault."""
 

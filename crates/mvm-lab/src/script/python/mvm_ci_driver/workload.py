@@ -6,6 +6,9 @@ from typing import Any
 
 from mvm_ci_driver.duration import Duration, seconds
 from mvm_ci_driver.engine import Engine
+from mvm_ci_driver.errors import LivenessViolation, SafetyViolation
+
+VIOLATIONS = {"safety": SafetyViolation, "liveness": LivenessViolation}
 
 
 class Workload:
@@ -21,10 +24,12 @@ class Workload:
     ) -> dict[str, Any]:
         """Runs the workload on the machines, and returns what was counted.
 
-        What is not given is as the topology says, and flags of the command line win. A broken promise is a failed assertion.
-        If nothing was proved, it is a MachineError.
+        What is not given is as the topology says, and flags of the command line win. Raises SafetyViolation or
+        LivenessViolation if the system is at fault, and MachineError if the run proved nothing.
         """
         asked = {"kind": kind, "faults": faults, "seconds": seconds(time), "clients": clients}
         given = {name: value for name, value in asked.items() if value is not None}
         told: dict[str, Any] = self._engine.wait("workload", given)
+        if "violation" in told:
+            raise VIOLATIONS[told["violation"]](told["message"])
         return told

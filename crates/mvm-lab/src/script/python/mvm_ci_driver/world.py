@@ -10,7 +10,14 @@ from typing import Any, Callable, Dict, List, Optional
 
 from mvm_ci_driver.duration import DEFAULT, Duration
 from mvm_ci_driver.engine import Engine
-from mvm_ci_driver.errors import MachineError, PollingConditionError, RequestedAssertionFailed, not_there
+from mvm_ci_driver.errors import (
+    LivenessViolation,
+    MachineError,
+    PollingConditionError,
+    RequestedAssertionFailed,
+    SafetyViolation,
+    not_there,
+)
 from mvm_ci_driver.log import Logger
 from mvm_ci_driver.machine import Machine
 from mvm_ci_driver.network import Named, Network, Vlan, name_of
@@ -82,6 +89,8 @@ class Driver:
             "QemuMachine": Machine,
             "NspawnMachine": Machine,
             "RequestedAssertionFailed": RequestedAssertionFailed,
+            "SafetyViolation": SafetyViolation,
+            "LivenessViolation": LivenessViolation,
             "MachineError": MachineError,
             "PollingConditionError": PollingConditionError,
         }
