@@ -451,6 +451,69 @@ fn bad_sources_are_caught() {
     assert_eq!(source_complaints(Path::new("good.rs"), good), [""; 0]);
 }
 
+/// The sources whose messages users of the lab and of the command line read.
+const USER_FACING: [&str; 4] = [
+    "crates/mvm-check/src",
+    "crates/mvm-ci/src",
+    "crates/mvm-lab/src",
+    "crates/mvm-workload/src",
+];
+/// Sources that still put debug formats into messages. This list only gets shorter.
+const WITH_DEBUG_FORMATS: [&str; 9] = [
+    "crates/mvm-lab/src/checkpoint",
+    "crates/mvm-lab/src/lab.rs",
+    "crates/mvm-lab/src/network",
+    "crates/mvm-lab/src/node/clock.rs",
+    "crates/mvm-lab/src/node/disks.rs",
+    "crates/mvm-lab/src/node/error.rs",
+    "crates/mvm-lab/src/script",
+    "crates/mvm-workload/src/nemesis.rs",
+    "crates/mvm-workload/src/saved.rs",
+];
+
+/// The numbers of the lines with a debug format, above the tests. A comment `// Debug format: WHY` allows one in the next line.
+fn debug_formats(text: &str) -> Vec<usize> {
+    let code = text.split("mod tests {").next().unwrap();
+    let is_debug = |placeholder: &str| {
+        let inside = placeholder.split_once('}').map_or("", |(inside, _)| inside);
+        inside.contains(':') && inside.ends_with('?') && !inside.contains(' ')
+    };
+    let lines = code.lines().map(str::trim);
+    let with_previous = lines.clone().zip(std::iter::once("").chain(lines));
+    (1..)
+        .zip(with_previous)
+        .filter(|(_, (line, previous))| {
+            !line.starts_with("//") && !previous.starts_with("// Debug format: ")
+        })
+        .filter(|(_, (line, _))| line.split('{').skip(1).any(is_debug))
+        .map(|(number, _)| number)
+        .collect()
+}
+
+#[test]
+fn no_debug_format_reaches_a_user() {
+    let is_checked = |path: &Path| {
+        let is_below = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
+        let is_test = path
+            .iter()
+            .any(|part| part == "tests" || part == "tests.rs" || part == "simulated.rs");
+        is_below(&USER_FACING) && !is_below(&WITH_DEBUG_FORMATS) && !is_test
+    };
+    let checked = sources().filter(|(path, _)| is_checked(path));
+    assert_none(checked.flat_map(|(path, text)| {
+        debug_formats(&text).into_iter().map(move |number| {
+            let path = path.display();
+            format!("{path}:{number}: a debug format; use Display, or quoted, listed or duration::show of mvm_text")
+        })
+    }));
+}
+
+#[test]
+fn debug_formats_are_caught() {
+    let text = "f(\"{a:?}\")\nf(\"{} {:.1?}\")\nA { b: c()? }\n// Debug format: a key.\nf(\"{a:#?}\")\n#[cfg(test)]\nmod tests { \"{a:?}\" }";
+    assert_eq!(debug_formats(text), [1, 2]);
+}
+
 /// Paths and names of the machine something was written on, which say nothing on any other.
 fn machine_traces(text: &str) -> Vec<&'static str> {
     let paths = [concat!("/ro", "ot/"), concat!("/wo", "rk/")];

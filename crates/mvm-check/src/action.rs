@@ -289,10 +289,18 @@ impl fmt::Display for Action {
             Action::Start { job, token } => write!(formatter, "start {job} by token {token}"),
             Action::Renew { job, token } => write!(formatter, "renew {job} by token {token}"),
             Action::Finish { job, token, ended } => {
-                write!(formatter, "finish {job} by token {token}: {ended:?}")
+                let ended = match ended {
+                    Ended::Succeeded => "succeeded",
+                    Ended::Failed => "failed",
+                    Ended::Lost => "lost",
+                };
+                write!(formatter, "finish {job} by token {token}: {ended}")
             }
             Action::Cancel { job } => write!(formatter, "cancel {job}"),
-            Action::List { consistency } => write!(formatter, "list, {consistency:?}"),
+            Action::List { consistency } => formatter.write_str(match consistency {
+                Consistency::Linearizable => "list, linearizable",
+                Consistency::Local => "list, local",
+            }),
             Action::Attempts { job } => write!(formatter, "attempts of {job}"),
         }
     }

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_text::quoted;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -15,7 +16,7 @@ pub const POINTER: &str = "control.json";
 
 /// Why a run folder could not be written.
 #[derive(Debug, thiserror::Error)]
-#[error("could not write {path:?} in the run folder: {source}")]
+#[error("could not write {} in the run folder: {source}", quoted(.path.display()))]
 pub struct RunFolderError {
     /// The file or folder.
     pub path: PathBuf,

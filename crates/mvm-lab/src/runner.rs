@@ -7,6 +7,7 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
+use mvm_text::quoted;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
@@ -98,7 +99,7 @@ pub enum RunError {
     #[error(transparent)]
     Folder(#[from] RunFolderError),
     /// The event file could not be made.
-    #[error("could not create the event file {path:?}: {source}")]
+    #[error("could not create the event file {}: {source}", quoted(.path.display()))]
     Events {
         /// The file.
         path: PathBuf,

@@ -8,13 +8,16 @@ use std::{
     hash::{BuildHasher, Hasher},
 };
 
+use mvm_text::quoted;
+
 /// Set to a seed of an earlier run, it repeats that run's choices.
 pub const SEED_VARIABLE: &str = "MVM_CI_SEED";
 
 /// The seed asked for is none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "could not read {SEED_VARIABLE}: {given:?} is not a whole number from 0 to 18446744073709551615"
+    "could not read {SEED_VARIABLE}: {} is not a whole number from 0 to 18446744073709551615",
+    quoted(.given)
 )]
 pub struct SeedError {
     /// What the variable says.

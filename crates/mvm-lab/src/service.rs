@@ -14,6 +14,7 @@ use mvm_agent::client::{
     Agent, AgentError, ChannelEnd, FollowedService, ServiceCommand, ServiceEvent,
 };
 use mvm_machine::console::{Console, LineSplitter};
+use mvm_text::{listed, quoted};
 use tokio::{fs::File, io::AsyncWriteExt, sync::watch, task::JoinHandle};
 
 use crate::{
@@ -60,7 +61,7 @@ pub enum ServiceStart {
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
     /// Its log file could not be opened.
-    #[error("could not open the log {path:?} of service {service}: {source}")]
+    #[error("could not open the log {} of service {service}: {source}", quoted(.path.display()))]
     Log {
         /// The service.
         service: String,
@@ -78,7 +79,7 @@ pub enum ServiceError {
         source: AgentError,
     },
     /// The machine has no service of this name.
-    #[error("could not find service {service} on machine {machine}: it has {known:?}")]
+    #[error("could not find service {service} on machine {machine}: it has {}", listed(.known))]
     Unknown {
         /// The machine.
         machine: String,

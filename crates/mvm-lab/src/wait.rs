@@ -2,6 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
+use mvm_text::duration::show;
 use tokio::time::{Instant, sleep};
 
 /// How often conditions are polled that are quick to look at.
@@ -28,7 +29,9 @@ pub enum Seen<T> {
 /// The condition did not come to hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "could not see {condition} within {allowed:.1?}; last seen after {elapsed:.1?}: {observation}"
+    "could not see {condition} within {:.1}; last seen after {:.1}: {observation}",
+    show(*.allowed),
+    show(*.elapsed)
 )]
 pub struct WaitError {
     /// What was waited for.

@@ -5,6 +5,7 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 use mvm_lab::topology::{
     ClientPlan, FaultKind, FaultPlan, MachineConfig, Reads, Topology, WorkloadKind, WorkloadPlan,
 };
+use mvm_text::{listed, quoted};
 
 use crate::{clients, judge, schedule::Fault};
 
@@ -39,7 +40,8 @@ pub enum PlanError {
     NoWorkload,
     /// There is no such client.
     #[error(
-        "could not find the client {name:?}: there are {}; a client of your own is a program = [...]",
+        "could not find the client {}: there are {}; a client of your own is a program = [...]",
+        quoted(.name),
         known.join(", ")
     )]
     Client {
@@ -49,7 +51,11 @@ pub enum PlanError {
         known: Vec<&'static str>,
     },
     /// The client does not know this kind.
-    #[error("could not use the client {name:?} for {kind:?}: it knows {known:?}")]
+    #[error(
+        "could not use the client {} for {kind}: it supports {}",
+        quoted(.name),
+        listed(.known.iter())
+    )]
     Kind {
         /// The client.
         name: String,
@@ -60,14 +66,17 @@ pub enum PlanError {
     },
     /// The promise is too weak to be checked.
     #[error(
-        "could not check {0:?} for this consistency: append and set take every level, bank all but read-committed, the others only linearizable"
+        "could not check {0} for this consistency: append and set take every level, bank all but read-committed, the others only linearizable"
     )]
     Consistency(WorkloadKind),
     /// The kind has no operation that only reads.
-    #[error("could not use reads = \"local\" for {0:?}: the kind must be register, set or bank")]
+    #[error("could not use reads = \"local\" for {0}: the kind must be register, set or bank")]
     Reads(WorkloadKind),
     /// The topology has changed since the faults were saved.
-    #[error("could not use the schedule: it names {name:?}, and the topology has no such machine")]
+    #[error(
+        "could not use the schedule: it names {}, and the topology has no such machine",
+        quoted(.name)
+    )]
     Machine {
         /// What the schedule says.
         name: String,
@@ -266,14 +275,14 @@ mod tests {
             ),
             (
                 of("queue", "client = \"etcd\"\n"),
-                "could not use the client \"etcd\" for Queue",
+                "could not use the client \"etcd\" for queue: it supports register, set, append, bank, lock",
             ),
             (
                 of(
                     "lock",
                     "program = [\"a\"]\nconsistency = \"serializable\"\n",
                 ),
-                "could not check Lock for this consistency",
+                "could not check lock for this consistency",
             ),
             (
                 of("append", "client = \"etcd\"\nreads = \"local\"\n"),

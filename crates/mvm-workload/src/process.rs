@@ -10,6 +10,7 @@ use std::{
 };
 
 use mvm_machine::process::{Child, Keeper, ProcessError};
+use mvm_text::{duration::show, quoted};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::unix::pipe,
@@ -39,11 +40,11 @@ pub(crate) enum StartError {
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Lost {
-    #[error("it did not answer within {0:?}")]
+    #[error("it did not answer within {}", show(*.0))]
     Silent(Duration),
     #[error("it ended{0}")]
     Ended(String),
-    #[error("it wrote {line:?}, which is not an answer: {why}")]
+    #[error("it wrote {}, which is not an answer: {why}", quoted(.line))]
     Nonsense { line: String, why: String },
 }
 
@@ -138,7 +139,10 @@ impl Program {
         let last = said.trim_end().lines().next_back().unwrap_or_default();
         Lost::Ended(match last {
             "" => how,
-            last => format!("{how}, and last wrote {:?}", shortened(last.as_bytes())),
+            last => format!(
+                "{how}, and last wrote {}",
+                quoted(shortened(last.as_bytes()))
+            ),
         })
     }
 }

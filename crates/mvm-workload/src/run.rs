@@ -18,7 +18,10 @@ use mvm_lab::{
     topology::{FaultKind, Topology, WorkloadKind, WorkloadPlan},
     verdict::Verdict,
 };
-use mvm_text::{counted, duration};
+use mvm_text::{
+    counted,
+    duration::{self, show},
+};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -49,7 +52,7 @@ pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scena
     let clients = counted(plan.workload.clients, "client", "clients");
     Ok(Scenario {
         name: name.into(),
-        about: format!("a workload: {kind:?}, {clients}").into(),
+        about: format!("a workload: {kind}, {clients}").into(),
         topology,
         prepare: None,
         run: Box::new(move |on| -> ScenarioFuture<'_> {
@@ -222,7 +225,7 @@ async fn phases(
     run.step("the set-up is complete: all clients are served", async {
         let allowed = plan.workload.setup;
         let served = crew.all_served(allowed).await;
-        served.map_err(|why| unknown(format!("within {allowed:?}, {why}")))
+        served.map_err(|why| unknown(format!("within {}, {why}", show(allowed))))
     })
     .await?;
     let looked = crew.until(State::has_looked_for_leader);
@@ -271,7 +274,7 @@ async fn phases(
     let mut not_alive = None;
     let alive = run.step("all clients are served again", async {
         crew.all_served(allowed).await.map_err(|why| {
-            let why = format!("{allowed:?} after all faults were over, {why}");
+            let why = format!("{} after all faults were over, {why}", show(allowed));
             if crew.state().lost_clients_alone() {
                 return unknown(why);
             }
@@ -286,7 +289,12 @@ async fn phases(
     alive?;
     run.step("all is read once more", async {
         let read = crew.read_all(LAST_ALLOWED, allowed).await;
-        read.map_err(|_elapsed| unknown(format!("the last reads took more than {LAST_ALLOWED:?}")))
+        read.map_err(|_elapsed| {
+            unknown(format!(
+                "the last reads took more than {}",
+                show(LAST_ALLOWED)
+            ))
+        })
     })
     .await?;
     Ok(())

@@ -35,6 +35,8 @@ pub use self::{
     online::{Online, OnlineError},
     verdict::{Checked, Doubt, Finding, Validity, Verdict},
 };
+use mvm_text::quoted;
+
 use crate::operations::History;
 
 /// What is checked.
@@ -70,7 +72,7 @@ impl Options {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
     /// It belongs to another model.
-    #[error("the model has no operation {function:?}, which event {event} calls")]
+    #[error("the model has no operation {}, which event {event} calls", quoted(.function))]
     Function {
         /// What was called.
         function: &'static str,

@@ -5,7 +5,7 @@ use std::{
     fmt::{self, Write as _},
 };
 
-use mvm_text::counted;
+use mvm_text::{counted, quoted};
 
 use crate::operations::{Function, Operation, Outcome, Value};
 
@@ -244,7 +244,12 @@ pub(super) fn short(value: &Value) -> String {
         let mut end: Vec<char> = text.chars().rev().take(SHOWN / 2).collect();
         end.reverse();
         let end: String = end.into_iter().collect();
-        return format!("{begin:?} ... {end:?} ({} bytes)", text.len());
+        return format!(
+            "{} ... {} ({} bytes)",
+            quoted(&begin),
+            quoted(&end),
+            text.len()
+        );
     }
     let mut shown = Shown(String::new());
     match write!(shown, "{value}") {

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use mvm_text::listed;
+
 use super::{
     Invariant, Violation,
     case::{Case, complain, shown},
@@ -223,7 +225,7 @@ fn tokens_are_kept(case: &Case, found: &mut Vec<Violation>) {
         for (job, attempts) in &state.attempts {
             let tokens: Vec<Token> = attempts.iter().map(|attempt| attempt.token).collect();
             if !tokens.is_sorted_by(|one, next| one < next) {
-                let how = format!("{node} lists attempts {tokens:?} of {job}");
+                let how = format!("{node} lists attempts {} of {job}", listed(&tokens));
                 complain(found, Invariant::TokensGrow, how);
             }
         }

@@ -1,5 +1,7 @@
 //! Parses one value of JSON or EDN. The two differ in their words, their maps and in what is white space.
 
+use mvm_text::quoted;
+
 use super::Value;
 
 /// Deeper values are refused, so that none exhausts the stack.
@@ -22,7 +24,7 @@ pub(super) fn parse(text: &str, syntax: Syntax) -> Result<Value, String> {
     let value = parser.value(0)?;
     match parser.peek() {
         None => Ok(value),
-        Some(byte) => Err(format!("{:?} follows the value", char::from(byte))),
+        Some(byte) => Err(format!("{} follows the value", quoted(char::from(byte)))),
     }
 }
 
@@ -121,9 +123,10 @@ impl Parser<'_> {
                     false => Ok(()),
                 }
             }
-            Some(byte) if byte != end => {
-                Err(format!("{:?} stands where a comma does", char::from(byte)))
-            }
+            Some(byte) if byte != end => Err(format!(
+                "expected \",\", found {}",
+                quoted(char::from(byte))
+            )),
             _ => Ok(()),
         }
     }
@@ -161,7 +164,7 @@ impl Parser<'_> {
         match word.strip_prefix(':') {
             Some(name) if syntax == Syntax::Edn && is_name(name) => Ok(Value::text(name)),
             None if syntax == Syntax::Edn && is_name(word) && !numeric => Ok(Value::text(word)),
-            _ => Err(format!("{word:?} is not a value")),
+            _ => Err(format!("{} is not a value", quoted(word))),
         }
     }
 
@@ -205,7 +208,7 @@ impl Parser<'_> {
                     _ => return Err("a text has half of a character".to_owned()),
                 }
             }
-            other => return Err(format!("a text has the unknown escape {other:?}")),
+            other => return Err(format!("a text has the unknown escape {}", quoted(other))),
         })
     }
 

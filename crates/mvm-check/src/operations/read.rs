@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, Read as _};
 
+use mvm_text::quoted;
+
 use super::{
     Builder, Event, Function, History, HistoryLimits, Kind, PairError, Value,
     parse::{Syntax, parse},
@@ -172,11 +174,12 @@ fn event(map: &Value, place: u64) -> Result<Option<Event>, String> {
 }
 
 fn kind_of(word: &str) -> Result<Kind, String> {
-    Kind::parse(word).ok_or_else(|| format!("type {word:?} is not invoke, ok, fail or info"))
+    Kind::parse(word)
+        .ok_or_else(|| format!("type {} is not invoke, ok, fail or info", quoted(word)))
 }
 
 fn function_of(word: &str) -> Result<Function, String> {
-    Function::parse(word).ok_or_else(|| format!("no model knows the operation {word:?}"))
+    Function::parse(word).ok_or_else(|| format!("no model knows the operation {}", quoted(word)))
 }
 
 /// A line as `INFO  jepsen.util - 0 :invoke :read nil`, with tabs after the process; lines of another kind say nothing.
@@ -205,7 +208,7 @@ fn log_line(line: &str, place: u64) -> Result<Option<Event>, String> {
         time: 0,
         process: process
             .parse()
-            .map_err(|_| format!("process {process:?} is not a number"))?,
+            .map_err(|_| format!("process {} is not a number", quoted(process)))?,
         kind: kind_of(kind.trim_start_matches(':'))?,
         function: function_of(function.trim_start_matches(':'))?,
         key: None,

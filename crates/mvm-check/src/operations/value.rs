@@ -120,6 +120,7 @@ impl fmt::Display for Value {
             Value::Bool(value) => write!(formatter, "{value}"),
             Value::Int(number) => write!(formatter, "{number}"),
             Value::Real(bits) => match f64::from_bits(*bits) {
+                // Debug format: it keeps the point of 1.0, as JSON needs it.
                 number if number.is_finite() => write!(formatter, "{number:?}"),
                 _ => formatter.write_str("null"),
             },

@@ -7,6 +7,7 @@ use std::{
 };
 
 use mvm_client::{Cause, Client, Options, Token, Waiting};
+use mvm_text::{listed, quoted};
 use serde_json::Value;
 
 use super::output;
@@ -38,7 +39,7 @@ pub(super) enum InputError {
         error: serde_json::Error,
     },
     /// A node.
-    #[error("the cluster has no node {id}; its nodes are {known:?}")]
+    #[error("the cluster has no node {id}; its nodes are {}", listed(.known))]
     Node { id: u64, known: Vec<u64> },
     /// A backup.
     #[error("node {node} has no backup; `mvm-ci cluster backup now` makes one")]
@@ -47,7 +48,7 @@ pub(super) enum InputError {
     #[error("could not write {}: it exists", path.display())]
     InTheWay { path: PathBuf },
     /// A name from elsewhere.
-    #[error("{name:?} is not a valid file name here; give one with --output")]
+    #[error("{} is not a valid file name here; give one with --output", quoted(.name))]
     FileName { name: String },
     /// A time.
     #[error("the time is out of range")]

@@ -7,6 +7,7 @@ use std::{
 
 use mvm_client::{Client, ScheduleView};
 use mvm_queue::{Missed, cron_slip};
+use mvm_text::quoted;
 
 use super::{
     connect,
@@ -17,7 +18,7 @@ use crate::cli::{AddScheduleArgs, ScheduleArgs, ScheduleCommand};
 
 /// There is none of that name.
 #[derive(Debug, thiserror::Error)]
-#[error("there is no schedule {name:?}; `mvm-ci schedule list` shows those there are")]
+#[error("there is no schedule {}; `mvm-ci schedule list` shows those there are", quoted(.name))]
 pub(super) struct UnknownSchedule {
     name: String,
 }
@@ -73,7 +74,7 @@ async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
     for schedule in &schedules {
         if let Some(slip) = cron_slip(&schedule.cron) {
             let name = &schedule.name;
-            writeln!(io::stderr(), "warning: schedule {name:?}: {slip}")?;
+            writeln!(io::stderr(), "warning: schedule {}: {slip}", quoted(name))?;
         }
     }
     Ok(())

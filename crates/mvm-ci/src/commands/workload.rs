@@ -19,11 +19,12 @@ use mvm_lab::{
     seed::Seed,
     verdict::Verdict,
 };
-use mvm_text::counted;
+use mvm_text::{counted, quoted};
 use mvm_workload::{
     Order, PlanError, Scripted, clients,
     saved::{self, Broken, Saved, SavedError},
     scenario,
+    schedule::Act,
     shrink::{Case, Search, Tally},
 };
 
@@ -47,7 +48,7 @@ pub(super) struct NotFailed;
 
 /// A run cannot be repeated without its test.
 #[derive(Debug, thiserror::Error)]
-#[error("could not find the test of the run at {path:?}")]
+#[error("could not find the test of the run at {}", quoted(.path.display()))]
 pub(super) struct NoTest {
     path: PathBuf,
 }
@@ -284,14 +285,27 @@ fn conclude(search: &Search, folder: &Path) -> anyhow::Result<()> {
     for fault in &case.faults {
         let (at, lasts) = (fault.at_ms as f64 / 1000.0, fault.lasts_ms as f64 / 1000.0);
         let machines = fault.machines.join(", ");
-        text += &format!(
-            "{at:>8.1} s  {:?} of {machines} for {lasts:.1} s\n",
-            fault.act
-        );
+        let act = act_name(&fault.act);
+        text += &format!("{at:>8.1} s  {act} of {machines} for {lasts:.1} s\n");
     }
     let folder = folder.to_string_lossy().into_owned();
     let again = shell_line(&["mvm-ci".to_owned(), "replay".to_owned(), folder]);
     run::tell(false, &format!("{text}run it again: {again}\n"))
+}
+
+fn act_name(act: &Act) -> String {
+    match *act {
+        Act::Partition => "partition".to_owned(),
+        Act::Pause => "pause".to_owned(),
+        Act::Hang => "hang".to_owned(),
+        Act::Crash => "crash".to_owned(),
+        Act::Power => "power loss".to_owned(),
+        Act::Jump { seconds } => format!("clock jump ({seconds:+} s)"),
+        Act::Strobe { seconds, every_ms } => {
+            format!("clock strobe ({seconds:+} s every {every_ms} ms)")
+        }
+        Act::Drift { ppm } => format!("clock drift ({ppm:+} ppm)"),
+    }
 }
 
 /// Is a client that comes with mvm-ci.

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use mvm_lab::node::Node;
+use mvm_text::duration::show;
 use serde_json::{Value, json};
 
 use crate::exchange::{Call, Content, exchange};
@@ -42,6 +43,16 @@ pub(super) enum Submitted {
     Refused,
     /// 504: the outcome is not known.
     Unknown,
+}
+
+impl std::fmt::Display for Submitted {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Submitted::Accepted => "accepted",
+            Submitted::Refused => "refused",
+            Submitted::Unknown => "outcome unknown",
+        })
+    }
 }
 
 pub(super) async fn get(node: &Node, path: &str) -> Result<Answer, CallError> {
@@ -137,7 +148,7 @@ async fn send(
     };
     let (status, body) = tokio::time::timeout(CALL_ALLOWED, answering)
         .await
-        .map_err(|_| failed(format!("no answer within {CALL_ALLOWED:?}")))?
+        .map_err(|_| failed(format!("no answer within {}", show(CALL_ALLOWED))))?
         .map_err(failed)?;
     Ok(Answer {
         status,

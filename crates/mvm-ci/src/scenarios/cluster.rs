@@ -10,6 +10,7 @@ use mvm_lab::{
     ensure,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
 };
+use mvm_text::{duration::show, quoted};
 
 use super::{
     api::{self, Submitted},
@@ -175,8 +176,8 @@ async fn split(run: &Run, cluster: &Cluster<'_>) -> Outcome {
         );
         ensure!(
             answer.took < REFUSAL_ALLOWED,
-            "{old}, cut off, took {:?} to answer {}",
-            answer.took,
+            "{old}, cut off, took {} to answer {}",
+            show(answer.took),
             answer.status
         );
         refusing_for = refusing_for.max(answer.took);
@@ -241,7 +242,8 @@ async fn pages(cluster: &Cluster<'_>) -> Outcome {
                 .await?;
             ensure!(
                 page.contains("<html"),
-                "{source} fetched something else than a page from {target}: {page:?}"
+                "{source} fetched something else than a page from {target}: {}",
+                quoted(&page)
             );
         }
     }

@@ -16,6 +16,7 @@ use mvm_lab::{
     verdict::Verdict,
     wait::{self, Seen},
 };
+use mvm_text::listed;
 use serde_json::Value;
 
 use super::{
@@ -44,6 +45,18 @@ pub(super) struct ClusterView {
     pub(super) quorum: bool,
 }
 
+impl std::fmt::Display for ClusterView {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let leader = self.leader.as_deref().unwrap_or("no node");
+        let quorum = if self.quorum { "with" } else { "without" };
+        write!(
+            formatter,
+            "{leader} leads in term {}, {quorum} a quorum",
+            self.term
+        )
+    }
+}
+
 impl ClusterView {
     /// Holds a cluster to have kept its leader until `after`. If it did not, nobody can tell on a host that stalls its guests
     /// whose doing it was.
@@ -52,7 +65,7 @@ impl ClusterView {
             true => Ok(()),
             false => Err(Failure {
                 verdict: Verdict::Unknown,
-                message: format!("{self:?} before {what}, {after:?} after it"),
+                message: format!("before {what}: {self}; after it: {after}"),
             }),
         }
     }
@@ -245,7 +258,12 @@ impl<'a> Cluster<'a> {
         if led && views.iter().all(|view| *view == first && view.quorum) {
             Seen::Done(first)
         } else {
-            Seen::NotYet(format!("{views:?}"))
+            Seen::NotYet(listed(
+                names
+                    .iter()
+                    .zip(&views)
+                    .map(|(name, view)| format!("{name} ({view})")),
+            ))
         }
     }
 
@@ -301,7 +319,7 @@ impl<'a> Cluster<'a> {
         match self.submit(name, url).await? {
             (Submitted::Accepted, _) => Ok(()),
             (submitted, answer) => Err(Failure::broken(format!(
-                "{name} did not accept {url} but answered {} ({submitted:?}): {}",
+                "{name} did not accept {url} but answered {} ({submitted}): {}",
                 answer.status, answer.body
             ))),
         }

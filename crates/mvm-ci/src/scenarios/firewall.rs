@@ -12,6 +12,7 @@ use mvm_lab::{
     service::{ServiceSpec, ServiceStart},
     wait,
 };
+use mvm_text::quoted;
 
 use super::{
     api,
@@ -80,7 +81,7 @@ async fn steps(run: &Run) -> Outcome {
         let condition = "they form a cluster although no answers come in";
         let formed = wait::until(condition, BLOCKED, || cluster.look_at_agreement(&names));
         match formed.await {
-            Ok(view) => Err(Failure::broken(format!("they formed a cluster: {view:?}"))),
+            Ok(view) => Err(Failure::broken(format!("they formed a cluster: {view}"))),
             Err(_waited) => Ok(()),
         }
     })
@@ -183,14 +184,19 @@ async fn tokens(run: &Run) -> Outcome {
         (ask(&authorization, claim), "403"),
     ] {
         let answer = node2.fail(&command).await?;
-        ensure!(answer.contains(status), "not {status} but {answer:?}");
+        ensure!(
+            answer.contains(status),
+            "not {status} but {}",
+            quoted(&answer)
+        );
     }
     node2.succeed(&ask(&authorization, submit)).await?;
     let list = ask(&authorization, "http://node1:3020/queue/list?limit=500");
     let listed = node2.succeed(&list).await?;
     ensure!(
         listed.contains("http://example.org/by-token"),
-        "the job is not listed: {listed:?}"
+        "the job is not listed: {}",
+        quoted(&listed)
     );
     Ok(())
 }

@@ -8,6 +8,7 @@ use mvm_lab::{
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
     topology::{MachineConfig, Topology},
 };
+use mvm_text::listed;
 
 const MACHINES: usize = 100;
 const MEMORY_MIB: u32 = 128;
@@ -46,9 +47,14 @@ async fn steps(run: &Run) -> Outcome {
         let wrong = greetings.not_once();
         ensure!(
             wrong.is_empty(),
-            "{} greetings did not come exactly once (listener, speaker, times): {:?}",
+            "{} greetings did not come exactly once: {}",
             wrong.len(),
-            wrong.iter().take(20).collect::<Vec<_>>()
+            listed(
+                wrong
+                    .iter()
+                    .take(20)
+                    .map(|(listener, speaker, times)| format!("{speaker} to {listener} ({times})"))
+            )
         );
         run.note(format!(
             "{} greetings in {:.1} s",

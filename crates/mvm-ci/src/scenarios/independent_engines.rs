@@ -9,6 +9,7 @@ use mvm_lab::{
     topology::{GuestContent, GuestFile},
     wait::{self, Seen},
 };
+use mvm_text::listed;
 use serde_json::{Value, json};
 
 use super::{
@@ -70,7 +71,7 @@ async fn steps(run: &Run) -> Outcome {
                 .lines()
                 .filter(|path| path.starts_with("/tmp/shared"))
                 .collect();
-            ensure!(shared.is_empty(), "{name} has open {shared:?}");
+            ensure!(shared.is_empty(), "{name} has open {}", listed(&shared));
             ensure!(
                 open.lines().any(|path| path.starts_with("/data/mvm-ci/")),
                 "{name} has none of its data open: {open}"
@@ -106,7 +107,11 @@ async fn steps(run: &Run) -> Outcome {
             let after = runs(cluster, &["node1", "node2"]).await?;
             ensure!(
                 before.0 == after.0 && after.1 >= before.1,
-                "processes {before:?} before, {after:?} after"
+                "processes {} had begun {} runs before, processes {} had begun {} after",
+                listed(before.0.iter().map(|id| id.trim())),
+                before.1,
+                listed(after.0.iter().map(|id| id.trim())),
+                after.1
             );
             Ok(())
         },

@@ -138,10 +138,16 @@ impl<'a> Judged<'a> {
         if violations.is_empty() && drained == mvm_check::Drained::Yes {
             return Ok((done, history));
         }
+        let drained = match drained {
+            mvm_check::Drained::Yes => "all jobs ended and all nodes listed them in time",
+            mvm_check::Drained::TimeIsOver => {
+                "jobs did not end, or nodes did not list them, in time"
+            }
+        };
         let shown = violations.iter().take(VIOLATIONS_SHOWN);
         let shown: Vec<String> = shown.map(ToString::to_string).collect();
         Err(Failure::broken(format!(
-            "{}; all jobs ended and all nodes listed them in time: {drained:?}; {}",
+            "{}; {drained}; {}",
             counted(violations.len(), "violation", "violations"),
             shown.join("; ")
         )))

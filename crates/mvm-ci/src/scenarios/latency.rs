@@ -11,7 +11,7 @@ use mvm_lab::{
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     verdict::Verdict,
 };
-use mvm_text::counted;
+use mvm_text::{counted, duration::show};
 
 use super::{
     cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
@@ -54,8 +54,7 @@ async fn steps(run: &Run) -> Outcome {
             return Err(Failure {
                 verdict,
                 message: format!(
-                    "{elections} elections at {CITIES:?} each way; the longest silence of a machine was {:?}",
-                    writes.longest_silence
+                    "{elections} elections at {} each way; the longest silence of a machine was {}", show(CITIES), show(writes.longest_silence)
                 ),
             });
         }

@@ -47,7 +47,7 @@ impl Ledger {
             };
             if !promised {
                 let times = counted(count, "time", "times");
-                differences.push(format!("{url} ({submitted:?}) is listed {times}"));
+                differences.push(format!("{url} ({submitted}) is listed {times}"));
             }
         }
         differences.extend(
@@ -95,10 +95,10 @@ mod tests {
     fn promises_are_held_to_the_letter() {
         check(&["a"], "");
         check(&["a", "u"], "");
-        check(&[], "a (Accepted) is listed 0 times");
-        check(&["a", "a"], "a (Accepted) is listed 2 times");
-        check(&["a", "r"], "r (Refused) is listed 1 time");
-        check(&["a", "u", "u"], "u (Unknown) is listed 2 times");
+        check(&[], "a (accepted) is listed 0 times");
+        check(&["a", "a"], "a (accepted) is listed 2 times");
+        check(&["a", "r"], "r (refused) is listed 1 time");
+        check(&["a", "u", "u"], "u (outcome unknown) is listed 2 times");
         check(&["a", "x"], "x was never submitted");
     }
 }

@@ -7,7 +7,7 @@ use mvm_lab::{
     ensure,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
 };
-use mvm_text::counted;
+use mvm_text::{counted, duration::show};
 
 use super::{
     cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
@@ -96,7 +96,8 @@ fn look(judged: &Judged<'_>, name: &str, history: &History) -> Outcome {
     ));
     ensure!(
         refused > 0 && slowest < REFUSAL_ALLOWED,
-        "{name}, cut off, answered {refused} writes, the slowest after {slowest:?}"
+        "{name}, cut off, answered {refused} writes, the slowest after {}",
+        show(slowest)
     );
     ensure!(
         accepted > 0,

@@ -9,6 +9,7 @@ use mvm_lab::{
     service::ServiceSpec,
     topology::{MachineConfig, Topology},
 };
+use mvm_text::quoted;
 use tokio::task::JoinSet;
 
 /// The page's text: a fetch that succeeds must have fetched this.
@@ -97,7 +98,9 @@ async fn fetch(lab: &Lab, name: &str) -> Outcome {
     let page = lab.node(name).wait_until_succeeds(FETCH, ALLOWED).await?;
     ensure!(
         page.trim() == PAGE,
-        "{name} fetched {page:?} instead of {PAGE:?}"
+        "{name} fetched {} instead of {}",
+        quoted(&page),
+        quoted(PAGE)
     );
     Ok(())
 }
@@ -120,7 +123,11 @@ async fn simultaneous(lab: &Lab) -> Outcome {
     }
     while let Some(fetched) = fetching.join_next().await {
         let page = fetched.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
-        ensure!(page.trim() == PAGE, "a simultaneous fetch got {page:?}");
+        ensure!(
+            page.trim() == PAGE,
+            "a simultaneous fetch got {}",
+            quoted(&page)
+        );
     }
     Ok(())
 }

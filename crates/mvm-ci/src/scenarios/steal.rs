@@ -14,6 +14,7 @@ use mvm_lab::{
     verdict::Verdict,
     wait::{self, Seen},
 };
+use mvm_text::listed;
 use serde_json::json;
 
 use super::{
@@ -129,7 +130,8 @@ async fn clocks_jump(judged: &Judged<'_>) -> Outcome {
     let begun = |number| lines.get(&format!("begun clock-{number}")).copied();
     ensure!(
         (0..SLOTS).all(|number| begun(number) == Some(1)),
-        "a job was begun more than once: {lines:?}"
+        "a job was begun more than once: {}",
+        tally(&lines)
     );
     Ok(())
 }
@@ -173,7 +175,10 @@ async fn dies_in_mid_job(judged: &Judged<'_>, dies: &str, role: Role) -> Outcome
     let heir = if dies == one { other } else { one };
     // The heir must have room, or taking over would wait for its own jobs.
     drain(judged, heir, true).await?;
-    let name = format!("of-{dies}-{role:?}");
+    let name = match role {
+        Role::Follower => format!("of-{dies}-follower"),
+        Role::Leader => format!("of-{dies}-leader"),
+    };
     submit(judged, &name, SLOTS, LONG).await?;
     let running = format!("all jobs run on {dies}");
     wait::until(&running, AGREE_ALLOWED, || {
@@ -305,7 +310,11 @@ async fn all_of(judged: &Judged<'_>, batch: &str, state: &str) -> Seen<()> {
     let others: Vec<JobSeen> = jobs.filter(|job| job.state != state).collect();
     match others.is_empty() {
         true => Seen::Done(()),
-        false => Seen::NotYet(format!("{others:?}")),
+        false => Seen::NotYet(listed(
+            others
+                .iter()
+                .map(|job| format!("{} is {}", job.key, job.state)),
+        )),
     }
 }
 
@@ -341,6 +350,15 @@ fn told(holders: &BTreeMap<String, usize>) -> String {
     each.collect::<Vec<_>>().join(", ")
 }
 
+/// The lines of [`effects`] with their counts, for a message.
+fn tally(lines: &BTreeMap<String, usize>) -> String {
+    listed(
+        lines
+            .iter()
+            .map(|(line, count)| format!("{line} ({count})")),
+    )
+}
+
 /// Each job was done once. Begun it was again where its node died.
 async fn done_once(judged: &Judged<'_>) -> Outcome {
     let lines = effects(judged).await?;
@@ -349,8 +367,10 @@ async fn done_once(judged: &Judged<'_>) -> Outcome {
         let done = lines.get(&format!("done {}", job.key)).copied();
         ensure!(
             done == Some(1),
-            "{} was done {done:?} times: {lines:?}",
-            job.key
+            "{} was done {} times: {}",
+            job.key,
+            done.unwrap_or(0),
+            tally(&lines)
         );
     }
     Ok(())

@@ -11,6 +11,7 @@ use mvm_lab::{
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     wait::{self, Seen},
 };
+use mvm_text::quoted;
 
 use super::cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes};
 
@@ -126,9 +127,11 @@ async fn check(run: &Run, cluster: &Cluster<'_>) -> Outcome {
         let doubled: Vec<_> = times.iter().filter(|(_, times)| **times > 1).collect();
         ensure!(
             missing.is_empty() && doubled.is_empty(),
-            "{name} lists {} jobs; of {} acknowledged are missing {missing:?}, doubled {doubled:?}",
+            "{name} lists {} jobs; of {} acknowledged are missing: {}; doubled: {}",
             listed.len(),
-            acknowledged.len()
+            acknowledged.len(),
+            mvm_text::listed(missing),
+            mvm_text::listed(doubled.iter().map(|(url, _)| url))
         );
     }
     run.note(format!(
@@ -161,7 +164,8 @@ async fn counts(cluster: &Cluster<'_>) -> Outcome<BTreeMap<String, usize>> {
             .succeed("wc -l < /tmp/acknowledged")
             .await?;
         let count = told.trim().parse();
-        let count = count.map_err(|_| Failure::broken(format!("{told:?} is not a count")))?;
+        let count =
+            count.map_err(|_| Failure::broken(format!("{} is not a count", quoted(&told))))?;
         counts.insert(name.to_owned(), count);
     }
     Ok(counts)

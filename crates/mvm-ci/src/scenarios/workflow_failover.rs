@@ -16,6 +16,7 @@ use mvm_lab::{
     topology::MachineConfig,
     wait::{self, Seen},
 };
+use mvm_text::quoted;
 use serde_json::json;
 
 use super::{
@@ -138,7 +139,11 @@ async fn steps(run: &Run) -> Outcome {
         let seen = effects(run).await?;
         let mut interrupted = 0;
         for workflow in &begun {
-            let count = |what: &str| seen.get(&format!("{}/{what}", workflow.number)).copied().unwrap_or(0);
+            let count = |what: &str| {
+                seen.get(&format!("{}/{what}", workflow.number))
+                    .copied()
+                    .unwrap_or(0)
+            };
             let told = workflows::response(cluster.node(survivors[0]), &workflow.id).await?;
             for (what, idempotent) in [("a", false), ("b", workflow.idempotent), ("c", false)] {
                 let asked = count(what);
@@ -153,8 +158,9 @@ async fn steps(run: &Run) -> Outcome {
                 };
                 ensure!(
                     promised,
-                    "workflow {} got {told:?} for {what}, for which the server was asked {asked} times",
-                    workflow.number
+                    "workflow {} got {} for {what}, for which the server was asked {asked} times",
+                    workflow.number,
+                    quoted(&told)
                 );
             }
         }

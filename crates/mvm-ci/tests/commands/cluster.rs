@@ -33,7 +33,7 @@ fn a_node_is_drained_and_takes_jobs_again() {
         &["cluster", "drain", "7"],
         &[],
         expect![[r#"
-            ! mvm-ci: the cluster has no node 7; its nodes are [1]
+            ! mvm-ci: the cluster has no node 7; its nodes are 1
             exit 2
         "#]],
     );

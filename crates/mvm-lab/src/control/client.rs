@@ -7,6 +7,7 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
+use mvm_text::quoted;
 use serde::de::DeserializeOwned;
 use tokio::{
     io::BufReader,
@@ -25,13 +26,13 @@ use super::{
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No run in the folder is under way.
-    #[error("could not find a running lab in {runs:?}")]
+    #[error("could not find a running lab in {}", quoted(.runs.display()))]
     NoLab {
         /// The folder of run folders.
         runs: PathBuf,
     },
     /// This run is not under way.
-    #[error("could not find a running lab in {run:?}: {source}")]
+    #[error("could not find a running lab in {}: {source}", quoted(.run.display()))]
     NotRunning {
         /// The run's folder.
         run: PathBuf,
@@ -39,7 +40,7 @@ pub enum ClientError {
         source: io::Error,
     },
     /// There is no such socket, or nobody behind it.
-    #[error("could not reach a lab at {socket:?}: {source}")]
+    #[error("could not reach a lab at {}: {source}", quoted(.socket.display()))]
     Unreachable {
         /// The socket.
         socket: PathBuf,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use mvm_machine::process::{Keeper, PathGuard};
+use mvm_text::quoted;
 use tokio::{
     io::BufReader,
     net::{UnixListener, UnixStream},
@@ -107,7 +108,11 @@ impl Machines {
         let known = || self.nodes.keys().cloned().collect::<Vec<_>>().join(", ");
         let node = self.nodes.get(name).ok_or_else(|| Refusal {
             kind: RefusalKind::UnknownMachine,
-            message: format!("could not find machine {name:?}; there are {}", known()),
+            message: format!(
+                "could not find machine {}; there are {}",
+                quoted(name),
+                known()
+            ),
         })?;
         node.upgrade().ok_or_else(|| Refusal {
             kind: RefusalKind::Off,

@@ -35,6 +35,7 @@ use mvm_machine::{
     process::{Exit, PathGuard},
     qmp::{QmpError, QmpEvent},
 };
+use mvm_text::quoted;
 use rustix::process::Signal;
 use tokio::{
     sync::{Mutex, Notify, Semaphore, broadcast},
@@ -295,7 +296,7 @@ impl Node {
                 Err(error) => Seen::Done(Err(error)),
             }
         };
-        self.wait_for(&format!("{command:?} succeed"), allowed, probe)
+        self.wait_for(&format!("{} succeed", quoted(command)), allowed, probe)
             .await?
     }
 

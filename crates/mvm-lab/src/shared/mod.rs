@@ -19,6 +19,7 @@ use mvm_agent::{
     client::{AgentError, ChannelEnd, Share},
     protocol::SHARED_FOLDER,
 };
+use mvm_text::quoted;
 use rustix::io::Errno;
 use tokio::net::UnixStream;
 
@@ -32,7 +33,7 @@ enum ShareError {
     #[error(transparent)]
     Agent(#[from] AgentError),
     /// The folder on the host cannot be used.
-    #[error("could not open {path:?}: {source}")]
+    #[error("could not open {}: {source}", quoted(.path.display()))]
     Folder { path: PathBuf, source: Errno },
     /// The machine says what no kernel does.
     #[error("the guest's kernel sent a malformed FUSE request")]

@@ -9,6 +9,7 @@ use std::{
 };
 
 use mvm_machine::machine::{MacAddress, Mtu};
+use mvm_text::quoted;
 
 /// A network card of a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +85,8 @@ pub struct CardAddress {
 pub enum CardAddressError {
     /// It is written otherwise.
     #[error(
-        "{text:?} is not an address with a prefix length, such as \"192.168.1.1/24\" or \"fd00::1/64\""
+        "{} is not an address with a prefix length, such as \"192.168.1.1/24\" or \"fd00::1/64\"",
+        quoted(.text)
     )]
     Form {
         /// What was written.

@@ -1,5 +1,7 @@
 //! Why a topology cannot be built: what is wrong, where in a file that would be, and what may be meant.
 
+use mvm_text::{listed, quoted};
+
 use super::{
     BadWord, CARDS_MAX, CPUS_MAX, CardAddress, DISK_MIB_MAX, DISKS_MAX, MACHINES_MAX,
     MEMORY_MIB_MIN, PlanError, SEGMENT_MAX, is_host_name,
@@ -12,14 +14,15 @@ const LIKENESS_MIN: f64 = 0.8;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopologyError {
     /// Two machines share a name.
-    #[error("the machine name {name:?} is used twice")]
+    #[error("the machine name {} is used twice", quoted(.name))]
     NameTwice {
         /// The name.
         name: String,
     },
     /// A name is no host name.
     #[error(
-        "{name:?} is not a host name (1 to 63 letters, digits, - and _, a letter first, no - or _ last)"
+        "{} is not a host name (1 to 63 letters, digits, - and _, a letter first, no - or _ last)",
+        quoted(.name)
     )]
     BadName {
         /// The name.
@@ -92,7 +95,7 @@ pub enum TopologyError {
         mib: u32,
     },
     /// Addresses or routes are told of a card that is not there.
-    #[error("machine {name} has no card {card:?}, it has {known:?}")]
+    #[error("machine {name} has no card {}, it has {}", quoted(.card), listed(.known))]
     NoCard {
         /// The machine.
         name: String,
@@ -119,7 +122,7 @@ pub enum TopologyError {
         by_number: bool,
     },
     /// A service's command names no program.
-    #[error("service {service:?} of machine {name} has no program to run")]
+    #[error("service {} of machine {name} has no program to run", quoted(.service))]
     NoProgram {
         /// The machine.
         name: String,
@@ -135,7 +138,7 @@ pub enum TopologyError {
         name: String,
     },
     /// Something that a machine is to have has a name that nothing can have.
-    #[error("machine {name} cannot have {} {:?}: {}", .bad.what, .bad.word, .bad.rule)]
+    #[error("machine {name} cannot have {} {}: {}", .bad.what, quoted(&.bad.word), .bad.rule)]
     BadWord {
         /// The machine.
         name: String,

@@ -17,6 +17,7 @@ use std::{
 };
 
 use mvm_machine::machine::Mtu;
+use mvm_text::{listed, quoted};
 use schemars::{JsonSchema, Schema, schema_for};
 use serde::{Deserialize, Deserializer, de::Error as _};
 
@@ -32,7 +33,7 @@ use super::{
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// It could not be read.
-    #[error("could not read the topology {path:?}: {source}")]
+    #[error("could not read the topology {}: {source}", quoted(.path.display()))]
     Read {
         /// The file.
         path: PathBuf,
@@ -60,7 +61,11 @@ pub enum FileError {
         suggestion: Option<String>,
     },
     /// A file of the host that a machine is to have cannot be read.
-    #[error("{place}: could not read the host's file {path:?}: {source}{}", asked(.suggestion))]
+    #[error(
+        "{place}: could not read the host's file {}: {source}{}",
+        quoted(.path.display()),
+        asked(.suggestion)
+    )]
     HostFile {
         /// Where.
         place: FilePlace,
@@ -76,7 +81,7 @@ pub enum FileError {
 fn asked(suggestion: &Option<String>) -> String {
     let asked = suggestion
         .as_ref()
-        .map(|word| format!("; did you mean {word:?}?"));
+        .map(|word| format!("; did you mean {}?", quoted(word)));
     asked.unwrap_or_default()
 }
 
@@ -290,7 +295,8 @@ impl<'de> Deserialize<'de> for SegmentKey {
         let key = String::deserialize(deserializer)?;
         let number = key.parse().map_err(|_| {
             D::Error::custom(format!(
-                "{key:?} is not the number of a segment: it must be 1 to 254"
+                "{} is not the number of a segment: it must be 1 to 254",
+                quoted(&key)
             ))
         })?;
         Ok(SegmentKey(number))
@@ -390,11 +396,20 @@ impl TryFrom<RegionsTable> for KnownRegions {
         for RoundTrip { between, time } in &table.round_trips {
             let place = |region: &String| {
                 let found = names.iter().position(|name| *name == region);
-                found.ok_or_else(|| format!("there is no region {region:?}, there are {names:?}"))
+                found.ok_or_else(|| {
+                    format!(
+                        "there is no region {}, there are {}",
+                        quoted(region),
+                        listed(&names)
+                    )
+                })
             };
             let (one, other) = (place(&between[0])?, place(&between[1])?);
             if !told.insert((one.min(other), one.max(other))) {
-                return Err(format!("the round trip between {between:?} is given twice"));
+                return Err(format!(
+                    "the round trip between {} and {} is given twice",
+                    between[0], between[1]
+                ));
             }
             round_trips[one][other] = *time;
             round_trips[other][one] = *time;

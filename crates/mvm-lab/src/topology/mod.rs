@@ -606,7 +606,7 @@ mod tests {
                 .members()
                 .unwrap_err()
                 .to_string(),
-            "could not link the machines of segment 1: there is no machine \"hub\", there are [\"node1\"]"
+            "could not link the machines of segment 1: there is no machine \"hub\", there are node1"
         );
     }
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use mvm_fabric::{Latency, LatencyError};
+use mvm_text::{duration::show, listed, quoted};
 
 /// Which machines are linked, and how far apart they are.
 ///
@@ -85,7 +86,7 @@ impl Regions {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// The plan names a machine that is not there.
-    #[error("there is no machine {name:?}, there are {known:?}")]
+    #[error("there is no machine {}, there are {}", quoted(.name), listed(.known))]
     UnknownMachine {
         /// The name in the plan.
         name: String,
@@ -93,20 +94,21 @@ pub enum PlanError {
         known: Vec<String>,
     },
     /// A machine is in two regions, or twice in one.
-    #[error("machine {name:?} is in two regions")]
+    #[error("machine {} is in two regions", quoted(.name))]
     InTwoRegions {
         /// The machine.
         name: String,
     },
     /// A machine is in no region.
-    #[error("machine {name:?} is in no region")]
+    #[error("machine {} is in no region", quoted(.name))]
     InNoRegion {
         /// The machine.
         name: String,
     },
     /// The table of round trips is not square, or has another size.
     #[error(
-        "{regions} regions need {regions} rows of {regions} round trips; the rows have {rows:?}"
+        "{regions} regions need {regions} rows of {regions} round trips; the rows have {}",
+        listed(.rows)
     )]
     TableSize {
         /// How many regions there are.
@@ -116,7 +118,9 @@ pub enum PlanError {
     },
     /// A round trip takes another time seen from the other side.
     #[error(
-        "the round trip from {one} to {other} takes {there:?}, but from {other} to {one} {back:?}"
+        "the round trip from {one} to {other} takes {}, but from {other} to {one} {}",
+        show(*.there),
+        show(*.back)
     )]
     TableNotSymmetric {
         /// The one region.
@@ -358,7 +362,7 @@ mod tests {
         };
         assert_eq!(
             star.resolve(&NAMES[..2]).unwrap_err().to_string(),
-            "there is no machine \"n9\", there are [\"n1\", \"n2\"]"
+            "there is no machine \"n9\", there are n1, n2"
         );
         check_refused(
             |regions| regions.regions[0].machines.push("n3".to_owned()),
@@ -370,11 +374,11 @@ mod tests {
         );
         check_refused(
             |regions| regions.regions[1].machines[0] = "n6".to_owned(),
-            "there is no machine \"n6\", there are [\"n1\", \"n2\", \"n3\", \"n4\", \"n5\"]",
+            "there is no machine \"n6\", there are n1, n2, n3, n4, n5",
         );
         check_refused(
             |regions| regions.round_trips[1].truncate(2),
-            "3 regions need 3 rows of 3 round trips; the rows have [3, 2, 3]",
+            "3 regions need 3 rows of 3 round trips; the rows have 3, 2, 3",
         );
         check_refused(
             |regions| regions.round_trips[0][1] = Duration::from_millis(31),

@@ -8,6 +8,7 @@ use std::{
 };
 
 use mvm_agent::protocol::is_service_name;
+use mvm_text::quoted;
 
 use super::{ImageContents, ImageKind, error::nearest};
 use crate::{journal::JOURNAL, service::ServiceSpec};
@@ -49,7 +50,7 @@ pub struct FileOwner(String);
 
 /// Something is no owner of a file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a file owner such as \"munge\" or \"munge:munge\"")]
+#[error("{} is not a file owner such as \"munge\" or \"munge:munge\"", quoted(.text))]
 pub struct FileOwnerError {
     /// What was written.
     pub text: String,

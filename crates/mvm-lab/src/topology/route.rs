@@ -6,6 +6,8 @@ use std::{
     str::FromStr,
 };
 
+use mvm_text::quoted;
+
 /// A network and the gateway to it, as `ip route` has them: `10.0.0.0/8 via 192.168.1.2` or `default via 192.168.1.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
@@ -20,21 +22,26 @@ pub struct Route {
 pub enum RouteError {
     /// It is written otherwise.
     #[error(
-        "{text:?} is not a route such as \"10.0.0.0/8 via 192.168.1.2\" or \"default via 192.168.1.1\""
+        "{} is not a route such as \"10.0.0.0/8 via 192.168.1.2\" or \"default via 192.168.1.1\"",
+        quoted(.text)
     )]
     Form {
         /// What was written.
         text: String,
     },
     /// One address is IPv4, and the other is IPv6.
-    #[error("{text:?} is not a route: its network and its gateway must both be IPv4 or both IPv6")]
+    #[error(
+        "{} is not a route: its network and its gateway must both be IPv4 or both IPv6",
+        quoted(.text)
+    )]
     Families {
         /// What was written.
         text: String,
     },
     /// The network's address has bits after its prefix.
     #[error(
-        "{text:?} is not a route: {address}/{prefix} is an address in the network {network}/{prefix}"
+        "{} is not a route: {address}/{prefix} is an address in the network {network}/{prefix}",
+        quoted(.text)
     )]
     NoNetwork {
         /// What was written.

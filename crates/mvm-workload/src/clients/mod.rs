@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use mvm_lab::topology::{Reads, WorkloadKind};
+use mvm_text::quoted;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     time::timeout,
@@ -98,7 +99,8 @@ pub async fn serve(name: &str) -> std::io::Result<()> {
         "postgres" => answer::<postgres::Postgres>().await,
         "queue" => answer::<queue::Queue>().await,
         _ => Err(std::io::Error::other(format!(
-            "there is no client {name:?}, there are {}",
+            "there is no client {}, there are {}",
+            quoted(name),
             NAMES.join(", ")
         ))),
     }

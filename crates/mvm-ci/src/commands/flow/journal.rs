@@ -130,6 +130,7 @@ fn answered(answer: &Answer) -> String {
         Answer::HttpResponse(Err(HttpError::Status(status, _))) => format!("status {status}"),
         Answer::HttpResponse(Err(HttpError::Transport(error))) => {
             let message = error.message.as_deref().unwrap_or_default();
+            // Debug format: the variant is the name that the workflow's own code has for it.
             format!("{:?}: {}", error.kind, short(message))
         }
         Answer::Time(time) => self::time(UnixMillis::of(*time)),

@@ -13,7 +13,7 @@ use mvm_flow::{
     replay::{Recording, Replayed},
     secrets::Secrets,
 };
-use mvm_text::counted;
+use mvm_text::{counted, quoted};
 use serde_json::json;
 
 use super::client::Client;
@@ -31,7 +31,7 @@ use crate::{
 pub(crate) enum CannotReplay {
     #[error("could not use {}: {error}", path.display())]
     Module { path: PathBuf, error: NotAModule },
-    #[error("could not use {}: it has no workflow {workflow:?}", path.display())]
+    #[error("could not use {}: it has no workflow {}", path.display(), quoted(.workflow))]
     Workflow { path: PathBuf, workflow: String },
 }
 

@@ -8,6 +8,7 @@ use std::{fs::File, io::Write, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::Context;
 use mvm_lab::{report::Junit, scenario::Scenario, script::TOPOLOGY_FILE, verdict::Verdict, warm};
+use mvm_text::quoted;
 
 use self::suite::{Done, Interrupts, Suite};
 use super::{code, failed, run, with_causes, workload};
@@ -15,7 +16,11 @@ use crate::{cli::TestArgs, scenarios};
 
 /// Nothing can be run under this name.
 #[derive(Debug, thiserror::Error)]
-#[error("could not find the scenario or test {name:?}; there is no such path, and the scenarios are {}", known.join(", "))]
+#[error(
+    "could not find the scenario or test {}; there is no such path, and the scenarios are {}",
+    quoted(.name),
+    known.join(", ")
+)]
 pub(super) struct UnknownScenario {
     name: String,
     known: Vec<String>,
@@ -23,7 +28,7 @@ pub(super) struct UnknownScenario {
 
 /// Nothing is left to be run.
 #[derive(Debug, thiserror::Error)]
-#[error("could not find a test whose name contains {filter:?}")]
+#[error("could not find a test whose name contains {}", quoted(.filter))]
 pub(super) struct NothingLeft {
     filter: String,
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, path::PathBuf, str::FromStr};
 
+use mvm_text::quoted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
@@ -187,8 +188,12 @@ fn mode<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Er
     let mode = u32::from_str_radix(&text, 8)
         .ok()
         .filter(|mode| *mode <= MODE_MAX);
-    mode.map(Some)
-        .ok_or_else(|| D::Error::custom(format!("{text:?} is not a file mode such as \"0644\"")))
+    mode.map(Some).ok_or_else(|| {
+        D::Error::custom(format!(
+            "{} is not a file mode such as \"0644\"",
+            quoted(&text)
+        ))
+    })
 }
 
 impl MachineTable {

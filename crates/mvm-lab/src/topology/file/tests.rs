@@ -154,12 +154,12 @@ fn times_and_regions_are_checked() {
     };
     check_refused(
         &regions("{ between = [\"a\", \"b\"], time = \"1ms\" }"),
-        "topology.toml:2: segments.1.links.regions: there is no region \"b\", there are [\"a\"]",
+        "topology.toml:2: segments.1.links.regions: there is no region \"b\", there are a",
     );
     let twice = "{ between = [\"a\", \"a\"], time = \"1ms\" }, { between = [\"a\", \"a\"], time = \"2ms\" }";
     check_refused(
         &regions(twice),
-        "topology.toml:2: segments.1.links.regions: the round trip between [\"a\", \"a\"] is given twice",
+        "topology.toml:2: segments.1.links.regions: the round trip between a and a is given twice",
     );
 }
 
@@ -206,7 +206,7 @@ fn what_makes_no_topology_is_found_at_its_line_and_key() {
     check_refused(
         "[machines.node1]\n[segments.1]\nlinks = { star = { centre = \"node\" } }\n",
         "topology.toml:3: segments.1.links: could not link the machines of segment 1: there is no machine \"node\", \
-         there are [\"node1\"]; did you mean \"node1\"?",
+         there are node1; did you mean \"node1\"?",
     );
 }
 
@@ -312,7 +312,7 @@ fn addresses_are_checked() {
     );
     check_refused(
         &told("node1", "eth2 = [\"192.168.1.1/24\"]"),
-        "topology.toml:2: machines.node1.addresses.eth2: machine node1 has no card \"eth2\", it has [\"eth1\"]",
+        "topology.toml:2: machines.node1.addresses.eth2: machine node1 has no card \"eth2\", it has eth1",
     );
     let [one, two] = ["a", "b"].map(|name| told(name, "eth1 = [\"10.0.0.1/24\"]"));
     check_refused(
@@ -348,7 +348,7 @@ fn routes_are_checked() {
     );
     check(
         "eth2 = [\"default via 192.168.1.2\"]",
-        "eth2: machine node1 has no card \"eth2\", it has [\"eth1\"]",
+        "eth2: machine node1 has no card \"eth2\", it has eth1",
     );
 }
 
