@@ -244,7 +244,7 @@ pub struct TestArgs {
     /// Seed of all random choices, as a failed run prints it [default: drawn for each run]
     #[arg(long, value_name = "NUMBER")]
     pub seed: Option<u64>,
-    /// Writes the results of runs and steps to this file, as JUnit XML
+    /// Writes the results of runs and steps to this file as JUnit XML, and creates its folder
     #[arg(long, value_name = "PATH")]
     pub junit: Option<PathBuf>,
     /// Writes every event to standard output as a line of JSON

@@ -23,10 +23,11 @@ use tokio::runtime::{self, Handle, Runtime};
 
 use crate::{
     event::{Event, Listener},
+    interrupts::Interrupts,
     lock::lock,
     report::{self, Colours},
     run_folder::shell_line,
-    runner::{Interrupts, Report, RunOptions, run_steps, with_seed},
+    runner::{Report, RunOptions, run_steps, with_seed},
     scenario::{Failure, Outcome, Run},
     script::topology_file,
     seed::Seed,

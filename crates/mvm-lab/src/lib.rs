@@ -20,6 +20,8 @@ pub mod wait;
 
 pub mod durations;
 pub mod event;
+#[doc(hidden)]
+pub mod interrupts;
 pub mod report;
 pub mod run_folder;
 pub mod runner;

@@ -8,13 +8,13 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use mvm_text::quoted;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
     background::Background,
     control::Control,
     environment::{Environment, EnvironmentOptions},
     event::{EVENTS_VERSION, Event, LineListener, Listener, Recorder, milliseconds},
+    interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
     prepared,
     run_folder::{RunFolder, RunFolderError, VerdictFile, shell_line},
@@ -113,8 +113,8 @@ pub enum RunError {
 
 /// Runs `scenario` to its verdict.
 ///
-/// `SIGINT` and `SIGTERM` end it in order: machines are killed, temporary files removed, the folder
-/// concluded. A second one kills the process, which the watcher then cleans up after.
+/// `SIGINT`, `SIGTERM` and `SIGHUP` end it in order: machines are killed, temporary files removed, the folder concluded. `SIGHUP` stays
+/// ignored under `nohup`.
 ///
 /// Random choices are made from a seed, which is noted: [`SEED_VARIABLE`] with that seed makes them again.
 #[boxed(?Send)]
@@ -138,8 +138,10 @@ pub(crate) async fn run_steps(
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
     let begun = Begun::new(name, options)?;
     let (run, outcome) = tokio::select! {
-        attempted = begun.attempt(topology, preparation, steps) => attempted,
+        // A step may fail because of the signal, as a prompt does whose terminal is gone.
+        biased;
         name = interrupts.next() => (None, Err(interrupted(name))),
+        attempted = begun.attempt(topology, preparation, steps) => attempted,
     };
     begun.end(run, outcome, interrupts).await
 }
@@ -313,7 +315,7 @@ pub(crate) fn with_seed(seed: Seed, command: &[String]) -> Vec<String> {
         .collect()
 }
 
-fn interrupted(signal: &str) -> Failure {
+pub(crate) fn interrupted(signal: Interrupt) -> Failure {
     Failure {
         verdict: Verdict::Interrupted,
         message: format!("stopped by {signal}"),
@@ -379,28 +381,6 @@ impl Stage<'_> {
             recorder: self.recorder.clone(),
             background: Background::default(),
         })
-    }
-}
-
-/// The signals that ask a run to end.
-pub(crate) struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Interrupts {
-    pub(crate) fn listen() -> std::io::Result<Interrupts> {
-        Ok(Interrupts {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
-
-    pub(crate) async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.interrupt.recv() => "SIGINT",
-            _ = self.terminate.recv() => "SIGTERM",
-        }
     }
 }
 

@@ -11,6 +11,7 @@ mod generate;
 mod image;
 mod job;
 mod journal;
+mod live;
 mod output;
 mod repl;
 mod report;
@@ -49,7 +50,7 @@ use self::{
     connect::InputError,
     journal::Prefixed,
     schedule::UnknownSchedule,
-    test::{NothingLeft, UnknownScenario},
+    test::{JunitError, NothingLeft, UnknownScenario},
     workload::{NoTest, NotFailed},
 };
 use crate::{
@@ -248,6 +249,7 @@ fn code(error: &anyhow::Error) -> u8 {
     if error.is::<ConfigError>()
         || error.is::<UnknownScenario>()
         || error.is::<NothingLeft>()
+        || error.is::<JunitError>()
         || error.is::<FaultsConflict>()
         || error.is::<OptionsError>()
         || error.is::<InputError>()

@@ -1,6 +1,6 @@
 //! `mvm-ci repl`: a cluster by hand.
 
-use std::{io::Write, process::ExitCode};
+use std::process::ExitCode;
 
 use mvm_lab::{
     report::{self, Sent},
@@ -8,7 +8,7 @@ use mvm_lab::{
     script::Prompt,
 };
 
-use super::run;
+use super::{output, run};
 use crate::{cli::ReplArgs, scenarios::bring_program};
 
 pub(super) async fn repl(arguments: ReplArgs) -> anyhow::Result<ExitCode> {
@@ -24,7 +24,8 @@ pub(super) async fn repl(arguments: ReplArgs) -> anyhow::Result<ExitCode> {
     let report = runner::run(&prompt.scenario(shown), options).await?;
     run::tell_folder(false, &report)?;
     if let Some(message) = &report.message {
-        writeln!(std::io::stderr(), "mvm-ci: {message}")?;
+        // The terminal may be gone.
+        let _ = output::say(message);
     }
     Ok(ExitCode::from(report.verdict.exit_code()))
 }

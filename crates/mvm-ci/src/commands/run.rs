@@ -2,7 +2,6 @@
 
 use std::io::{IsTerminal, Write};
 
-use indicatif::MultiProgress;
 use mvm_lab::{
     environment::{AcceleratorRequest, EnvironmentOptions},
     event::Listener,
@@ -12,7 +11,9 @@ use mvm_lab::{
     runner::{Report, RunOptions},
 };
 use mvm_machine::accelerator::Accelerator;
+use rustix::io::Errno;
 
+pub(super) use super::live::live;
 use super::no_colour;
 use crate::cli::{AcceleratorArg, RunArgs};
 
@@ -82,12 +83,6 @@ pub(super) fn colours() -> Colours {
     }
 }
 
-/// Where a run shows what moves: on a terminal that has all of its output.
-pub(super) fn live() -> Option<MultiProgress> {
-    let on_terminal = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
-    on_terminal.then(MultiProgress::new)
-}
-
 /// Every run ends with where its files are.
 pub(super) fn tell_folder(json: bool, report: &Report) -> anyhow::Result<()> {
     let folder = shell_line(&[report.folder.to_string_lossy().into_owned()]);
@@ -100,8 +95,11 @@ pub(super) fn tell(json: bool, text: &str) -> anyhow::Result<()> {
         true => std::io::stderr().write_all(text.as_bytes()),
         false => std::io::stdout().write_all(text.as_bytes()),
     };
+    // Nobody reads a closed pipe or a terminal that has hung up. The exit code and the run folder still have the verdict.
     match written {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+        Err(error) if !matches!(Errno::from_io_error(&error), Some(Errno::PIPE | Errno::IO)) => {
+            Err(error.into())
+        }
         _ => Ok(()),
     }
 }

@@ -8,9 +8,9 @@ use std::{
 };
 
 use anyhow::Context;
-use futures_util::FutureExt;
 use mvm_lab::{
     event::Listener,
+    interrupts::Interrupts,
     report,
     run_folder::shell_line,
     runner::{self, Report},
@@ -27,8 +27,6 @@ use mvm_workload::{
     schedule::Act,
     shrink::{Case, Search, Tally},
 };
-
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::run;
 use crate::{
@@ -172,7 +170,7 @@ pub(super) async fn shrink(arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
     saved.keep_going = false;
     let until = Instant::now() + arguments.time;
     // Each run ends by itself then; this is for the time between two.
-    let mut interrupts = signal(SignalKind::interrupt())?;
+    let mut interrupts = Interrupts::listen()?;
     let mut search = Search::new(Case {
         faults: saved.faults.clone(),
         clients: saved.clients,
@@ -185,7 +183,7 @@ pub(super) async fn shrink(arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
     let mut trouble = None;
     while let Some(case) = search.next().cloned() {
         let left = until.saturating_duration_since(Instant::now());
-        interrupted |= interrupts.recv().now_or_never().is_some();
+        interrupted |= !interrupts.take().is_empty();
         if interrupted || left.is_zero() {
             break;
         }

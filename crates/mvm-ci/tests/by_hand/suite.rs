@@ -230,7 +230,7 @@ fn what_cannot_begin_is_told() {
         (&["broken", "--junit", "junit.xml"][..], 2, "broken.py"),
         (&["broken", "broken.toml"], 2, "0 of 2 passed"),
         (&["good", "--runs", "file"], 3, "file"),
-        (&["good", "--junit", "none/junit.xml"], 1, "none/junit.xml"),
+        (&["good", "--junit", "file/junit.xml"], 2, "file/junit.xml"),
         (&["good", "--jobs", "2", "--pause-on-failure"], 2, "--jobs"),
     ] {
         let (ended, told) = told(folder, arguments);

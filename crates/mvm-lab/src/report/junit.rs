@@ -77,7 +77,10 @@ impl Junit {
     pub fn xml(&self) -> Result<String, quick_junit::SerializeError> {
         let mut report = Report::new("mvm-ci");
         report.add_test_suites(lock(&self.suites).iter().cloned());
-        report.to_string()
+        // quick-junit removes control characters, but not these two, which XML forbids as well.
+        Ok(report
+            .to_string()?
+            .replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
     }
 }
 

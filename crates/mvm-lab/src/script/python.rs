@@ -14,6 +14,7 @@ use std::{
 };
 
 use mvm_machine::process::{Child, Exit, Keeper, PathGuard, ProcessError};
+use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     net::{UnixStream, unix::pipe},
@@ -24,7 +25,9 @@ use tokio::{
 use super::{Workload, driver, session::Session, wire::End};
 use crate::{
     event::{Event, LogLevel, Recorder},
+    interrupts::Interrupt,
     node::NodeError,
+    runner::interrupted,
     scenario::{Failure, Outcome, Run},
     scratch,
     verdict::Verdict,
@@ -232,6 +235,10 @@ impl Python {
                 verdict: finished.end.into(),
                 message: finished.message.unwrap_or_default(),
             }),
+            // A terminal that closes sends SIGHUP to the prompt, which is in the foreground.
+            None if self.child.try_exit() == Some(Exit::Signal(Signal::HUP.as_raw())) => {
+                Err(interrupted(Interrupt::HangUp))
+            }
             None => Err(Failure::broken(match self.child.try_exit() {
                 Some(Exit::Code(code)) => format!("the script ended Python with exit code {code}"),
                 Some(Exit::Signal(signal)) => format!("Python was killed by signal {signal}"),

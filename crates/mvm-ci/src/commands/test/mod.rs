@@ -2,15 +2,23 @@
 //!
 //! Running several is `suite`'s.
 
+mod junit_file;
 mod suite;
 
-use std::{fs::File, io::Write, path::Path, process::ExitCode, sync::Arc};
+use std::{io::Write, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::Context;
-use mvm_lab::{report::Junit, scenario::Scenario, script::TOPOLOGY_FILE, verdict::Verdict, warm};
+use mvm_lab::{
+    interrupts::Interrupts, report::Junit, scenario::Scenario, script::TOPOLOGY_FILE,
+    verdict::Verdict, warm,
+};
 use mvm_text::quoted;
 
-use self::suite::{Done, Interrupts, Suite};
+pub(super) use self::junit_file::JunitError;
+use self::{
+    junit_file::JunitFile,
+    suite::{Done, Suite},
+};
 use super::{code, failed, run, with_causes, workload};
 use crate::{cli::TestArgs, scenarios};
 
@@ -34,41 +42,24 @@ pub(super) struct NothingLeft {
 }
 
 pub(super) async fn test(arguments: TestArgs) -> anyhow::Result<ExitCode> {
-    let program = std::env::current_exe().context("could not find this program's own file")?;
-    let chosen = chosen(&program, &arguments)?;
     if arguments.list {
-        return list(&chosen);
+        return list(&chosen(&arguments)?);
     }
-    // Before the runs, which may take long: what cannot be written is told at once, and no old report is taken for theirs.
-    let junit_file = match &arguments.junit {
-        None => None,
-        Some(path) => {
-            let created = File::create(path);
-            Some(created.with_context(|| format!("could not write {}", path.display()))?)
+    // Before the runs, which may take long, so that a path that cannot be written is refused at once.
+    let file = arguments
+        .junit
+        .as_deref()
+        .map(JunitFile::create)
+        .transpose()?;
+    let junit = file.as_ref().map(|_| Junit::default());
+    let ran = run_all(&arguments, junit.clone()).await;
+    if let (Some(file), Some(junit)) = (file, junit) {
+        if let Err(error) = &ran {
+            junit.add_unbegun(junit_file::COMMAND, &with_causes(error));
         }
-    };
-    let planned = chosen.len() * arguments.repeat.get();
-    let interrupts = Interrupts::listen().context("could not listen for signals")?;
-    let pool = match arguments.warm {
-        0 => None,
-        machines => Some(warm::pool(machines)?),
-    };
-    let junit = junit_file.as_ref().map(|_| Junit::default());
-    let suite = Suite {
-        arguments: &arguments,
-        pool: pool.clone(),
-        junit: junit.clone(),
-    };
-    let done = suite.run(chosen, interrupts).await;
-    drop(suite);
-    // No run has it any more.
-    if let Some(pool) = pool.and_then(Arc::into_inner) {
-        pool.close().await;
+        file.write(&junit)?;
     }
-    if let (Some(junit), Some(mut file)) = (junit, junit_file) {
-        let written = file.write_all(junit.xml()?.as_bytes());
-        written.context("could not write the JUnit report")?;
-    }
+    let (done, planned) = ran?;
     if planned > 1 {
         summarize(&arguments, &done, planned)?;
     } else if let [Done { report, .. }] = &done[..]
@@ -84,6 +75,29 @@ pub(super) async fn test(arguments: TestArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(worst.map_or(0, Done::exit_code)))
 }
 
+/// Returns the runs that are over, and how many were planned.
+async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(Vec<Done>, usize)> {
+    let interrupts = Interrupts::listen().context("could not listen for signals")?;
+    let chosen = chosen(arguments)?;
+    let planned = chosen.len() * arguments.repeat.get();
+    let pool = match arguments.warm {
+        0 => None,
+        machines => Some(warm::pool(machines)?),
+    };
+    let suite = Suite {
+        arguments,
+        pool: pool.clone(),
+        junit,
+    };
+    let done = suite.run(chosen, interrupts).await;
+    drop(suite);
+    // No run has it any more.
+    if let Some(pool) = pool.and_then(Arc::into_inner) {
+        pool.close().await;
+    }
+    Ok((done, planned))
+}
+
 /// Why something could not be run; each time it was to be, where it was to be run several times.
 type Unbegun = Arc<anyhow::Error>;
 
@@ -91,7 +105,8 @@ type Unbegun = Arc<anyhow::Error>;
 type Chosen = (String, Result<Scenario, Unbegun>);
 
 /// What the command line names; every scenario where it names none. One that cannot be read hides no other.
-fn chosen(program: &Path, arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
+fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
+    let program = &std::env::current_exe().context("could not find this program's own file")?;
     arguments.workload.check()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {

@@ -3,17 +3,17 @@
 use std::{
     cmp::Reverse,
     collections::VecDeque,
-    io,
     num::NonZeroUsize,
     sync::Arc,
     thread::available_parallelism,
     time::{Duration, Instant},
 };
 
-use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use mvm_lab::{
     durations::Durations,
     event::Listener,
+    interrupts::{Interrupt, Interrupts},
     report::{self, Junit, Prefixed},
     runner::{self, Report, RunOptions, Stay},
     scenario::Scenario,
@@ -21,7 +21,6 @@ use mvm_lab::{
     verdict::Verdict,
 };
 use mvm_machine::{cache::Cache, pool::Pool};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{
     super::{code, run, with_causes},
@@ -37,25 +36,6 @@ pub(super) struct Suite<'a> {
     pub(super) arguments: &'a TestArgs,
     pub(super) pool: Option<Arc<Pool>>,
     pub(super) junit: Option<Junit>,
-}
-
-/// The signals that ask this program to end. Runs listen for them too, but one that comes while the machines of a failed run end, or
-/// while a report is written, changes no verdict.
-pub(super) struct Interrupts([Signal; 2]);
-
-impl Interrupts {
-    pub(super) fn listen() -> io::Result<Interrupts> {
-        Ok(Interrupts([
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-        ]))
-    }
-
-    /// Whether one has come since this was last asked.
-    fn came(&mut self) -> bool {
-        let mut signals = self.0.iter_mut();
-        signals.any(|signal| signal.recv().now_or_never().is_some())
-    }
 }
 
 /// One run that is over, or could not even begin.
@@ -82,7 +62,7 @@ impl Done {
 
 impl Suite<'_> {
     /// Runs all, each as often as is asked, and returns what became of them in the order of their ends. After a
-    /// signal nothing more is begun.
+    /// signal nothing more is begun, even if it came too late to change the verdict of a run.
     pub(super) async fn run(&self, chosen: Vec<Chosen>, mut interrupts: Interrupts) -> Vec<Done> {
         let repeat = self.arguments.repeat.get();
         let jobs = self.jobs().min(chosen.len() * repeat);
@@ -97,8 +77,9 @@ impl Suite<'_> {
         let mut done: Vec<Done> = Vec::new();
         let mut stopped = false;
         loop {
-            // Where machines stay to be looked at, a signal only lets them go.
-            stopped |= interrupts.came() && !self.arguments.pause_on_failure;
+            // Where machines stay to be looked at, Ctrl-C only lets them go.
+            let stops = |signal| signal != Interrupt::Keyboard || !self.arguments.pause_on_failure;
+            stopped |= interrupts.take().into_iter().any(stops);
             stopped |= done
                 .iter()
                 .any(|done| done.verdict() == Verdict::Interrupted);
@@ -113,6 +94,11 @@ impl Suite<'_> {
                 durations.observe(&ended.name, ended.took);
             }
             done.push(ended);
+        }
+        if let Some(junit) = &self.junit {
+            for at in waiting {
+                junit.add_unbegun(&chosen[at].0, "not started: interrupted");
+            }
         }
         if let Some(durations) = durations {
             durations.save();
@@ -215,6 +201,7 @@ mod tests {
     use anyhow::anyhow;
     use clap::Parser;
     use rustix::process::{self, getpid, kill_process};
+    use tokio::signal::unix::{SignalKind, signal};
 
     use super::*;
     use crate::cli::{Cli, Command};
