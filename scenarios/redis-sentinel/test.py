@@ -42,3 +42,15 @@ with subtest("the old master comes back as a replica"):
     redis1.wait_for_unit("redis-server")
     redis1.wait_until_succeeds("redis-cli info replication | grep role:slave", timeout=90)
     redis1.wait_until_succeeds("redis-cli get key | grep -x newer", timeout=60)
+
+with subtest("it remembers its role and the master after a crash, without asking"):
+    redis1.wait_until_succeeds(f"grep '^replicaof {new} ' /etc/redis/redis.conf", timeout=60)
+    redis1.wait_until_succeeds(f"grep '^sentinel monitor main {new} ' /etc/redis/sentinel.conf", timeout=60)
+    redis1.succeed("sync")
+    redis1.crash()
+    network.isolate(redis1)
+    redis1.start()
+    redis1.wait_for_unit("redis-server")
+    redis1.wait_for_open_port(26379)
+    redis1.succeed("redis-cli info replication | grep role:slave")
+    t.assertEqual(master(redis1), new)

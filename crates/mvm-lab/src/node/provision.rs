@@ -4,13 +4,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mvm_agent::client::Output;
+use mvm_machine::data_disk::DataDisk;
 
 use super::{COMMAND_TIMEOUT, Node, NodeError, units::aliases};
 use crate::{
     journal::{self, JOURNAL},
     run_folder::shell_line,
     service::{Service, ServiceSpec},
-    topology::{GuestContent, MachineConfig},
+    topology::{GuestContent, GuestFile, MachineConfig},
 };
 
 /// Where units of the machine's own go.
@@ -26,14 +27,36 @@ const SYSTEMD_ALLOWED: Duration = Duration::from_secs(90);
 const SET_ID_BITS: u32 = 0o6000;
 /// Found before Debian's own.
 const JOURNALCTL: &str = "/usr/local/bin/journalctl";
+/// A file at the top of the machine's disk. It exists once the files that keep changes are written.
+const WRITTEN_MARK: &str = ".mvm-ci-files-written";
+
+/// The state of a machine's files that keep changes ([`GuestFile::KEEP_CHANGES`]).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeptFiles {
+    /// The machine has no such file.
+    None,
+    Unwritten,
+    /// They belong to the guest now.
+    Written,
+}
+
+impl KeptFiles {
+    fn leaves_alone(self, file: &GuestFile) -> bool {
+        self == KeptFiles::Written && file.keeps_changes()
+    }
+}
 
 impl Node {
     /// Puts into the machine what its configuration says, and lets its services go. One that was on before has what was left.
     pub(super) async fn provision(&self, was_on: bool) -> Result<(), NodeError> {
         self.look_at_disks().await?;
-        self.put_files().await?;
+        let kept = self.kept_files().await?;
+        self.put_files(kept).await?;
         self.make_users().await?;
-        self.own_files().await?;
+        self.own_files(kept).await?;
+        if kept == KeptFiles::Unwritten {
+            self.mark_kept_files_written().await?;
+        }
         self.put_routes().await?;
         if self.has_systemd() {
             self.put_units().await?;
@@ -84,8 +107,43 @@ impl Node {
         self.run(&(looked + settled)).await
     }
 
-    async fn put_files(&self) -> Result<(), NodeError> {
-        for (path, file) in &self.member.config.provision.files {
+    /// Asks the disk, not the node: a first start may be cut short, and a checkpoint may bring back a disk that was never used.
+    async fn kept_files(&self) -> Result<KeptFiles, NodeError> {
+        let mut files = self.member.config.provision.files.values();
+        if !files.any(GuestFile::keeps_changes) {
+            return Ok(KeptFiles::None);
+        }
+        // Unlike `test -e`, a listing fails if the disk cannot be read.
+        let listed = self
+            .output_of(&format!("ls -a {}", self.disk_folder()))
+            .await?;
+        let names = String::from_utf8_lossy(&listed.stdout);
+        Ok(match names.lines().any(|name| name == WRITTEN_MARK) {
+            true => KeptFiles::Written,
+            false => KeptFiles::Unwritten,
+        })
+    }
+
+    /// Flushes the files before the mark, and the mark before any service can change them.
+    async fn mark_kept_files_written(&self) -> Result<(), NodeError> {
+        let disk = self.disk_folder();
+        self.run(&format!(
+            "sync -f {disk} && touch {disk}/{WRITTEN_MARK} && sync -f {disk}"
+        ))
+        .await
+    }
+
+    /// The mount point of the machine's private disk.
+    fn disk_folder(&self) -> String {
+        match self.member.image.kind.has_root_disk() {
+            true => DataDisk::layers().disk.target,
+            false => DataDisk::mount().target,
+        }
+    }
+
+    async fn put_files(&self, kept: KeptFiles) -> Result<(), NodeError> {
+        let files = self.member.config.provision.files.iter();
+        for (path, file) in files.filter(|(_, file)| !kept.leaves_alone(file)) {
             let content = match &file.content {
                 GuestContent::Text(text) => text.clone().into_bytes(),
                 GuestContent::Host(host) => {
@@ -97,7 +155,7 @@ impl Node {
                     })?
                 }
             };
-            self.put(path, file.mode, &content).await?;
+            self.put(path, file.permissions(), &content).await?;
         }
         Ok(())
     }
@@ -120,12 +178,15 @@ impl Node {
         Ok(())
     }
 
-    async fn own_files(&self) -> Result<(), NodeError> {
+    async fn own_files(&self, kept: KeptFiles) -> Result<(), NodeError> {
         let config = &self.member.config;
-        let commands = config.owners.iter().flat_map(|(path, owner)| {
+        let files = &config.provision.files;
+        let is_left = |path: &String| files.get(path).is_some_and(|file| kept.leaves_alone(file));
+        let owners = config.owners.iter().filter(|(path, _)| !is_left(path));
+        let commands = owners.flat_map(|(path, owner)| {
             let owner = ["chown", "--", &owner.to_string(), path].map(str::to_owned);
             // A change of the owner clears these bits (chown(2)).
-            let mode = config.provision.files.get(path).map(|file| file.mode);
+            let mode = files.get(path).map(GuestFile::permissions);
             let mode = mode.filter(|mode| mode & SET_ID_BITS != 0);
             let mode =
                 mode.map(|mode| ["chmod", "--", &format!("{mode:o}"), path].map(str::to_owned));
@@ -213,9 +274,13 @@ impl Node {
 
     /// Runs one that must succeed.
     pub(super) async fn run(&self, command: &str) -> Result<(), NodeError> {
+        self.output_of(command).await.map(drop)
+    }
+
+    async fn output_of(&self, command: &str) -> Result<Output, NodeError> {
         let output = self.prepare(command).await?;
         match output.success() {
-            true => Ok(()),
+            true => Ok(output),
             false => Err(match self.command_error(command, &output) {
                 NodeError::Command {
                     machine,

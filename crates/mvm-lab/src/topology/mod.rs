@@ -450,6 +450,7 @@ fn check_provision(member: &Member) -> Result<(), TopologyError> {
     let MachineConfig {
         name,
         cpus,
+        data_disk,
         services,
         disabled_units,
         provision,
@@ -464,7 +465,8 @@ fn check_provision(member: &Member) -> Result<(), TopologyError> {
     }
     let bad_word = bad_service(services, member.image.kind)
         .or_else(|| bad_disabled_unit(disabled_units, member.image.kind))
-        .or_else(|| provision.bad_word(&member.image));
+        .or_else(|| provision.bad_word(&member.image))
+        .or_else(|| provision.bad_kept_file(member.image.kind, *data_disk));
     match bad_word {
         Some(bad) => Err(TopologyError::BadWord {
             name,

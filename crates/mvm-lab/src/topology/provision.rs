@@ -31,8 +31,22 @@ pub struct Provision {
 pub struct GuestFile {
     /// What is in it.
     pub content: GuestContent,
-    /// Its permission bits.
+    /// Its permission bits, and optionally the flag [`GuestFile::KEEP_CHANGES`].
     pub mode: u32,
+}
+
+impl GuestFile {
+    /// A flag for [`GuestFile::mode`], as in `0o644 | GuestFile::KEEP_CHANGES`: the file is written only at the machine's first start, so what
+    /// the guest does to it survives crashes and restarts. It must be in a folder that the machine keeps on its disk.
+    pub const KEEP_CHANGES: u32 = 1 << 31;
+
+    pub(crate) const fn keeps_changes(&self) -> bool {
+        self.mode & GuestFile::KEEP_CHANGES != 0
+    }
+
+    pub(crate) const fn permissions(&self) -> u32 {
+        self.mode & !GuestFile::KEEP_CHANGES
+    }
 }
 
 /// Where the content of a file comes from.
@@ -122,6 +136,35 @@ const PATHS: Naming = Naming {
     is_good: is_path,
     mend: |word| format!("/{word}"),
 };
+const KEPT_ON_ROOT_DISK: Naming = Naming {
+    what: "keep_changes for the file",
+    rule: "a Debian machine keeps only /data, /etc, /home, /opt, /root, /srv, /usr/local and /var, without /var/lock and /var/run",
+    is_good: |path| {
+        is_below(path, &ROOT_DISK_FOLDERS) && !is_below(path, &["/var/lock", "/var/run"])
+    },
+    mend: str::to_owned,
+    ..PATHS
+};
+const KEPT_ON_DATA_DISK: Naming = Naming {
+    rule: "a minimal machine keeps only /data, with data_disk = true; put the file there, or set image = \"debian\"",
+    is_good: |path| is_below(path, &["/data"]),
+    ..KEPT_ON_ROOT_DISK
+};
+const KEPT_WITHOUT_DISK: Naming = Naming {
+    is_good: |_| false,
+    ..KEPT_ON_DATA_DISK
+};
+/// The folders of a Debian machine that are on its disk, directly or through a link into `/var`.
+const ROOT_DISK_FOLDERS: [&str; 8] = [
+    "/data",
+    "/etc",
+    "/home",
+    "/opt",
+    "/root",
+    "/srv",
+    "/usr/local",
+    "/var",
+];
 const UNITS: Naming = Naming {
     key: "units",
     what: "the unit",
@@ -200,6 +243,17 @@ impl Provision {
             .or_else(|| bad(&SUITES, [&image.suite]))
     }
 
+    /// Finds a file that is to keep its changes where the machine loses them.
+    pub(super) fn bad_kept_file(&self, kind: ImageKind, data_disk: bool) -> Option<BadWord> {
+        let naming = match (kind.has_root_disk(), data_disk) {
+            (true, _) => &KEPT_ON_ROOT_DISK,
+            (false, true) => &KEPT_ON_DATA_DISK,
+            (false, false) => &KEPT_WITHOUT_DISK,
+        };
+        let kept = self.files.iter().filter(|(_, file)| file.keeps_changes());
+        bad(naming, kept.map(|(path, _)| path))
+    }
+
     /// Looks for the host's files in `folder`, as far as their paths are relative.
     pub(super) fn find_host_files(&mut self, folder: &Path) {
         for file in self.files.values_mut() {
@@ -246,6 +300,12 @@ fn is_service(word: &str) -> bool {
 
 fn is_path(word: &str) -> bool {
     word.len() > 1 && word.starts_with('/') && word.split('/').all(|part| part != "..")
+}
+
+fn is_below(path: &str, folders: &[&str]) -> bool {
+    folders
+        .iter()
+        .any(|folder| Path::new(path).starts_with(folder))
 }
 
 fn is_unit(word: &str) -> bool {
@@ -302,6 +362,17 @@ mod tests {
         }
         for word in bad {
             assert!(!is_good(word), "{word:?}");
+        }
+    }
+
+    #[test]
+    fn changes_can_be_kept_in_every_folder_on_the_disk() {
+        let layers = mvm_machine::data_disk::DataDisk::layers();
+        for folder in layers.folders.iter().chain(&layers.plain) {
+            assert!(ROOT_DISK_FOLDERS.contains(&folder.as_str()), "{folder}");
+        }
+        for folder in ROOT_DISK_FOLDERS {
+            assert!(KEPT_ON_ROOT_DISK.rule.contains(folder), "{folder}");
         }
     }
 

@@ -11,6 +11,7 @@ mod disks;
 mod faults;
 mod firewall;
 mod forwards;
+mod kept_files;
 mod misfortunes;
 mod network;
 mod pages;

@@ -44,7 +44,7 @@ pub(super) struct MachineTable {
     packages: Vec<String>,
     /// Programs that the agent runs, by name.
     services: BTreeMap<String, ServiceTable>,
-    /// Files by absolute path, put there whenever the machine starts.
+    /// Files by absolute path, put there whenever the machine starts, unless they keep changes.
     #[schemars(with = "BTreeMap<String, FileTable>")]
     files: BTreeMap<String, KnownFile>,
     /// Units of systemd by file name.
@@ -158,6 +158,9 @@ struct FileTable {
     /// A user, or a user and a group, such as munge:munge; root.
     #[schemars(with = "Option<String>")]
     owner: Option<Known<FileOwner>>,
+    /// Whether the guest's changes survive crashes and restarts: the file is written only at the first start; false.
+    #[serde(default)]
+    keep_changes: bool,
 }
 
 /// A unit's text, or its sections, each with its settings.
@@ -260,10 +263,14 @@ impl TryFrom<FileTable> for KnownFile {
                 return Err("a file must have either `text` or `host`");
             }
         };
+        let flags = match file.keep_changes {
+            true => GuestFile::KEEP_CHANGES,
+            false => 0,
+        };
         Ok(KnownFile {
             file: GuestFile {
                 content,
-                mode: file.mode.unwrap_or(MODE_DEFAULT),
+                mode: file.mode.unwrap_or(MODE_DEFAULT) | flags,
             },
             owner: file.owner.map(|owner| owner.0),
         })

@@ -133,6 +133,30 @@ fn a_slip_is_found_at_its_line_and_key() {
 }
 
 #[test]
+fn changes_are_kept_only_where_the_machine_has_a_disk() {
+    let text = |machine: &str, path: &str| {
+        format!("[machines.a]\n{machine}\nfiles.'{path}' = {{ text = '', keep_changes = true }}\n")
+    };
+    for (machine, path, is_kept) in [
+        ("data_disk = true", "/data/a", true),
+        ("data_disk = true", "/database/a", false),
+        ("data_disk = true", "/etc/a", false),
+        ("image = 'debian'", "/etc/a", true),
+        ("image = 'debian'", "/usr/local/etc/a", true),
+        ("image = 'debian'", "/usr/share/a", false),
+        ("image = 'debian'", "/var/run/a", false),
+    ] {
+        let parsed = Topology::parse(&text(machine, path), Path::new(PATH));
+        assert_eq!(parsed.is_ok(), is_kept, "{machine}: {path}");
+    }
+    check_refused(
+        &text("", "/data/a"),
+        "topology.toml:3: machines.a.files./data/a: machine a cannot have keep_changes for the file \"/data/a\": a minimal machine keeps only \
+         /data, with data_disk = true; put the file there, or set image = \"debian\"",
+    );
+}
+
+#[test]
 fn times_and_regions_are_checked() {
     check_refused(
         "boot_timeout = \"soon\"\n[machines.node1]\n",
