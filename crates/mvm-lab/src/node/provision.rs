@@ -25,6 +25,8 @@ const ENVIRONMENT_FILES: [&str; 2] = [
 const SYSTEMD_ALLOWED: Duration = Duration::from_secs(90);
 /// Of a file's mode: who runs it becomes its user or group.
 const SET_ID_BITS: u32 = 0o6000;
+/// The first number of an ordinary user, as in Debian.
+const FIRST_USER_ID: u32 = 1000;
 /// Found before Debian's own.
 const JOURNALCTL: &str = "/usr/local/bin/journalctl";
 /// A file at the top of the machine's disk. It exists once the files that keep changes are written.
@@ -166,13 +168,24 @@ impl Node {
     }
 
     async fn make_users(&self) -> Result<(), NodeError> {
-        let make = match self.has_systemd() {
-            true => "useradd --create-home --shell /bin/bash",
-            false => "adduser -D",
-        };
-        for user in &self.member.config.provision.users {
-            let user = shell_line(std::slice::from_ref(user));
-            self.run(&format!("id {user} >/dev/null 2>&1 || {make} {user}"))
+        for (user, id) in self
+            .member
+            .config
+            .provision
+            .users
+            .iter()
+            .zip(FIRST_USER_ID..)
+        {
+            // The topology allows only names that need no quotes.
+            let make = match self.has_systemd() {
+                true => format!("useradd --create-home --shell /bin/bash {user}"),
+                // Debian builds BusyBox without adduser.
+                false => format!(
+                    "echo {user}:x:{id}:{id}::/home/{user}:/bin/bash >>/etc/passwd && echo {user}:x:{id}: >>/etc/group \
+                     && mkdir -p /home/{user} && chown {id}:{id} /home/{user}"
+                ),
+            };
+            self.run(&format!("id {user} >/dev/null 2>&1 || {{ {make}; }}"))
                 .await?;
         }
         Ok(())
