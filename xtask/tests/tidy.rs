@@ -20,7 +20,7 @@ const GUESTS: &str = "guests";
 const FUZZ: &str = "fuzz";
 
 /// The arrows between the crates: who may depend on whom. Anything not named here may not.
-const ARROWS: [(&str, &[&str]); 17] = [
+const ARROWS: [(&str, &[&str]); 18] = [
     (
         "mvm-ci",
         &[
@@ -45,6 +45,7 @@ const ARROWS: [(&str, &[&str]); 17] = [
             "mvm-check",
             "mvm-disk",
             "mvm-fabric",
+            "mvm-fault",
             "mvm-agent",
             "mvm-report",
             "mvm-text",
@@ -59,12 +60,13 @@ const ARROWS: [(&str, &[&str]); 17] = [
     // Its simulation is judged by the checker.
     ("mvm-queue", &["mvm-check"]),
     ("mvm-check", &["mvm-text"]),
-    ("mvm-disk", &[]),
+    ("mvm-disk", &["mvm-fault"]),
     ("mvm-exec", &[]),
     ("mvm-fabric", &[]),
+    ("mvm-fault", &["mvm-text"]),
     ("mvm-flow", &["mvm-text"]),
     ("mvm-agent", &[]),
-    ("mvm-report", &[]),
+    ("mvm-report", &["mvm-fault"]),
     ("mvm-text", &[]),
     (
         "mvm-workload",
@@ -75,7 +77,8 @@ const ARROWS: [(&str, &[&str]); 17] = [
 ];
 
 /// The crates of the lab, which must stay quick to build.
-const LAB: [&str; 5] = [
+const LAB: [&str; 6] = [
+    "mvm-fault",
     "mvm-fabric",
     "mvm-disk",
     "mvm-agent",

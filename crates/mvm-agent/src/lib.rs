@@ -2,6 +2,7 @@
 //!
 //! - [`boot`]: what the host writes into the initramfs for the agent as PID 1.
 //! - [`wire`], [`protocol`]: the agent channel, on any byte stream.
+//! - `fault`: orders for faults that a process in the guest carries out.
 //! - [`client`]: the host's side of it (feature `client`).
 //! - [`daemon`]: the guest's side (feature `daemon`), which the `mvm-agent` binary runs.
 //! - [`watch`]: the orders for the watcher, a mode of the same binary that cleans up after a runner that
@@ -10,6 +11,8 @@
 //! Not here: QEMU, images and everything else about starting a machine; that is `mvm-machine`.
 
 pub mod boot;
+#[doc(hidden)]
+pub mod fault;
 pub mod protocol;
 pub mod watch;
 pub mod wire;

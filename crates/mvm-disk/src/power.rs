@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+pub use mvm_fault::PowerLoss;
 use serde::{Deserialize, Serialize};
 
 use crate::chance::Chance;
@@ -11,21 +12,6 @@ use crate::volatile::{WriteKind, WriteSummary};
 
 /// A drive writes this much as a whole.
 pub const SECTOR_BYTES: u64 = 512;
-
-/// How a power loss treats the writes that no flush covers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PowerLoss {
-    /// Each write survives or not, and one may survive in part, as the seed has it.
-    #[default]
-    Draw,
-    /// All survive.
-    Keep,
-    /// None survives.
-    Drop,
-    /// All up to one survive, and none after it, as the seed has it.
-    Prefix,
-}
 
 /// A write that survives, whole or in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,22 +3,24 @@
 //! Reports are not a trait: each is a function of these events (`report`).
 
 use std::{
+    cell::RefCell,
     fs::File,
     io::Write,
     path::Path,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
+use mvm_fault::{Fault, FaultId};
 use serde::{Deserialize, Serialize};
 
 use crate::{lock::lock, verdict::Verdict};
 
 /// The version of the event lines; it grows when a reader of the old ones would be misled.
-pub const EVENTS_VERSION: u32 = 1;
+pub const EVENTS_VERSION: u32 = 2;
 
 /// What a machine is doing, as far as the lab knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -185,16 +187,16 @@ pub enum Event {
     },
     /// Links changed.
     Network {
-        /// The change, in the field's words.
+        /// The change, for people. Programs read the event's [`Details`].
         change: String,
         /// The moment from which it counted, between two frames, on the same clock as the event's own.
         effect_ms: f64,
     },
-    /// Something was done to a machine to see what becomes of it, or was put back.
+    /// A fault of a machine was injected or reverted.
     Fault {
         /// Which.
         machine: String,
-        /// What, in words that follow the machine's name.
+        /// The change, for people. Programs read the event's [`Details`].
         change: String,
     },
     /// A step began.
@@ -265,6 +267,54 @@ pub struct Stamped {
     pub event: Event,
 }
 
+/// A fault, and the id that [`Lab::revert`](crate::lab::Lab::revert) takes.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Injected {
+    /// The id.
+    pub id: FaultId,
+    /// The fault. A partition that the lab has chosen names its machines.
+    pub fault: Fault,
+}
+
+/// Values that an event carries besides the fields of its [`Event`], which are fixed because programs match on them.
+///
+/// In JSON, they are more keys of the event's line: `id`, `fault`, `ends` and `seed`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Details {
+    /// The fault that comes into force with this event.
+    #[serde(flatten)]
+    pub begins: Option<Injected>,
+    /// The faults that end with this event. A fault that happens at an instant ends with the event that begins it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ends: Vec<FaultId>,
+    /// The run's seed, in its first event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seed: Option<u64>,
+}
+
+thread_local! {
+    /// The details of the event that this thread is passing to listeners.
+    static CURRENT: RefCell<Details> = RefCell::default();
+}
+
+impl Details {
+    /// Returns the details of the event that the calling [`Listener`] was called with. Elsewhere they are empty.
+    pub fn current() -> Details {
+        CURRENT.with_borrow(Details::clone)
+    }
+}
+
+/// An event as a line of JSON has it.
+#[derive(Serialize)]
+pub(crate) struct Detailed<'a> {
+    #[serde(flatten)]
+    pub(crate) stamped: &'a Stamped,
+    #[serde(flatten)]
+    pub(crate) details: &'a Details,
+}
+
 /// Called with each event, in order, from whichever thread records it.
 pub type Listener = Box<dyn FnMut(&Stamped) + Send>;
 
@@ -289,6 +339,8 @@ pub struct Recorder {
     sinks: Arc<Mutex<Sinks>>,
     /// Whether what consoles say is part of the log.
     logs_consoles: Arc<AtomicBool>,
+    /// The highest id of a fault so far.
+    last_fault: Arc<AtomicU64>,
 }
 
 struct Sinks {
@@ -308,6 +360,7 @@ impl Recorder {
         Ok(Recorder {
             origin: Instant::now(),
             logs_consoles: Arc::default(),
+            last_fault: Arc::default(),
             sinks: Arc::new(Mutex::new(Sinks {
                 file,
                 listeners,
@@ -349,22 +402,46 @@ impl Recorder {
         }
     }
 
+    /// Returns an id that no fault of this run has.
+    pub(crate) fn next_fault_id(&self) -> FaultId {
+        FaultId(self.last_fault.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    /// Keeps later faults from getting an id that a restored checkpoint uses.
+    pub(crate) fn reserve(&self, id: FaultId) {
+        self.last_fault.fetch_max(id.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_issued(&self, id: FaultId) -> bool {
+        (1..=self.last_fault.load(Ordering::Relaxed)).contains(&id.0)
+    }
+
     /// Records `event` as happening now.
     pub fn record(&self, event: Event) {
+        self.record_with(event, Details::default());
+    }
+
+    pub(crate) fn record_with(&self, event: Event, details: Details) {
         let mut sinks = lock(&self.sinks);
         // Stamped under the lock, so that the file's order is the clock's.
         let stamped = Stamped {
             at_ms: precise_ms(self.origin.elapsed()),
             event,
         };
-        let mut line = serde_json::to_vec(&stamped).expect("events serialize");
+        let detailed = Detailed {
+            stamped: &stamped,
+            details: &details,
+        };
+        let mut line = serde_json::to_vec(&detailed).expect("events serialize");
         line.push(b'\n');
         if let Err(error) = sinks.file.write_all(&line) {
             tracing::warn!(%error, "could not write to the event file");
         }
+        let outer = CURRENT.replace(details);
         for listener in &mut sinks.listeners {
             listener(&stamped);
         }
+        CURRENT.set(outer);
     }
 }
 

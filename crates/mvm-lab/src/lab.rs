@@ -9,13 +9,14 @@ use std::{
     path::Path,
     sync::{
         Arc, Mutex as StdMutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     thread::available_parallelism,
 };
 
 use async_recursion::async_recursion as boxed;
 use mvm_disk::{Chain, PowerLoss, Server};
+use mvm_fault::Fault;
 use mvm_machine::{
     cache::Lease,
     console::Console,
@@ -35,7 +36,7 @@ use crate::{
     host_memory::{self, Asked, HostMemory, Measured, MemoryError},
     lock::lock,
     network::{Capture, ConnectError, Network, NetworkError},
-    node::{Common, Node, NodeError, lose_power},
+    node::{self, Common, Node, NodeError},
     run_folder::RunFolder,
     scratch,
     seed::Seed,
@@ -201,7 +202,7 @@ impl Lab {
     pub fn node(&self, name: &str) -> &Arc<Node> {
         self.nodes
             .get(name)
-            .unwrap_or_else(|| panic!("the topology has no machine {name:?}"))
+            .unwrap_or_else(|| panic!("the topology has no machine {}", mvm_text::quoted(name)))
     }
 
     /// Returns all machines, sorted by name.
@@ -233,7 +234,7 @@ impl Lab {
     ///
     /// # Errors
     ///
-    /// If the host cannot store what survives.
+    /// If no machine is named, or the host cannot store what survives.
     ///
     /// # Panics
     ///
@@ -257,8 +258,18 @@ impl Lab {
         writes: PowerLoss,
     ) -> Result<(), NodeError> {
         let machines: BTreeSet<&str> = machines.iter().copied().collect();
-        let nodes = machines.into_iter().map(|name| &**self.node(name));
-        lose_power(nodes.collect(), writes).await
+        let nodes: Vec<&Node> = machines.iter().map(|name| &**self.node(name)).collect();
+        let machines = machines.into_iter().map(str::to_owned).collect();
+        let fault = Fault::PowerLoss { machines, writes };
+        fault.validate().map_err(|why| NodeError::Impossible {
+            machine: "(none)".to_owned(),
+            what: "cut the power of",
+            why: why.to_string(),
+        })?;
+        match node::inject(&nodes, fault).await {
+            Ok(_) | Err(NodeError::Off { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Records all that passes the network, until the lab ends.
@@ -402,8 +413,9 @@ fn node(
         shutting_down: Mutex::default(),
         still: StdMutex::default(),
         faults: StdMutex::default(),
-        filled: StdMutex::default(),
-        clock_turn: Mutex::default(),
+        fault_turn: Mutex::default(),
+        fill_turn: Mutex::default(),
+        starting: AtomicUsize::default(),
         limiter: StdMutex::default(),
         known: AtomicBool::new(false),
         agent: Arc::default(),

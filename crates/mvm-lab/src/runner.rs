@@ -13,7 +13,7 @@ use crate::{
     background::Background,
     control::Control,
     environment::{Environment, EnvironmentOptions},
-    event::{EVENTS_VERSION, Event, LineListener, Listener, Recorder, milliseconds},
+    event::{Details, EVENTS_VERSION, Event, LineListener, Listener, Recorder, milliseconds},
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
     prepared,
@@ -178,7 +178,7 @@ impl Begun {
                 path: folder.events(),
                 source,
             })?;
-        recorder.record(Event::RunStarted {
+        let first = Event::RunStarted {
             version: EVENTS_VERSION,
             scenario: scenario.to_owned(),
             lab_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -186,7 +186,12 @@ impl Begun {
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, milliseconds),
             command: command.clone(),
-        });
+        };
+        let details = Details {
+            seed: Some(seed.0),
+            ..Details::default()
+        };
+        recorder.record_with(first, details);
         recorder.record(Event::Note {
             text: format!("seed {seed}; {SEED_VARIABLE}={seed} repeats its random choices"),
         });

@@ -166,7 +166,7 @@ impl Run {
     ///
     /// # Errors
     ///
-    /// If the host cannot store what survives.
+    /// If no machine is named, or the host cannot store what survives.
     ///
     /// # Panics
     ///

@@ -94,6 +94,8 @@ pub enum ServiceError {
 const SIGTERM: i32 = 15;
 /// `SIGKILL`'s number.
 const SIGKILL: i32 = 9;
+/// `SIGCONT`'s number.
+const SIGCONT: i32 = 18;
 /// How long the output of a service may take to arrive after its machine is gone.
 const LOST_ALLOWED: Duration = Duration::from_secs(2);
 
@@ -188,6 +190,8 @@ impl Service {
     /// Ends the service: `SIGTERM`, and `SIGKILL` after `grace`. Returns how it ended.
     pub(crate) async fn stop(self, grace: Duration) -> String {
         self.signal(SIGTERM).await;
+        // As systemd does: a stopped process could not handle the first signal.
+        self.signal(SIGCONT).await;
         if tokio::time::timeout(grace, self.wait()).await.is_err() {
             self.signal(SIGKILL).await;
         }

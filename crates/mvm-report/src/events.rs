@@ -1,10 +1,11 @@
 //! What `events.jsonl` tells: machines, steps, faults, and a log for people. Unknown events and broken lines are passed over.
 
+use mvm_fault::FaultId;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    bands::{Band, Bands},
+    bands::{Band, Bands, Change, version1},
     text::duration,
 };
 
@@ -14,6 +15,11 @@ use crate::{
 struct Line {
     at_ms: f64,
     event: String,
+    version: Option<u32>,
+    seed: Option<u64>,
+    id: Option<FaultId>,
+    fault: Value,
+    ends: Vec<FaultId>,
     scenario: Option<String>,
     lab_version: Option<String>,
     command: Value,
@@ -85,7 +91,8 @@ pub(crate) struct Ended {
 impl Story {
     pub(crate) fn read(events: &str) -> Story {
         let mut story = Story::default();
-        let mut bands = Bands::default();
+        let (mut bands, mut old_bands) = (Bands::default(), version1::Bands::default());
+        let mut is_version1 = false;
         let lines = events
             .lines()
             .filter_map(|line| serde_json::from_str::<Line>(line).ok());
@@ -98,17 +105,46 @@ impl Story {
                 let stamp = line.at_ms / 1000.0;
                 story.log.push_str(&format!("[{stamp:10.3}] {told}\n"));
             }
-            story.take(line, &mut bands);
+            is_version1 |= line.version == Some(1);
+            match is_version1 {
+                true => story.take_version1(&line, &mut old_bands),
+                false => bands.take(&Change {
+                    at_ms: line.effect_ms.unwrap_or(line.at_ms),
+                    machine: line.machine.as_deref(),
+                    id: line.id,
+                    fault: &line.fault,
+                    ends: &line.ends,
+                    words: line.change.as_deref().unwrap_or_default(),
+                }),
+            }
+            story.take(line);
         }
-        story.bands = bands.end();
+        story.bands = [bands.end(), old_bands.end()].concat();
         story
     }
 
-    fn take(&mut self, line: Line, bands: &mut Bands) {
+    /// Takes what events of version 1 have only in their sentences.
+    fn take_version1(&mut self, line: &Line, bands: &mut version1::Bands) {
+        let machine = line.machine.as_deref().unwrap_or_default();
+        let change = line.change.as_deref().unwrap_or_default();
+        match (line.event.as_str(), line.state.as_str()) {
+            ("note", _) if self.seed.is_none() => {
+                let seed = line.text.as_deref().and_then(version1::seed);
+                self.seed = seed.map(str::to_owned);
+            }
+            ("machine", Some(state)) => bands.machine_state(line.at_ms, machine, state),
+            ("network", _) => bands.network(line.effect_ms.unwrap_or(line.at_ms), change),
+            ("fault", _) => bands.fault(line.at_ms, machine, change),
+            _ => {}
+        }
+    }
+
+    fn take(&mut self, line: Line) {
         let at_ms = line.at_ms;
         match line.event.as_str() {
             "run_started" => {
                 self.scenario = line.scenario;
+                self.seed = line.seed.map(|seed| seed.to_string());
                 self.lab_version = line.lab_version;
                 self.command = words(&line.command);
             }
@@ -119,30 +155,10 @@ impl Story {
                 let all: Vec<_> = [qemu, kernel, accelerator].into_iter().flatten().collect();
                 self.environment = Some(all.join(", "));
             }
-            "note" if self.seed.is_none() => {
-                let text = line.text.unwrap_or_default();
-                let seed = text
-                    .strip_prefix("seed ")
-                    .and_then(|rest| rest.split(';').next());
-                self.seed = seed.map(str::to_owned);
-            }
             "machine" => {
                 if let (Some(name), Some(state)) = (line.machine, line.state.as_str()) {
-                    bands.machine_state(at_ms, &name, state);
                     self.machine(name).states.push((at_ms, state.to_owned()));
                 }
-            }
-            "network" => {
-                let change = line.change.unwrap_or_default();
-                bands.network(line.effect_ms.unwrap_or(at_ms), &change);
-            }
-            "fault" => {
-                let (machine, change) = (line.machine, line.change);
-                bands.fault(
-                    at_ms,
-                    &machine.unwrap_or_default(),
-                    &change.unwrap_or_default(),
-                );
             }
             "step_started" => self.steps.push(Step {
                 name: line.step.unwrap_or_default(),

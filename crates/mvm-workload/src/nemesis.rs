@@ -12,8 +12,10 @@ use std::{
 
 use futures_util::future::join_all;
 use mvm_lab::{
+    fault::FaultId,
     node::{Guard, Node, NodeError},
     scenario::{Failure, Outcome, Run},
+    topology::FaultKind,
 };
 use tokio::runtime::Handle;
 
@@ -133,9 +135,8 @@ impl<'r> Nemesis<'r> {
 
     async fn one(&self, fault: &Fault, work: &Work<'_>) -> Outcome {
         let Some(due) = self.turn(fault, work).await else {
-            let act = &fault.act;
             self.run.note(format!(
-                "{act:?} did not happen: it no longer fits into the workload's time"
+                "skipped, because it no longer fits into the workload's time: {fault}"
             ));
             return Ok(());
         };
@@ -153,9 +154,8 @@ impl<'r> Nemesis<'r> {
             return self.make(fault, &machines, work).await;
         }
         if !take(&mut locked(&self.busy), &machines) {
-            let (act, names) = (&fault.act, machines.join(", "));
             self.run.note(format!(
-                "{act:?} of {names} did not happen: the fault before is not over"
+                "skipped, because the previous fault is not over: {fault}"
             ));
             return Ok(());
         }
@@ -166,15 +166,17 @@ impl<'r> Nemesis<'r> {
 
     async fn make(&self, fault: &Fault, machines: &[String], work: &Work<'_>) -> Outcome {
         let from = Instant::now();
-        if let Err(failure) = self.begin(&fault.act, machines).await {
-            let (act, message) = (&fault.act, failure.message);
-            self.run.note(format!("{act:?} did not happen: {message}"));
-            return self.end(&fault.act, machines, work.crew).await;
+        let faults = fault.act.faults(machines, self.run.nodes().count());
+        let injected = join_all(faults.into_iter().map(|fault| self.run.lab.inject(fault))).await;
+        let ids: Vec<FaultId> = injected.iter().flatten().copied().collect();
+        if let Some(error) = injected.into_iter().find_map(Result::err) {
+            self.run.note(format!("skipped: {fault}: {error}"));
+            return self.end(fault, &ids, machines, work.crew).await;
         }
         let place = self.begun(fault, machines.to_vec(), from - work.begun, from)?;
         tokio::time::sleep(Duration::from_millis(fault.lasts_ms)).await;
         let lasted = from.elapsed();
-        let ended = self.end(&fault.act, machines, work.crew).await;
+        let ended = self.end(fault, &ids, machines, work.crew).await;
         {
             let mut happened = locked(&self.happened);
             happened.saved.faults[place].lasts_ms = millis(lasted);
@@ -225,86 +227,39 @@ impl<'r> Nemesis<'r> {
         (happened.saved.clone(), happened.spans.clone())
     }
 
-    async fn begin(&self, act: &Act, machines: &[String]) -> Outcome {
-        let network = self.run.network();
-        let names: Vec<&str> = machines.iter().map(String::as_str).collect();
-        match act {
-            Act::Partition if names.len() == self.run.nodes().count() => {
-                let alone: Vec<&[&str]> = names.chunks(1).collect();
-                network.partition(&alone)?;
-            }
-            Act::Partition => network.partition(&[names.as_slice()])?,
-            Act::Power => self.run.power_loss(&names).await?,
-            _ => {
-                let all = join_all(names.iter().map(|name| self.hit(act, name))).await;
-                all.into_iter().collect::<Result<(), NodeError>>()?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn hit(&self, act: &Act, name: &str) -> Result<(), NodeError> {
-        let node = self.run.node(name);
-        match act {
-            Act::Pause => node.pause().await,
-            Act::Hang => node.hang().await,
-            Act::Crash => {
-                node.crash().await;
-                Ok(())
-            }
-            Act::Jump { seconds } => node.clock().jump(*seconds).await,
-            Act::Strobe { seconds, every_ms } => {
-                let every = Duration::from_millis(*every_ms);
-                node.clock().strobe(*seconds, every).await
-            }
-            Act::Drift { ppm } => node.clock().drift(*ppm).await,
-            // These hit several at once.
-            Act::Partition | Act::Power => Ok(()),
-        }
-    }
-
-    /// Ends a fault, and has the next one wait until a client is served.
-    async fn end(&self, act: &Act, machines: &[String], crew: &Crew<'_>) -> Outcome {
+    /// Reverts a fault, and has the next one wait until a client is served.
+    async fn end(
+        &self,
+        fault: &Fault,
+        ids: &[FaultId],
+        machines: &[String],
+        crew: &Crew<'_>,
+    ) -> Outcome {
         // Machines may take long to start, and no fault may begin meanwhile unless the others serve.
         crew.fault_is_over();
-        let ended = self.undo(act, machines).await;
-        crew.fault_is_over();
-        ended
-    }
-
-    async fn undo(&self, act: &Act, machines: &[String]) -> Outcome {
-        if *act == Act::Partition {
-            return Ok(self.run.network().heal_all()?);
-        }
+        let starts = matches!(fault.act.kind(), FaultKind::Crash | FaultKind::Power);
+        let starting = if starts { machines } else { &[] };
+        locked(&self.starting).extend(starting.iter().cloned());
         // One that fails must not keep the others from it.
-        let all = join_all(machines.iter().map(|name| self.put_back(act, name))).await;
-        Ok(all.into_iter().collect::<Result<(), NodeError>>()?)
-    }
-
-    async fn put_back(&self, act: &Act, name: &str) -> Result<(), NodeError> {
-        let node = self.run.node(name);
-        match (act, node.is_on().await) {
-            (Act::Crash | Act::Power, false) => {
-                locked(&self.starting).insert(name.to_owned());
-                node.start().await?;
-                locked(&self.starting).remove(name);
-                Ok(())
-            }
-            (Act::Pause | Act::Hang, true) => node.resume().await,
-            (Act::Jump { .. } | Act::Strobe { .. } | Act::Drift { .. }, true) => {
-                node.clock().clear().await
-            }
-            _ => Ok(()),
-        }
+        let reverted = join_all(ids.iter().map(|id| self.run.lab.revert(*id))).await;
+        crew.fault_is_over();
+        reverted.into_iter().collect::<Result<(), _>>()?;
+        locked(&self.starting).retain(|name| !starting.contains(name));
+        Ok(())
     }
 
     /// Starts a machine that is off. One whose start was cut short may be on, and lack files and services.
     async fn revive(&self, name: &str) -> Result<(), NodeError> {
-        let is_half = locked(&self.starting).contains(name);
+        let node = self.run.node(name);
+        let is_half = !locked(&self.starting).insert(name.to_owned());
         if is_half {
-            self.run.node(name).crash().await;
+            node.crash().await;
         }
-        self.put_back(&Act::Crash, name).await
+        if !node.is_on().await {
+            node.start().await?;
+        }
+        locked(&self.starting).remove(name);
+        Ok(())
     }
 
     /// Heals all, whatever is broken, and starts machines that are off.

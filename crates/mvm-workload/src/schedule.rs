@@ -4,10 +4,14 @@
 //! others happen, too. Faults that would undo each other do not overlap: there is one partition at a time, and a machine is down,
 //! stands still or has a wrong clock by one cause.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use fastrand::Rng;
-use mvm_lab::topology::FaultKind;
+use mvm_lab::{
+    PowerLoss,
+    fault::{self, NetworkFault},
+    topology::FaultKind,
+};
 use serde::{Deserialize, Serialize};
 
 /// Shorter faults are hardly noticed.
@@ -75,6 +79,40 @@ impl Act {
             Act::Jump { .. } | Act::Strobe { .. } | Act::Drift { .. } => FaultKind::Clock,
         }
     }
+
+    /// Returns the faults that do this to `machines`, in a topology with `count` machines.
+    pub(crate) fn faults(&self, machines: &[String], count: usize) -> Vec<fault::Fault> {
+        use fault::Fault;
+        let each = |fault: &dyn Fn(String) -> Fault| machines.iter().cloned().map(fault).collect();
+        match *self {
+            Act::Partition => {
+                let size = if machines.len() == count {
+                    1
+                } else {
+                    count.max(1)
+                };
+                let groups = machines.chunks(size).map(<[String]>::to_vec).collect();
+                vec![NetworkFault::Partition { groups }.into()]
+            }
+            Act::Power => vec![Fault::PowerLoss {
+                machines: machines.to_vec(),
+                writes: PowerLoss::default(),
+            }],
+            Act::Pause => each(&|machine| Fault::Pause { machine }),
+            Act::Hang => each(&|machine| Fault::Hang { machine }),
+            Act::Crash => each(&|machine| Fault::Crash { machine }),
+            Act::Jump { seconds } => each(&|machine| Fault::ClockJump { machine, seconds }),
+            Act::Strobe { seconds, every_ms } => {
+                let every = Duration::from_millis(every_ms);
+                each(&|machine| Fault::ClockStrobe {
+                    machine,
+                    seconds,
+                    every,
+                })
+            }
+            Act::Drift { ppm } => each(&|machine| Fault::ClockDrift { machine, ppm }),
+        }
+    }
 }
 
 /// One fault.
@@ -91,6 +129,18 @@ pub struct Fault {
     pub target: Target,
     /// Machines by name. If empty, the machine that leads when the fault begins.
     pub machines: Vec<String>,
+}
+
+/// The fault and its machines, in the words of [`fault::Fault`]: `n1, n2: pause`.
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = match self.machines.is_empty() {
+            true => "the leader".to_owned(),
+            false => self.machines.join(", "),
+        };
+        let faults = self.act.faults(&[names], 1);
+        faults.iter().try_for_each(|fault| fault.fmt(formatter))
+    }
 }
 
 /// From what a schedule is drawn.

@@ -12,6 +12,7 @@ const USAGE: &str = "usage:
   mvm-agent --fd N      serves the inherited descriptor N
   mvm-agent greet PORT MILLISECONDS
                         greets hosts as its input orders, and prints which ones it heard
+  mvm-agent fault ORDER injects a fault into processes or files, and prints the result
   mvm-agent watch --fd N  removes what was registered over pipe N when that pipe closes";
 
 fn main() -> ExitCode {
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
             ),
             _ => usage(),
         },
+        ["fault", order] => daemon::fault(order, &mut std::io::stdout().lock()),
         ["watch", "--fd", number] => number.parse().map_or_else(|_| usage(), daemon::watch),
         _ => usage(),
     };

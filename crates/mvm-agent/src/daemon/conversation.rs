@@ -12,7 +12,7 @@ use super::at_hand::AtHand;
 use super::command::{self, Begun};
 use super::follow::Follow;
 use super::outbox::Outbox;
-use super::pressure::{self, Hoard};
+use super::pressure::Hoard;
 use super::services::{Place, Services};
 use super::share::{Served, Share};
 use super::tcp::{Dial, PortWait};
@@ -334,7 +334,7 @@ impl Conversation {
             Request::Kill { name } => {
                 self.authority.check_owner("kill processes by name")?;
                 Opened::Answered(Reply::Killed {
-                    count: pressure::kill(&name)?,
+                    count: super::fault::kill(&name)?,
                 })
             }
         })

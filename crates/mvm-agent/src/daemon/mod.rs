@@ -7,8 +7,8 @@
 //! ([`share`]) has a port and a thread of its own. As PID 1 the daemon first makes the system usable ([`init`]) and at the
 //! end stops it ([`shutdown`]).
 //!
-//! Two more modes: [`greet`] is a command that a lab runs in all machines to see who hears whom; [`watch`] has
-//! nothing to do with guests, it runs on the host and cleans up after a killed runner.
+//! The program has three more modes. A lab runs [`greet`] in all machines to see which ones reach each other, and `fault`
+//! to signal processes, fill disks and damage files. [`watch`] runs on the host and cleans up after a killed runner.
 //!
 //! Uploads, downloads and the identity are done within the loop: while a disk hangs, a transfer to it holds
 //! up everything else. Commands do not.
@@ -18,6 +18,7 @@ mod at_hand;
 mod backlog;
 mod command;
 mod conversation;
+mod fault;
 mod follow;
 mod greet;
 mod identity;
@@ -49,6 +50,8 @@ use std::os::fd::OwnedFd;
 
 use rustix::io::ioctl_fionbio;
 
+#[doc(hidden)]
+pub use self::fault::fault;
 pub use self::greet::greet;
 pub use self::watcher::watch;
 

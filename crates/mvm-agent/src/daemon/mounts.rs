@@ -44,6 +44,11 @@ pub(super) fn mount_planned(plan: &Mount) -> io::Result<()> {
         MountFlags::empty()
     };
     mount(&source, &plan.target, &plan.filesystem, flags, None)?;
+    if matches!(plan.source, MountSource::Disk { .. }) && !plan.read_only {
+        // A machine needs space to start. The host fills the disk again if it is still to be full. A file system that
+        // is too damaged for this is a matter for the system under test.
+        let _ = super::fault::remove_ballast(Path::new(&plan.target));
+    }
     Ok(())
 }
 

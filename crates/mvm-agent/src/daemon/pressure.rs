@@ -1,20 +1,15 @@
-//! What presses the machine's programs: memory that they cannot have, and an end without notice.
+//! Memory pressure: memory that the machine's programs cannot use.
 
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, ftruncate, memfd_create};
-use rustix::process::{Pid, Signal, getpid, kill_process};
 
 use super::identity::step;
 use super::work::refusal;
 use crate::protocol::Failure;
 
-/// What the kernel appends to the path of a program whose file was removed or replaced: proc(5).
-const REMOVED: &[u8] = b" (deleted)";
 /// What must be left: with less the kernel finds nobody whom it could kill for more, and gives up.
 const LEFT_BYTES_MIN: u64 = 8 << 20;
 
@@ -75,41 +70,6 @@ fn available_bytes(meminfo: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// Kills every process of this name but PID 1 and this one; returns how many there were.
-pub(super) fn kill(name: &str) -> Result<u32, Failure> {
-    let entries = step("list the processes", fs::read_dir("/proc"))?;
-    let mut count = 0;
-    for entry in entries.flatten() {
-        let number = entry
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse().ok());
-        let Some(process) = number.and_then(Pid::from_raw) else {
-            continue;
-        };
-        let is_spared = process == Pid::INIT || process == getpid();
-        if !is_spared && is_called(&entry.path(), name) {
-            // It may end by itself just now.
-            count += u32::from(kill_process(process, Signal::KILL).is_ok());
-        }
-    }
-    Ok(count)
-}
-
-/// Whether this is the name of a process, given its folder in `/proc`, or of its program's file: the kernel keeps only the
-/// first 15 bytes of the former.
-fn is_called(process: &Path, name: &str) -> bool {
-    // The kernel's own threads have no program, and neither have processes that have ended.
-    let Ok(program) = fs::read_link(process.join("exe")) else {
-        return false;
-    };
-    let own = fs::read_to_string(process.join("comm")).unwrap_or_default();
-    let file = program.file_name().unwrap_or_default().as_bytes();
-    own.trim_end_matches('\n') == name
-        || file == name.as_bytes()
-        || file.strip_suffix(REMOVED) == Some(name.as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,28 +98,5 @@ mod tests {
         let told = "MemTotal:         125000 kB\nMemAvailable:      98304 kB\n";
         assert_eq!(available_bytes(told), Some(96 << 20));
         assert_eq!(available_bytes("MemTotal: 1 kB\n"), None);
-    }
-
-    #[test]
-    fn processes_have_two_names() {
-        let own = Path::new("/proc/self");
-        let program = std::env::current_exe().unwrap();
-        assert!(is_called(
-            own,
-            program.file_name().unwrap().to_str().unwrap()
-        ));
-        let process = fs::read_to_string("/proc/self/comm").unwrap();
-        assert!(is_called(own, process.trim_end()));
-        assert!(!is_called(own, "no-such-program"));
-        assert!(!is_called(Path::new("/proc/none"), ""));
-    }
-
-    #[test]
-    fn a_process_keeps_its_name_when_its_program_is_replaced() {
-        let process = tempfile::tempdir().unwrap();
-        let program = "/usr/bin/prometheus-node-exporter (deleted)";
-        std::os::unix::fs::symlink(program, process.path().join("exe")).unwrap();
-        assert!(is_called(process.path(), "prometheus-node-exporter"));
-        assert!(!is_called(process.path(), "prometheus"));
     }
 }

@@ -282,9 +282,7 @@ fn conclude(search: &Search, folder: &Path) -> anyhow::Result<()> {
     );
     for fault in &case.faults {
         let (at, lasts) = (fault.at_ms as f64 / 1000.0, fault.lasts_ms as f64 / 1000.0);
-        let machines = fault.machines.join(", ");
-        let act = act_name(&fault.act);
-        text += &format!("{at:>8.1} s  {act} of {machines} for {lasts:.1} s\n");
+        text += &format!("{at:>8.1} s  {fault} for {lasts:.1} s\n");
     }
     let folder = folder.to_string_lossy().into_owned();
     let again = shell_line(&["mvm-ci".to_owned(), "replay".to_owned(), folder]);

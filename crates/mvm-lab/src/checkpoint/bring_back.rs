@@ -57,7 +57,9 @@ async fn replace_all(
     let began = Instant::now();
     end_all(lab).await;
     let switch = Switch::restore(&checkpoint.content.switch)?;
-    lab.common.network.replace_switch(switch)?;
+    lab.common
+        .network
+        .restore(switch, &checkpoint.content.link_faults)?;
     lab.keep_base(checkpoint);
     let loads = lab.nodes.values().map(|node| load(lab, node, checkpoint));
     let loaded = try_join_all(loads).await?;
@@ -80,7 +82,6 @@ async fn replace_all(
                 let agent = running.agent();
                 let reseeded = agent.reseed().await;
                 reseeded.map_err(|source| node.agent_error(source))?;
-                node.take_faults_over(&checkpoint.content.machines[node.name()].faults);
                 if wall == WallClock::Now {
                     node.set_clock(agent).await?;
                 }
@@ -140,9 +141,7 @@ async fn load<'a>(
     lock(&node.spec).keep_disks(&spec);
     // An earlier loss of the machine does not matter any more.
     node.take_lost();
-    for (disk_name, disk) in &content.disks {
-        node.take_disk_state_over(disk_name, &disk.state);
-    }
+    node.restore_faults(&content.machine_faults)?;
     node.clear_scratch().map_err(|source| CheckpointError::Io {
         what: "clear",
         path: lab.common.scratch.path().to_owned(),
@@ -151,7 +150,6 @@ async fn load<'a>(
     let Some(running) = &content.running else {
         // Its disk has what it was, though this node has never seen it.
         node.known.store(true, Ordering::Relaxed);
-        node.take_faults_over(&content.faults);
         return Ok(None);
     };
     let _turn = lab.common.resuming.acquire().await;

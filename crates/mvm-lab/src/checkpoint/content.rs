@@ -11,10 +11,7 @@ use mvm_machine::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    environment::Environment,
-    node::{DiskState, Faults},
-};
+use crate::{environment::Environment, ledger::Saved, network::LinkSetting, node::SavedFaults};
 
 /// A checkpoint in the cache. It stays there while this lives.
 #[derive(Debug)]
@@ -44,6 +41,9 @@ pub(super) struct Content {
     pub(super) accelerator: String,
     pub(super) machines: BTreeMap<String, MachineContent>,
     pub(super) switch: SwitchState,
+    /// The faults that the switch has.
+    #[serde(default)]
+    pub(super) link_faults: Saved<LinkSetting>,
     /// The run's clock, in milliseconds.
     pub(super) clock_ms: f64,
     pub(super) taken_unix_ms: u64,
@@ -56,17 +56,15 @@ pub(super) struct MachineContent {
     pub(super) running: Option<RunningContent>,
     /// Its disks by name; they are kept whether it ran or not.
     pub(super) disks: BTreeMap<String, DiskContent>,
-    /// What was wrong with it on purpose.
+    /// Its faults, with those of its disks.
     #[serde(default)]
-    pub(super) faults: Faults,
+    pub(super) machine_faults: SavedFaults,
 }
 
 /// One disk of a checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct DiskContent {
     pub(super) kept: KeptDisk,
-    /// What was wrong with it on purpose.
-    pub(super) state: DiskState,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

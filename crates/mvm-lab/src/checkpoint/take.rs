@@ -29,6 +29,8 @@ use super::{
 use crate::{
     event::{Event, milliseconds, precise_ms},
     lab::Lab,
+    ledger::Saved,
+    network::LinkSetting,
     node::Node,
     storage,
 };
@@ -68,6 +70,7 @@ struct Subject<'a> {
 struct Kept {
     machines: BTreeMap<String, MachineContent>,
     switch: SwitchState,
+    link_faults: Saved<LinkSetting>,
     clock_ms: f64,
     taken_unix_ms: u64,
 }
@@ -100,6 +103,7 @@ pub(super) async fn take(
         accelerator: environment.accelerator.accelerator.to_string(),
         machines: kept.machines,
         switch: kept.switch,
+        link_faults: kept.link_faults,
         clock_ms: kept.clock_ms,
         taken_unix_ms: kept.taken_unix_ms,
     };
@@ -220,7 +224,7 @@ async fn keep_all(
         parted.stop().await.map_err(|source| monitor(node, source))
     }))
     .await?;
-    let mut state = drain(lab, subjects).await?;
+    let (mut state, link_faults) = drain(lab, subjects).await?;
     // A new QEMU does not go on with the frame that the old one had begun.
     state.partial.iter_mut().for_each(Vec::clear);
     // One that fails leaves the others time to end what QEMU is at: they are to run on.
@@ -233,6 +237,7 @@ async fn keep_all(
     let kept = Kept {
         machines: machines.into_iter().collect::<Result<_, _>>()?,
         switch: state,
+        link_faults,
         clock_ms,
         taken_unix_ms: SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -242,7 +247,10 @@ async fn keep_all(
 }
 
 /// Reads what stopped machines had sent until nothing more comes, and captures the switch.
-async fn drain(lab: &Lab, subjects: &[Subject<'_>]) -> Result<SwitchState, CheckpointError> {
+async fn drain(
+    lab: &Lab,
+    subjects: &[Subject<'_>],
+) -> Result<(SwitchState, Saved<LinkSetting>), CheckpointError> {
     let switch = lab.common.network.switch();
     let deadline = Instant::now() + DRAIN_ALLOWED;
     let mut last_read = Instant::now();
@@ -260,7 +268,7 @@ async fn drain(lab: &Lab, subjects: &[Subject<'_>]) -> Result<SwitchState, Check
         }
         let is_over = last_read.elapsed() > REST_ALLOWED || Instant::now() > deadline;
         if drained.is_quiet() || is_over {
-            return Ok(switch.capture()?);
+            return Ok(lab.common.network.save()?);
         }
     }
 }
@@ -284,14 +292,13 @@ async fn keep(
     for (name, disk) in node.next_spec().private_disks() {
         let content = DiskContent {
             kept: keep_disk(node, &name, disk.clone(), folder).await?,
-            state: node.disk_state(&name),
         };
         disks.insert(name, content);
     }
     let content = MachineContent {
         running,
         disks,
-        faults: node.faults(),
+        machine_faults: node.save_faults(),
     };
     Ok((machine, content))
 }

@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
-use mvm_fabric::{Delay, Impairment, Latency, Link, Loss, Probability, Rate, Reorder};
+use mvm_fabric::{Delay, Impairment, Jitter, Latency, Loss};
+use mvm_fault::{Directions as Scope, JitterShape, NetworkFault};
 
-use super::{Network, NetworkError, set_impairment, words};
-
-/// Every host must take as much (RFC 791, section 3.2), and an answer for an address is smaller.
-const MTU_BYTES_MIN: u32 = 68;
-/// What an IPv4 packet can have; no frame of a machine's is larger.
-const MTU_BYTES_MAX: u32 = 65_535;
+use super::{
+    Network, NetworkError,
+    state::{Aspect, LinkSetting, Older},
+};
 
 /// Choosing directions. Only those that the topology has are ever meant.
 impl Network {
@@ -21,49 +20,68 @@ impl Network {
     ///
     /// Here and below: if there is no such machine or link.
     pub fn link(&self, one: &str, other: &str) -> Result<Directions<'_>, NetworkError> {
-        let links = self.directions_of(one, other)?.into_iter();
-        let links = links.flat_map(|link| [link, link.reverse()]);
-        Ok(self.directions(links.collect(), format!("{one} - {other}")))
+        self.directions(Scope::Link(one.to_owned(), other.to_owned()))
     }
 
     /// The one direction in which `to` hears `from`.
     pub fn direction(&self, from: &str, to: &str) -> Result<Directions<'_>, NetworkError> {
-        let links = self.directions_of(from, to)?;
-        Ok(self.directions(links, format!("{from} -> {to}")))
+        self.directions(Scope::Direction(from.to_owned(), to.to_owned()))
     }
 
     /// Every direction from and to one machine.
     pub fn of(&self, name: &str) -> Result<Directions<'_>, NetworkError> {
-        let machine = self.machine(name)?;
-        let links = self.planned(|way| way.from == machine || way.to == machine);
-        Ok(self.directions(links, format!("from and to {name}")))
+        self.directions(Scope::Of(name.to_owned()))
     }
 
     /// Every direction in which others hear one machine.
     pub fn sent_by(&self, name: &str) -> Result<Directions<'_>, NetworkError> {
-        let machine = self.machine(name)?;
-        let links = self.planned(|way| way.from == machine);
-        Ok(self.directions(links, format!("from {name}")))
+        self.directions(Scope::SentBy(name.to_owned()))
     }
 
     /// Every direction in which one machine hears others.
     pub fn sent_to(&self, name: &str) -> Result<Directions<'_>, NetworkError> {
-        let machine = self.machine(name)?;
-        let links = self.planned(|way| way.to == machine);
-        Ok(self.directions(links, format!("to {name}")))
+        self.directions(Scope::SentTo(name.to_owned()))
     }
 
     /// Every direction.
     pub fn all(&self) -> Directions<'_> {
-        self.directions(self.planned(|_| true), "everywhere".to_owned())
-    }
-
-    fn directions(&self, links: Vec<Link>, words: String) -> Directions<'_> {
         Directions {
             network: self,
-            links,
-            words,
+            scope: Scope::All,
         }
+    }
+
+    pub(crate) fn directions(&self, scope: Scope) -> Result<Directions<'_>, NetworkError> {
+        self.ways_of(&scope)?;
+        Ok(Directions {
+            network: self,
+            scope,
+        })
+    }
+
+    /// Returns the places in the wiring of the directions that are in view.
+    pub(super) fn ways_of(&self, scope: &Scope) -> Result<Vec<usize>, NetworkError> {
+        Ok(match scope {
+            Scope::Link(one, other) => [
+                self.directions_of(one, other)?,
+                self.directions_of(other, one)?,
+            ]
+            .concat(),
+            Scope::Direction(from, to) => self.directions_of(from, to)?,
+            Scope::Of(name) => {
+                let machine = self.machine(name)?;
+                self.planned(|way| way.from == machine || way.to == machine)
+            }
+            Scope::SentBy(name) => {
+                let machine = self.machine(name)?;
+                self.planned(|way| way.from == machine)
+            }
+            Scope::SentTo(name) => {
+                let machine = self.machine(name)?;
+                self.planned(|way| way.to == machine)
+            }
+            Scope::All => self.planned(|_| true),
+        })
     }
 }
 
@@ -83,130 +101,189 @@ impl Network {
 #[must_use = "directions are there to be impaired"]
 pub struct Directions<'a> {
     network: &'a Network,
-    links: Vec<Link>,
-    words: String,
+    scope: Scope,
 }
 
 impl Directions<'_> {
     /// Sets all aspects at once.
     pub fn impair(&self, impairment: Impairment) -> Result<(), NetworkError> {
-        if let Some(bytes) = impairment.mtu_bytes {
-            check_mtu(bytes)?;
+        let (mut layers, mut words) = (Vec::new(), Vec::new());
+        for fault in self.faults_of(&impairment) {
+            words.push(fault.to_string());
+            layers.push(self.network.layer(fault)?);
         }
-        self.change(words::impairment(&impairment), move |now| *now = impairment)
+        let mut others = self.settings(|_| impairment)?;
+        others.retain(|setting| setting.aspect.is_neutral());
+        layers.push(self.network.cover(others));
+        let words = match words.is_empty() {
+            true => format!("no impairment {}", self.scope),
+            false => words.join("; "),
+        };
+        self.network.change(words, layers, Older::End)
     }
 
     /// Sets how long each frame takes, one way; at most an hour.
     pub fn delay(&self, delay: Duration) -> Result<(), NetworkError> {
-        self.delay_with(Delay::constant(latency("delay", delay)?))
+        self.network.set(NetworkFault::Delay {
+            directions: self.scope.clone(),
+            delay,
+            jitter: Duration::ZERO,
+            shape: JitterShape::Uniform,
+        })
     }
 
     /// Sets how long each frame takes, one way, with jitter.
     ///
     /// Frames keep their order, whatever the jitter; that is changed by [`reorder`](Directions::reorder).
     pub fn delay_with(&self, delay: Delay) -> Result<(), NetworkError> {
-        self.change(words::delay(delay), move |now| now.delay = delay)
+        self.network.set(self.delay_fault(delay))
     }
 
     /// Sets how likely each frame vanishes, from 0 to 1.
     pub fn loss(&self, likely: f64) -> Result<(), NetworkError> {
-        let probability = probability("loss", likely)?;
-        self.loss_with(match probability == Probability::NEVER {
-            true => Loss::None,
-            false => Loss::Independent(probability),
+        self.network.set(NetworkFault::Loss {
+            directions: self.scope.clone(),
+            probability: likely,
         })
     }
 
     /// Sets which frames vanish, such as in bursts.
     pub fn loss_with(&self, loss: Loss) -> Result<(), NetworkError> {
-        self.change(words::loss(loss), move |now| now.loss = loss)
+        self.network.set(self.loss_fault(loss))
     }
 
     /// Sets how likely each frame comes twice, from 0 to 1.
     pub fn duplicate(&self, likely: f64) -> Result<(), NetworkError> {
-        let probability = probability("duplication", likely)?;
-        self.change(words::chance("duplicate", probability), move |now| {
-            now.duplicate = probability;
+        self.network.set(NetworkFault::Duplicate {
+            directions: self.scope.clone(),
+            probability: likely,
         })
     }
 
     /// Sets how likely one random bit of each frame's payload is flipped, from 0 to 1.
     pub fn corrupt(&self, likely: f64) -> Result<(), NetworkError> {
-        let probability = probability("corruption", likely)?;
-        self.change(words::chance("corrupt", probability), move |now| {
-            now.corrupt = probability;
+        self.network.set(NetworkFault::Corrupt {
+            directions: self.scope.clone(),
+            probability: likely,
         })
     }
 
     /// Sets how likely each frame, from 0 to 1, is held back for `extra` on top of its delay, so that those due in
     /// the meantime overtake it.
     pub fn reorder(&self, likely: f64, extra: Duration) -> Result<(), NetworkError> {
-        let reorder = Reorder {
-            probability: probability("reordering", likely)?,
-            extra: latency("reordering", extra)?,
-        };
-        let wanted = (reorder.probability != Probability::NEVER).then_some(reorder);
-        self.change(words::reorder(reorder), move |now| now.reorder = wanted)
+        self.network.set(NetworkFault::Reorder {
+            directions: self.scope.clone(),
+            probability: likely,
+            extra,
+        })
     }
 
     /// Sets how many bits of whole frames pass per second, and how many bytes may wait for that; more are dropped.
     pub fn rate(&self, bits_per_second: u64, queue_bytes_max: u32) -> Result<(), NetworkError> {
-        let rate = Rate::new(bits_per_second, queue_bytes_max)?;
-        self.change(words::rate(rate), move |now| now.rate = Some(rate))
+        self.network.set(NetworkFault::Rate {
+            directions: self.scope.clone(),
+            bits_per_second,
+            queue_bytes: queue_bytes_max,
+        })
     }
 
     /// Sets the largest payload of a frame, after its Ethernet header, that passes: from 68 to 65,535 bytes.
     ///
     /// Guests are not told: theirs vanish as in a tunnel that is too narrow.
     pub fn mtu(&self, bytes: u32) -> Result<(), NetworkError> {
-        check_mtu(bytes)?;
-        self.change(words::mtu(bytes), move |now| now.mtu_bytes = Some(bytes))
+        self.network.set(NetworkFault::Mtu {
+            directions: self.scope.clone(),
+            bytes,
+        })
     }
 
     /// Removes all that was set, so that what the topology says counts again.
     pub fn clear(&self) -> Result<(), NetworkError> {
-        let wiring = std::sync::Arc::clone(&self.network.shared.wiring);
-        let directions = self.links.clone();
-        self.network
-            .change(format!("clear {}", self.words), move |links| {
-                directions
-                    .iter()
-                    .try_for_each(|link| set_impairment(links, *link, wiring.impairment(*link)))
-            })
+        let wiring = &self.network.shared.wiring;
+        let planned = self.settings(|way| wiring.impairment(wiring.ways[way].link))?;
+        let (words, layer) = (format!("clear {}", self.scope), self.network.cover(planned));
+        self.network.change(words, vec![layer], Older::End)
     }
 
-    fn change<S>(&self, words: String, set: S) -> Result<(), NetworkError>
-    where
-        S: Fn(&mut Impairment) + Send + 'static,
-    {
-        let directions = self.links.clone();
-        self.network
-            .change(format!("{words} {}", self.words), move |links| {
-                for link in directions {
-                    let mut impairment = links.impairment(link)?;
-                    set(&mut impairment);
-                    set_impairment(links, link, impairment)?;
-                }
-                Ok(())
-            })
+    /// Returns every aspect but the cut of each direction.
+    fn settings(
+        &self,
+        impairment: impl Fn(usize) -> Impairment,
+    ) -> Result<Vec<LinkSetting>, NetworkError> {
+        let ways = self.network.ways_of(&self.scope)?.into_iter();
+        let settings = ways.flat_map(|way| {
+            let [_cut, aspects @ ..] = Aspect::all(false, &impairment(way));
+            aspects.map(|aspect| LinkSetting { way, aspect })
+        });
+        Ok(settings.collect())
     }
-}
 
-fn probability(aspect: &'static str, value: f64) -> Result<Probability, NetworkError> {
-    Probability::new(value).map_err(|source| NetworkError::Probability { aspect, source })
-}
-
-fn latency(aspect: &'static str, value: Duration) -> Result<Latency, NetworkError> {
-    Latency::new(value).map_err(|source| NetworkError::Delay { aspect, source })
-}
-
-fn check_mtu(bytes: u32) -> Result<(), NetworkError> {
-    if (MTU_BYTES_MIN..=MTU_BYTES_MAX).contains(&bytes) {
-        return Ok(());
+    /// Returns a fault for each aspect that an impairment sets.
+    pub(super) fn faults_of(&self, impairment: &Impairment) -> impl Iterator<Item = NetworkFault> {
+        let aspects = Aspect::all(false, impairment).into_iter();
+        let aspects = aspects.filter(|aspect| !aspect.is_neutral());
+        aspects.filter_map(|aspect| {
+            let directions = self.scope.clone();
+            match aspect {
+                Aspect::Cut(_) => None,
+                Aspect::Mtu(bytes) => bytes.map(|bytes| NetworkFault::Mtu { directions, bytes }),
+                Aspect::Loss(loss) => Some(self.loss_fault(loss)),
+                Aspect::Corrupt(probability) => Some(NetworkFault::Corrupt {
+                    directions,
+                    probability: probability.value(),
+                }),
+                Aspect::Duplicate(probability) => Some(NetworkFault::Duplicate {
+                    directions,
+                    probability: probability.value(),
+                }),
+                Aspect::Rate(rate) => rate.map(|rate| NetworkFault::Rate {
+                    directions,
+                    bits_per_second: rate.bits_per_second.get(),
+                    queue_bytes: rate.queue_bytes_max,
+                }),
+                Aspect::Delay(delay) => Some(self.delay_fault(delay)),
+                Aspect::Reorder(reorder) => reorder.map(|reorder| NetworkFault::Reorder {
+                    directions,
+                    probability: reorder.probability.value(),
+                    extra: reorder.extra.get(),
+                }),
+            }
+        })
     }
-    Err(NetworkError::Mtu {
-        given: bytes,
-        min: MTU_BYTES_MIN,
-        max: MTU_BYTES_MAX,
-    })
+
+    fn delay_fault(&self, delay: Delay) -> NetworkFault {
+        let (shape, jitter) = match delay.jitter {
+            Jitter::None => (JitterShape::Uniform, Latency::ZERO),
+            Jitter::Uniform { spread } => (JitterShape::Uniform, spread),
+            Jitter::Normal { deviation } => (JitterShape::Normal, deviation),
+            Jitter::Pareto { mean } => (JitterShape::Pareto, mean),
+        };
+        NetworkFault::Delay {
+            directions: self.scope.clone(),
+            delay: delay.base.get(),
+            jitter: jitter.get(),
+            shape,
+        }
+    }
+
+    fn loss_fault(&self, loss: Loss) -> NetworkFault {
+        let directions = self.scope.clone();
+        match loss {
+            Loss::None => NetworkFault::Loss {
+                directions,
+                probability: 0.0,
+            },
+            Loss::Independent(probability) => NetworkFault::Loss {
+                directions,
+                probability: probability.value(),
+            },
+            Loss::GilbertElliott(model) => NetworkFault::BurstLoss {
+                directions,
+                enter: model.good_to_bad.value(),
+                leave: model.bad_to_good.value(),
+                good: model.loss_when_good.value(),
+                bad: model.loss_when_bad.value(),
+            },
+        }
+    }
 }

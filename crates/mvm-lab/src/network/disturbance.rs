@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 
-use mvm_fabric::{Impairment, Link, Links};
+use mvm_fault::FaultId;
 
-use super::{Network, NetworkError, Shared, set_impairment};
+use super::{Network, NetworkError, Shared, state::Layer};
 use crate::{event::Event, lock::lock};
 
 impl Network {
     /// Makes changes that last as long as the guard returned.
     ///
-    /// `changes` makes any number of them by the network it is given. When the guard is dropped, each direction
-    /// that they changed is put back to how it was before them: cut or not, and its impairment. Directions that
-    /// they did not change are left alone, whatever became of them.
-    ///
-    /// Guards that change the same directions are to be dropped in reverse order, as scopes do.
+    /// `changes` makes any number of changes through the network that it is given. Dropping the guard reverts exactly
+    /// these. All other faults stay in force, and those that the changes covered or healed apply again.
     ///
     /// ```no_run
     /// # fn example(network: &mvm_lab::network::Network) -> Result<(), mvm_lab::network::NetworkError> {
@@ -52,8 +49,8 @@ impl Network {
 
 /// What puts links back to how they were, when dropped; made by [`Network::disturb`].
 ///
-/// It may outlive the lab, and then does nothing that anybody sees. A checkpoint that is restored meanwhile brings
-/// the links as they were when it was taken; dropping the guard then puts back its directions all the same.
+/// It may outlive the lab, and then has no effect. If a checkpoint that has its changes is restored meanwhile, dropping
+/// the guard reverts them there.
 #[must_use = "dropped at once, it puts the links back at once"]
 pub struct Disturbance {
     shared: Arc<Shared>,
@@ -76,79 +73,34 @@ impl Disturbance {
     }
 
     fn undo(&mut self) -> Result<(), NetworkError> {
-        let Undo { changes, before } = std::mem::take(&mut self.undo);
+        let Undo { changes, ids } = std::mem::take(&mut self.undo);
         if changes.is_empty() {
             return Ok(());
         }
-        let ((), effect) = self.shared.apply(move |links| {
-            let last_first = before.iter().rev();
-            last_first.copied().try_for_each(|before| {
-                match before.cut {
-                    true => links.cut_link(before.link)?,
-                    false => links.heal_link(before.link)?,
-                }
-                set_impairment(links, before.link, before.impairment)
-            })
-        })?;
-        let words = format!("put back: {}", changes.join("; "));
-        self.shared.changed(words, effect);
-        Ok(())
+        self.shared
+            .remove(format!("reverted: {}", changes.join("; ")), &ids)
     }
 }
 
 impl Drop for Disturbance {
     fn drop(&mut self) {
         if let Err(error) = self.undo() {
-            let text = format!("links were not put back: {error}");
+            let text = format!("could not revert faults of the network: {error}");
             self.shared.recorder.record(Event::Warning { text });
         }
     }
 }
 
-/// What was changed and how it was before.
+/// The changes that a guard reverts.
 #[derive(Default)]
 pub(super) struct Undo {
     changes: Vec<String>,
-    before: Vec<Before>,
+    ids: Vec<FaultId>,
 }
 
 impl Undo {
-    /// Adds a change to those before it.
-    pub(super) fn add(&mut self, change: String, before: Vec<Before>) {
+    pub(super) fn add(&mut self, change: String, layers: &[Layer]) {
         self.changes.push(change);
-        self.before.extend(before);
-    }
-}
-
-/// How a direction was before it was changed.
-#[derive(Clone, Copy)]
-pub(super) struct Before {
-    link: Link,
-    cut: bool,
-    impairment: Impairment,
-}
-
-impl Before {
-    /// Tells how those directions were that are another way now.
-    pub(super) fn of_changed(old: &Links, new: &Links) -> Vec<Before> {
-        let ports = || old.ports();
-        let links = ports().flat_map(|from| ports().map(move |to| Link { from, to }));
-        links
-            .filter_map(|link| {
-                let before = Before::of(old, link)?;
-                let now = Before::of(new, link)?;
-                let same = before.cut == now.cut && before.impairment == now.impairment;
-                (!same).then_some(before)
-            })
-            .collect()
-    }
-
-    /// None for a port with itself.
-    fn of(links: &Links, link: Link) -> Option<Before> {
-        Some(Before {
-            link,
-            cut: links.is_cut(link).ok()?,
-            impairment: links.impairment(link).ok()?,
-        })
+        self.ids.extend(layers.iter().map(|layer| layer.id));
     }
 }

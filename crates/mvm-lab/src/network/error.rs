@@ -7,13 +7,19 @@ use mvm_fabric::{
     Stopped,
 };
 
+use mvm_text::{duration::show, listed, quoted};
+
 use super::PlanError;
 
 /// Why the network could not be changed; nothing was.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// No machine has this name.
-    #[error("could not change the network: there is no machine {name:?}, there are {known:?}")]
+    #[error(
+        "could not change the network: there is no machine {}; the machines are {}",
+        quoted(name),
+        listed(known)
+    )]
     UnknownMachine {
         /// The name given.
         name: String,
@@ -21,14 +27,14 @@ pub enum NetworkError {
         known: Vec<String>,
     },
     /// Both ends of a link are the same machine.
-    #[error("could not change the network: machine {name:?} has no link to itself")]
+    #[error("could not change the network: machine {name} has no link to itself")]
     SameMachine {
         /// The machine.
         name: String,
     },
     /// The topology has no link there.
     #[error(
-        "could not change the network: there is no link between {one:?} and {other:?}, the topology is a {plan}"
+        "could not change the network: there is no link between {one} and {other}; the topology is a {plan}"
     )]
     NoLink {
         /// The one machine.
@@ -39,7 +45,10 @@ pub enum NetworkError {
         plan: String,
     },
     /// There is no such segment.
-    #[error("could not change the network: there is no segment {segment}, there are {known:?}")]
+    #[error(
+        "could not change the network: there is no segment {segment}; the segments are {}",
+        listed(known)
+    )]
     UnknownSegment {
         /// The number given.
         segment: u8,
@@ -47,7 +56,7 @@ pub enum NetworkError {
         known: Vec<u8>,
     },
     /// A machine is not on the segment that is to be changed.
-    #[error("could not change the network: machine {name:?} is not on segment {segment}")]
+    #[error("could not change the network: machine {name} is not on segment {segment}")]
     NotOnSegment {
         /// The machine.
         name: String,
@@ -55,13 +64,13 @@ pub enum NetworkError {
         segment: u8,
     },
     /// A machine has no card at all.
-    #[error("could not change the network: machine {name:?} is on no segment")]
+    #[error("could not change the network: machine {name} is on no segment")]
     NoCard {
         /// The machine.
         name: String,
     },
     /// A machine stands in two groups of a partition.
-    #[error("could not partition the network: machine {name:?} is in two groups")]
+    #[error("could not partition the network: machine {name} is in two groups")]
     InTwoGroups {
         /// The machine.
         name: String,
@@ -103,7 +112,8 @@ pub enum NetworkError {
     },
     /// A link is to flap faster than can be.
     #[error(
-        "could not flap the link: up ({up:?}) and down ({down:?}) must each be at least {min:?}"
+        "could not flap the link: up ({}) and down ({}) must each be at least {}",
+        show(*up), show(*down), show(*min)
     )]
     Flap {
         /// How long it is to be up.
@@ -114,7 +124,7 @@ pub enum NetworkError {
         min: Duration,
     },
     /// The file of a capture could not be made.
-    #[error("could not make the packet capture {path:?}: {source}")]
+    #[error("could not make the packet capture {}: {source}", path.display())]
     CaptureFile {
         /// The file.
         path: PathBuf,
@@ -122,7 +132,7 @@ pub enum NetworkError {
         source: io::Error,
     },
     /// A capture could not be written to its end.
-    #[error("could not write the packet capture {:?}: {}", .0.path, .0.source)]
+    #[error("could not write the packet capture {}: {}", .0.path.display(), .0.source)]
     Capture(#[from] PacketCaptureError),
     /// The switch refused.
     #[error("could not change the network: {0}")]

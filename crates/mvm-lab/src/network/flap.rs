@@ -1,30 +1,29 @@
 //! A link that comes and goes on a schedule.
 
 use std::{
-    convert::Infallible,
-    sync::{Arc, Mutex},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
-use mvm_fabric::Link;
-use tokio::{
-    task::JoinHandle,
-    time::{sleep, timeout},
+use mvm_fault::{FLAP_PHASE_MIN, Fault, FaultId, NetworkFault};
+use tokio::{task::AbortHandle, time::sleep};
+
+use super::{
+    Network, NetworkError, Shared,
+    state::{Layer, LinkSetting, Older},
 };
-
-use super::{Network, NetworkError, Shared};
-use crate::{event::Event, lock::lock};
-
-/// As fine as tokio's timers are.
-const PHASE_MIN: Duration = Duration::from_millis(1);
+use crate::{
+    event::{Event, Injected},
+    lock::lock,
+};
 
 impl Network {
     /// Lets the link between two machines be up for `up`, down for `down`, and so on, until the handle is stopped
-    /// or dropped; the link is whole then. It begins with being up. Each change is an event.
+    /// or dropped. It begins with being up. Each change is an event.
     ///
-    /// Other links are not touched, and what others do to this one lasts until its next change. These changes are
-    /// not among those that [`Network::disturb`] puts back.
+    /// Other faults stay in force: a link that one of them cuts does not come up. [`Network::disturb`] does not revert a
+    /// flap.
     ///
     /// # Errors
     ///
@@ -40,10 +39,16 @@ impl Network {
         up: Duration,
         down: Duration,
     ) -> Result<Flap, NetworkError> {
-        let link = Arc::new(self.flapping(one, other, up, down)?);
-        let flapping = Arc::clone(&link);
-        let task = tokio::spawn(async move { flapping.run(up, down).await });
-        Ok(Flap { link, task })
+        let flap = self.inject(NetworkFault::Flap {
+            one: one.to_owned(),
+            other: other.to_owned(),
+            up,
+            down,
+        })?;
+        Ok(Flap {
+            shared: Arc::clone(&self.shared),
+            id: flap.id,
+        })
     }
 
     /// Lets the link between two machines flap as [`Network::flap`] does for `total`, and returns when that is
@@ -61,134 +66,117 @@ impl Network {
         down: Duration,
         total: Duration,
     ) -> Result<(), NetworkError> {
-        let link = Whole(self.flapping(one, other, up, down)?);
-        match timeout(total, link.0.run(up, down)).await {
-            Err(_elapsed) => link.0.end(),
-            Ok(Err(error)) => Err(error),
-            Ok(Ok(never)) => match never {},
-        }
+        let flap = self.flap(one, other, up, down)?;
+        sleep(total).await;
+        flap.stop().await
     }
 
-    fn flapping(
+    /// Starts the task that adds and removes a flap's cuts.
+    pub(super) fn start_flap(
         &self,
-        one: &str,
-        other: &str,
+        flap: Injected,
+        cuts: Vec<LinkSetting>,
         up: Duration,
         down: Duration,
-    ) -> Result<Flapping, NetworkError> {
-        let links = self.directions_of(one, other)?;
-        if up.min(down) < PHASE_MIN {
+    ) -> Result<(), NetworkError> {
+        if up.min(down) < FLAP_PHASE_MIN {
             return Err(NetworkError::Flap {
                 up,
                 down,
-                min: PHASE_MIN,
+                min: FLAP_PHASE_MIN,
             });
         }
-        Ok(Flapping {
-            shared: Arc::clone(&self.shared),
-            links,
-            words: self.said(format!("{one} - {other}")),
-            ended: Mutex::new(false),
-        })
+        let mut flaps = lock(&self.shared.flaps);
+        let task = run(Arc::downgrade(&self.shared), flap.id, cuts, up, down);
+        let flapping = Flapping {
+            fault: flap.fault,
+            task: tokio::spawn(task).abort_handle(),
+        };
+        flaps.insert(flap.id, flapping);
+        Ok(())
     }
 }
 
 /// A link that flaps until this is stopped or dropped; made by [`Network::flap`].
 #[must_use = "dropped at once, it ends at once"]
 pub struct Flap {
-    link: Arc<Flapping>,
-    task: JoinHandle<Result<Infallible, NetworkError>>,
+    shared: Arc<Shared>,
+    id: FaultId,
 }
 
 impl Flap {
-    /// Ends it and returns when the link is whole and nothing is left of it.
+    /// Ends the flap, as dropping does, and reports errors.
     ///
     /// # Errors
     ///
-    /// If a change failed: the switch has stopped.
+    /// If the switch has stopped.
     #[boxed]
-    pub async fn stop(mut self) -> Result<(), NetworkError> {
-        self.task.abort();
-        match (&mut self.task).await {
-            Ok(Ok(never)) => match never {},
-            Ok(Err(error)) => Err(error),
-            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
-            Err(_cancelled) => self.link.end(),
-        }
+    pub async fn stop(self) -> Result<(), NetworkError> {
+        self.shared.revert(self.id)
     }
 }
 
 impl Drop for Flap {
-    /// Ends it; the link is whole, and the task never touches it again.
     fn drop(&mut self) {
-        self.task.abort();
-        self.link.end_or_warn();
-    }
-}
-
-/// Makes a link whole when dropped.
-struct Whole(Flapping);
-
-impl Drop for Whole {
-    fn drop(&mut self) {
-        self.0.end_or_warn();
-    }
-}
-
-struct Flapping {
-    shared: Arc<Shared>,
-    /// One direction of each pair of cards.
-    links: Vec<Link>,
-    words: String,
-    /// Held during each change, so that none comes after the last.
-    ended: Mutex<bool>,
-}
-
-impl Flapping {
-    async fn run(&self, up: Duration, down: Duration) -> Result<Infallible, NetworkError> {
-        loop {
-            sleep(up).await;
-            self.set(true)?;
-            sleep(down).await;
-            self.set(false)?;
-        }
-    }
-
-    /// Cuts or heals, unless it has ended.
-    fn set(&self, cut: bool) -> Result<(), NetworkError> {
-        match *lock(&self.ended) {
-            true => Ok(()),
-            false => self.change(cut),
-        }
-    }
-
-    /// Heals for good; does nothing the second time.
-    fn end(&self) -> Result<(), NetworkError> {
-        let mut ended = lock(&self.ended);
-        match std::mem::replace(&mut *ended, true) {
-            true => Ok(()),
-            false => self.change(false),
-        }
-    }
-
-    fn end_or_warn(&self) {
-        if let Err(error) = self.end() {
-            let text = format!("link {} may be left cut: {error}", self.words);
+        if let Err(error) = self.shared.revert(self.id) {
+            let text = format!("a link that flapped may be left cut: {error}");
             self.shared.recorder.record(Event::Warning { text });
         }
     }
+}
 
-    fn change(&self, cut: bool) -> Result<(), NetworkError> {
-        let flapping = self.links.clone();
-        let ((), effect) = self.shared.apply(move |links| {
-            flapping.iter().try_for_each(|link| match cut {
-                true => links.cut(link.from, link.to),
-                false => links.heal(link.from, link.to),
-            })
-        })?;
-        let what = if cut { "cut" } else { "heal" };
-        let words = format!("flap: {what} {}", self.words);
-        self.shared.changed(words, effect);
-        Ok(())
+/// A flap that has not been reverted. Dropping it ends its task.
+pub(super) struct Flapping {
+    pub(super) fault: Fault,
+    task: AbortHandle,
+}
+
+impl Drop for Flapping {
+    fn drop(&mut self) {
+        self.task.abort();
     }
+}
+
+impl Shared {
+    pub(super) fn flaps_in_force(&self) -> Vec<Injected> {
+        let flaps = lock(&self.flaps);
+        let flaps = flaps.iter().map(|(id, flapping)| Injected {
+            id: *id,
+            fault: flapping.fault.clone(),
+        });
+        flaps.collect()
+    }
+}
+
+/// Runs until the flap is reverted, or the switch stops. The revert reports the latter.
+async fn run(
+    shared: Weak<Shared>,
+    id: FaultId,
+    cuts: Vec<LinkSetting>,
+    up: Duration,
+    down: Duration,
+) -> Option<()> {
+    loop {
+        sleep(up).await;
+        change(&*shared.upgrade()?, id, Some(cuts.clone()))?;
+        sleep(down).await;
+        change(&*shared.upgrade()?, id, None)?;
+    }
+}
+
+/// Adds the flap's cuts, or removes them.
+fn change(shared: &Shared, id: FaultId, cuts: Option<Vec<LinkSetting>>) -> Option<()> {
+    // Locked during the change, so that none comes after the revert.
+    let flaps = lock(&shared.flaps);
+    let fault = &flaps.get(&id)?.fault;
+    let Some(settings) = cuts else {
+        return shared.remove(format!("{fault}: up"), &[id]).ok();
+    };
+    let layer = Layer {
+        id,
+        fault: Some(fault.clone()),
+        settings,
+    };
+    let words = format!("{fault}: down");
+    shared.add(words, vec![layer], Older::Wait).ok()
 }

@@ -14,7 +14,7 @@
 //! # Invariants
 //!
 //! - Machines that the topology does not link ([`LinkPlan`]) never exchange frames, whatever is healed.
-//! - Every change is one event with the moment from which it counted.
+//! - Every change is recorded with the moment from which it counted, and with the faults that it begins and ends.
 //! - A change is made as a whole between two frames, or not at all; it meets IPv4, IPv6 and all else alike.
 
 mod capture;
@@ -22,9 +22,10 @@ mod directions;
 mod disturbance;
 mod error;
 mod flap;
+mod inject;
 mod partitions;
+mod state;
 mod wiring;
-mod words;
 
 #[cfg(test)]
 mod tests;
@@ -35,23 +36,25 @@ use std::{
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
-        mpsc,
     },
-    time::Instant,
 };
 
 use mvm_fabric::{
     AttachError, ChangeError, Link, LinkError, Links, Scope, Stopped, Switch, SwitchOptions, Vlan,
 };
+use mvm_fault::FaultId;
 use mvm_machine::descriptors;
 
 use crate::{
-    event::{Event, Recorder, precise_ms},
+    event::Recorder,
+    ledger::Ledger,
     lock::lock,
     seed::Seed,
     topology::{Member, SegmentConfig},
 };
-use disturbance::{Before, Undo};
+use disturbance::Undo;
+use flap::Flapping;
+pub(crate) use state::LinkSetting;
 use wiring::{Place, Way, Wiring};
 
 pub use crate::topology::{LinkPlan, PlanError, Region, Regions};
@@ -88,6 +91,9 @@ struct Shared {
     wiring: Arc<Wiring>,
     /// Those that may still run.
     captures: Mutex<Vec<Weak<capture::Running>>>,
+    ledger: Mutex<Ledger<LinkSetting>>,
+    /// Locked before the ledger.
+    flaps: Mutex<BTreeMap<FaultId, Flapping>>,
     seed: Seed,
     /// How many minorities were chosen.
     chosen: AtomicU64,
@@ -138,6 +144,8 @@ impl Network {
                 switch: Mutex::new(Arc::new(switch)),
                 wiring: Arc::new(Wiring::new(machines, &plans.collect())?),
                 captures: Mutex::default(),
+                ledger: Mutex::default(),
+                flaps: Mutex::default(),
                 seed,
                 chosen: AtomicU64::new(0),
                 recorder: recorder.clone(),
@@ -155,7 +163,7 @@ impl Network {
             return Ok(());
         }
         let words = format!("a {}", wiring.plan_words(None));
-        self.change(words, move |links| {
+        let effect = self.switch().change(move |links| {
             wiring
                 .missing
                 .iter()
@@ -164,7 +172,11 @@ impl Network {
                 .impairments
                 .iter()
                 .try_for_each(|(link, impairment)| set_impairment(links, *link, *impairment))
-        })
+        })?;
+        self.shared
+            .recorder
+            .record(self.shared.event(words, effect));
+        Ok(())
     }
 
     /// Returns a view of one segment: its verbs change and tell nothing of others.
@@ -182,6 +194,18 @@ impl Network {
             segment: Some(segment),
             undo: self.undo.clone(),
         })
+    }
+
+    /// Returns a view of one segment, or of all.
+    pub(crate) fn view(&self, segment: Option<u8>) -> Result<Network, NetworkError> {
+        match segment {
+            Some(segment) => self.on(segment),
+            None => Ok(Network {
+                shared: Arc::clone(&self.shared),
+                segment,
+                undo: self.undo.clone(),
+            }),
+        }
     }
 
     /// Returns the switch of now.
@@ -211,7 +235,7 @@ impl Network {
 
     /// Puts another switch, which has the same ports, in the place of this one; its random choices are made from
     /// this run's seed.
-    pub(crate) fn replace_switch(&self, switch: Switch) -> Result<(), Stopped> {
+    fn replace_switch(&self, switch: Switch) -> Result<(), Stopped> {
         match switch.set_seed(self.shared.seed.0) {
             Ok(_) => {}
             Err(ChangeError::Stopped(stopped)) => return Err(stopped),
@@ -286,7 +310,7 @@ impl Network {
     ///
     /// If there is no such machine or direction, or the switch has stopped.
     pub fn impairment(&self, from: &str, to: &str) -> Result<Impairment, NetworkError> {
-        let link = self.directions_of(from, to)?[0];
+        let link = self.shared.wiring.ways[self.directions_of(from, to)?[0]].link;
         let links = self.switch().links()?;
         Ok(links.impairment(link).map_err(ChangeError::from)?)
     }
@@ -335,15 +359,15 @@ impl Network {
         }
     }
 
-    /// The directions in view that are wanted.
-    fn planned(&self, wanted: impl Fn(&Way) -> bool) -> Vec<Link> {
-        let ways = self.shared.wiring.ways.iter();
-        let ways = ways.filter(|way| self.views(way.segment) && wanted(way));
-        ways.map(|way| way.link).collect()
+    /// The places in the wiring of the directions in view that are wanted.
+    fn planned(&self, wanted: impl Fn(&Way) -> bool) -> Vec<usize> {
+        let ways = self.shared.wiring.ways.iter().enumerate();
+        let ways = ways.filter(|(_, way)| self.views(way.segment) && wanted(way));
+        ways.map(|(place, _)| place).collect()
     }
 
     /// Returns the directions between two machines in view, one per segment that both are on; at least one.
-    fn directions_of(&self, from: &str, to: &str) -> Result<Vec<Link>, NetworkError> {
+    fn directions_of(&self, from: &str, to: &str) -> Result<Vec<usize>, NetworkError> {
         let (one, other) = (self.machine(from)?, self.machine(to)?);
         if one == other {
             return Err(NetworkError::SameMachine {
@@ -368,42 +392,6 @@ impl Network {
             Some(segment) => format!("{words} on segment {segment}"),
         }
     }
-
-    /// Makes a change and records it.
-    fn change<C>(&self, words: String, change: C) -> Result<(), NetworkError>
-    where
-        C: FnOnce(&mut Links) -> Result<(), LinkError> + Send + 'static,
-    {
-        self.change_telling(change, |()| words)
-    }
-
-    /// Makes a change and records it in the words for what it came to, which it returns.
-    fn change_telling<T, C>(
-        &self,
-        change: C,
-        words: impl FnOnce(&T) -> String,
-    ) -> Result<T, NetworkError>
-    where
-        T: Send + 'static,
-        C: FnOnce(&mut Links) -> Result<T, LinkError> + Send + 'static,
-    {
-        let Some(undo) = &self.undo else {
-            let (value, effect) = self.shared.apply(change)?;
-            self.shared.changed(self.said(words(&value)), effect);
-            return Ok(value);
-        };
-        // Held until the change is noted, so that changes are put back in the reverse of their order.
-        let mut undo = lock(undo);
-        let ((value, before), effect) = self.shared.apply(|links| {
-            let old = links.clone();
-            let value = change(links)?;
-            Ok((value, Before::of_changed(&old, links)))
-        })?;
-        let words = self.said(words(&value));
-        undo.add(words.clone(), before);
-        self.shared.changed(words, effect);
-        Ok(value)
-    }
 }
 
 impl Shared {
@@ -411,28 +399,15 @@ impl Shared {
         Arc::clone(&lock(&self.switch))
     }
 
-    /// Makes a change, and returns what it came to and the moment from which it counts.
-    fn apply<T, C>(&self, change: C) -> Result<(T, Instant), NetworkError>
-    where
-        T: Send + 'static,
-        C: FnOnce(&mut Links) -> Result<T, LinkError> + Send + 'static,
-    {
-        let (tell, told) = mpsc::channel();
-        let effect = self.switch().change(move |links| {
-            // Whoever asked for the change waits for this.
-            let _ = tell.send(change(links)?);
-            Ok(())
-        })?;
-        let value = told.recv().expect("a change that was made has told so");
-        Ok((value, effect))
-    }
-
-    fn changed(&self, change: String, effect: Instant) {
-        let since = effect.saturating_duration_since(self.recorder.origin());
-        self.recorder.record(Event::Network {
-            change,
-            effect_ms: precise_ms(since),
-        });
+    /// Ends a fault, if it is one of the network and has not ended.
+    fn revert(&self, id: FaultId) -> Result<(), NetworkError> {
+        let flap = lock(&self.flaps).remove(&id);
+        let fault = flap.map(|flap| flap.fault.clone());
+        let fault = fault.or_else(|| lock(&self.ledger).fault(id).cloned());
+        match fault {
+            Some(fault) => self.remove(format!("reverted: {fault}"), &[id]),
+            None => Ok(()),
+        }
     }
 
     /// Returns another seed with each call, and in each run with the same seed the same ones.

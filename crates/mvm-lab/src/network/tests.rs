@@ -1,4 +1,4 @@
-//! The network without machines: words, errors, and what is put back.
+//! The network without machines: events, errors, and reverting.
 
 use std::time::Duration;
 
@@ -10,12 +10,14 @@ use crate::{
     topology::{MachineConfig, Topology},
 };
 
+mod reverting;
+
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 struct Fixture {
     network: Network,
     events: Arc<Mutex<Vec<String>>>,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -68,7 +70,7 @@ impl Fixture {
         Fixture {
             network,
             events,
-            _folder: folder,
+            folder,
         }
     }
 
@@ -95,6 +97,15 @@ impl Fixture {
     fn last_event(&self) -> String {
         lock(&self.events).last().cloned().unwrap_or_default()
     }
+}
+
+/// Describes the impairment of a direction.
+fn impaired(network: &Network, from: &str, to: &str) -> String {
+    let impairment = network.impairment(from, to).unwrap();
+    let all = network.all();
+    let faults = all.faults_of(&impairment);
+    let words = faults.map(|fault| fault.to_string().replace(" everywhere", ""));
+    mvm_text::listed(words)
 }
 
 type Change = fn(&Network) -> Result<(), NetworkError>;
@@ -136,22 +147,22 @@ fn partitions_mean_what_they_say() {
     );
     check(
         |n| n.bridge("n1"),
-        "bridge n1 between n2, n3 | n4, n5",
+        "bridge between n2, n3 | n4, n5",
         &[".++++", "+.+--", "++.--", "+--.+", "+--+."],
     );
     check(
         |n| n.bridge_between(&["n1"], &["n2", "n3"]),
-        "bridge n4, n5 between n1 | n2, n3",
+        "bridge between n1 | n2, n3",
         &[".--++", "-.+++", "-+.++", "+++.+", "++++."],
     );
     check(
         |n| n.bridge_between(&["n1", "n2"], &["n3", "n4", "n5"]),
-        "partition n1, n2 | n3, n4, n5",
+        "bridge between n1, n2 | n3, n4, n5",
         &HALVES,
     );
     check(
         |n| n.majorities_ring(),
-        "majorities ring n1, n2, n3, n4, n5",
+        "majorities ring",
         &[".+--+", "+.+--", "-+.+-", "--+.+", "+--+."],
     );
     check(
@@ -180,7 +191,7 @@ fn minorities_are_drawn_from_the_seed() {
         let draw = |_| fixture.network.random_minority().unwrap();
         let draws: Vec<_> = (0..4).map(draw).collect();
         let last = draws[3].join(", ");
-        assert_eq!(fixture.last_event(), format!("random minority {last}"));
+        assert_eq!(fixture.last_event(), format!("partition {last}"));
         draws
     };
     let first = draws(1);
@@ -213,8 +224,10 @@ fn nothing_heals_what_the_topology_does_not_link() {
     assert_eq!(fixture.heard()[..2], halves[..2]);
     network.heal_one("n3").unwrap();
     assert_eq!(fixture.heard(), LINE);
-    let guard = network.disturb(|n| n.bridge("n3")).unwrap();
-    assert_eq!(fixture.heard(), LINE);
+    let nothing = network.bridge("n3");
+    assert!(matches!(nothing, Err(NetworkError::PartsNothing { .. })));
+    let guard = network.disturb(|n| n.bridge("n1")).unwrap();
+    assert_ne!(fixture.heard(), LINE);
     drop(guard);
     assert_eq!(fixture.heard(), LINE);
     network.all().loss(0.5).unwrap();
@@ -227,7 +240,7 @@ fn nothing_heals_what_the_topology_does_not_link() {
     ] {
         assert_eq!(
             error.to_string(),
-            "could not change the network: there is no link between \"n1\" and \"n3\", the topology is a line"
+            "could not change the network: there is no link between n1 and n3; the topology is a line"
         );
     }
 }
@@ -243,8 +256,7 @@ fn check_refused(change: Change, expected: &str) {
 
 #[test]
 fn names_that_make_no_sense_are_refused() {
-    let unknown =
-        "change the network: there is no machine \"n9\", there are [\"n1\", \"n2\", \"n3\"]";
+    let unknown = "change the network: there is no machine \"n9\"; the machines are n1, n2, n3";
     let changes: [Change; 12] = [
         |n| n.cut("n1", "n9"),
         |n| n.heal("n9", "n1"),
@@ -264,15 +276,15 @@ fn names_that_make_no_sense_are_refused() {
     }
     check_refused(
         |n| n.cut("n1", "n1"),
-        "change the network: machine \"n1\" has no link to itself",
+        "change the network: machine n1 has no link to itself",
     );
     check_refused(
         |n| n.partition(&[&["n1", "n2"], &["n2"]]),
-        "partition the network: machine \"n2\" is in two groups",
+        "partition the network: machine n2 is in two groups",
     );
     check_refused(
         |n| n.bridge_between(&["n1", "n1"], &["n2"]),
-        "partition the network: machine \"n1\" is in two groups",
+        "partition the network: machine n1 is in two groups",
     );
     check_refused(
         |n| n.partition(&[&["n1", "n2", "n3"], &[]]),
@@ -340,38 +352,38 @@ const TEN: Duration = Duration::from_millis(10);
 fn each_aspect_is_changed_by_itself_and_the_last_change_counts() {
     let fixture = Fixture::new(&LinkPlan::FullMesh, 3);
     let network = &fixture.network;
-    let told = |from: &str, to: &str| words::impairment(&network.impairment(from, to).unwrap());
+    let told = |from: &str, to: &str| impaired(network, from, to);
     network.link("n1", "n2").unwrap().delay(TEN).unwrap();
-    assert_eq!(fixture.last_event(), "delay 10 ms n1 - n2");
+    assert_eq!(fixture.last_event(), "delay 10ms n1 - n2");
     network.direction("n1", "n2").unwrap().loss(0.1).unwrap();
     assert_eq!(fixture.last_event(), "loss 10 % n1 -> n2");
-    assert_eq!(told("n1", "n2"), "loss 10 %, delay 10 ms");
-    assert_eq!(told("n2", "n1"), "delay 10 ms");
+    assert_eq!(told("n1", "n2"), "loss 10 %, delay 10ms");
+    assert_eq!(told("n2", "n1"), "delay 10ms");
     network.all().duplicate(0.5).unwrap();
     network.sent_to("n2").unwrap().corrupt(0.25).unwrap();
     assert_eq!(
         told("n1", "n2"),
-        "loss 10 %, corrupt 25 %, duplicate 50 %, delay 10 ms"
+        "loss 10 %, corrupt 25 %, duplicate 50 %, delay 10ms"
     );
     assert_eq!(told("n3", "n2"), "corrupt 25 %, duplicate 50 %");
     assert_eq!(told("n2", "n3"), "duplicate 50 %");
     network.of("n2").unwrap().reorder(0.5, TEN).unwrap();
-    assert_eq!(fixture.last_event(), "reorder 50 % by 10 ms from and to n2");
+    assert_eq!(fixture.last_event(), "reorder 50 % by 10ms from and to n2");
     network.sent_by("n2").unwrap().rate(8000, 1500).unwrap();
     network.direction("n2", "n1").unwrap().mtu(500).unwrap();
     assert_eq!(
         told("n2", "n1"),
         "MTU 500 bytes, duplicate 50 %, rate 8000 bit/s with a queue of 1500 bytes, \
-         delay 10 ms, reorder 50 % by 10 ms"
+         delay 10ms, reorder 50 % by 10ms"
     );
     network.all().loss(0.0).unwrap();
     network.all().reorder(0.0, TEN).unwrap();
     network.all().duplicate(0.0).unwrap();
-    assert_eq!(told("n1", "n2"), "corrupt 25 %, delay 10 ms");
-    assert_eq!(told("n1", "n3"), "nothing wrong");
+    assert_eq!(told("n1", "n2"), "corrupt 25 %, delay 10ms");
+    assert_eq!(told("n1", "n3"), "none");
     network.of("n2").unwrap().clear().unwrap();
     assert_eq!(fixture.last_event(), "clear from and to n2");
-    assert_eq!(told("n2", "n1"), "nothing wrong");
+    assert_eq!(told("n2", "n1"), "none");
     let links = network.switch().links().unwrap();
     assert_eq!(
         links.impairments().count(),
@@ -389,15 +401,15 @@ fn clearing_goes_back_to_the_distance_of_regions() {
         fixture.last_event(),
         "a mesh of regions west (n1), centre (n2), east (n3)"
     );
-    let told = |from: &str, to: &str| words::impairment(&network.impairment(from, to).unwrap());
+    let told = |from: &str, to: &str| impaired(network, from, to);
     network.all().loss(0.1).unwrap();
-    assert_eq!(told("n1", "n2"), "loss 10 %, delay 15 ms");
-    assert_eq!(told("n3", "n1"), "loss 10 %, delay 60 ms");
+    assert_eq!(told("n1", "n2"), "loss 10 %, delay 15ms");
+    assert_eq!(told("n3", "n1"), "loss 10 %, delay 60ms");
     network.all().delay(Duration::ZERO).unwrap();
     assert_eq!(told("n1", "n2"), "loss 10 %");
     network.all().clear().unwrap();
-    assert_eq!(told("n2", "n1"), "delay 15 ms");
-    assert_eq!(told("n2", "n3"), "delay 40 ms");
+    assert_eq!(told("n2", "n1"), "delay 15ms");
+    assert_eq!(told("n2", "n3"), "delay 40ms");
 }
 
 #[test]
@@ -419,13 +431,13 @@ fn a_guard_puts_back_what_it_changed_and_nothing_else() {
     drop(guard);
     assert_eq!(
         fixture.last_event(),
-        "put back: partition n1, n2 | n3, n4, n5; loss 50 % from and to n1; delay 0 ms n1 -> n3; \
+        "reverted: partition n1, n2 | n3, n4, n5; loss 50 % from and to n1; delay 0s n1 -> n3; \
          corrupt 50 % n3 - n4"
     );
-    let told = |from: &str, to: &str| words::impairment(&network.impairment(from, to).unwrap());
-    assert_eq!(told("n1", "n3"), "delay 10 ms");
-    assert_eq!(told("n5", "n1"), "delay 10 ms");
-    assert_eq!(told("n4", "n3"), "delay 10 ms", "neither cut nor healed");
+    let told = |from: &str, to: &str| impaired(network, from, to);
+    assert_eq!(told("n1", "n3"), "delay 10ms");
+    assert_eq!(told("n5", "n1"), "delay 10ms");
+    assert_eq!(told("n4", "n3"), "delay 10ms", "neither cut nor healed");
     assert_eq!(
         fixture.heard(),
         [".-+++", "-.---", "+-.++", "+-+.-", "+-++."]
@@ -452,7 +464,7 @@ fn a_disturbance_that_fails_halfway_is_put_back() {
         Err(NetworkError::UnknownMachine { .. })
     ));
     assert_eq!(fixture.heard(), WHOLE);
-    assert_eq!(fixture.last_event(), "put back: isolate n2");
+    assert_eq!(fixture.last_event(), "reverted: isolate n2");
 }
 
 #[tokio::test(start_paused = true)]
@@ -462,8 +474,12 @@ async fn a_link_flaps_and_is_left_whole() {
     let (up, down) = (TEN, 2 * TEN);
     let total = Duration::from_millis(75);
     network.flap_for("n1", "n2", up, down, total).await.unwrap();
-    let (cut, heal) = ("flap: cut n1 - n2", "flap: heal n1 - n2");
-    assert_eq!(*lock(&fixture.events), [cut, heal, cut, heal, cut, heal]);
+    let (cut, heal, end) = (
+        "flap n1 - n2 (up 10ms, down 20ms): down",
+        "flap n1 - n2 (up 10ms, down 20ms): up",
+        "reverted: flap n1 - n2 (up 10ms, down 20ms)",
+    );
+    assert_eq!(*lock(&fixture.events), [cut, heal, cut, heal, cut, end]);
     assert_eq!(fixture.heard(), WHOLE);
 
     let flap = network.flap("n1", "n2", up, down).unwrap();
@@ -484,11 +500,11 @@ async fn a_link_flaps_and_is_left_whole() {
     let bounded = network.flap_for("n1", "n2", up, down, total);
     let dropped = timeout(Duration::from_millis(15), bounded).await;
     assert!(dropped.is_err());
-    assert_eq!(fixture.last_event(), heal);
+    assert_eq!(fixture.last_event(), end);
     assert_eq!(fixture.heard(), WHOLE);
     check_refused(
         |n| n.flap("n1", "n2", TEN, Duration::ZERO).map(drop),
-        "flap the link: up (10ms) and down (0ns) must each be at least 1ms",
+        "flap the link: up (10ms) and down (0s) must each be at least 1ms",
     );
 }
 
@@ -571,7 +587,7 @@ fn verbs_concern_every_segment_or_the_one_in_view() {
     );
     check_segments(
         |n| n.majorities_ring(),
-        "majorities ring n1, n2, n3, n4, n5",
+        "majorities ring",
         &[".+--", "+.+-", "-+.+", "--+."],
         &[".+--+", "+.+--", "-+.+-", "--+.+", "+--+."],
     );
@@ -613,15 +629,12 @@ fn segments_that_make_no_sense_are_refused() {
     };
     refused(
         network.on(3).map(drop),
-        "there is no segment 3, there are [1, 2]",
+        "there is no segment 3; the segments are 1, 2",
     );
     let first = network.on(1).unwrap();
-    refused(first.isolate("n5"), "machine \"n5\" is not on segment 1");
-    refused(network.isolate("n6"), "machine \"n6\" is on no segment");
-    refused(
-        network.partition(&[&["n6"]]),
-        "machine \"n6\" is on no segment",
-    );
+    refused(first.isolate("n5"), "machine n5 is not on segment 1");
+    refused(network.isolate("n6"), "machine n6 is on no segment");
+    refused(network.partition(&[&["n6"]]), "machine n6 is on no segment");
     let second = network.on(2).unwrap();
     second.cut("n1", "n5").unwrap();
     assert_eq!(network.cuts().unwrap().len(), 2);

@@ -10,7 +10,12 @@ use mvm_machine::{
     qmp::QmpError,
 };
 
+use mvm_text::{duration::show, quoted};
+
 use crate::{service::ServiceError, wait::WaitError};
+
+/// What was tried, in a [`NodeError::Impossible`] of a machine that does not start.
+pub(super) const START: &str = "start";
 
 /// Why something could not be done with a machine.
 #[derive(Debug, thiserror::Error)]
@@ -33,8 +38,8 @@ pub enum NodeError {
         /// The machine.
         machine: String,
     },
-    /// A fault that cannot be; nothing was changed.
-    #[error("could not {what} of machine {machine}: {why}")]
+    /// A fault was refused, or a fault keeps the machine from starting. Nothing was changed.
+    #[error("could not {what} machine {machine}: {why}")]
     Impossible {
         /// The machine.
         machine: String,
@@ -45,8 +50,9 @@ pub enum NodeError {
     },
     /// It did not power off in order.
     #[error(
-        "could not shut machine {machine} down: it was not off after {allowed:.0?}, and was killed\n  \
+        "could not shut machine {machine} down: it was not off after {:.0}, and was killed\n  \
          the end of {} shows what it was doing",
+        show(*allowed),
         console.display()
     )]
     Shutdown {
@@ -86,7 +92,7 @@ pub enum NodeError {
         source: AttachError,
     },
     /// A file for the machine's memory could not be handled.
-    #[error("could not use the memory file {file:?}: {source}")]
+    #[error("could not use the memory file {}: {source}", file.display())]
     Memory {
         /// The file.
         file: PathBuf,
@@ -94,7 +100,7 @@ pub enum NodeError {
         source: io::Error,
     },
     /// A file of the host that is to be put into the machine could not be read.
-    #[error("could not read {path:?}, a file for machine {machine}: {source}")]
+    #[error("could not read {}, a file for machine {machine}: {source}", path.display())]
     File {
         /// The machine.
         machine: String,
@@ -104,7 +110,10 @@ pub enum NodeError {
         source: io::Error,
     },
     /// Something that the machine is to have could not be made.
-    #[error("could not provision machine {machine}: {command:?} {how}{output}")]
+    #[error(
+        "could not provision machine {machine}: {} {how}{output}",
+        quoted(command)
+    )]
     Provision {
         /// The machine.
         machine: String,
@@ -154,7 +163,7 @@ pub enum NodeError {
         source: ServiceError,
     },
     /// A command ended otherwise than it should have.
-    #[error("command {command:?} on {machine} {how}{output}")]
+    #[error("command {} on {machine} {how}{output}", quoted(command))]
     Command {
         /// The machine.
         machine: String,
@@ -176,6 +185,11 @@ pub enum NodeError {
 }
 
 impl NodeError {
+    /// Whether the caller asked for a fault that cannot be injected.
+    pub(crate) fn is_refused_fault(&self) -> bool {
+        matches!(self, NodeError::Impossible { what, .. } if *what != START)
+    }
+
     /// Tells whether the system under test is to blame, rather than the lab.
     pub fn is_assertion(&self) -> bool {
         match self {

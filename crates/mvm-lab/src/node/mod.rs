@@ -1,19 +1,14 @@
 //! A machine of the lab by name: the verbs a scenario uses on it.
 //!
-//! How it comes up is in `start`, its terminals and its console are in `terminal`, what can be wrong with it on purpose in
-//! `faults`, `disks` and `power`; what a machine is made of lives in `mvm-machine`; several of them start together in `lab`.
+//! How it comes up is in `start`, its terminals and its console are in `terminal`, its faults in
+//! `faults`; what a machine is made of lives in `mvm-machine`; several of them start together in `lab`.
 
-mod clock;
-mod disks;
 mod ending;
 mod error;
 mod faults;
-mod power;
-mod processor;
 mod provision;
 mod settings;
 mod start;
-mod still;
 mod terminal;
 mod units;
 
@@ -23,13 +18,14 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex as StdMutex,
-        atomic::{AtomicBool, AtomicU64},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize},
     },
     time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Agent, AgentError, DialedStream, ExitStatus, Forward, Output};
+use mvm_fault::FaultId;
 use mvm_machine::{
     machine::{MachineSpec, Memory, MemoryUse, Running, Stopped},
     process::{Exit, PathGuard},
@@ -43,26 +39,21 @@ use tokio::{
 };
 
 pub use self::{
-    clock::Clock,
-    disks::{Disk, Errors},
     error::NodeError,
-    faults::Guard,
+    faults::{Clock, Disk, Errors, Guard},
     start::StartBy,
     terminal::{Terminal, TerminalInput, TerminalOptions, WindowSize},
     units::UnitState,
 };
 pub(crate) use self::{
-    disks::DiskState,
-    faults::{Faults, Was},
-    power::lose_power,
-    processor::Limiter,
+    faults::{Faults, Hit, Limiter, SavedFaults, Still, inject},
     start::copy_memory,
-    still::Still,
 };
 use crate::{
     environment::Environment,
     event::{Event, MachineState, Recorder},
     journal::JOURNAL,
+    ledger::Subject,
     lock::lock,
     network::Network,
     run_folder::RunFolder,
@@ -107,10 +98,12 @@ pub struct Node {
     pub(crate) shutting_down: Mutex<()>,
     pub(crate) still: StdMutex<Still>,
     pub(crate) faults: StdMutex<Faults>,
-    /// Disks whose file systems are full on purpose.
-    pub(crate) filled: StdMutex<BTreeMap<String, disks::Full>>,
-    /// For one change of the machine's clock after the other.
-    pub(crate) clock_turn: Mutex<()>,
+    /// Locked while a fault is applied to the guest.
+    pub(crate) fault_turn: Mutex<()>,
+    /// The same for filling and emptying disks, which may take long.
+    pub(crate) fill_turn: Mutex<()>,
+    /// The number of starts that are under way.
+    pub(crate) starting: AtomicUsize,
     /// Keeps the running machine to its share of a processor, if it has one.
     pub(crate) limiter: StdMutex<Option<Limiter>>,
     /// Others may remember it: it was up before.
@@ -151,16 +144,6 @@ impl Node {
         let machine = self.machine.lock().await;
         let running = machine.as_ref().ok_or_else(|| self.off())?;
         Ok(running.monitor_events())
-    }
-
-    /// Kills the machine at once; its memory is gone, its disks keep all that the guest wrote, flushed or not. No effect if
-    /// it is off. [`Node::power_loss`] takes writes without a flush, too.
-    #[boxed]
-    pub async fn crash(&self) {
-        let mut machine = self.machine.lock().await;
-        if self.kill_machine(&mut machine).await {
-            self.entered(MachineState::Crashed);
-        }
     }
 
     /// Has a machine that is shutting down killed instead.
@@ -485,14 +468,14 @@ impl Node {
         }
     }
 
-    /// Removes the memory of a machine that ended, and with it the memory pressure. Its disks are there for the next.
+    /// Removes the memory of a machine that ended, and the faults that end with it. Its disks are there for the next.
     pub(crate) fn stopped(&self, stopped: Stopped) {
         if let Memory::Own(file) = &stopped.spec.memory
             && let Err(error) = std::fs::remove_file(file)
         {
             tracing::warn!(file = %file.display(), %error, "could not remove a machine's memory");
         }
-        lock(&self.faults).memory_mib = 0;
+        lock(&self.faults).machine_ended();
         self.run_on();
     }
 
@@ -502,7 +485,7 @@ impl Node {
         let recorder = self.common.recorder.clone();
         let events = running.monitor_events();
         let disks = self.private_disks();
-        let disks = disks::watch(events, machine.clone(), recorder.clone(), disks);
+        let disks = faults::watch(events, machine.clone(), recorder.clone(), disks);
         let mut beside = JoinSet::new();
         beside.spawn(shared::serve(running.share(), machine, folder, recorder));
         beside.spawn(disks);
@@ -550,10 +533,17 @@ impl Node {
     }
 
     fn entered(&self, state: MachineState) {
-        self.common.recorder.record(Event::Machine {
-            machine: self.name().to_owned(),
-            state,
-        });
+        self.record(self.state_event(state), Subject::None);
+    }
+
+    /// Records a state that a fault has caused.
+    fn entered_by(&self, state: MachineState, fault: FaultId) {
+        self.record(self.state_event(state), Subject::Lasting(fault));
+    }
+
+    fn state_event(&self, state: MachineState) -> Event {
+        let machine = self.name().to_owned();
+        Event::Machine { machine, state }
     }
 
     pub(crate) fn off(&self) -> NodeError {

@@ -49,9 +49,8 @@ impl KeptFiles {
 }
 
 impl Node {
-    /// Puts into the machine what its configuration says, and lets its services go. One that was on before has what was left.
+    /// Puts into the machine what its configuration says. One that was on before has what was left.
     pub(super) async fn provision(&self, was_on: bool) -> Result<(), NodeError> {
-        self.look_at_disks().await?;
         let kept = self.kept_files().await?;
         self.put_files(kept).await?;
         self.make_users().await?;
@@ -82,16 +81,24 @@ impl Node {
                 renewed.map_err(|source| self.agent_error(source))?;
             }
             self.apply(&settings).await?;
-            let released = agent.release_within(allowed).await;
-            released.map_err(|source| self.agent_error(source))?;
-            self.follow_journal().await?;
         }
         Ok(())
     }
 
+    /// Lets systemd, if the machine has it, start the units that it has held back.
+    pub(super) async fn release_units(&self) -> Result<(), NodeError> {
+        if !self.has_systemd() {
+            return Ok(());
+        }
+        let allowed = self.common.boot_timeout.max(SYSTEMD_ALLOWED);
+        let released = self.agent()?.release_within(allowed).await;
+        released.map_err(|source| self.agent_error(source))?;
+        self.follow_journal().await
+    }
+
     /// Has the kernel, and who names disks after what is on them, look at those that may have begun empty: one that was resumed
     /// remembers them so. As disks that were added, since only then volume groups and arrays on them are started.
-    async fn look_at_disks(&self) -> Result<(), NodeError> {
+    pub(super) async fn look_at_disks(&self) -> Result<(), NodeError> {
         let letters = ('b'..='z').take(self.member.config.disks_mib.len());
         let disks: Vec<String> = letters.map(|letter| format!("vd{letter}")).collect();
         if disks.is_empty() {

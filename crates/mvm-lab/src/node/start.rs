@@ -1,6 +1,12 @@
 //! Bringing a machine up: by a snapshot or cold, with its own identity.
 
-use std::{io, os::fd::OwnedFd, path::PathBuf, sync::atomic::Ordering, time::Instant};
+use std::{
+    io,
+    os::fd::OwnedFd,
+    path::PathBuf,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Instant,
+};
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Identity, Interface};
@@ -13,7 +19,7 @@ use mvm_machine::{
     snapshot::{Obtained, Snapshot, SnapshotError},
 };
 
-use super::{Node, NodeError};
+use super::{Node, NodeError, error::START};
 use crate::{
     event::{Event, MachineState, Way, precise_ms},
     lock::lock,
@@ -43,11 +49,30 @@ enum WakeError {
     Node(#[from] NodeError),
 }
 
+/// Counts a start while it is under way.
+struct Starting<'a>(&'a AtomicUsize);
+
+impl Starting<'_> {
+    fn new(count: &AtomicUsize) -> Starting<'_> {
+        count.fetch_add(1, Ordering::Relaxed);
+        Starting(count)
+    }
+}
+
+impl Drop for Starting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Node {
     /// Brings the machine up, gives it its identity and what is its own, and starts its services.
     ///
     /// It is taken from the warm pool, resumed from a snapshot of a machine like it, or booted where that cannot be. A machine started again
     /// has its disks as they were left.
+    ///
+    /// Errors, delays and stalls of disks wait until the lab has mounted the disks and provisioned the machine, and apply
+    /// from just before its services start. If the start fails nevertheless, the error names them and the machine is off.
     #[boxed]
     pub async fn start(&self) -> Result<(), NodeError> {
         let ended = self.shutting_down.lock().await;
@@ -59,6 +84,8 @@ impl Node {
             });
         }
         self.take_lost();
+        self.check_disk_responds()?;
+        let starting = Starting::new(&self.starting);
         let began = Instant::now();
         let turn = match self.common.start {
             StartBy::Snapshot => self.common.resuming.acquire().await.ok(),
@@ -66,32 +93,72 @@ impl Node {
         };
         let calm = self.calm_disks();
         let (running, way) = self.bring_up().await?;
-        drop(calm);
         let agent = running.agent().clone();
         agent
             .configure(self.identity())
             .await
             .map_err(|source| self.agent_error(source))?;
-        // What was held went with the machine that ended.
-        lock(&self.faults).memory_mib = 0;
         self.set_clock(&agent).await?;
         drop(turn);
         let was_on = self.known.load(Ordering::Relaxed);
         self.came_up(&mut machine, running, way, began);
         drop(machine);
-        // Provisioning needs the space, and mounts more file systems.
-        self.empty_disks().await?;
-        self.provision(was_on).await?;
-        self.empty_disks().await?;
-        self.keep_clock_bent().await?;
+        let started = async {
+            self.look_at_disks().await?;
+            self.free_disks().await?;
+            self.provision(was_on).await?;
+            self.apply_before_services().await?;
+            drop(calm);
+            self.start_services().await
+        };
+        if let Err(error) = started.await {
+            return Err(self.blame_disks(error).await);
+        }
+        drop(starting);
+        self.apply_faults().await
+    }
+
+    async fn start_services(&self) -> Result<(), NodeError> {
+        self.release_units().await?;
+        self.apply_clock().await?;
         let services = self.member.config.services.iter();
         for service in services.filter(|service| service.start == ServiceStart::WithMachine) {
             self.start_service(&service.name).await?;
         }
-        if let Some(running) = self.machine.lock().await.as_ref() {
-            self.keep_to_share(running);
+        Ok(())
+    }
+
+    /// Refuses to start a machine that would wait for its own programs on a disk that stalls.
+    fn check_disk_responds(&self) -> Result<(), NodeError> {
+        let services = self.member.config.services.iter();
+        let mut programs = services
+            .filter(|service| service.start == ServiceStart::WithMachine)
+            .filter_map(|service| service.command.first());
+        let needs_disk = self.member.image.kind.has_root_disk()
+            || programs.any(|program| program.starts_with("/data/"));
+        if needs_disk && self.data_disk_stalls() {
+            let why =
+                "disk data stalls, and the machine's programs are on it; clear the disk first";
+            return Err(self.impossible(START, why.to_owned()));
         }
         Ok(())
+    }
+
+    /// If faults of disks may have caused a start to fail, names them in the error, and turns the machine off for the next
+    /// attempt.
+    async fn blame_disks(&self, error: NodeError) -> NodeError {
+        let faults = self.disk_faults();
+        if faults.is_empty() {
+            return error;
+        }
+        if self.kill_machine(&mut *self.machine.lock().await).await {
+            self.entered(MachineState::Crashed);
+        }
+        let why = format!(
+            "{}; clear the disk and start again\n  {error}",
+            faults.join(", ")
+        );
+        self.impossible(START, why)
     }
 
     async fn bring_up(&self) -> Result<(Running, Way), NodeError> {
@@ -250,6 +317,7 @@ impl Node {
         self.talk_to(&running);
         *machine = Some(running);
         self.run_on();
+        lock(&self.faults).machine_came_up();
         self.known.store(true, Ordering::Relaxed);
         self.entered(MachineState::AgentUp);
         self.common.recorder.record(Event::CameUp {

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde::Serialize;
 
-use crate::event::{Listener, Stamped};
+use crate::event::{Detailed, Details, Listener};
 
 /// Writes each event to `output` as one line of JSON, versioned by the first.
 pub fn json_lines(output: impl Write + Send + 'static) -> Listener {
@@ -21,13 +21,15 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     test: Option<&'a str>,
     #[serde(flatten)]
-    stamped: &'a Stamped,
+    event: Detailed<'a>,
 }
 
 fn lines(test: Option<String>, mut output: impl Write + Send + 'static) -> Listener {
     Box::new(move |stamped| {
         let test = test.as_deref();
-        let mut line = serde_json::to_vec(&Line { test, stamped }).expect("events serialize");
+        let details = &Details::current();
+        let event = Detailed { stamped, details };
+        let mut line = serde_json::to_vec(&Line { test, event }).expect("events serialize");
         line.push(b'\n');
         // A reader that has gone away (a broken pipe) does not end the run.
         let _ = output.write_all(&line).and_then(|()| output.flush());

@@ -1,106 +1,80 @@
-//! Faults of a machine, as scripts make them. The answer is how it was before, which the other side gives back at the end of a
-//! `with`.
+//! Faults that scripts inject and revert. They arrive as [`Fault`] values, so a new kind needs no change here.
 
 use std::collections::BTreeSet;
 
-use mvm_disk::PowerLoss;
+use futures_util::future::join_all;
+use mvm_fault::{Fault, FaultId, FaultKind};
 use serde_json::{Value, json};
 
 use super::{
-    machine::Driven,
     session::Session,
-    wire::{DiskVerb, Done, FaultVerb},
+    wire::{Done, Refusal},
 };
-use crate::node::{Errors, Node, NodeError, lose_power};
-
-pub(super) async fn fault(machine: &Driven, verb: FaultVerb) -> Done {
-    let node = machine.running().await?;
-    let clock = node.clock();
-    let was = match verb {
-        FaultVerb::Jump { seconds } => {
-            let was = node.was_clock();
-            clock.jump(seconds).await?;
-            was
-        }
-        FaultVerb::Drift { ppm } => {
-            let was = node.was_clock();
-            clock.drift(ppm).await?;
-            was
-        }
-        FaultVerb::Strobe { seconds, every } => {
-            let was = node.was_clock();
-            clock.strobe(seconds, every.get()).await?;
-            was
-        }
-        FaultVerb::Hang => {
-            let was = node.was_still();
-            node.hang().await?;
-            was
-        }
-        FaultVerb::Cpu { limit } => {
-            let was = node.was_cpu();
-            node.cpu(limit).await?;
-            was
-        }
-        FaultVerb::Memory { mib } => {
-            let was = node.was_memory();
-            node.memory_pressure(mib).await?;
-            was
-        }
-        FaultVerb::Disk(name, verb) => {
-            let was = node.was_disk(&name)?;
-            disk_fault(node, &name, verb).await?;
-            was
-        }
-        FaultVerb::ClearClock => {
-            clock.clear().await?;
-            return Ok(Value::Null);
-        }
-        FaultVerb::ClockOffset => return Ok(clock.offset().await?.into()),
-        FaultVerb::Kill { name } => return Ok(node.kill(&name).await?.into()),
-        FaultVerb::RestartService { name } => {
-            node.restart_service(&name).await?;
-            return Ok(Value::Null);
-        }
-    };
-    Ok(json!(was))
-}
-
-async fn disk_fault(node: &Node, name: &str, verb: DiskVerb) -> Result<(), NodeError> {
-    let disk = node.disk(name)?;
-    match verb {
-        DiskVerb::Errors {
-            read,
-            write,
-            flush,
-            bytes,
-        } => disk.errors(Errors {
-            read,
-            write,
-            flush,
-            bytes: bytes.map(|(start, end)| start..end),
-        }),
-        DiskVerb::Slow { latency, jitter } => disk.slow(latency.get(), jitter.get()),
-        DiskVerb::Stall => disk.stall(),
-        DiskVerb::Lie => disk.lie(),
-        DiskVerb::FlipBits { likelihood } => disk.flip_bits(likelihood),
-        DiskVerb::Fill => disk.fill().await,
-        DiskVerb::Clear => disk.clear().await,
-    }
-}
+use crate::{
+    fault::FaultError,
+    node::{Hit, NodeError},
+};
 
 impl Session<'_> {
-    /// Has machines lose their power at one instant. One that is starting is waited for.
-    pub(super) async fn power_loss(&self, machines: Vec<String>, writes: PowerLoss) -> Done {
-        let machines: BTreeSet<String> = machines.into_iter().collect();
-        let (mut nodes, mut turns) = (Vec::new(), Vec::new());
-        for name in &machines {
-            let machine = self.machine(name)?;
-            machine.node.cut_shutdown_short();
-            turns.push(machine.turn().await);
-            nodes.push(&*machine.node);
+    /// Injects a fault. It waits for machines that are starting, and starts none.
+    pub(super) async fn inject(&self, fault: Fault) -> Done {
+        let names: BTreeSet<&String> = fault.machines().iter().collect();
+        let machines = names.into_iter().map(|name| self.machine(name));
+        let machines: Vec<_> = machines.collect::<Result<_, _>>()?;
+        let ends_machines = matches!(fault.kind(), Some(FaultKind::Crash | FaultKind::Power));
+        let mut turns = Vec::new();
+        for machine in &machines {
+            if ends_machines {
+                machine.node.cut_shutdown_short();
+                turns.push(machine.turn().await);
+            } else {
+                drop(machine.settled().await?);
+                // Notices that a machine has ended by itself.
+                machine.node.is_on().await;
+            }
         }
-        lose_power(nodes, writes).await?;
+        match (self.hit(fault).await, machines.first()) {
+            (Err(FaultError::Node(error)), Some(machine)) => {
+                let lost = match error {
+                    NodeError::Off { .. } => machine.node.take_lost(),
+                    NodeError::Agent { .. } | NodeError::Monitor { .. } => {
+                        machine.node.lost().await
+                    }
+                    _ => None,
+                };
+                Err(lost.unwrap_or(error).into())
+            }
+            (hit, _) => Ok(hit?),
+        }
+    }
+
+    /// Injects a fault at once, and describes it for the script.
+    pub(super) async fn hit(&self, fault: Fault) -> Result<Value, FaultError> {
+        Ok(describe(&self.run.lab.hit(fault).await?))
+    }
+
+    pub(super) fn faults(&self) -> Value {
+        let faults = self.run.lab.faults().into_iter();
+        faults.map(|injected| describe(&injected.into())).collect()
+    }
+
+    pub(super) async fn revert(&self, id: FaultId) -> Done {
+        // A script's machines start through the session, which keeps their consoles and turns.
+        let down = self.machines.values();
+        let down = down.filter(|machine| machine.node.is_down_by(id));
+        let started = join_all(down.map(|machine| self.up(machine))).await;
+        started.into_iter().collect::<Result<Vec<_>, Refusal>>()?;
+        self.run.lab.revert(id).await?;
         Ok(Value::Null)
     }
+}
+
+fn describe(hit: &Hit) -> Value {
+    json!({
+        "id": hit.injected.id,
+        "fault": hit.injected.fault,
+        "text": hit.injected.fault.to_string(),
+        "processes": hit.answer.processes.len(),
+        "files": hit.answer.files,
+    })
 }

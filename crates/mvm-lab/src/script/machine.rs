@@ -11,26 +11,25 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
+use mvm_fault::Fault;
 use mvm_machine::qmp::QmpEvent;
+use mvm_text::duration::show;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, OwnedMutexGuard, broadcast, watch};
 
 use super::{
-    faults,
     session::Session,
     waits::console_lines,
     wire::{Done, MachineVerb, Refusal},
 };
 use crate::{
-    event::{Event, precise_ms},
+    event::Event,
     lock::lock,
     node::{Node, NodeError},
     run_folder::shell_line,
     wait::{POLL_INTERVAL, Seen},
 };
 
-/// What QEMU calls `eth1`.
-const FIRST_CARD: &str = "net0";
 /// Why QEMU ends, in its words (`ShutdownCause`), when its guest reboots.
 const GUEST_REBOOTS: &str = "guest-reset";
 /// How long a machine whose agent is gone may take to end.
@@ -178,7 +177,7 @@ impl Driven {
     }
 
     /// Waits until a start under way is over, and keeps others from beginning.
-    async fn settled(&self) -> Result<Turn, Refusal> {
+    pub(super) async fn settled(&self) -> Result<Turn, Refusal> {
         let turn = self.turn().await;
         match self.failed_start() {
             Some(error) => Err(error.into()),
@@ -362,25 +361,20 @@ impl Session<'_> {
                 match tokio::time::timeout(timeout.get(), ended).await {
                     Ok(ended) => ended,
                     Err(_elapsed) => Err(Refusal::assertion(format!(
-                        "machine {} was not off within {:?}",
+                        "machine {} was not off within {}",
                         machine.node.name(),
-                        timeout.get()
+                        show(timeout.get())
                     ))),
                 }
             }
             MachineVerb::Crash => {
                 machine.node.cut_shutdown_short();
                 let _turn = machine.turn().await;
-                machine.node.crash().await;
-                Ok(Value::Null)
+                let machine = machine.node.name().to_owned();
+                // As in the NixOS test driver, a machine that is off stays so without an error.
+                Ok(self.hit(Fault::Crash { machine }).await.unwrap_or_default())
             }
             MachineVerb::Reboot => self.shutdown(machine, true).await,
-            MachineVerb::Pause => {
-                let node = self.up(machine).await?;
-                let was = node.was_still();
-                node.pause().await?;
-                Ok(json!(was))
-            }
             MachineVerb::Resume => {
                 machine.node.resume().await?;
                 Ok(Value::Null)
@@ -460,9 +454,13 @@ impl Session<'_> {
                 Ok(Value::Null)
             }
             MachineVerb::Block { blocked } => self.block(machine, blocked).await,
-            MachineVerb::Fault(verb) => faults::fault(machine, verb).await,
-            MachineVerb::PutBack { was } => {
-                machine.node.put_back(was).await?;
+            MachineVerb::ClearClock => {
+                machine.node.clock().clear().await?;
+                Ok(Value::Null)
+            }
+            MachineVerb::ClockOffset => Ok(machine.running().await?.clock().offset().await?.into()),
+            MachineVerb::ClearDisk { disk } => {
+                machine.node.disk(&disk)?.clear().await?;
                 Ok(Value::Null)
             }
             MachineVerb::Monitor { command } => {
@@ -529,28 +527,12 @@ impl Session<'_> {
 
     /// Pulls the cable of eth1, which the guest sees, or plugs it in. What is cut in the network is another matter.
     async fn block(&self, machine: &Arc<Driven>, blocked: bool) -> Done {
-        let name = machine.node.name();
-        if machine.node.member().cards.is_empty() {
-            return Err(Refusal::value(format!("machine {name} has no card eth1")));
+        let node = self.on(machine).await?;
+        if !blocked {
+            node.plug_cable_in().await?;
+            return Ok(Value::Null);
         }
-        let (link, done) = match blocked {
-            true => ("off", "pull"),
-            false => ("on", "plug in"),
-        };
-        let set = format!("set_link {FIRST_CARD} {link}");
-        let said = self.on(machine).await?.monitor_command(&set).await?;
-        if !said.trim().is_empty() {
-            return Err(Refusal::machine(format!(
-                "could not {done} the cable of {name}: {}",
-                said.trim()
-            )));
-        }
-        let recorder = &self.run.recorder;
-        let since = Instant::now().saturating_duration_since(recorder.origin());
-        recorder.record(Event::Network {
-            change: format!("{done} the cable of {name}'s eth1"),
-            effect_ms: precise_ms(since),
-        });
-        Ok(Value::Null)
+        let machine = node.name().to_owned();
+        Ok(self.hit(Fault::Unplug { machine }).await?)
     }
 }

@@ -165,9 +165,11 @@ impl<'r> Session<'r> {
                     done => done,
                 }
             }
-            Ask::Network(verb) => self.network_verb(verb).await,
+            Ask::Network(verb) => self.network_verb(verb),
             Ask::Test(verb) => Ok(self.test_verb(verb)),
-            Ask::PowerLoss { machines, writes } => self.power_loss(machines, writes).await,
+            Ask::Inject(fault) => self.inject(fault).await,
+            Ask::Faults => Ok(self.faults()),
+            Ask::Revert(id) => self.revert(id).await,
             Ask::Workload(arguments) => match self.workload {
                 Some(workload) => Ok(workload.run_for_script(self.run, arguments).await?),
                 None => Err(Refusal::value(

@@ -6,19 +6,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mvm_agent::client::AgentError;
-use mvm_disk::PowerLoss;
 use mvm_fabric::ChangeError;
+use mvm_fault::{Directions, Fault, FaultId};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value;
 use serde_path_to_error::Segment;
 
 use crate::{
-    event::LogLevel,
-    network::NetworkError,
-    node::{NodeError, Was},
-    scenario::Failure,
-    verdict::Verdict,
-    wait::WaitError,
+    event::LogLevel, fault::FaultError, network::NetworkError, node::NodeError, scenario::Failure,
+    verdict::Verdict, wait::WaitError,
 };
 
 /// A line from the Python side.
@@ -41,11 +37,10 @@ pub(super) enum Ask {
     Machine(String, MachineVerb),
     Network(NetworkVerb),
     Test(TestVerb),
-    /// Of several machines at one instant.
-    PowerLoss {
-        machines: Vec<String>,
-        writes: PowerLoss,
-    },
+    Inject(Fault),
+    Revert(FaultId),
+    /// The faults that are in force.
+    Faults,
     /// What is asked of the workload is its own affair.
     Workload(Value),
 }
@@ -77,7 +72,6 @@ pub(super) enum MachineVerb {
     },
     Crash,
     Reboot,
-    Pause,
     Resume,
     IsUp,
     IsBooted,
@@ -169,51 +163,11 @@ pub(super) enum MachineVerb {
     Block {
         blocked: bool,
     },
-    Fault(FaultVerb),
-    PutBack {
-        was: Was,
-    },
-}
-
-/// What is to be wrong with a machine, or what is asked of that.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum FaultVerb {
-    Jump { seconds: f64 },
-    Drift { ppm: f64 },
-    Strobe { seconds: f64, every: Limit },
     ClearClock,
     ClockOffset,
-    Hang,
-    Cpu { limit: f64 },
-    Memory { mib: u32 },
-    Kill { name: String },
-    RestartService { name: String },
-    Disk(String, DiskVerb),
-}
-
-/// What is to be wrong with a disk.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum DiskVerb {
-    Errors {
-        read: f64,
-        write: f64,
-        flush: f64,
-        /// The first one, and the one after the last.
-        bytes: Option<(u64, u64)>,
+    ClearDisk {
+        disk: String,
     },
-    Slow {
-        latency: Limit,
-        jitter: Limit,
-    },
-    Stall,
-    Lie,
-    FlipBits {
-        likelihood: f64,
-    },
-    Fill,
-    Clear,
 }
 
 impl MachineVerb {
@@ -236,25 +190,13 @@ impl MachineVerb {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum NetworkVerb {
-    Impair {
-        of: Which,
-        machines: Vec<String>,
-        aspect: Aspect,
-    },
-    Cut {
-        how: Change,
+    /// Ends the cuts of one link, of one machine, or of all machines.
+    Heal {
         machines: Vec<String>,
     },
-    Partition {
-        groups: Vec<Vec<String>>,
-    },
-    RandomMinority,
-    Flap {
-        one: String,
-        other: String,
-        up: Limit,
-        down: Limit,
-        total: Limit,
+    /// Ends impairments.
+    Clear {
+        directions: Directions,
     },
     Status,
     Capture {
@@ -263,76 +205,6 @@ pub(super) enum NetworkVerb {
     StopCapture {
         file: String,
     },
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Which {
-    Link,
-    Direction,
-    Of,
-    SentBy,
-    SentTo,
-    All,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Aspect {
-    Delay {
-        delay: Limit,
-        jitter: Limit,
-        shape: Shape,
-    },
-    Loss {
-        probability: f64,
-    },
-    BurstLoss {
-        enter: f64,
-        leave: f64,
-        good: f64,
-        bad: f64,
-    },
-    Duplicate {
-        probability: f64,
-    },
-    Corrupt {
-        probability: f64,
-    },
-    Reorder {
-        probability: f64,
-        extra: Limit,
-    },
-    Rate {
-        bits_per_second: u64,
-        queue_bytes: u32,
-    },
-    Mtu {
-        size: u32,
-    },
-    Clear,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Shape {
-    Uniform,
-    Normal,
-    Pareto,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Change {
-    Cut,
-    OneWay,
-    Isolate,
-    Halves,
-    Bridge,
-    MajoritiesRing,
-    Heal,
-    HealOne,
-    HealAll,
 }
 
 /// What concerns the test as a whole.
@@ -483,12 +355,24 @@ impl From<NodeError> for Refusal {
                 "the command is too long: {told}; put long texts into a file with copy_from_host()"
             ));
         }
-        if let NodeError::Impossible { .. } = &error {
+        if error.is_refused_fault() {
             return Refusal::value(error.to_string());
         }
         match error.is_assertion() {
             true => Refusal::assertion(error.to_string()),
             false => Refusal::machine(error.to_string()),
+        }
+    }
+}
+
+impl From<FaultError> for Refusal {
+    fn from(error: FaultError) -> Refusal {
+        match error {
+            FaultError::Node(error) => error.into(),
+            FaultError::Network(error) => error.into(),
+            FaultError::Invalid(_)
+            | FaultError::UnknownMachine { .. }
+            | FaultError::UnknownId(_) => Refusal::value(error.to_string()),
         }
     }
 }

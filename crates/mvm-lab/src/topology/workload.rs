@@ -4,6 +4,7 @@
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
 pub use mvm_check::checkers::{ConsistencyLevel as Promise, WorkloadKind};
+pub use mvm_fault::FaultKind;
 use mvm_text::duration::within;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
@@ -24,22 +25,6 @@ pub enum Reads {
     Primary,
     /// The server of the client's own machine, though it may be a replica that lags.
     Local,
-}
-
-/// What can be done to machines and their network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum FaultKind {
-    /// Some machines are cut off from the others.
-    Partition,
-    /// Machines stand still, with or without their clocks.
-    Pause,
-    /// Machines lose their power, and what was not on a disk.
-    Power,
-    /// Clocks jump or drift.
-    Clock,
-    /// Machines are killed and started again.
-    Crash,
 }
 
 /// The section `workload`.
@@ -99,13 +84,7 @@ pub struct FaultPlan {
 impl Default for FaultPlan {
     fn default() -> FaultPlan {
         FaultPlan {
-            kinds: vec![
-                FaultKind::Partition,
-                FaultKind::Pause,
-                FaultKind::Power,
-                FaultKind::Clock,
-                FaultKind::Crash,
-            ],
+            kinds: FaultKind::ALL.to_vec(),
             every: Duration::from_secs(5),
             recovery: Duration::from_secs(120),
         }

@@ -56,7 +56,7 @@ async fn nonsense_is_refused(node: &Node) -> Outcome {
     ensure!(
         missing
             .as_ref()
-            .is_err_and(|error| error.to_string().contains("there are vd")),
+            .is_err_and(|error| error.to_string().contains("disk1 (vdb)")),
         "{missing:?}"
     );
     let disk = node.disk("disk1")?;
@@ -174,12 +174,11 @@ async fn a_full_disk_is_given_back(node: &Node) -> Outcome {
     node.fail(WRITE).await?;
     disk.clear().await?;
     node.succeed(WRITE).await?;
-    // A machine that does not answer when it is cleared can be asked again.
+    // A machine that is paused when it is cleared has it back when it resumes.
     disk.fill().await?;
     node.pause().await?;
-    ensure!(disk.clear().await.is_err(), "a paused machine answered");
-    node.resume().await?;
     disk.clear().await?;
+    node.resume().await?;
     node.succeed(WRITE).await?;
     // A machine that is off when it is cleared has it back at its next start.
     disk.fill().await?;

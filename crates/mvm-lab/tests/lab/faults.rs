@@ -13,6 +13,7 @@ use std::{
 use mvm_lab::{
     checkpoint::WallClock,
     ensure,
+    fault::{Fault, FaultError, FaultId, NetworkFault},
     node::{Node, NodeError},
     scenario::{Outcome, Run},
     service::{ServiceSpec, ServiceStart},
@@ -84,6 +85,40 @@ async fn clocks_stay_wrong(run: &Run) -> Outcome {
     node.start().await?;
     expect_ahead(node, -100.0, "after a restart").await?;
     node.clock().clear().await?;
+    Ok(())
+}
+
+async fn faults_keep_their_ids_in_a_checkpoint(run: &Run) -> Outcome {
+    let (lab, node) = (&run.lab, run.node("node1"));
+    let jump = |seconds| Fault::ClockJump {
+        machine: "node1".to_owned(),
+        seconds,
+    };
+    let in_force = || Vec::from_iter(lab.faults().into_iter().map(|injected| injected.id));
+    let (first, second) = (
+        lab.inject(jump(100.0)).await?,
+        lab.inject(jump(1000.0)).await?,
+    );
+    lab.checkpoint("both").await?;
+    lab.revert(second).await?;
+    let third = lab.inject(jump(50.0)).await?;
+    ensure!(in_force() == [first, third], "{:?}", lab.faults());
+    lab.restore("both", WallClock::Now).await?;
+    ensure!(in_force() == [first, second], "{:?}", lab.faults());
+    lab.revert(first).await?;
+    lab.revert(third).await?;
+    expect_ahead(node, 1000.0, "with the second jump alone").await?;
+    lab.revert(second).await?;
+
+    let unknown = lab.revert(FaultId(u64::MAX)).await;
+    ensure!(
+        matches!(unknown, Err(FaultError::UnknownId(_))),
+        "{unknown:?}"
+    );
+    let alone = lab.inject(NetworkFault::Halves).await;
+    ensure!(matches!(alone, Err(FaultError::Network(_))), "{alone:?}");
+    expect_impossible(lab.power_loss(&[]).await)?;
+    ensure!(in_force().is_empty(), "{:?}", lab.faults());
     Ok(())
 }
 
@@ -212,6 +247,7 @@ async fn steps(run: &Run) -> Outcome {
     let node = run.node("node1");
     expect_ahead(node, 0.0, "at first").await?;
     clocks_stay_wrong(run).await?;
+    faults_keep_their_ids_in_a_checkpoint(run).await?;
     clocks_jump_and_drift(node).await?;
     time_goes_on_or_not(node).await?;
     a_busy_machine_gets_its_share(node).await?;

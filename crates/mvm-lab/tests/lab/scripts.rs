@@ -14,6 +14,7 @@ use mvm_lab::{
     script::ScriptTest,
     verdict::Verdict,
 };
+use serde_json::{Value, json};
 
 /// What a run came to, and what was told of it.
 pub(crate) struct Told {
@@ -153,17 +154,64 @@ fn what_is_wrong_with_a_machine_is_told_and_put_back() {
     let told = run(ScriptTest::load(&folder().join("faults.toml")).unwrap());
     let report = &told.report;
     assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
-    let is_told = |expected: &str| {
-        let mut events = told.events.iter();
-        events.any(|event| matches!(event, Event::Fault { change, .. } if change == expected))
-    };
-    assert!(is_told("the clock jumps by -300 s"));
-    assert!(is_told("the clock is as it was before"));
-    let full = told.events.iter().find_map(|event| match event {
-        Event::Fault { change, .. } => change.strip_suffix(" is full"),
-        _ => None,
-    });
-    assert!(is_told(&format!("{} works again", full.unwrap())));
+    let bands = bands(&report.folder);
+    let jump = json!({"clock_jump": {"machine": "one", "seconds": -300.0}});
+    assert_eq!(bands[0].fault, jump);
+    assert!(bands[0].from < bands[1].from && bands[1].to < bands[0].to);
+    let open = bands.iter().filter(|band| band.to.is_none());
+    let open: Vec<&Value> = open.map(|band| &band.fault).collect();
+    assert_eq!(open, [&json!({"hang": {"machine": "one"}})]);
+}
+
+/// A fault, and the lines of `events.jsonl` that begin and end it.
+struct Band {
+    key: (Value, Value),
+    fault: Value,
+    from: usize,
+    to: Option<usize>,
+}
+
+fn bands(folder: &Path) -> Vec<Band> {
+    let mut bands = Vec::new();
+    let events = std::fs::read_to_string(folder.join("events.jsonl")).unwrap();
+    for (number, line) in events.lines().enumerate() {
+        let event: Value = serde_json::from_str(line).unwrap();
+        if !event["id"].is_null() {
+            bands.push(Band {
+                key: (event["id"].clone(), event["machine"].clone()),
+                fault: event["fault"].clone(),
+                from: number,
+                to: None,
+            });
+        }
+        for id in event["ends"].as_array().into_iter().flatten() {
+            let key = (id.clone(), event["machine"].clone());
+            let mut open = bands.iter_mut().filter(|band| band.to.is_none());
+            open.find(|band| band.key == key).expect(line).to = Some(number);
+        }
+    }
+    bands
+}
+
+#[test]
+fn reverting_a_fault_leaves_the_others() {
+    let told = run(ScriptTest::load(&folder().join("reverting.toml")).unwrap());
+    let report = &told.report;
+    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    let is_warning = |event: &&Event| matches!(event, Event::Warning { .. });
+    assert_eq!(told.events.iter().find(is_warning), None);
+    let bands = bands(&report.folder);
+    assert!(bands.iter().all(|band| band.to.is_some()));
+    let first = |name: &str| bands.iter().find(|band| !band.fault[name].is_null());
+    let (pressure, restart) = (first("memory_pressure"), first("restart_service"));
+    let (pressure, restart) = (pressure.unwrap(), restart.unwrap());
+    assert_eq!(restart.to, Some(restart.from));
+    assert!(pressure.from < restart.from && restart.to < pressure.to);
+    // The report's list of faults has each band that the events have.
+    let page = std::fs::read_to_string(report.folder.join("report.html")).unwrap();
+    let listed = page.split(r#""bands":"#).nth(1).unwrap();
+    let mut listed = serde_json::Deserializer::from_str(listed).into_iter::<Vec<Value>>();
+    assert_eq!(listed.next().unwrap().unwrap().len(), bands.len());
 }
 
 /// Machines as tests of ceph, unbound and patroni have them.

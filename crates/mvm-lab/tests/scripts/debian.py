@@ -135,4 +135,23 @@ with subtest("what was left in /etc is in force after a restart"):
     server.wait_until_succeeds("findmnt /var/files && findmnt --source /dev/vdc --mountpoint /srv", timeout=60)
     # With both of its disks.
     server.wait_until_succeeds("findmnt /var/mirrored && grep UU /proc/mdstat", timeout=60)
+
+with subtest("units are killed by their names and aliases"):
+    for name in ("web-main", "mine.service"):
+        t.assertEqual(server.kill(name), 1)
+    with t.assertRaisesRegex(ValueError, "services: .*systemd-journald.service"):
+        server.kill("web")
+
+FOLDERS = ("/var/lib", "/var/files", "/var/mirrored")
+MOUNTED = "findmnt /var/files && findmnt /var/mirrored"
+with subtest("the root, volumes and arrays stay full, and a root that stalls prevents a start"):
+    writes = [f"dd if=/dev/zero of={folder}/probe bs=4k count=8 conv=fsync" for folder in FOLDERS]
+    with server.disk("data").fill(), server.disk("vdb").fill(), server.disk("vdd").fill():
+        server.fail(*writes)
+        server.power_loss()
+        with server.disk("data").stall(), t.assertRaisesRegex(MachineError, "disk data stalls"):
+            server.connect()
+        server.wait_until_succeeds(MOUNTED, timeout=120)
+        server.fail(*writes)
+    server.succeed(*writes)
 server.shutdown()

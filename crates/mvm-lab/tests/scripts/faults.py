@@ -58,7 +58,10 @@ with one.cpu(limit=0.5):
     one.succeed("true")
 
 t.assertEqual(one.kill("sleep"), 1)
-t.assertEqual(one.kill("no-such-program"), 0)
+with t.assertRaisesRegex(ValueError, "no running process"):
+    one.kill("sleep")
+one.restart_service("idle")
+t.assertEqual(one.kill("idle"), 1)
 one.restart_service("idle")
 one.require_unit_state("idle")
 

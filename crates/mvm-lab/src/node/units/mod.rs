@@ -171,7 +171,7 @@ impl Node {
     }
 
     /// The unit that a name stands for: aliases are told with or without `.service`.
-    fn resolve(&self, name: &str) -> String {
+    pub(super) fn resolve(&self, name: &str) -> String {
         aliases::resolve(&self.member.config.aliases, name)
     }
 }

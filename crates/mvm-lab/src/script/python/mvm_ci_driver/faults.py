@@ -1,64 +1,103 @@
-"""Faults of one machine: its clock, its disks, and what every fault returns."""
+"""Faults: how a script injects and reverts them, and those of a machine's clock and disks."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from mvm_ci_driver.duration import Duration, seconds
 
 if TYPE_CHECKING:
+    from mvm_ci_driver.engine import Engine
     from mvm_ci_driver.machine import Machine
 
 
 class Fault:
-    """A fault that was made. It stays, unless it is made by a `with` statement, at whose end it is put back."""
+    """A fault that was injected. It stays until `revert()`, or until the end of the `with` statement that injected it."""
 
-    def __init__(self, machine: Machine, what: str, was: Any) -> None:
-        self._machine = machine
-        self._what = what
-        self._was = was
+    def __init__(self, engine: Engine, hit: dict[str, Any] | None) -> None:
+        """`hit` is the engine's answer; None if there was nothing to do."""
+        hit = hit or {}
+        self._engine = engine
+        self._text: str = hit.get("text", "no fault")
+        self.id: int | None = hit.get("id")
+        self.value: Any = hit.get("fault")
+        self.processes: int = hit.get("processes", 0)
+        self.files: list[str] = hit.get("files", [])
+
+    def revert(self) -> None:
+        """Ends this fault and leaves all others in force. It works while the machine is off or paused, too."""
+        if self.id is not None:
+            self._engine.tell("revert", self.id)
 
     def __enter__(self) -> Fault:  # noqa: PYI034 (`Self` needs Python 3.11)
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self._machine._tell("put_back", was=self._was)
+        self.revert()
 
     def __repr__(self) -> str:
-        return f"<{self._machine.name}: {self._what}>"
+        return f"<{self._text}>"
+
+
+def inject(engine: Engine, fault: Any) -> Fault:
+    """Injects a fault that is given as in docs/fault.schema.json."""
+    return Fault(engine, engine.ask("inject", fault))
+
+
+def faults_of(engine: Engine) -> list[Fault]:
+    """The faults that are in force, oldest first."""
+    return [Fault(engine, hit) for hit in engine.tell("faults", None)]
+
+
+def name_of(machine: Any) -> str:
+    """The name of a machine that is given as such or by name."""
+    name = machine if isinstance(machine, str) else getattr(machine, "name", None)
+    if not isinstance(name, str):
+        raise TypeError(f"{machine!r} is not a machine or the name of one")
+    return name
+
+
+def is_several(machines: Any) -> bool:
+    """Whether this is a list, set or generator, and not one machine."""
+    return isinstance(machines, Iterable) and not isinstance(machines, (str, bytes))
+
+
+def names_of(machines: Iterable[Any]) -> list[str]:
+    """The names of machines that are given one by one, in lists, or both."""
+    return [name for each in machines for name in (names_of(each) if is_several(each) else [name_of(each)])]
 
 
 class Clock:
-    """A machine's wall clock, which can be made wrong. Changes add up, and stay when the machine is started again."""
+    """A machine's wall clock. Its faults add up, and stay when the machine is started again."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
     def jump(self, by: float | timedelta) -> Fault:
-        """Has the clock jump, ahead or back; monotonic clocks do not notice."""
-        return self._machine._fault(f"clock jumped by {by}", jump={"seconds": signed(by)})
+        """Moves the clock ahead or back. Monotonic clocks do not change."""
+        return self._machine._inject("clock_jump", seconds=signed(by))
 
     def drift(self, ppm: float) -> Fault:
-        """Has the clock run too fast by so many millionths, or too slow; the monotonic clock, too."""
-        return self._machine._fault(f"clock drifts by {ppm} ppm", drift={"ppm": ppm})
+        """Makes the clock run fast by so many ppm, or slow. The monotonic clock drifts, too."""
+        return self._machine._inject("clock_drift", ppm=ppm)
 
     def strobe(self, by: float | timedelta, every: Duration) -> Fault:
-        """Has the clock jump now, back after a while, and so on."""
-        strobe = {"seconds": signed(by), "every": seconds(every)}
-        return self._machine._fault(f"clock jumps by {by} and back every {every}", strobe=strobe)
+        """Moves the clock now, back after `every`, and so on."""
+        return self._machine._inject("clock_strobe", seconds=signed(by), every=seconds(every))
 
     def clear(self) -> None:
-        """Ends all that is wrong with the clock, and sets it to the host's time."""
-        self._machine._ask("fault", clear_clock=None)
+        """Ends all faults of the clock, and sets it to the host's time."""
+        self._machine._ask("clear_clock")
 
     def offset(self) -> float:
-        """How many seconds the clock is ahead of the host's, as measured now."""
-        return float(self._machine._ask("fault", clock_offset=None))
+        """Measures how many seconds the clock is ahead of the host's."""
+        return float(self._machine._ask("clock_offset"))
 
 
 class Disk:
-    """A disk of a machine that can fail. Each method changes one aspect, and what is wrong stays across crashes."""
+    """A disk of a machine. Each method sets one aspect, which stays across crashes."""
 
     def __init__(self, machine: Machine, name: str) -> None:
         self._machine = machine
@@ -67,37 +106,36 @@ class Disk:
     def errors(
         self, read: float = 0, write: float = 0, flush: float = 0, bytes: tuple[int, int] | None = None
     ) -> Fault:
-        """Has requests fail with an I/O error, each so likely, from 0 to 1, in place of those that failed before; with
-        `bytes=(start, end)` only reads and writes that touch this part of the disk."""
-        errors = {"read": read, "write": write, "flush": flush, "bytes": bytes}
-        return self._fault("fails requests", errors=errors)
+        """Fails requests with these probabilities, in place of earlier errors. With `bytes=(start, end)`, only reads and
+        writes that touch this part of the disk fail."""
+        return self._inject("disk_errors", read=read, write=write, flush=flush, bytes=bytes)
 
     def slow(self, latency: Duration, jitter: Duration = 0) -> Fault:
-        """Has each answer take so much longer, and up to `jitter` more."""
-        return self._fault("slow", slow={"latency": seconds(latency), "jitter": seconds(jitter)})
+        """Delays each request by `latency`, and by up to `jitter` more."""
+        return self._inject("disk_slow", latency=seconds(latency), jitter=seconds(jitter))
 
     def stall(self) -> Fault:
-        """Has the disk give no answers until this is put back."""
-        return self._fault("stalls", stall=None)
+        """Holds back all responses of the disk."""
+        return self._inject("disk_stall")
 
     def lie(self) -> Fault:
-        """Has the disk answer flushes without doing anything: a power loss takes what was flushed, too."""
-        return self._fault("lies about flushes", lie=None)
+        """Acknowledges flushes without doing them, so that a power loss also takes flushed writes."""
+        return self._inject("disk_lie")
 
     def flip_bits(self, likelihood: float) -> Fault:
-        """Has a random bit of what is read be wrong, so likely for each read."""
-        return self._fault("flips bits", flip_bits={"likelihood": likelihood})
+        """Flips one bit of a read, with this probability. The stored data does not change."""
+        return self._inject("disk_flip_bits", probability=likelihood)
 
     def fill(self) -> Fault:
-        """Fills the file system that is mounted from the disk."""
-        return self._fault("full", fill=None)
+        """Fills the file systems on the disk."""
+        return self._inject("disk_full")
 
     def clear(self) -> None:
-        """Ends all that is wrong with the disk."""
-        self._fault("works", clear=None)
+        """Ends all faults of the disk."""
+        self._machine._ask("clear_disk", disk=self._name)
 
-    def _fault(self, what: str, **verb: Any) -> Fault:
-        return self._machine._fault(f"disk {self._name}: {what}", disk=[self._name, verb])
+    def _inject(self, kind: str, **values: Any) -> Fault:
+        return self._machine._inject(kind, disk=self._name, **values)
 
 
 def signed(duration: float | timedelta) -> float:

@@ -11,7 +11,7 @@ from typing import Any, Callable, ContextManager, Dict, List, Optional, Tuple, U
 from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import RequestedAssertionFailed, not_there
-from mvm_ci_driver.faults import Clock, Disk, Fault
+from mvm_ci_driver.faults import Clock, Disk, Fault, inject
 from mvm_ci_driver.log import Logger
 
 # Statuses that no command has, for those that were not asked for.
@@ -101,17 +101,17 @@ class Machine:
     def wait_for_shutdown(self, timeout: Optional[Duration] = None) -> None:
         self._ask("wait_for_shutdown", timeout=left(timeout))
 
-    def crash(self) -> None:
-        """Ends the machine at once. Its disks keep all that it wrote, flushed or not."""
-        self._ask("crash")
+    def crash(self) -> Fault:
+        """Ends the machine at once. Its disks keep all that it wrote, flushed or not. Reverting this starts it."""
+        return Fault(self._engine, self._ask("crash"))
 
-    def power_loss(self, writes: str = "draw") -> None:
+    def power_loss(self, writes: str = "draw") -> Fault:
         """Cuts the machine's power: as `crash`, but writes that no flush covered may be lost.
 
         Each survives or not by the run's seed, and one may survive in part. With `keep` all survive, with `drop` none, with
         `prefix` all up to one.
         """
-        self._engine.ask("power_loss", {"machines": [self.name], "writes": writes})
+        return inject(self._engine, {"power_loss": {"machines": [self.name], "writes": writes}})
 
     def disk(self, name: str) -> Disk:
         """A disk of the machine, such as "vdb", or "data" for the one at /data, to make it fail."""
@@ -126,11 +126,12 @@ class Machine:
 
     def pause(self) -> Fault:
         """Stops the machine's processors, and its clocks with them: it does not notice."""
-        return Fault(self, "paused", self._ask("pause"))
+        self.connect()
+        return self._inject("pause")
 
     def hang(self) -> Fault:
         """Stops the machine from outside, while its clocks go on: when it is resumed, that much time has passed."""
-        return self._fault("hanging", hang=None)
+        return self._inject("hang")
 
     def resume(self) -> None:
         """Lets a machine run on that is paused or hangs."""
@@ -234,19 +235,19 @@ class Machine:
 
     def cpu(self, limit: float) -> Fault:
         """Gives the machine at most this share of one processor, from 0.01 to 1; 1 means no limit."""
-        return self._fault(f"at most {limit} of a processor", cpu={"limit": limit})
+        return self._inject("cpu_limit", limit=limit)
 
     def memory_pressure(self, mib: int) -> Fault:
         """Keeps so much memory in all from the machine's programs; 0 gives it back, and so does the machine's end."""
-        return self._fault(f"{mib} MiB less memory", memory={"mib": mib})
+        return self._inject("memory_pressure", mib=mib)
 
     def kill(self, name: str) -> int:
-        """Kills every process with this name, or whose program has it, by SIGKILL; returns how many there were."""
-        return int(self._ask("fault", kill={"name": name}))
+        """Sends SIGKILL to the processes of a name, path, service or unit, and returns their number. Finding none is an error."""
+        return self._inject("kill", process=name).processes
 
     def restart_service(self, name: str) -> None:
         """Restarts a service: the topology's, or systemd's."""
-        self._ask("fault", restart_service={"name": name})
+        self._inject("restart_service", service=name)
 
     # Units
 
@@ -421,10 +422,10 @@ class Machine:
         """Forwards a port of the host's loopback to one of the machine, whatever becomes of the network."""
         self._ask("forward_port", host_port=int(host_port), guest_port=int(guest_port))
 
-    def block(self) -> None:
+    def block(self) -> Fault:
         """Pulls the cable of eth1 until `unblock` or the machine's end; other cards stay. `network.isolate` cuts all of
         them, and heals apart from this."""
-        self._ask("block", blocked=True)
+        return Fault(self._engine, self._ask("block", blocked=True))
 
     def unblock(self) -> None:
         self._ask("block", blocked=False)
@@ -504,8 +505,8 @@ class Machine:
     def dump_efi_vars(self, *_arguments: Any) -> None:
         raise not_there("dump_efi_vars()", UEFI)
 
-    def _fault(self, what: str, **fault: Any) -> Fault:
-        return Fault(self, what, self._ask("fault", **fault))
+    def _inject(self, kind: str, **values: Any) -> Fault:
+        return inject(self._engine, {kind: {"machine": self.name, **values}})
 
     def _ask(self, verb: str, **arguments: Any) -> Any:
         return self._engine.ask("machine", [self.name, {verb: arguments or None}])

@@ -1,29 +1,31 @@
 """The network between machines, bent by name. Machines are given as such or by name; times as seconds or timedelta."""
 
+import time
 from contextlib import contextmanager
-from typing import Any, Dict, Iterator, List, Optional, Tuple, Union
+from typing import Any, Dict, Iterator, List, Optional, Union
 
 from mvm_ci_driver.duration import Duration, seconds
 from mvm_ci_driver.engine import Engine
+from mvm_ci_driver.faults import Fault, inject, is_several, name_of, names_of
 from mvm_ci_driver.machine import Machine
 
 Named = Union[str, Machine]
+# Longer than any test.
+FOREVER_SECONDS = 366 * 24 * 3600
 
 
-def name_of(machine: Named) -> str:
-    return machine if isinstance(machine, str) else machine.name
-
-
-def is_machine(thing: Any) -> bool:
-    return isinstance(thing, (str, Machine))
+def inject_into_network(engine: Engine, kind: str, **values: Any) -> Fault:
+    return inject(engine, {"network": {"fault": {kind: values or None}}})
 
 
 class Directions:
-    """Some directions of the network; each method changes one aspect of all of them, and returns them."""
+    """Some directions of the network. Each method sets one aspect of all of them, and returns them for the next method.
+    `revert()`, or the end of a `with` statement, reverts the faults of such a chain of calls."""
 
-    def __init__(self, engine: Engine, which: Dict[str, Any]) -> None:
+    def __init__(self, engine: Engine, which: Dict[str, Any], faults: Optional[List[Fault]] = None) -> None:
         self._engine = engine
         self._which = which
+        self._faults = faults or []
 
     def delay(self, delay: Duration, jitter: Duration = 0, shape: str = "uniform") -> "Directions":
         """How long each frame takes, one way; the jitter's shape is uniform, normal or pareto."""
@@ -51,15 +53,27 @@ class Directions:
         return self._set("rate", bits_per_second=int(bits_per_second), queue_bytes=int(queue_bytes))
 
     def mtu(self, size: int) -> "Directions":
-        return self._set("mtu", size=size)
+        return self._set("mtu", bytes=size)
 
     def clear(self) -> "Directions":
         """Takes back all that was set; cuts stay."""
-        return self._set("clear")
+        self._engine.ask("network", {"clear": {"directions": self._which}})
+        return Directions(self._engine, self._which)
 
     def _set(self, aspect: str, **values: Any) -> "Directions":
-        self._engine.ask("network", {"impair": {**self._which, "aspect": {aspect: values or None}}})
+        fault = inject_into_network(self._engine, aspect, directions=self._which, **values)
+        return Directions(self._engine, self._which, [*self._faults, fault])
+
+    def revert(self) -> None:
+        """Ends the faults of this chain of calls, and leaves all others in force."""
+        for fault in reversed(self._faults):
+            fault.revert()
+
+    def __enter__(self) -> "Directions":
         return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.revert()
 
 
 class Network:
@@ -90,72 +104,70 @@ class Network:
         return self._directions("all")
 
     def _directions(self, which: str, *machines: Named) -> Directions:
-        return Directions(self._engine, {"of": which, "machines": [name_of(name) for name in machines]})
+        names = [name_of(machine) for machine in machines]
+        return Directions(self._engine, {which: names[0] if len(names) == 1 else names or None})
 
     # Cuts
 
-    def cut(self, one: Named, other: Named) -> None:
-        self._cut("cut", one, other)
+    def cut(self, one: Named, other: Named) -> Fault:
+        return self._inject("cut", one=name_of(one), other=name_of(other))
 
-    def one_way(self, source: Named, target: Named) -> None:
+    def one_way(self, source: Named, target: Named) -> Fault:
         """Target does not hear source any more; source still hears target."""
-        self._cut("one_way", source, target)
+        return self._inject("one_way", **{"from": name_of(source), "to": name_of(target)})
 
-    def isolate(self, *machines: Named) -> None:
-        """Cuts machines off from all others, and from each other, on all their cards."""
-        for machine in machines:
-            self._cut("isolate", machine)
+    def isolate(self, *machines: Any) -> Fault:
+        """Cuts machines, or lists of them, off from all others and from each other, on all their interfaces."""
+        return self._inject("isolate", machines=names_of(machines))
 
-    def partition(self, *groups: Any) -> None:
+    def partition(self, *groups: Any) -> Fault:
         """Splits the network into groups: lists, or single machines. Unlisted machines form one more group."""
-        listed = [[group] if is_machine(group) else list(group) for group in groups]
-        if len(listed) == 1 and not all(map(is_machine, listed[0])):
-            listed = [[group] if is_machine(group) else list(group) for group in listed[0]]
-        named = [[name_of(machine) for machine in group] for group in listed]
-        self._ask("partition", groups=named)
+        listed = [list(group) if is_several(group) else [group] for group in groups]
+        if len(listed) == 1 and any(map(is_several, listed[0])):
+            listed = [[group] for group in listed[0]]
+        return self._inject("partition", groups=[names_of(group) for group in listed])
 
-    def halves(self) -> None:
-        self._cut("halves")
+    def halves(self) -> Fault:
+        return self._inject("halves")
 
-    def bridge(self, machine: Named) -> None:
+    def bridge(self, machine: Named) -> Fault:
         """Two halves that both see this one machine."""
-        self._cut("bridge", machine)
+        return self._inject("bridge", machine=name_of(machine))
 
-    def majorities_ring(self) -> None:
-        self._cut("majorities_ring")
+    def majorities_ring(self) -> Fault:
+        return self._inject("majorities_ring")
 
     def random_minority(self) -> List[str]:
-        return list(self._ask("random_minority"))
+        chosen = self._inject("random_minority").value
+        return list(chosen["network"]["fault"]["partition"]["groups"][0])
 
-    def heal(self, *machines: Named) -> None:
-        """Heals the link between two machines, all links of one, or without any all there are."""
-        how: Tuple[str, ...] = ("heal_all", "heal_one", "heal")
-        if len(machines) > 2:
-            raise ValueError("heal() takes no machine, one, or the two ends of a link")
-        self._cut(how[len(machines)], *machines)
+    def heal(self, *machines: Any) -> None:
+        """Heals the link between two machines, all links of one machine or of a list of machines, or else all links."""
+        names = names_of(machines)
+        if not any(map(is_several, machines)):
+            self._ask("heal", machines=names)
+            return
+        if not names:
+            raise ValueError("heal() got an empty list; heal() without arguments heals all links")
+        for name in names:
+            self._ask("heal", machines=[name])
 
     def heal_all(self) -> None:
-        self._cut("heal_all")
+        self.heal()
 
     @contextmanager
     def partitioned(self, *groups: Any) -> Iterator[None]:
-        """A partition that is healed at the end of the `with`."""
-        self.partition(*groups)
-        try:
+        """A partition that is reverted at the end of the `with`."""
+        with self.partition(*groups):
             yield
-        finally:
-            self.heal()
 
     def flap(self, one: Named, other: Named, up: Duration, down: Duration, total: Duration) -> None:
-        """Lets a link come and go; returns when that is over and the link whole."""
-        self._ask(
-            "flap",
-            one=name_of(one),
-            other=name_of(other),
-            up=seconds(up),
-            down=seconds(down),
-            total=seconds(total),
-        )
+        """Leaves a link up and then cuts it, repeatedly; returns after `total`."""
+        lasts = seconds(total)
+        if lasts is not None and lasts <= (seconds(up) or 0):
+            raise ValueError("flap() would never cut the link: total must be longer than up")
+        with self._inject("flap", one=name_of(one), other=name_of(other), up=seconds(up), down=seconds(down)):
+            time.sleep(FOREVER_SECONDS if lasts is None else lasts)
 
     # What is seen
 
@@ -170,8 +182,8 @@ class Network:
     def stop_capture(self, filename: str = "network.pcapng") -> None:
         self._ask("stop_capture", file=filename)
 
-    def _cut(self, how: str, *machines: Named) -> None:
-        self._ask("cut", how=how, machines=[name_of(machine) for machine in machines])
+    def _inject(self, kind: str, **values: Any) -> Fault:
+        return inject_into_network(self._engine, kind, **values)
 
     def _ask(self, verb: str, **arguments: Any) -> Any:
         return self._engine.ask("network", {verb: arguments or None})

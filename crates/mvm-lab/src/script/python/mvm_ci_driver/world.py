@@ -18,9 +18,10 @@ from mvm_ci_driver.errors import (
     SafetyViolation,
     not_there,
 )
+from mvm_ci_driver.faults import Fault, faults_of, inject, names_of
 from mvm_ci_driver.log import Logger
 from mvm_ci_driver.machine import Machine
-from mvm_ci_driver.network import Named, Network, Vlan, name_of
+from mvm_ci_driver.network import Network, Vlan
 from mvm_ci_driver.waiting import PollingConditions, retry
 from mvm_ci_driver.workload import Workload
 
@@ -65,6 +66,8 @@ class Driver:
             "start_all": self.start_all,
             "join_all": self.join_all,
             "power_loss": self.power_loss,
+            "inject": self.inject,
+            "faults": self.faults,
             "subtest": self.subtest,
             "retry": retry,
             "polling_condition": self.polling_condition,
@@ -121,10 +124,17 @@ class Driver:
         for machine in self.machines:
             machine.wait_for_shutdown()
 
-    def power_loss(self, *machines: Named, writes: str = "draw") -> None:
-        """Cuts the power of several machines at one instant; see `Machine.power_loss`."""
-        names = [name_of(machine) for machine in machines]
-        self._engine.ask("power_loss", {"machines": names, "writes": writes})
+    def power_loss(self, *machines: Any, writes: str = "draw") -> Fault:
+        """Cuts the power of machines, or lists of them, at one instant; see `Machine.power_loss`."""
+        return self.inject({"power_loss": {"machines": names_of(machines), "writes": writes}})
+
+    def inject(self, fault: Any) -> Fault:
+        """Injects a fault that is given as a value, as in events.jsonl: `inject({"hang": {"machine": "n1"}})`."""
+        return inject(self._engine, fault)
+
+    def faults(self) -> List[Fault]:
+        """The faults that are in force, oldest first."""
+        return faults_of(self._engine)
 
     def serial_stdout_on(self) -> None:
         self.logger.print_serial_logs(True)

@@ -6,14 +6,17 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
+use mvm_fault::Fault;
 use mvm_machine::{machine::Running, process::Brake};
 use tokio::{task::JoinHandle, time::sleep};
 
-use super::{Node, NodeError};
-use crate::lock::lock;
+use super::state::MachineSetting;
+use crate::{
+    event::Injected,
+    lock::lock,
+    node::{Node, NodeError},
+};
 
-/// With less a machine would stand still for seconds at a time, and its monitor would not answer.
-const LIMIT_MIN: f64 = 0.01;
 const NO_LIMIT: f64 = 1.0;
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// A machine that was idle may use at once what it gets in this time.
@@ -97,36 +100,34 @@ impl Node {
     ///
     /// For another share; if the machine is off.
     pub async fn cpu(&self, limit: f64) -> Result<(), NodeError> {
-        if !(LIMIT_MIN..=NO_LIMIT).contains(&limit) {
-            let why = format!("{limit} is out of range: it must be {LIMIT_MIN} to {NO_LIMIT}");
-            return Err(self.impossible("limit the processor", why));
-        }
-        self.share_processor((limit < NO_LIMIT).then_some(limit))
-            .await
+        let fault = |machine| Fault::CpuLimit { machine, limit };
+        self.inject(fault).await.map(drop)
     }
 
-    #[boxed]
-    pub(super) async fn share_processor(&self, share: Option<f64>) -> Result<(), NodeError> {
+    pub(super) async fn limit_cpu(&self, new: &Injected, limit: f64) -> Result<(), NodeError> {
         // One that has ended by itself is off from here on.
         if !self.is_on().await {
             return Err(self.off());
         }
+        let setting = MachineSetting::Cpu((limit < NO_LIMIT).then_some(limit));
+        self.set(new, setting, self.apply_cpu()).await
+    }
+
+    #[boxed]
+    pub(super) async fn apply_cpu(&self) -> Result<(), NodeError> {
         let machine = self.machine.lock().await;
         let running = machine.as_ref().ok_or_else(|| self.off())?;
-        if std::mem::replace(&mut lock(&self.faults).cpu, share) == share {
-            return Ok(());
+        let applied = lock(&self.faults).applied.cpu;
+        if applied != self.wanted().cpu {
+            self.keep_to_share(running);
         }
-        self.keep_to_share(running);
-        self.tell_fault(match share {
-            Some(share) => format!("has {share} of a processor"),
-            None => "has all of its processor again".to_owned(),
-        });
         Ok(())
     }
 
     /// Has a machine that runs get no more than its share, if it has one.
     pub(crate) fn keep_to_share(&self, running: &Running) {
-        let share = lock(&self.faults).cpu;
+        let share = self.wanted().cpu;
+        lock(&self.faults).applied.cpu = share;
         let limiter = share.map(|share| Limiter::start(running.brake().clone(), share));
         *lock(&self.limiter) = limiter;
     }

@@ -1,4 +1,4 @@
-//! Machines that lose their power, one or several at one instant.
+//! Machines that crash, or lose their power at one instant.
 //!
 //! First the disks fall silent, then QEMU is killed. It is never told to stop or to end before: both flush all disks.
 
@@ -9,12 +9,17 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use mvm_disk::{Cut, DiskId, PowerLoss, Server};
+use mvm_fault::{Fault, FaultId};
 use mvm_machine::machine::Running;
 use serde::Serialize;
 use tokio::sync::MutexGuard;
 
-use super::{Node, NodeError};
-use crate::event::{Event, MachineState, precise_ms};
+use super::state::MachineSetting;
+use crate::{
+    event::{Event, Injected, MachineState, precise_ms},
+    ledger,
+    node::{Node, NodeError},
+};
 
 /// A line of the run folder's record.
 #[derive(Serialize)]
@@ -43,7 +48,7 @@ impl Node {
     /// If the host cannot store what survives.
     #[boxed]
     pub async fn power_loss(&self) -> Result<(), NodeError> {
-        lose_power(vec![self], PowerLoss::default()).await
+        self.power_loss_with(PowerLoss::default()).await
     }
 
     /// [`Node::power_loss`], with a say in which writes survive.
@@ -53,16 +58,45 @@ impl Node {
     /// As [`Node::power_loss`].
     #[boxed]
     pub async fn power_loss_with(&self, writes: PowerLoss) -> Result<(), NodeError> {
-        lose_power(vec![self], writes).await
+        let fault = |machine| Fault::PowerLoss {
+            machines: vec![machine],
+            writes,
+        };
+        match self.inject(fault).await {
+            Ok(_) | Err(NodeError::Off { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Kills the machine at once; its memory is gone, its disks keep all that the guest wrote, flushed or not. No effect if
+    /// it is off. [`Node::power_loss`] takes writes without a flush, too.
+    #[boxed]
+    pub async fn crash(&self) {
+        // It fails only if the machine is off.
+        let _ = self.inject(|machine| Fault::Crash { machine }).await;
+    }
+
+    pub(super) async fn crash_by(&self, new: &Injected) -> Result<(), NodeError> {
+        let mut machine = self.machine.lock().await;
+        if !self.kill_machine(&mut machine).await {
+            return Err(self.off());
+        }
+        self.push(new, vec![MachineSetting::Down]);
+        self.entered_by(MachineState::Crashed, new.id);
+        Ok(())
     }
 }
 
-/// Has machines of one lab, each named once, lose their power at one instant. Those that are off stay as they are.
-pub(crate) async fn lose_power(mut nodes: Vec<&Node>, writes: PowerLoss) -> Result<(), NodeError> {
-    // In the order in which checkpoints take them, so that neither waits for the other.
-    nodes.sort_by(|one, other| one.name().cmp(other.name()));
+/// Cuts the power of machines at one instant. Those that are off stay as they are; it is an error if all are.
+///
+/// They must be sorted by name: checkpoints lock them in this order, so neither waits for the other.
+pub(super) async fn lose_power(
+    nodes: &[&Node],
+    id: FaultId,
+    writes: PowerLoss,
+) -> Result<(), NodeError> {
     let mut subjects = Vec::new();
-    for node in nodes {
+    for &node in nodes {
         if !node.is_on().await {
             continue;
         }
@@ -71,7 +105,10 @@ pub(crate) async fn lose_power(mut nodes: Vec<&Node>, writes: PowerLoss) -> Resu
             subjects.push(Subject { node, machine });
         }
     }
-    let cut = cut(&subjects, writes);
+    if subjects.is_empty() {
+        return Err(nodes[0].off());
+    }
+    let cut = cut(&subjects, id, writes);
     for subject in &subjects {
         if let Some(running) = &*subject.machine {
             running.kill();
@@ -90,7 +127,7 @@ pub(crate) async fn lose_power(mut nodes: Vec<&Node>, writes: PowerLoss) -> Resu
 }
 
 /// Cuts the disks off, and tells what that cost each machine.
-fn cut(subjects: &[Subject<'_>], writes: PowerLoss) -> Result<(), NodeError> {
+fn cut(subjects: &[Subject<'_>], id: FaultId, writes: PowerLoss) -> Result<(), NodeError> {
     let mut disks = Vec::new();
     for Subject { node, .. } in subjects {
         let own = node.private_disks().into_iter();
@@ -102,7 +139,7 @@ fn cut(subjects: &[Subject<'_>], writes: PowerLoss) -> Result<(), NodeError> {
     let cuts = match (server, disks.first()) {
         (Some(server), Some((node, _))) => {
             let cuts = server.cut(&ids, writes, node.next_choice());
-            cuts.map_err(|error| node.impossible("cut the power", error.to_string()))?
+            cuts.map_err(|error| node.impossible("cut the power of", error.to_string()))?
         }
         _ => Vec::new(),
     };
@@ -114,9 +151,15 @@ fn cut(subjects: &[Subject<'_>], writes: PowerLoss) -> Result<(), NodeError> {
             lost += cut.lost();
             unflushed += cut.writes.len();
         }
-        node.tell_fault(format!(
-            "lost its power, and {lost} of {unflushed} unflushed writes"
-        ));
+        // Each machine has the fault until its own start.
+        let machines = vec![node.name().to_owned()];
+        let fault = Fault::PowerLoss { machines, writes };
+        let words = format!(
+            "{}: {lost} of {unflushed} unflushed writes are lost",
+            fault.description()
+        );
+        node.push(&Injected { id, fault }, vec![MachineSetting::Down]);
+        node.record_fault(words, ledger::Subject::Lasting(id));
     }
     if let Some((node, _)) = cuts.first()
         && let Err(error) = keep(&cuts)

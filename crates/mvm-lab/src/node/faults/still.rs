@@ -4,10 +4,15 @@
 //! leases and timeouts that is the opposite.
 
 use async_recursion::async_recursion as boxed;
-use mvm_machine::process::Held;
+use mvm_fault::Fault;
+use mvm_machine::{machine::Running, process::Held};
 
-use super::{Node, NodeError};
-use crate::{event::MachineState, lock::lock};
+use super::state::MachineSetting;
+use crate::{
+    event::{Injected, MachineState},
+    lock::lock,
+    node::{Node, NodeError},
+};
 
 /// Whether a machine stands still.
 #[derive(Debug, Default)]
@@ -29,6 +34,12 @@ impl Node {
     /// If the machine is off, or hangs, or one of its disks stalls.
     #[boxed]
     pub async fn pause(&self) -> Result<(), NodeError> {
+        self.inject(|machine| Fault::Pause { machine })
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn pause_by(&self, new: &Injected) -> Result<(), NodeError> {
         // One that has ended by itself is off from here on.
         if !self.is_on().await {
             return Err(self.off());
@@ -40,7 +51,7 @@ impl Node {
         }
         if self.has_stalled_disk() {
             let why = "one of its disks stalls, which is flushed first; clear it".to_owned();
-            return Err(self.impossible("stop the processors", why));
+            return Err(self.impossible("pause", why));
         }
         let _calm = self.calm_disks();
         running
@@ -48,7 +59,8 @@ impl Node {
             .await
             .map_err(|source| self.monitor_error(source))?;
         *lock(&self.still) = Still::Paused;
-        self.entered(MachineState::Paused);
+        self.push(new, vec![MachineSetting::Still]);
+        self.entered_by(MachineState::Paused, new.id);
         Ok(())
     }
 
@@ -60,20 +72,26 @@ impl Node {
     /// If the machine is off, or paused.
     #[boxed]
     pub async fn hang(&self) -> Result<(), NodeError> {
+        self.inject(|machine| Fault::Hang { machine })
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn hang_by(&self, new: &Injected) -> Result<(), NodeError> {
         // One that has ended by itself is off from here on.
         if !self.is_on().await {
             return Err(self.off());
         }
         let machine = self.machine.lock().await;
         let running = machine.as_ref().ok_or_else(|| self.off())?;
-        if self.hangs() {
-            return Ok(());
+        if !self.hangs() {
+            self.check_awake()?;
+            // It fails only for one that is ending.
+            let held = running.brake().hold().map_err(|_| self.off())?;
+            *lock(&self.still) = Still::Hanging(held);
         }
-        self.check_awake()?;
-        // It fails only for one that is ending.
-        let held = running.brake().hold().map_err(|_| self.off())?;
-        *lock(&self.still) = Still::Hanging(held);
-        self.entered(MachineState::Hanging);
+        self.push(new, vec![MachineSetting::Still]);
+        self.entered_by(MachineState::Hanging, new.id);
         Ok(())
     }
 
@@ -90,6 +108,22 @@ impl Node {
         }
         let machine = self.machine.lock().await;
         let running = machine.as_ref().ok_or_else(|| self.off())?;
+        self.run_again(running).await?;
+        drop(machine);
+        self.apply_faults().await
+    }
+
+    /// Resumes the machine if no fault stops it any more.
+    pub(super) async fn apply_still(&self) -> Result<(), NodeError> {
+        let machine = self.machine.lock().await;
+        let running = machine.as_ref().ok_or_else(|| self.off())?;
+        match self.check_awake().is_err() && !self.wanted().still {
+            true => self.run_again(running).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn run_again(&self, running: &Running) -> Result<(), NodeError> {
         if !self.hangs() {
             running
                 .resume()
@@ -97,6 +131,9 @@ impl Node {
                 .map_err(|source| self.monitor_error(source))?;
         }
         self.run_on();
+        lock(&self.faults)
+            .ledger
+            .remove(|_, setting| *setting == MachineSetting::Still);
         self.entered(MachineState::AgentUp);
         Ok(())
     }
@@ -119,11 +156,11 @@ impl Node {
         }
     }
 
-    fn hangs(&self) -> bool {
+    pub(super) fn hangs(&self) -> bool {
         matches!(*lock(&self.still), Still::Hanging(_))
     }
 
-    fn hanging(&self) -> NodeError {
+    pub(super) fn hanging(&self) -> NodeError {
         NodeError::Hanging {
             machine: self.name().to_owned(),
         }

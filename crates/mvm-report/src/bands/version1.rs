@@ -1,6 +1,8 @@
-//! When faults were there, from the words of events: a change begins a band, and a later one ends it.
+//! Reads the faults of events of version 1, which have only sentences. Releases up to a8cd51e wrote these; they never change.
 //!
-//! A change that we do not know is a moment, not a band: nothing tells how long it lasted.
+//! A change begins a band, and a later one ends it. An unknown change is a moment.
+
+use super::{Band, Kind};
 
 /// Words that begin a fault of the network by which frames do not arrive, until links are healed.
 const CUTS: [&str; 2] = ["cut", "isolate"];
@@ -20,29 +22,6 @@ const IMPAIRMENTS: [&str; 9] = [
 ];
 /// Words that begin a fault of a disk. It may have all of them at once.
 const DISK_FAULTS: [&str; 6] = ["fails", "takes", "gives", "lies", "flips", "is full"];
-
-/// A fault and when it was there, in milliseconds on the run's clock.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Band {
-    pub(crate) name: String,
-    pub(crate) kind: Kind,
-    pub(crate) from_ms: f64,
-    /// Nothing if it lasted until the end of the run.
-    pub(crate) to_ms: Option<f64>,
-}
-
-/// What is disturbed; each has a colour of its own.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Kind {
-    /// Links are cut.
-    Cut,
-    /// Links are bad.
-    Impaired,
-    /// A machine stands still or is down.
-    Machine,
-    /// Its clock, processor, memory, disk or a program of it is disturbed.
-    Inside,
-}
 
 /// The bands so far.
 #[derive(Debug, Default)]
@@ -101,13 +80,12 @@ impl Bands {
         if let Some((disk, change)) = of_disk.and_then(|rest| rest.split_once(' ')) {
             return self.disk(at_ms, &format!("{machine}: the disk {disk} "), change);
         }
-        let about = ["clock", "processor", "memory"];
-        let Some(about) = about.into_iter().find(|about| change.contains(about)) else {
+        let Some(about) = subject_of_fault(change) else {
             return self.moment(at_ms, Kind::Inside, name);
         };
         let prefix = format!("{machine}: ");
         self.finish(at_ms, Kind::Inside, |name| {
-            name.starts_with(&prefix) && name.contains(about)
+            name.strip_prefix(&prefix).and_then(subject_of_fault) == Some(about)
         });
         let is_over = ["again", "as it was before"]
             .iter()
@@ -196,6 +174,18 @@ impl Bands {
             _ => self.moment(at_ms, Kind::Impaired, change.to_owned()),
         }
     }
+}
+
+/// Returns the part of a machine that a lasting fault concerns. Names of services and processes do not count.
+fn subject_of_fault(change: &str) -> Option<&'static str> {
+    let is_lasting = change.starts_with("the clock ") || change.starts_with("has ");
+    let mut parts = ["clock", "processor", "memory"].into_iter();
+    parts.find(|part| is_lasting && change.contains(part))
+}
+
+/// Returns the seed that a note gives.
+pub(crate) fn seed(note: &str) -> Option<&str> {
+    note.strip_prefix("seed ")?.split(';').next()
 }
 
 /// Whether `heal WHAT` ends this cut.
@@ -395,7 +385,7 @@ mod tests {
         bands.fault(1.0, "n1", "the clock jumps by +3 s");
         bands.fault(2.0, "n2", "the clock is right again");
         bands.fault(3.0, "n1", "the clock is right again");
-        bands.fault(4.0, "n1", "processes called etcd killed: 1");
+        bands.fault(4.0, "n1", "processes called clock killed: 1");
         bands.network(4.5, "pull the cable of n1's eth1");
         bands.machine_state(5.0, "n1", "crashed");
         bands.machine_state(6.0, "n1", "booting");

@@ -1,0 +1,59 @@
+//! `mvm-agent fault`: carries out one order of [`crate::fault`] in the guest.
+
+mod damage;
+mod file_systems;
+mod fill;
+mod process;
+mod select;
+mod signal;
+
+use std::io::{self, Write};
+
+pub(super) use self::fill::remove_ballast;
+use super::work::failure;
+use crate::fault::{Answer, Order, Selector, Signal};
+use crate::protocol::Failure;
+
+/// Carries out an order, given as JSON, and writes its result to `output`.
+///
+/// # Errors
+///
+/// If the order is malformed or the output is closed. An order that fails is reported in the output.
+pub fn fault(order: &str, output: &mut impl Write) -> io::Result<()> {
+    let result = carry_out(serde_json::from_str(order)?).map_err(|error| error.to_string());
+    serde_json::to_writer(&mut *output, &result)?;
+    output.flush()
+}
+
+fn carry_out(order: Order) -> io::Result<Answer> {
+    let mut answer = Answer::default();
+    match order {
+        Order::Signal(selector, signal) => {
+            answer.processes = signal::selected(&selector, signal)?;
+            if answer.processes.is_empty() {
+                return Err(select::none_found(&selector, &process::list()?));
+            }
+        }
+        Order::SignalEach(processes, signal) => answer.processes = signal::each(&processes, signal),
+        Order::Fill(file_systems) => answer.types = fill::fill(&file_systems)?,
+        Order::Empty(file_systems) => fill::empty(&file_systems)?,
+        Order::Damage { path, damage, seed } => answer.files = damage::damage(&path, damage, seed)?,
+    }
+    Ok(answer)
+}
+
+/// Kills the processes of this name for [`Request::Kill`](crate::protocol::Request::Kill), and returns their number.
+pub(super) fn kill(name: &str) -> Result<u32, Failure> {
+    let selector = Selector {
+        name: name.to_owned(),
+        ..Selector::default()
+    };
+    let killed = signal::selected(&selector, Signal::Kill);
+    let killed = killed.map_err(|error| failure("list the processes", &error))?;
+    Ok(u32::try_from(killed.len()).unwrap_or(u32::MAX))
+}
+
+/// Adds the object of an operation to its error.
+fn about(object: impl std::fmt::Display, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{object}: {error}"))
+}

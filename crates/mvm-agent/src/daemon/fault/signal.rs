@@ -1,0 +1,74 @@
+//! Sends signals to processes, and waits for their effect.
+
+use std::io;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::process::{self as system, Pid, kill_process};
+
+use super::process::{self, Status};
+use super::select::select;
+use crate::fault::{ProcessId, Selector, Signal};
+
+/// A signal takes effect within milliseconds, unless its process waits for a disk.
+const EFFECT_ALLOWED: Duration = Duration::from_secs(2);
+const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+/// Bounds the search if another process starts selected ones all the time.
+const ROUNDS_MAX: usize = 8;
+
+/// Sends a signal to the selected processes, and returns them.
+pub(super) fn selected(selector: &Selector, signal: Signal) -> io::Result<Vec<ProcessId>> {
+    let stops = matches!(signal, Signal::Kill | Signal::Stop);
+    let mut found = Vec::new();
+    // Processes are stopped until no new one appears, so that a child that was just forked does not escape. Those that are
+    // to be killed then have no time to react to each other's end.
+    for _ in 0..ROUNDS_MAX {
+        let all = process::list()?;
+        let selected = select(selector, &all).into_iter();
+        let selected = selected.map(|process| process.status.id);
+        let new: Vec<ProcessId> = selected.filter(|id| !found.contains(id)).collect();
+        found.extend(&new);
+        if new.is_empty() || !stops {
+            break;
+        }
+        send(&new, Signal::Stop);
+    }
+    Ok(each(&found, signal))
+}
+
+/// Sends a signal to those of the processes that still exist, and returns them.
+pub(super) fn each(processes: &[ProcessId], signal: Signal) -> Vec<ProcessId> {
+    let reached = send(processes, signal);
+    let is_pending = |id: &ProcessId| match (signal, state(*id)) {
+        (Signal::Kill, Some(_)) => true,
+        (Signal::Stop, Some(state)) => !matches!(state, 'T' | 't'),
+        (Signal::Continue | Signal::None, _) | (_, None) => false,
+    };
+    let deadline = Instant::now() + EFFECT_ALLOWED;
+    while reached.iter().any(is_pending) && Instant::now() < deadline {
+        sleep(LOOK_INTERVAL);
+    }
+    reached
+}
+
+fn send(processes: &[ProcessId], signal: Signal) -> Vec<ProcessId> {
+    let existing = processes.iter().filter(|id| state(**id).is_some());
+    let existing: Vec<ProcessId> = existing.copied().collect();
+    let signal = match signal {
+        Signal::Kill => system::Signal::KILL,
+        Signal::Stop => system::Signal::STOP,
+        Signal::Continue => system::Signal::CONT,
+        Signal::None => return existing,
+    };
+    for pid in existing.iter().filter_map(|id| Pid::from_raw(id.pid)) {
+        // It fails only for a process that has just ended.
+        let _ = kill_process(pid, signal);
+    }
+    existing
+}
+
+/// Returns the state of a process; `None` if it has ended.
+fn state(id: ProcessId) -> Option<char> {
+    let status = Status::of(id.pid).filter(|status| status.id == id)?;
+    (!matches!(status.state, 'Z' | 'X')).then_some(status.state)
+}

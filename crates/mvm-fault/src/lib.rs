@@ -1,0 +1,21 @@
+//! The faults that mvm-ci injects, as values: their targets, valid ranges, JSON form and wording.
+//!
+//! Scripts, Rust tests, workloads, events and reports all use [`Fault`]. This crate does no I/O; `mvm-lab` injects faults.
+
+#![forbid(unsafe_code)]
+
+mod fault;
+mod kind;
+mod network;
+mod range;
+mod seconds;
+#[cfg(test)]
+mod tests;
+mod words;
+
+pub use self::{
+    fault::{Fault, FaultId, PowerLoss},
+    kind::{FaultKind, UnknownFaultKind},
+    network::{Directions, JitterShape, NetworkFault},
+    range::{FLAP_PHASE_MIN, InvalidFault, MTU_BYTES},
+};

@@ -1,0 +1,50 @@
+//! The cable of `eth1`. Unlike a cut in the switch, the guest sees that it is unplugged.
+
+use super::state::MachineSetting;
+use crate::{
+    event::Injected,
+    lock::lock,
+    node::{Node, NodeError},
+};
+
+/// QEMU's name for `eth1`.
+const FIRST_INTERFACE: &str = "net0";
+const CHANGE: &str = "change the cable of";
+
+impl Node {
+    pub(super) async fn unplug(&self, new: &Injected) -> Result<(), NodeError> {
+        if self.member.cards.is_empty() {
+            return Err(self.impossible(CHANGE, "it has no interface eth1".to_owned()));
+        }
+        self.agent()?;
+        if self.hangs() {
+            return Err(self.hanging());
+        }
+        let unplugged = MachineSetting::Unplugged;
+        self.set(new, unplugged, self.apply_cable()).await
+    }
+
+    /// Ends every fault that unplugs the cable.
+    pub(crate) async fn plug_cable_in(&self) -> Result<(), NodeError> {
+        let words = "eth1 is plugged in".to_owned();
+        self.end_faults(words, |_, setting| *setting == MachineSetting::Unplugged)
+            .await
+    }
+
+    pub(super) async fn apply_cable(&self) -> Result<(), NodeError> {
+        let _turn = self.fault_turn.lock().await;
+        let unplugged = self.wanted().unplugged;
+        // The monitor of a machine that hangs does not respond.
+        if unplugged == lock(&self.faults).applied.unplugged || self.hangs() {
+            return Ok(());
+        }
+        let link = if unplugged { "off" } else { "on" };
+        let command = format!("set_link {FIRST_INTERFACE} {link}");
+        let complaint = self.monitor_command(&command).await?;
+        if !complaint.trim().is_empty() {
+            return Err(self.impossible(CHANGE, complaint.trim().to_owned()));
+        }
+        lock(&self.faults).applied.unplugged = unplugged;
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The times when faults were in force. A band is a pair of events: one has the fault and its id, and a later one ends that id.
+
+pub(crate) mod version1;
+
+use std::collections::HashMap;
+
+use mvm_fault::{Fault, FaultId, FaultKind};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// A fault and when it was in force, in milliseconds on the run's clock.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Band {
+    pub(crate) name: String,
+    pub(crate) kind: Kind,
+    pub(crate) from_ms: f64,
+    /// `None` if it lasted until the end of the run.
+    pub(crate) to_ms: Option<f64>,
+}
+
+/// What a fault disturbs; each has a colour of its own.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Kind {
+    /// Links are cut.
+    Cut,
+    /// Links are impaired.
+    Impaired,
+    /// A machine is paused or down.
+    Machine,
+    /// A machine's clock, processor, memory, disk or processes.
+    Inside,
+}
+
+impl Kind {
+    fn of(fault: &Fault) -> Kind {
+        match fault.kind() {
+            Some(FaultKind::Partition) => Kind::Cut,
+            Some(FaultKind::Pause | FaultKind::Crash | FaultKind::Power) => Kind::Machine,
+            None if fault.machines().is_empty() => Kind::Impaired,
+            Some(FaultKind::Clock) | None => Kind::Inside,
+        }
+    }
+}
+
+/// The fields of an event that concern faults.
+pub(crate) struct Change<'a> {
+    pub(crate) at_ms: f64,
+    /// A power loss has one id, and ends on each machine by itself.
+    pub(crate) machine: Option<&'a str>,
+    pub(crate) id: Option<FaultId>,
+    pub(crate) fault: &'a Value,
+    pub(crate) ends: &'a [FaultId],
+    /// The name of a fault that only a later release knows.
+    pub(crate) words: &'a str,
+}
+
+/// The bands so far.
+#[derive(Debug, Default)]
+pub(crate) struct Bands {
+    all: Vec<Band>,
+    /// The places of the bands that have not ended.
+    open: HashMap<(FaultId, Option<String>), usize>,
+}
+
+impl Bands {
+    pub(crate) fn take(&mut self, change: &Change<'_>) {
+        let key = |id: FaultId| (id, change.machine.map(str::to_owned));
+        let mut is_instant = false;
+        for id in change.ends {
+            match self.open.remove(&key(*id)) {
+                Some(place) => {
+                    let band = &mut self.all[place];
+                    band.to_ms = Some(change.at_ms.max(band.from_ms));
+                }
+                None => is_instant |= change.id == Some(*id),
+            }
+        }
+        let Some(id) = change.id else {
+            return;
+        };
+        let (name, kind) = match (Fault::deserialize(change.fault), change.machine) {
+            (Ok(fault), _) => (fault.to_string(), Kind::of(&fault)),
+            (Err(_), Some(machine)) => (format!("{machine}: {}", change.words), Kind::Inside),
+            (Err(_), None) => (change.words.to_owned(), Kind::Impaired),
+        };
+        if !is_instant {
+            self.open.insert(key(id), self.all.len());
+        }
+        self.all.push(Band {
+            name,
+            kind,
+            from_ms: change.at_ms,
+            to_ms: is_instant.then_some(change.at_ms),
+        });
+    }
+
+    /// Returns the bands in the order in which they began.
+    pub(crate) fn end(mut self) -> Vec<Band> {
+        self.all
+            .sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));
+        self.all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use crate::events::Story;
+
+    #[test]
+    fn bands_are_pairs_of_events_whatever_their_sentences_say() {
+        let story = Story::read(
+            r#"{"at_ms":0,"event":"run_started","version":2,"seed":18446744073709551615}
+{"at_ms":0,"event":"note","text":"seed 1; not this one"}
+{"at_ms":1,"event":"fault","machine":"n1","change":"heal all","id":1,"fault":{"memory_pressure":{"machine":"n1","mib":32}}}
+{"at_ms":2,"event":"fault","machine":"n1","change":"has all of its memory again","id":2,"ends":[2],"fault":{"restart_service":{"machine":"n1","service":"memory-cache"}}}
+{"at_ms":3,"event":"network","change":"","effect_ms":2.5,"id":3,"fault":{"network":{"fault":{"isolate":{"machines":["n2"]}}}}}
+{"at_ms":4,"event":"fault","machine":"n1","change":"","id":4,"fault":{"power_loss":{"machines":["n1"]}}}
+{"at_ms":4,"event":"fault","machine":"n2","change":"","id":4,"fault":{"power_loss":{"machines":["n2"]}}}
+{"at_ms":5,"event":"machine","machine":"n1","state":"crashed","ends":[1]}
+{"at_ms":6,"event":"machine","machine":"n2","state":"agent_up","ends":[4]}
+{"at_ms":7,"event":"network","change":"cut n1 - n2","effect_ms":7,"ends":[3,99]}
+{"at_ms":8,"event":"fault","machine":"n2","change":"flood","id":5,"fault":{"from_a_later_release":{}}}"#,
+        );
+        assert_eq!(story.seed.as_deref(), Some("18446744073709551615"));
+        let bands = story.bands.iter().map(|band| {
+            let (kind, from, to) = (band.kind, band.from_ms, band.to_ms);
+            format!("{from} {to:?} {kind:?} {}\n", band.name)
+        });
+        expect![[r"
+            1 Some(5.0) Inside n1: memory pressure of 32 MiB
+            2 Some(2.0) Inside n1: restart service memory-cache
+            2.5 Some(7.0) Cut isolate n2
+            4 None Machine n1: power loss
+            4 Some(6.0) Machine n2: power loss
+            8 None Inside n2: flood
+        "]]
+        .assert_eq(&bands.collect::<String>());
+    }
+}
