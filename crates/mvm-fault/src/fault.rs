@@ -64,6 +64,8 @@ pub enum Fault {
     MemoryPressure { machine: String, mib: u32 },
     /// Sends `SIGKILL` to processes. `process` is a name, an absolute path, a service or a unit.
     Kill { machine: String, process: String },
+    /// Sends `SIGSTOP` to processes, which are selected as for `Kill`. Reverting sends `SIGCONT`.
+    StopProcess { machine: String, process: String },
     /// Restarts a service of the topology, or a unit of systemd.
     RestartService { machine: String, service: String },
     /// Fails reads, writes and flushes, each with its probability. With `bytes` (start and end), only reads and writes
@@ -125,6 +127,7 @@ impl Fault {
             | Fault::CpuLimit { machine, .. }
             | Fault::MemoryPressure { machine, .. }
             | Fault::Kill { machine, .. }
+            | Fault::StopProcess { machine, .. }
             | Fault::RestartService { machine, .. }
             | Fault::DiskErrors { machine, .. }
             | Fault::DiskSlow { machine, .. }
@@ -150,6 +153,7 @@ impl Fault {
             Fault::CpuLimit { .. }
             | Fault::MemoryPressure { .. }
             | Fault::Kill { .. }
+            | Fault::StopProcess { .. }
             | Fault::RestartService { .. }
             | Fault::DiskErrors { .. }
             | Fault::DiskSlow { .. }
@@ -177,7 +181,9 @@ impl Fault {
                 range::jump(*seconds)
             }
             Fault::CpuLimit { limit, .. } => range::number("limit", *limit, "", range::CPU_LIMIT),
-            Fault::Kill { process, .. } => range::not_empty("process", process.as_bytes()),
+            Fault::Kill { process, .. } | Fault::StopProcess { process, .. } => {
+                range::not_empty("process", process.as_bytes())
+            }
             Fault::RestartService { service, .. } => {
                 range::not_empty("service", service.as_bytes())
             }
@@ -248,6 +254,7 @@ fn describe(fault: &Fault, out: &mut Formatter<'_>) -> fmt::Result {
         Fault::CpuLimit { limit, .. } => write!(out, "CPU limit of {}", percent(*limit)),
         Fault::MemoryPressure { mib, .. } => write!(out, "memory pressure of {mib} MiB"),
         Fault::Kill { process, .. } => write!(out, "kill {process}"),
+        Fault::StopProcess { process, .. } => write!(out, "stop {process}"),
         Fault::RestartService { service, .. } => write!(out, "restart service {service}"),
         Fault::DiskErrors {
             disk,

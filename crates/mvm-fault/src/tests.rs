@@ -45,6 +45,7 @@ fn samples() -> Vec<Value> {
         json!({"cpu_limit": {"machine": "a", "limit": 0.1}}),
         json!({"memory_pressure": {"machine": "a", "mib": 64}}),
         json!({"kill": {"machine": "a", "process": "etcd"}}),
+        json!({"stop_process": {"machine": "a", "process": "etcd"}}),
         json!({"restart_service": {"machine": "a", "service": "etcd"}}),
         json!({"disk_errors": {"machine": "a", "disk": "vdb", "read": 0.0, "write": 0.01, "flush": 1.0, "bytes": [0, 4096]}}),
         json!({"disk_slow": {"machine": "a", "disk": "vdb", "latency": 0.05, "jitter": 0.01}}),

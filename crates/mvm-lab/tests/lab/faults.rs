@@ -202,6 +202,12 @@ async fn a_busy_machine_gets_its_share(node: &Node) -> Outcome {
 }
 
 async fn a_killed_service_can_be_restarted(node: &Node) -> Outcome {
+    let state = "cut -d ' ' -f 3 /proc/$(pgrep -f '^sh -c while')/stat";
+    ensure!(node.stop_process("busy").await? == 1, "more were stopped");
+    node.succeed(&format!("{state} | grep T")).await?;
+    node.continue_process("busy").await?;
+    node.succeed(&format!("{state} | grep R")).await?;
+    expect_impossible(node.continue_process("busy").await)?;
     let killed = node.kill("sh").await?;
     ensure!(killed == 1, "{killed} were killed");
     let ended = || async {

@@ -214,6 +214,14 @@ fn reverting_a_fault_leaves_the_others() {
     assert_eq!(listed.next().unwrap().unwrap().len(), bands.len());
 }
 
+#[test]
+fn processes_stop_and_files_are_damaged() {
+    let told = run(ScriptTest::load(&folder().join("processes_and_files.toml")).unwrap());
+    let report = &told.report;
+    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert!(bands(&report.folder).iter().all(|band| band.to.is_some()));
+}
+
 /// Machines as tests of ceph, unbound and patroni have them.
 #[test]
 fn machines_are_who_nixos_tests_say() {

@@ -73,6 +73,7 @@ pub(crate) async fn inject(nodes: &[&Node], fault: Fault) -> Result<Hit, NodeErr
             node.set_in_guest(new, memory, node.apply_memory()).await?;
         }
         Fault::Kill { process, .. } => answer = node.kill_processes(new, process).await?,
+        Fault::StopProcess { process, .. } => answer = node.stop_processes(new, process).await?,
         Fault::RestartService { service, .. } => node.restart(new, service).await?,
         Fault::DiskErrors {
             disk,
@@ -177,6 +178,7 @@ impl Node {
         if self.check_awake().is_ok() {
             applied = applied.and(self.apply_clock().await);
             applied = applied.and(self.apply_memory().await);
+            applied = applied.and(self.apply_stops().await);
             applied = applied.and(self.apply_fills().await);
         }
         match applied {

@@ -1,14 +1,18 @@
 //! Faults of a guest's processes and services.
 
-use async_recursion::async_recursion as boxed;
-use mvm_agent::fault::{Answer, Order, Selector, Signal};
-use mvm_fault::Fault;
-use mvm_text::counted;
+use std::collections::BTreeSet;
 
+use async_recursion::async_recursion as boxed;
+use mvm_agent::fault::{Answer, Order, ProcessId, Selector, Signal};
+use mvm_fault::Fault;
+use mvm_text::{counted, listed, quoted};
+
+use super::state::MachineSetting;
 use crate::{
     event::Injected,
     journal::JOURNAL,
     ledger::Subject,
+    lock::lock,
     node::{Node, NodeError},
     run_folder::shell_line,
 };
@@ -29,6 +33,50 @@ impl Node {
         Ok(count(&hit.await?.answer))
     }
 
+    /// Sends `SIGSTOP` to processes, which are selected as for [`Node::kill`], and returns their number. The kernel still
+    /// accepts their connections and data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Node::kill`].
+    #[boxed]
+    pub async fn stop_process(&self, name: &str) -> Result<u32, NodeError> {
+        let process = name.to_owned();
+        let hit = self.inject(|machine| Fault::StopProcess { machine, process });
+        Ok(count(&hit.await?.answer))
+    }
+
+    /// Ends every stop that was injected with this name. If the machine is paused or hanging, the processes continue when
+    /// it runs again.
+    ///
+    /// # Errors
+    ///
+    /// If no stop with this name is in force, with a list of those that are; if the machine does not respond.
+    #[boxed]
+    pub async fn continue_process(&self, name: &str) -> Result<(), NodeError> {
+        let (mut ids, mut others) = (Vec::new(), BTreeSet::new());
+        {
+            let ledger = &lock(&self.faults).ledger;
+            for (id, _) in ledger.settings() {
+                match ledger.fault(*id) {
+                    Some(Fault::StopProcess { process, .. }) if process == name => ids.push(*id),
+                    Some(Fault::StopProcess { process, .. }) => _ = others.insert(process.clone()),
+                    _ => {}
+                }
+            }
+        }
+        if ids.is_empty() {
+            let why = format!(
+                "{} is not stopped; stopped are: {}",
+                quoted(name),
+                listed(others)
+            );
+            return Err(self.impossible("continue processes on", why));
+        }
+        let words = format!("continue {name}");
+        self.end_faults(words, |id, _| ids.contains(&id)).await
+    }
+
     /// Restarts a service of the topology, or a unit of the machine's systemd.
     ///
     /// # Errors
@@ -47,8 +95,51 @@ impl Node {
         name: &str,
     ) -> Result<Answer, NodeError> {
         let killed = self.signal("kill processes on", name, Signal::Kill).await?;
+        self.forget_stops(|process| killed.processes.contains(process));
         self.record_fault(with_count(new, &killed), Subject::Instant(new));
         Ok(killed)
+    }
+
+    pub(super) async fn stop_processes(
+        &self,
+        new: &Injected,
+        name: &str,
+    ) -> Result<Answer, NodeError> {
+        let _turn = self.fault_turn.lock().await;
+        let stopped = self.signal("stop processes on", name, Signal::Stop).await?;
+        let processes = stopped.processes.iter().copied();
+        lock(&self.faults).applied.stopped.extend(processes.clone());
+        self.push(new, processes.map(MachineSetting::Stopped).collect());
+        self.record_fault(with_count(new, &stopped), Subject::Lasting(new.id));
+        Ok(stopped)
+    }
+
+    /// Continues the processes that no fault stops any more.
+    pub(super) async fn apply_stops(&self) -> Result<(), NodeError> {
+        let _turn = self.fault_turn.lock().await;
+        let wanted = self.wanted().stopped;
+        let free = Vec::from_iter(
+            lock(&self.faults)
+                .applied
+                .stopped
+                .difference(&wanted)
+                .copied(),
+        );
+        if !free.is_empty() {
+            let order = Order::SignalEach(free, Signal::Continue);
+            self.order("continue processes on", &order).await?;
+            lock(&self.faults).applied.stopped = wanted;
+        }
+        Ok(())
+    }
+
+    /// Ends the stops of processes that have ended.
+    fn forget_stops(&self, has_ended: impl Fn(&ProcessId) -> bool) {
+        let mut faults = lock(&self.faults);
+        faults.applied.stopped.retain(|process| !has_ended(process));
+        faults.ledger.remove(
+            |_, setting| matches!(setting, MachineSetting::Stopped(process) if has_ended(process)),
+        );
     }
 
     pub(super) async fn restart(&self, new: &Injected, name: &str) -> Result<(), NodeError> {
@@ -57,6 +148,12 @@ impl Node {
         let output = self.systemctl(&arguments, None).await?;
         if !output.success() {
             return Err(self.command_error(&format!("systemctl {arguments}"), &output));
+        }
+        let stopped = Vec::from_iter(self.wanted().stopped);
+        if !stopped.is_empty() {
+            let order = Order::SignalEach(stopped.clone(), Signal::None);
+            let left = self.order("list the processes of", &order).await?.processes;
+            self.forget_stops(|process| stopped.contains(process) && !left.contains(process));
         }
         self.record_fault(new.fault.description().to_string(), Subject::Instant(new));
         Ok(())

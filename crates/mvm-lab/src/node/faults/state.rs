@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_agent::client::Strobe;
+use mvm_agent::{client::Strobe, fault::ProcessId};
 use mvm_disk::{IoErrors, Likelihood};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,7 @@ pub(crate) enum MachineSetting {
         since_us: i64,
     },
     Strobe(Strobe),
+    Stopped(ProcessId),
     /// The disk has QEMU's name for it.
     Disk(String, DiskSetting),
 }
@@ -57,6 +58,9 @@ impl Setting for MachineSetting {
             MachineSetting::JumpUs(_) => "jump",
             MachineSetting::Drift { .. } => "drift",
             MachineSetting::Strobe(_) => "strobe",
+            MachineSetting::Stopped(ProcessId { pid, started }) => {
+                return ("stopped", format!("{pid} {started}"));
+            }
             MachineSetting::Disk(disk, setting) => {
                 let aspect = match setting {
                     DiskSetting::Errors(_) => "errors",
@@ -85,7 +89,8 @@ impl Setting for MachineSetting {
             MachineSetting::Down
             | MachineSetting::Still
             | MachineSetting::Unplugged
-            | MachineSetting::JumpUs(_) => true,
+            | MachineSetting::JumpUs(_)
+            | MachineSetting::Stopped(_) => true,
             MachineSetting::Disk(_, setting) => matches!(
                 setting,
                 DiskSetting::Stall | DiskSetting::Lie | DiskSetting::Full
@@ -102,9 +107,10 @@ impl MachineSetting {
     /// Whether the setting ends when the machine crashes or shuts down.
     pub(super) fn ends_with_machine(&self) -> bool {
         match self {
-            MachineSetting::Still | MachineSetting::Unplugged | MachineSetting::MemoryMib(_) => {
-                true
-            }
+            MachineSetting::Still
+            | MachineSetting::Unplugged
+            | MachineSetting::Stopped(_)
+            | MachineSetting::MemoryMib(_) => true,
             MachineSetting::Down
             | MachineSetting::Cpu(_)
             | MachineSetting::JumpUs(_)
@@ -124,6 +130,7 @@ pub(super) struct Wanted {
     pub(super) cpu: Option<f64>,
     pub(super) memory_mib: u32,
     pub(super) clock: Skew,
+    pub(super) stopped: BTreeSet<ProcessId>,
     pub(super) disks: BTreeMap<String, WantedDisk>,
 }
 
@@ -151,6 +158,9 @@ impl Wanted {
             }
             MachineSetting::Strobe(strobe) => {
                 self.clock.strobe = Some(*strobe).filter(|strobe| strobe.jump_us != 0);
+            }
+            MachineSetting::Stopped(process) => {
+                self.stopped.insert(*process);
             }
             MachineSetting::Disk(disk, setting) => {
                 let disk = self.disks.entry(disk.clone()).or_default();
@@ -212,6 +222,7 @@ pub(super) struct Applied {
     /// `None` if it is not known, so that the clock has to be set.
     pub(super) clock: Option<Skew>,
     pub(super) timekeepers_stopped: bool,
+    pub(super) stopped: BTreeSet<ProcessId>,
     /// The disks that may have ballast files. Only this outlasts the running machine.
     pub(super) ballast: BTreeMap<String, Ballast>,
 }

@@ -11,7 +11,7 @@ from typing import Any, Callable, ContextManager, Dict, List, Optional, Tuple, U
 from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import RequestedAssertionFailed, not_there
-from mvm_ci_driver.faults import Clock, Disk, Fault, inject
+from mvm_ci_driver.faults import Clock, Disk, Fault, faults_of, inject
 from mvm_ci_driver.log import Logger
 
 # Statuses that no command has, for those that were not asked for.
@@ -244,6 +244,20 @@ class Machine:
     def kill(self, name: str) -> int:
         """Sends SIGKILL to the processes of a name, path, service or unit, and returns their number. Finding none is an error."""
         return self._inject("kill", process=name).processes
+
+    def stop_process(self, name: str) -> Fault:
+        """Sends SIGSTOP to processes, selected as for `kill`. The kernel still accepts their connections and data."""
+        return self._inject("stop_process", process=name)
+
+    def continue_process(self, name: str) -> None:
+        """Reverts every `stop_process` with this name, which sends SIGCONT."""
+        stops = [fault for fault in faults_of(self._engine) if fault.value.get("stop_process", {}).get("machine") == self.name]
+        names = [fault.value["stop_process"]["process"] for fault in stops]
+        if name not in names:
+            raise ValueError(f'"{name}" is not stopped on {self.name}; stopped are: {", ".join(sorted(set(names))) or "none"}')
+        for fault, stopped in zip(stops, names):
+            if stopped == name:
+                fault.revert()
 
     def restart_service(self, name: str) -> None:
         """Restarts a service: the topology's, or systemd's."""
