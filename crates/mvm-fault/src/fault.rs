@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_text::duration::show;
+use mvm_text::{counted, duration::show};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -105,6 +105,23 @@ pub enum Fault {
     },
     /// Fills the file systems on the disk.
     DiskFull { machine: String, disk: String },
+    /// Flips `bits` different bits in each file that matches `path`. They lie within `bytes` (start and end), or else
+    /// anywhere up to the file's last byte that is not zero.
+    CorruptFiles {
+        machine: String,
+        path: String,
+        bits: u32,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bytes: Option<(u64, u64)>,
+    },
+    /// Shortens each file that matches `path` `by` so many bytes, or else at a random place before its last byte that is
+    /// not zero.
+    TruncateFiles {
+        machine: String,
+        path: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        by: Option<u64>,
+    },
     /// Stands in for `#[non_exhaustive]`, with which the compiler could not check that the lab handles every variant.
     #[doc(hidden)]
     #[serde(skip)]
@@ -134,7 +151,9 @@ impl Fault {
             | Fault::DiskStall { machine, .. }
             | Fault::DiskLie { machine, .. }
             | Fault::DiskFlipBits { machine, .. }
-            | Fault::DiskFull { machine, .. } => slice::from_ref(machine),
+            | Fault::DiskFull { machine, .. }
+            | Fault::CorruptFiles { machine, .. }
+            | Fault::TruncateFiles { machine, .. } => slice::from_ref(machine),
             Fault::NonExhaustive(never) => match *never {},
         }
     }
@@ -160,7 +179,9 @@ impl Fault {
             | Fault::DiskStall { .. }
             | Fault::DiskLie { .. }
             | Fault::DiskFlipBits { .. }
-            | Fault::DiskFull { .. } => None,
+            | Fault::DiskFull { .. }
+            | Fault::CorruptFiles { .. }
+            | Fault::TruncateFiles { .. } => None,
             Fault::NonExhaustive(never) => match *never {},
         }
     }
@@ -204,6 +225,17 @@ impl Fault {
                 range::duration("jitter", *jitter, range::DELAY)
             }
             Fault::DiskFlipBits { probability, .. } => range::probabilities([*probability]),
+            Fault::CorruptFiles {
+                path, bits, bytes, ..
+            } => {
+                range::not_empty("path", path.as_bytes())?;
+                range::number("number of bits", f64::from(*bits), "", 1.0..=1e6)?;
+                range::bytes(*bytes)
+            }
+            Fault::TruncateFiles { path, by, .. } => {
+                range::not_empty("path", path.as_bytes())?;
+                by.map_or(Ok(()), |by| range::positive("number of bytes", by))
+            }
             Fault::Unplug { .. }
             | Fault::Crash { .. }
             | Fault::Pause { .. }
@@ -293,6 +325,18 @@ fn describe(fault: &Fault, out: &mut Formatter<'_>) -> fmt::Result {
             write!(out, "disk {disk} flips a bit in {share} of reads")
         }
         Fault::DiskFull { disk, .. } => write!(out, "disk {disk} is full"),
+        Fault::CorruptFiles {
+            path, bits, bytes, ..
+        } => {
+            let bits = counted(*bits, "bit", "bits");
+            write!(out, "flip {bits} in {path}{}", within(*bytes))
+        }
+        Fault::TruncateFiles { path, by, .. } => {
+            write!(out, "truncate {path}")?;
+            by.map_or(Ok(()), |by| {
+                write!(out, " by {}", counted(by, "byte", "bytes"))
+            })
+        }
         Fault::NonExhaustive(never) => match *never {},
     }
 }

@@ -53,6 +53,8 @@ fn samples() -> Vec<Value> {
         json!({"disk_lie": {"machine": "a", "disk": "vdb"}}),
         json!({"disk_flip_bits": {"machine": "a", "disk": "vdb", "probability": 0.001}}),
         json!({"disk_full": {"machine": "a", "disk": "data"}}),
+        json!({"corrupt_files": {"machine": "a", "path": "/data/*.wal", "bits": 1, "bytes": [0, 512]}}),
+        json!({"truncate_files": {"machine": "a", "path": "/data/*.wal", "by": 64}}),
     ];
     network.map(of_network).into_iter().chain(others).collect()
 }
@@ -107,6 +109,8 @@ fn values_out_of_range_and_missing_targets_are_refused() {
         json!({"disk_errors": {"machine": "a", "disk": "vdb", "flush": 1.5}}),
         json!({"disk_errors": {"machine": "a", "disk": "vdb", "read": 1, "bytes": [7, 7]}}),
         json!({"disk_slow": {"machine": "a", "disk": "vdb", "latency": 90_000}}),
+        json!({"corrupt_files": {"machine": "a", "path": "/data", "bits": 0}}),
+        json!({"truncate_files": {"machine": "a", "path": "/data", "by": 0}}),
         of_network(json!({"isolate": {"machines": []}})),
         of_network(json!({"partition": {"groups": [[]]}})),
         of_network(json!({"rate": {"directions": "all", "bits_per_second": 0, "queue_bytes": 1}})),

@@ -112,7 +112,7 @@ impl Node {
             self.start_services().await
         };
         if let Err(error) = started.await {
-            return Err(self.blame_disks(error).await);
+            return Err(self.blame_faults(error).await);
         }
         drop(starting);
         self.apply_faults().await
@@ -144,20 +144,19 @@ impl Node {
         Ok(())
     }
 
-    /// If faults of disks may have caused a start to fail, names them in the error, and turns the machine off for the next
-    /// attempt.
-    async fn blame_disks(&self, error: NodeError) -> NodeError {
-        let faults = self.disk_faults();
-        if faults.is_empty() {
+    /// If faults may have caused a start to fail, names them in the error, and turns the machine off for the next attempt.
+    async fn blame_faults(&self, error: NodeError) -> NodeError {
+        let faults = self.disk_faults().join(", ");
+        if faults.is_empty() && !error.is_refused_fault() {
             return error;
         }
         if self.kill_machine(&mut *self.machine.lock().await).await {
             self.entered(MachineState::Crashed);
         }
-        let why = format!(
-            "{}; clear the disk and start again\n  {error}",
-            faults.join(", ")
-        );
+        let why = match faults.is_empty() {
+            true => error.to_string(),
+            false => format!("{faults}; clear the disk and start again\n  {error}"),
+        };
         self.impossible(START, why)
     }
 

@@ -189,6 +189,16 @@ async fn a_full_disk_is_given_back(node: &Node) -> Outcome {
     Ok(())
 }
 
+async fn files_are_damaged(node: &Node) -> Outcome {
+    node.succeed("printf abc > /data/log").await?;
+    let files = node.corrupt_files("/data/l?g", 8, Some(0..1)).await?;
+    ensure!(files == ["/data/log"], "{files:?} were damaged");
+    node.truncate_files("/data/log", Some(1)).await?;
+    let content = node.succeed("od -An -tx1 /data/log").await?;
+    ensure!(content.trim() == "9e 62", "the file has {content}");
+    Ok(())
+}
+
 /// A crash keeps all writes, a power loss what was flushed, and a drive that lies nothing.
 async fn writes_are_lost_or_not(run: &Run, node: &Node) -> Outcome {
     write(node, "flushed", SYNC).await?;
@@ -271,6 +281,7 @@ async fn steps(run: &Run) -> Outcome {
     answers_are_late_or_wrong(run, node).await?;
     a_checkpoint_has_what_is_wrong(run, node).await?;
     a_full_disk_is_given_back(node).await?;
+    files_are_damaged(node).await?;
     writes_are_lost_or_not(run, node).await?;
     a_killed_machine_leaves_its_disks(node).await?;
     a_start_waits_for_a_shutdown(node).await

@@ -39,3 +39,33 @@ with subtest("a stop ends with its processes"):
     one.restart_service("web")
     t.assertEqual(one.kill("worker"), 2)
     t.assertEqual(faults(), [])
+
+TEXT = "p" * 100
+
+
+def flipped(path):
+    content = bytes.fromhex(one.succeed(f"head -c 100 {path} | od -An -v -tx1"))
+    return sum(f"{byte ^ ord('p'):b}".count("1") for byte in content)
+
+
+with subtest("damage survives a power loss"):
+    one.succeed(f"mkdir /data/db; cd /data/db; for name in a.wal b.wal c.db; do printf {TEXT} > $name; done")
+    one.succeed("truncate -s 1M /data/db/a.wal; sync")
+    t.assertEqual(one.corrupt_files("/data/**/*.wal", bits=5), ["/data/db/a.wal", "/data/db/b.wal"])
+    t.assertEqual(one.truncate_files("/data/db/c.db", by=40), ["/data/db/c.db"])
+    one.power_loss(writes="drop")
+    t.assertEqual([flipped(f"/data/db/{name}") for name in ("a.wal", "b.wal", "c.db")], [5, 5, 0])
+    t.assertEqual(one.succeed("cat /data/db/c.db"), TEXT[:60])
+    with t.assertRaisesRegex(ValueError, "/data/db has a.wal, b.wal, c.db"):
+        one.corrupt_files("/data/db/*.log")
+
+with subtest("the files of a machine that is off are damaged before its services start"):
+    one.crash()
+    one.truncate_files("/data/db/a.wal")
+    one.wait_for_file("/tmp/done")
+    t.assertLess(int(one.succeed("wc -c < /tmp/read")), 100)
+    one.crash()
+    one.truncate_files("/data/db/*.log")
+    with t.assertRaisesRegex(MachineError, "no file matches"):
+        one.connect()
+    one.wait_for_unit("web")

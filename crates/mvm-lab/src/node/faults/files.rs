@@ -1,26 +1,115 @@
-//! Faults of the files in a guest. The disks' server has no part in them.
+//! Faults of the files in a guest: damage to stored data, and full disks. The disks' server has no part in them.
 //!
 //! A disk is full because of ballast files, which are synced and so survive a crash. A machine needs space to start, so a
 //! start removes them and fills the disk again before any service runs.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use async_recursion::async_recursion as boxed;
-use mvm_agent::fault::{FileSystems, Order};
+use mvm_agent::fault::{Answer, Damage, FileSystems, Order};
+use mvm_fault::Fault;
+use mvm_text::{counted, quoted};
 
 use super::{
     Disk,
-    state::{DiskSetting, MachineSetting},
+    state::{DiskSetting, MachineSetting, Waiting},
 };
 use crate::{
     event::{Event, Injected},
+    ledger::Subject,
     lock::lock,
     node::{Node, NodeError},
 };
 
 const FILL: &str = "fill a disk of";
+const DAMAGE: &str = "damage files on";
 
 impl Node {
+    /// Flips `bits` different bits in each file that matches `path`, and returns these files. The run's seed chooses the
+    /// bits within `bytes`, or else anywhere up to a file's last byte that is not zero.
+    ///
+    /// `path` is absolute, and may be a folder or a pattern with `*`, `?`, `[a-z]` and `**`. The damage is synced. If the
+    /// machine is off, it happens during the next start, before any service runs, and no files are returned.
+    ///
+    /// # Errors
+    ///
+    /// If no file with data matches, or one cannot be written; if the machine is paused or hanging, or a disk stalls.
+    #[boxed]
+    pub async fn corrupt_files(
+        &self,
+        path: &str,
+        bits: u32,
+        bytes: Option<Range<u64>>,
+    ) -> Result<Vec<String>, NodeError> {
+        let (path, bytes) = (path.to_owned(), bytes.map(|bytes| (bytes.start, bytes.end)));
+        let fault = |machine| Fault::CorruptFiles {
+            machine,
+            path,
+            bits,
+            bytes,
+        };
+        Ok(self.inject(fault).await?.answer.files)
+    }
+
+    /// Shortens each file that matches `path` by so many bytes, and returns these files. With `None`, the run's seed
+    /// chooses a place before a file's last byte that is not zero. Otherwise it works like [`Node::corrupt_files`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Node::corrupt_files`].
+    #[boxed]
+    pub async fn truncate_files(
+        &self,
+        path: &str,
+        by: Option<u64>,
+    ) -> Result<Vec<String>, NodeError> {
+        let path = path.to_owned();
+        let fault = |machine| Fault::TruncateFiles { machine, path, by };
+        Ok(self.inject(fault).await?.answer.files)
+    }
+
+    pub(super) async fn damage(
+        &self,
+        new: &Injected,
+        path: &str,
+        damage: Damage,
+    ) -> Result<Answer, NodeError> {
+        if !path.starts_with('/') {
+            let why = format!("{} is not an absolute path", quoted(path));
+            return Err(self.impossible(DAMAGE, why));
+        }
+        let order = Order::Damage {
+            path: path.to_owned(),
+            damage,
+            seed: self.next_choice(),
+        };
+        if self.is_on().await {
+            if self.has_stalled_disk() {
+                let why = "one of its disks stalls; clear it first".to_owned();
+                return Err(self.impossible(DAMAGE, why));
+            }
+            return self.damage_now(new, &order).await;
+        }
+        let words = format!("at the next start: {}", new.fault.description());
+        let (id, fault) = (new.id, new.fault.clone());
+        lock(&self.faults)
+            .waiting
+            .push(Waiting { id, fault, order });
+        self.record_fault(words, Subject::None);
+        Ok(Answer::default())
+    }
+
+    async fn damage_now(&self, new: &Injected, order: &Order) -> Result<Answer, NodeError> {
+        let damaged = self.order(DAMAGE, order).await?;
+        let files = match damaged.files.as_slice() {
+            [file] => file.clone(),
+            files => counted(files.len(), "file", "files"),
+        };
+        let words = format!("{} ({files})", new.fault.description());
+        self.record_fault(words, Subject::Instant(new));
+        Ok(damaged)
+    }
+
     /// Removes ballast that should not be there, before the machine is provisioned.
     pub(in crate::node) async fn free_disks(&self) -> Result<(), NodeError> {
         let wanted = self.wanted();
@@ -41,6 +130,10 @@ impl Node {
 
     /// Applies the faults of files to a machine that is provisioned, and has not started its services yet.
     pub(in crate::node) async fn apply_before_services(&self) -> Result<(), NodeError> {
+        let waiting = std::mem::take(&mut lock(&self.faults).waiting);
+        for Waiting { id, fault, order } in waiting {
+            self.damage_now(&Injected { id, fault }, &order).await?;
+        }
         for disk in self.disks_with_ballast()? {
             if self.wanted().disk(&disk.name).full {
                 disk.fill_again().await?;
@@ -79,7 +172,17 @@ impl Disk<'_> {
             return Err(self.node.impossible(FILL, why));
         }
         let setting = MachineSetting::Disk(self.name.clone(), DiskSetting::Full);
-        let filled = async { self.add_ballast(BTreeSet::new()).await.map(drop) };
+        let filled = async {
+            let was_full = self.has_ballast();
+            let added = self.add_ballast(BTreeSet::new()).await;
+            if !was_full && added.as_ref().is_err_and(NodeError::is_refused_fault) {
+                // If this fails too, the next start removes the files that the attempt has left.
+                let order = Order::Empty(self.file_systems(BTreeSet::new()));
+                let _ = self.node.order(FILL, &order).await;
+                self.note_ballast(false, &BTreeSet::new());
+            }
+            added.map(drop)
+        };
         self.node.set_in_guest(new, setting, filled).await
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
     client::{AgentError, Strobe},
-    fault::Answer,
+    fault::{Answer, Damage},
 };
 use mvm_fault::{Fault, FaultId};
 
@@ -107,6 +107,19 @@ pub(crate) async fn inject(nodes: &[&Node], fault: Fault) -> Result<Hit, NodeErr
             node.disk(disk)?.set(new, setting)?;
         }
         Fault::DiskFull { disk, .. } => node.disk(disk)?.fill_by(new).await?,
+        Fault::CorruptFiles {
+            path, bits, bytes, ..
+        } => {
+            let (bits, bytes) = (*bits, *bytes);
+            answer = node
+                .damage(new, path, Damage::FlipBits { bits, bytes })
+                .await?;
+        }
+        Fault::TruncateFiles { path, by, .. } => {
+            answer = node
+                .damage(new, path, Damage::Truncate { bytes: *by })
+                .await?;
+        }
         Fault::Network { .. } => unreachable!("a fault of the network happens in no machine"),
         Fault::NonExhaustive(never) => match *never {},
     }

@@ -5,8 +5,12 @@ use std::{
     time::Duration,
 };
 
-use mvm_agent::{client::Strobe, fault::ProcessId};
+use mvm_agent::{
+    client::Strobe,
+    fault::{Order, ProcessId},
+};
 use mvm_disk::{IoErrors, Likelihood};
+use mvm_fault::{Fault, FaultId};
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::{Ledger, Saved, Setting};
@@ -240,6 +244,15 @@ pub(super) struct Ballast {
 pub(crate) struct Faults {
     pub(super) ledger: Ledger<MachineSetting>,
     pub(super) applied: Applied,
+    pub(super) waiting: Vec<Waiting>,
+}
+
+/// Damage to files that was injected while the machine was off, and happens at its next start.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Waiting {
+    pub(super) id: FaultId,
+    pub(super) fault: Fault,
+    pub(super) order: Order,
 }
 
 /// The faults of a machine in a checkpoint.
@@ -247,6 +260,7 @@ pub(crate) struct Faults {
 pub(crate) struct SavedFaults {
     ledger: Saved<MachineSetting>,
     applied: Applied,
+    waiting: Vec<Waiting>,
     /// The run's clock when they were saved.
     at_us: i64,
 }
@@ -278,6 +292,7 @@ impl Faults {
         SavedFaults {
             ledger: self.ledger.save(),
             applied: self.applied.clone(),
+            waiting: self.waiting.clone(),
             at_us: now_us,
         }
     }
@@ -295,6 +310,7 @@ impl Faults {
             }
         }
         self.ledger.load(saved.ledger);
+        self.waiting = saved.waiting;
         self.applied = Applied {
             clock: was_applied.then(|| self.wanted().clock),
             ..saved.applied
@@ -304,8 +320,6 @@ impl Faults {
 
 #[cfg(test)]
 mod tests {
-    use mvm_fault::FaultId;
-
     use super::*;
 
     const SECOND_US: i64 = 1_000_000;

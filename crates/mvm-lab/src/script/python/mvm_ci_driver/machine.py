@@ -263,6 +263,18 @@ class Machine:
         """Restarts a service: the topology's, or systemd's."""
         self._inject("restart_service", service=name)
 
+    # Stored data
+
+    def corrupt_files(self, path: Union[str, Path], bits: int = 1, bytes: Optional[Tuple[int, int]] = None) -> List[str]:
+        """Flips so many bits in each file that matches a path, folder or pattern, and returns these files. The bits lie
+        within `bytes=(start, end)`, or else anywhere up to a file's last byte that is not zero. If the machine is off, that
+        happens during its next start."""
+        return self._inject("corrupt_files", path=str(path), bits=bits, bytes=bytes).files
+
+    def truncate_files(self, path: Union[str, Path], by: Optional[int] = None) -> List[str]:
+        """Shortens each matching file by so many bytes, or else at a random place; see `corrupt_files`."""
+        return self._inject("truncate_files", path=str(path), by=by).files
+
     # Units
 
     def systemctl(self, q: str, user: Optional[str] = None) -> Tuple[int, str]:
