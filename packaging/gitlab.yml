@@ -22,7 +22,7 @@
     - curl --fail --location --silent --show-error --output /tmp/mvm-ci.deb "$MVM_PACKAGE"
     - echo "$MVM_PACKAGE_SHA256 /tmp/mvm-ci.deb" | sha256sum --check
     # The last two build the images of Debian machines.
-    - apt-get install --yes --no-install-recommends /tmp/mvm-ci.deb mmdebstrap squashfs-tools
+    - apt-get install --yes --no-install-recommends /tmp/mvm-ci.deb debian-archive-keyring mmdebstrap squashfs-tools
     - mvm-ci doctor
     # GitLab's archives do not keep holes in files, and mvm-ci is to check the files again.
     - |

@@ -161,6 +161,8 @@ def install_packages() -> None:
     if "mmdebstrap" in packages:
         # With it, users other than root build images without a machine.
         packages.append("uidmap")
+        # Ubuntu lacks Debian's archive keys, and the `doctor` of older releases does not look for them.
+        packages = sorted({*packages, "debian-archive-keyring"})
     options = ["--yes", "--no-install-recommends", "--option", "DPkg::Lock::Timeout=300"]
     command = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", *options, *packages]
     # The package lists may be missing or old.

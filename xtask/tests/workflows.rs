@@ -334,7 +334,7 @@ fn a_release_is_installed_if_its_checksum_is_right() {
     let text = runner.step("install", &inputs);
     for expected in [
         "apt-get is asked to install --yes --no-install-recommends",
-        "qemu-system-x86\n",
+        " debian-archive-keyring mmdebstrap qemu-system-x86 uidmap\n",
         "QEMU  ok\n",
         "exit status: 0\n",
         "--- GITHUB_ENV\nMVM_CI_CACHE=TEMP/cache\nMVM_CI_CACHE_GIB=3\n",

@@ -102,6 +102,12 @@ const PACKAGES: &[Package] = &[
     ),
     package(
         Purpose::DebianImages,
+        "/usr/share/keyrings/debian-archive-keyring.gpg",
+        "debian-archive-keyring",
+        "no Debian image can be built",
+    ),
+    package(
+        Purpose::DebianImages,
         "newuidmap",
         "uidmap",
         "Debian images are built in a machine, which takes minutes longer, unless root builds them",
@@ -262,5 +268,19 @@ mod tests {
         assert!(advised.contains("python3"), "{survey}");
         let ours = ours(&[Purpose::Scripts, Purpose::DebianImages]);
         assert!(advised.is_subset(&ours), "{survey}");
+    }
+
+    #[test]
+    fn the_deb_recommends_what_debian_images_need() {
+        let control = fs::read_to_string(crate::cargo::root().join("packaging/debian/control"));
+        let control = control.unwrap();
+        let mut lines = control.lines();
+        let recommends = lines.find_map(|line| line.strip_prefix("Recommends: "));
+        let recommended: Vec<&str> = recommends.unwrap().split(", ").collect();
+        for package in PACKAGES {
+            let is_needed = package.purpose == Purpose::DebianImages;
+            let name = package.name;
+            assert!(!is_needed || recommended.contains(&name), "{name}");
+        }
     }
 }

@@ -297,3 +297,30 @@ fn machines_of_one_snapshot_become_different_ones() {
     });
     assert_eq!(warnings, [""; 0]);
 }
+
+/// Java's package makes links among the manual pages, and runs `java`, which needs `/proc`.
+#[test]
+#[ignore = "builds another Debian image, which takes minutes"]
+fn java_is_installed_and_runs() {
+    let mut machine = MachineConfig::new("java");
+    machine.memory_mib = 512;
+    machine.packages = vec!["default-jre-headless".to_owned()];
+    machine.image = Some(ImageKind::Debian);
+    let topology = Topology {
+        boot_timeout: BOOT_ALLOWED,
+        ..Topology::new(vec![machine])
+    };
+    support::check("debian-java", topology, |run| {
+        Box::pin(async move {
+            run.lab.start_all().await?;
+            let node = run.lab.node("java");
+            let version = node.succeed("java -version 2>&1").await?;
+            ensure!(version.contains("OpenJDK"), "java printed {version}");
+            node.succeed("test -s /etc/ssl/certs/java/cacerts").await?;
+            let documents = "find /usr/share/doc /usr/share/man -type f";
+            let left = node.succeed(documents).await?;
+            ensure!(left.is_empty(), "the image has documentation: {left}");
+            Ok(())
+        })
+    });
+}

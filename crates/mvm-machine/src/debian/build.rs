@@ -15,9 +15,9 @@ use std::{
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::{
-    DebianError, progress,
+    DebianError, diagnosis, progress,
     recipe::{BUILD_FOLDER, Recipe, TAKEN},
-    rights::Rights,
+    rights::{self, Rights},
     sources,
 };
 use crate::{
@@ -57,13 +57,8 @@ const COMPRESSOR: &str = "lz4";
 const SCRIPT: &str = "customize.sh";
 /// Copies with the usual modes, whatever those of the files are and our umask is.
 const COPY_FOR_ALL: &str = "umask 022 && cp -r --no-preserve=mode -- \"$@\"";
-/// The end of what a program said.
-const EVIDENCE_LINES: usize = 4;
-/// How apt complains of a package it does not know.
-const UNKNOWN_PACKAGE: &[&str] = &[
-    "E: Unable to locate package ",
-    "has no installation candidate",
-];
+/// What mmdebstrap prints when it begins to write the archive.
+const WRITES_ARCHIVE: &str = "I: creating tarball";
 
 /// A machine to build in, for hosts that let their plain users be root nowhere else.
 pub(crate) struct BuildMachine {
@@ -119,7 +114,7 @@ pub(super) fn build(
     };
     files::create_dir_all(&build.scratch)?;
     let built = match rights {
-        Rights::Root => build.on_host("root", target),
+        Rights::Root => build.as_root(cache, kernel, machine, target),
         Rights::Namespace => build.in_namespace(target),
         Rights::Machine { reason } => build.in_machine(cache, kernel, machine, reason, target),
     };
@@ -217,11 +212,31 @@ fn copy_for_all<'a>(
 }
 
 impl Build<'_> {
-    fn on_host(&self, mode: &str, target: &Path) -> Result<(), DebianError> {
+    /// Root in a container may not mount `/proc`, which the scripts of a few packages need. Most images do without it, so a machine
+    /// is only the second attempt.
+    fn as_root(
+        &self,
+        cache: &Cache,
+        kernel: &Kernel,
+        machine: &BuildMachine,
+        target: &Path,
+    ) -> Result<(), DebianError> {
         self.announce("a minute or two");
         let script = self.scratch.join(SCRIPT);
         files::write(&script, self.recipe.customize().as_bytes())?;
-        self.install(mode, &script, target)
+        match self.install("root", &script, target) {
+            Err(DebianError::Failed { evidence, .. })
+                if diagnosis::blames_package(&evidence) && !rights::may_mount() =>
+            {
+                tracing::info!("a package could not be installed without /proc:\n{evidence}");
+                if target.exists() {
+                    fs::remove_file(target).naming("remove", target)?;
+                }
+                let reason = "root may not mount /proc here, as in a container".to_owned();
+                self.in_machine(cache, kernel, machine, reason, target)
+            }
+            built => built,
+        }
     }
 
     /// The root of a user namespace is another user of the host, who may not enter our home and the cache there. So what it
@@ -281,9 +296,12 @@ impl Build<'_> {
 
         let tools_script = self.scratch.join("tools.sh");
         files::write(&tools_script, self.recipe.tools_script(&taken).as_bytes())?;
+        // mmdebstrap refuses to work chrootless for root.
+        let is_root = rustix::process::geteuid().is_root();
+        let mode = if is_root { "root" } else { "chrootless" };
         let arguments = self
             .recipe
-            .tools_arguments(&options, &sources, &tools_script);
+            .tools_arguments(mode, &options, &sources, &tools_script);
         let tools = self.scratch.join("tools.squashfs");
         self.pack(&tools, |archive, said| {
             self.run_builder(arguments, true, archive, said)
@@ -369,14 +387,25 @@ impl Build<'_> {
         let writer = builder_said.writer()?;
         let tell = |phase: &str| tracing::info!("building the Debian image: {phase}");
         let built = progress::telling(&builder_said.0, tell, || write(archive, writer))?;
-        let packed = packer.join().into();
-        let said = [builder_said.text()?, packer_said.text()?];
-        for (program, ending, own) in [(BUILDER, built, &said[0]), (PACKER, packed, &said[1])] {
-            if !ending.success {
-                return Err(self.explain(program, ending, own, &said.concat()));
+        let packed: Ending = packer.join().into();
+        let (builder_said, packer_said) = (builder_said.text()?, packer_said.text()?);
+        let all = format!("{builder_said}{packer_said}");
+        match (built.success, packed.success) {
+            (true, true) => Ok(()),
+            (true, false) => Err(self.explain(PACKER, packed, &packer_said, &all)),
+            (false, packer_succeeded) => {
+                let mut error = self.explain(BUILDER, built, &builder_said, &all);
+                // Once the archive is being written, either program may have made the other fail.
+                if let DebianError::Failed { evidence, .. } = &mut error
+                    && !packer_succeeded
+                    && builder_said.contains(WRITES_ARCHIVE)
+                {
+                    let cause = diagnosis::cause(&packer_said);
+                    *evidence = format!("{evidence}\n{PACKER} ended with {}:\n{cause}", packed.how);
+                }
+                Err(error)
             }
         }
-        Ok(())
     }
 
     /// Says what went wrong in the words of whoever asked for the image.
@@ -388,67 +417,28 @@ impl Build<'_> {
                 folders: self.folders.clone(),
             };
         }
-        if let Some(package) = unknown_package(all) {
+        if let Some(package) = diagnosis::unknown_package(all) {
             return DebianError::NoPackage { package, suite };
         }
-        if let Some(download) = FailedDownload::in_output(all) {
+        // apt may report a missing key as a failed download, too.
+        let missing_key = diagnosis::missing_key(said, Path::new("/"), &suite);
+        if missing_key.is_none()
+            && let Some(download) = FailedDownload::in_output(all)
+        {
             return DebianError::Download { suite, download };
         }
         DebianError::Failed {
             suite,
             program,
             how: ending.how,
-            evidence: evidence(said),
+            evidence: missing_key.unwrap_or_else(|| diagnosis::cause(said)),
         }
-    }
-}
-
-fn unknown_package(said: &str) -> Option<String> {
-    said.lines().find_map(|line| {
-        if let Some(package) = line.trim().strip_prefix(UNKNOWN_PACKAGE[0]) {
-            return Some(package.trim().to_owned());
-        }
-        // E: Package 'a' has no installation candidate
-        let (before, _) = line.split_once(UNKNOWN_PACKAGE[1])?;
-        Some(before.split('\'').nth(1)?.to_owned())
-    })
-}
-
-/// The last errors, or else the last lines.
-fn evidence(said: &str) -> String {
-    let is_error = |line: &&str| line.trim_start().to_ascii_lowercase().starts_with("e:");
-    let lines: Vec<&str> = said
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-        .collect();
-    let errors: Vec<&str> = lines
-        .iter()
-        .copied()
-        .filter(|line| is_error(line))
-        .collect();
-    let telling = if errors.is_empty() { lines } else { errors };
-    let last = telling.len().saturating_sub(EVIDENCE_LINES);
-    match telling.is_empty() {
-        true => "it printed nothing".to_owned(),
-        false => telling[last..].join("; "),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_unknown_package_is_named() {
-        for said in [
-            "I: installing\nE: Unable to locate package ngnix\nE: apt-get failed\n",
-            "E: Package 'ngnix' has no installation candidate\n",
-        ] {
-            assert_eq!(unknown_package(said).as_deref(), Some("ngnix"), "{said}");
-        }
-        assert_eq!(unknown_package("E: something else\n"), None);
-    }
 
     #[test]
     fn what_is_copied_for_all_can_be_read_by_all() {
@@ -483,12 +473,5 @@ mod tests {
             .status();
         assert!(status.unwrap().success());
         assert_eq!(said.text().unwrap(), "one\ntwo\nthree\n");
-    }
-
-    #[test]
-    fn errors_are_told_before_other_lines() {
-        assert_eq!(evidence("I: a\nE: b\nI: c\nE: d\n"), "E: b; E: d");
-        assert_eq!(evidence("1\n2\n3\n4\n5\n"), "2; 3; 4; 5");
-        assert_eq!(evidence("\n"), "it printed nothing");
     }
 }

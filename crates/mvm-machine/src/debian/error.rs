@@ -9,7 +9,7 @@ use crate::{apt::FailedDownload, files::FileError, process::ProcessError};
 pub enum DebianError {
     /// Programs are missing on this host.
     #[error(
-        "could not find {}, which Debian images are built with; `apt-get install --no-install-recommends mmdebstrap squashfs-tools` brings them",
+        "could not find {}, which Debian images are built with; `apt-get install --no-install-recommends debian-archive-keyring mmdebstrap squashfs-tools` brings them",
         names.join(" and ")
     )]
     Tools {
@@ -46,7 +46,10 @@ pub enum DebianError {
         download: FailedDownload,
     },
     /// A program failed.
-    #[error("could not build an image of Debian {suite}: {program} ended with {how}: {evidence}")]
+    #[error(
+        "could not build an image of Debian {suite}: {program} ended with {how}:\n  {}",
+        evidence.replace('\n', "\n  ")
+    )]
     Failed {
         /// The suite.
         suite: String,
@@ -54,7 +57,7 @@ pub enum DebianError {
         program: &'static str,
         /// How it ended.
         how: String,
-        /// What it said last.
+        /// The lines of its output that name the cause, and advice if there is any.
         evidence: String,
     },
     /// A program could not be started.

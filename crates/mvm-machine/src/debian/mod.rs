@@ -6,7 +6,9 @@
 //! and only then are the services started.
 
 mod build;
+mod diagnosis;
 mod error;
+pub(crate) mod keyring;
 mod progress;
 mod recipe;
 mod rights;

@@ -60,15 +60,9 @@ const KEYS: &[&str] = &[
 ];
 /// What machines change beside `/etc`, `/var` and what is put on their disks as it is (`data_disk`).
 const OWN_FOLDERS: &[&str] = &["opt", "root", "usr/local"];
-/// Documentation and translations: more than a third of a root.
-const LEFT_OUT: &[&str] = &[
-    "/usr/share/doc/*",
-    "/usr/share/info/*",
-    "/usr/share/locale/*",
-    "/usr/share/man/*",
-];
-/// Where mmdebstrap keeps the options for dpkg.
-const DPKG_OPTIONS: &str = "/etc/dpkg/dpkg.cfg.d/99mmdebstrap";
+/// Documentation and translations: more than a third of a root. Their files are removed only after all packages are installed, and
+/// their folders stay, because the scripts of packages count on both: Java's makes links in `man/man1`.
+const LEFT_OUT: &[&str] = &["doc", "info", "locale", "man"];
 /// Matches apt's complaints of a package that it cannot get. mmdebstrap prints hooks, so this must not read as one of them.
 const UNKNOWN_PACKAGE: &str = "^E: (Unable to locate package|Package .* has no installation)";
 /// apt 2.6 waits for ever when a download fails that it means to try again later: on a full disk, for one.
@@ -161,7 +155,6 @@ impl<'a> Recipe<'a> {
         if !self.packages.is_empty() {
             arguments.push(format!("--extract-hook={}", look_up(&self.packages)));
         }
-        arguments.push(format!("--extract-hook={}", leave_out()));
         // A build that does not end leaves nothing: there is nothing to be safe on a disk.
         arguments.push("--dpkgopt=force-unsafe-io".to_owned());
         arguments.push(format!("--customize-hook={}", hook(script)));
@@ -173,13 +166,12 @@ impl<'a> Recipe<'a> {
     /// which takes no rights.
     pub(super) fn tools_arguments(
         &self,
+        mode: &str,
         options: &[String],
         sources: &[PathBuf],
         script: &Path,
     ) -> Vec<String> {
-        let mut arguments = ["--mode=chrootless", "--variant=extract"]
-            .map(str::to_owned)
-            .to_vec();
+        let mut arguments = vec![format!("--mode={mode}"), "--variant=extract".to_owned()];
         arguments.push(format!("--extract-hook={}", hook(script)));
         arguments.extend(self.ending(TOOLS, options, sources));
         arguments
@@ -252,6 +244,7 @@ fn customize(modules: &Path, release: &str) -> String {
         .map(|(folder, name)| format!("ln -sf /dev/null \"{folder}/{name}\""))
         .collect();
     let own = OWN_FOLDERS.join(" ");
+    let left_out = LEFT_OUT.join(" ");
     format!(
         "\
 set -eu
@@ -279,6 +272,11 @@ ln -s ../var/usrlocal \"$root/usr/local\"
 rm -f \"$root/etc/apt/apt.conf.d/99mmdebstrap\"
 ln -sf /lib/systemd/system/multi-user.target \"$units/default.target\"
 {}
+for folder in {left_out}; do
+    if [ -d \"$root/usr/share/$folder\" ]; then
+        find \"$root/usr/share/$folder\" -type f -delete
+    fi
+done
 rm -rf \"$root\"/var/lib/apt/lists/* \"$root\"/var/cache/apt/* \"$root\"/boot/*
 # Folders of logs are the packages', which do not make them again.
 rm -rf \"$root/var/log/journal\"
@@ -296,15 +294,6 @@ fn look_up(packages: &[&str]) -> String {
          | grep -E '{UNKNOWN_PACKAGE}' >&2",
         names.join(" ")
     )
-}
-
-/// A hook that removes [`LEFT_OUT`] from the first packages, and has dpkg leave it out of all others. If mmdebstrap knew of it,
-/// it would start Python for each of the first packages, which takes a fifth of a build.
-fn leave_out() -> String {
-    let each = LEFT_OUT.iter().map(|path| {
-        format!("rm -rf \"${{1:?}}\"{path} && echo 'path-exclude={path}' >>\"$1\"{DPKG_OPTIONS}")
-    });
-    each.collect::<Vec<_>>().join(" && ")
 }
 
 /// Has a script called with the root.

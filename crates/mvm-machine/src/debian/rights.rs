@@ -43,6 +43,15 @@ impl Rights {
     }
 }
 
+/// Whether this process may mount file systems, by mmdebstrap's own test. Root in a container may not.
+pub(super) fn may_mount() -> bool {
+    Command::new("unshare")
+        .args(["--mount", "--propagation", "unchanged", "true"])
+        .stdin(Stdio::null())
+        .output()
+        .is_ok_and(|output| output.status.success())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

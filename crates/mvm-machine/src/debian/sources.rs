@@ -6,6 +6,7 @@ use std::{
     process::Command,
 };
 
+use super::keyring;
 use crate::files::{self, FileError};
 
 /// apt's folder on this host.
@@ -13,9 +14,8 @@ const APT: &str = "/etc/apt";
 /// Settings that lead to the network the host has.
 const NETWORK_SETTINGS: &[&str] = &["Acquire::http::", "Acquire::https::", "Acquire::Retries"];
 
-/// Debian's own archive, for a one-line entry. mmdebstrap knows it only while it is given no other source.
-const ARCHIVE: &str =
-    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org";
+/// Debian's own archive. mmdebstrap's default is the same, but it finds the archive's keys only on hosts that have gpg.
+const ARCHIVE: &str = "http://deb.debian.org";
 /// Suites that get no updates, but new versions.
 const ROLLING_SUITES: [&str; 3] = ["sid", "testing", "unstable"];
 
@@ -51,7 +51,7 @@ pub(super) fn seen_by_machines(text: &str, host: Ipv4Addr) -> String {
         .fold(text, |text, loopback| text.replace(loopback, &host))
 }
 
-/// What the host's sources say of a suite; nothing where they know none, and mmdebstrap knows the archive by itself.
+/// The sources of a suite, in both of apt's formats.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sources {
     lines: String,
@@ -67,7 +67,7 @@ impl Sources {
     }
 }
 
-/// Reads the host's sources of a suite. If they are all of third parties, Debian's archive is added.
+/// Reads the host's sources of a suite. If none of them has Debian itself, Debian's archive is added.
 pub(super) fn of(suite: &str) -> Result<Sources, FileError> {
     read_from(Path::new(APT), suite)
 }
@@ -84,8 +84,7 @@ fn read_from(apt: &Path, suite: &str) -> Result<Sources, FileError> {
         has_debian |= entries.iter().any(|entry| is_debian(suite, entry));
         kept.extend(entries);
     }
-    let has_any = !sources.lines.is_empty() || !sources.stanzas.is_empty();
-    if has_any && !has_debian {
+    if !has_debian {
         sources.lines.push_str(&archive(suite));
     }
     Ok(sources)
@@ -93,12 +92,11 @@ fn read_from(apt: &Path, suite: &str) -> Result<Sources, FileError> {
 
 /// The entries of a suite in Debian's archive.
 fn archive(suite: &str) -> String {
-    let mut lines = format!("{ARCHIVE}/debian {suite} main\n");
+    let entry = format!("deb [signed-by={}] {ARCHIVE}", keyring::FILE);
+    let mut lines = format!("{entry}/debian {suite} main\n");
     if !ROLLING_SUITES.contains(&suite) {
-        lines.push_str(&format!("{ARCHIVE}/debian {suite}-updates main\n"));
-        lines.push_str(&format!(
-            "{ARCHIVE}/debian-security {suite}-security main\n"
-        ));
+        lines.push_str(&format!("{entry}/debian {suite}-updates main\n"));
+        lines.push_str(&format!("{entry}/debian-security {suite}-security main\n"));
     }
     lines
 }
@@ -248,6 +246,20 @@ mod tests {
             stanzas_of("bookworm", text),
             ["Types: deb\nURIs: http://a\nSuites: bookworm bookworm-updates\nComponents: main\n\n"]
         );
+    }
+
+    #[test]
+    fn a_host_with_ubuntu_gets_debian_s_archive_with_its_keys() {
+        let apt = tempfile::tempdir().unwrap();
+        let ubuntu = "deb http://archive.ubuntu.com/ubuntu noble main\n";
+        files::write(&apt.path().join("sources.list"), ubuntu.as_bytes()).unwrap();
+        let sources = read_from(apt.path(), "bookworm").unwrap();
+        expect_test::expect![[r"
+            deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main
+            deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm-updates main
+            deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian-security bookworm-security main
+        "]]
+        .assert_eq(&sources.lines);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::memory::memory_available_bytes;
 use super::probe;
 use super::version::Version;
 use super::view::HostView;
-use crate::debian::{BUILD_TOOLS, Rights, Tool};
+use crate::debian::{BUILD_TOOLS, Rights, Tool, keyring};
 
 /// What mmdebstrap downloads packages with. Debian has it in any case, other distributions may lack it.
 const APT: Tool = Tool {
@@ -214,16 +214,21 @@ pub(super) fn debian_images(view: &HostView, distribution: &Distribution) -> Fin
         .chain(&BUILD_TOOLS)
         .filter(|tool| view.find_program(tool.program).is_none())
         .collect();
-    let programs = |tools: &[&Tool]| {
-        let names: Vec<&str> = tools.iter().map(|tool| tool.program).collect();
-        names.join(", ")
-    };
+    let mut names: Vec<&str> = missing.iter().map(|tool| tool.package).collect();
+    let mut problems = Vec::new();
+    if !missing.is_empty() {
+        let programs: Vec<&str> = missing.iter().map(|tool| tool.program).collect();
+        problems.push(not_found(&programs.join(", ")));
+    }
+    if !keyring::is_installed(&view.root) {
+        names.push(keyring::PACKAGE);
+        problems.push(format!("no {}", keyring::FILE));
+    }
     let [builder, _] = &BUILD_TOOLS;
     let (state, found) = match view.find_program(builder.program) {
-        Some(builder) if missing.is_empty() => (State::Ok, build_way(&builder)),
-        _ => (State::Missing, not_found(&programs(&missing))),
+        Some(builder) if problems.is_empty() => (State::Ok, build_way(&builder)),
+        _ => (State::Missing, problems.join("; ")),
     };
-    let names: Vec<&str> = missing.iter().map(|tool| tool.package).collect();
     let remedy = if distribution.uses_apt() {
         packages(&names, &names.join(", "), distribution)
     } else {

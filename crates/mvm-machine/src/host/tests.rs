@@ -10,8 +10,9 @@ use tempfile::TempDir;
 use super::{Finding, HostView, Installer, Requirement, State, Survey, survey};
 
 const QEMU_OK: &str = "QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7)";
+const KEYRING: &str = "usr/share/keyrings/debian-archive-keyring.gpg";
 
-/// A host in a temporary folder: Debian 12, plenty of memory, no programs.
+/// A host in a temporary folder: Debian 12 with its archive keys, plenty of memory, no programs.
 struct FakeHost {
     folder: TempDir,
 }
@@ -26,6 +27,7 @@ impl FakeHost {
             "ID=debian\nVERSION_ID=12\nPRETTY_NAME='Debian 12'\n",
         );
         host.file("proc/meminfo", "MemAvailable: 8388608 kB\n");
+        host.file(KEYRING, "keys");
         fs::create_dir(host.path("tmp")).unwrap();
         fs::create_dir(host.path("bin")).unwrap();
         host
@@ -501,6 +503,18 @@ fn debian_images_need_apt() {
         State::Missing,
         "no apt-get in PATH",
     );
+}
+
+#[test]
+fn debian_images_need_the_archive_keys_that_ubuntu_lacks() {
+    let host = bare_host().saying("mmdebstrap", "").saying("sqfstar", "");
+    host.file("etc/os-release", "ID=ubuntu\nVERSION_ID=24.04\n");
+    check(&host, Requirement::DebianImages, State::Ok, "mmdebstrap");
+    fs::remove_file(host.path(KEYRING)).unwrap();
+    check(&host, Requirement::DebianImages, State::Missing, KEYRING);
+    let survey = host.survey();
+    let remedy = finding(&survey, Requirement::DebianImages).remedy.as_ref();
+    assert_eq!(remedy.unwrap().packages, ["debian-archive-keyring"]);
 }
 
 #[test]
