@@ -18,6 +18,7 @@
 
 mod bring_back;
 pub(crate) mod content;
+mod memory;
 mod take;
 
 use std::{

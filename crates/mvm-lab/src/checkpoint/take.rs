@@ -13,7 +13,7 @@ use mvm_machine::{
     data_disk::DataDisk,
     files,
     kept_disk::KeptDisk,
-    machine::{Loaded, MachineSpec, Memory, Parted, Running, SavedState, unconnected},
+    machine::{Memory, Parted, Running},
     qmp::StateMemory,
     snapshot::sealed,
 };
@@ -24,7 +24,7 @@ use super::{
     content::{
         Content, DiskContent, MachineContent, RunningContent, disk_files, memory_file, state_file,
     },
-    pointed, pointer,
+    memory, pointed, pointer,
 };
 use crate::{
     event::{Event, milliseconds, precise_ms},
@@ -357,8 +357,7 @@ fn disk_error(node: &Node, error: &dyn std::error::Error) -> CheckpointError {
     }
 }
 
-/// Turns a state that holds the memory into a small one and a memory file, by loading it into another machine whose memory is
-/// that file and saving it again, which takes seconds. That machine never runs.
+/// Moves the memory of a machine out of its saved state, where [`memory::separate`] can.
 async fn separate_memory(
     node: &Node,
     content: &mut MachineContent,
@@ -368,47 +367,14 @@ async fn separate_memory(
     let Some(running) = running.filter(|running| running.memory == StateMemory::InState) else {
         return Ok(());
     };
-    let state = folder.join(state_file(node.name()));
-    let whole = SavedState {
-        path: state.with_extension("whole"),
-        memory: StateMemory::InState,
-    };
-    rename(&state, &whole.path)?;
     let mut spec = node.next_spec();
     for (name, disk) in spec.private_disks_mut() {
         let kept = content.disks[&name].kept.open(folder);
         let same = kept.and_then(|chain| disk.with_content(chain));
         *disk = same.map_err(|error| disk_error(node, &error))?;
     }
-    let spec = MachineSpec {
-        memory: Memory::Own(folder.join(memory_file(node.name()))),
-        console: spec.console.elsewhere(state.with_extension("console")),
-        qemu_log: state.with_extension("log"),
-        ..spec
-    };
-    let logs = [spec.console.path().to_owned(), spec.qemu_log.clone()];
-    // Its cards are connected to nothing, since it never runs.
-    let (_held, sockets) = unconnected(spec.nics.len()).map_err(|source| CheckpointError::Io {
-        what: "make sockets for",
-        path: whole.path.clone(),
-        source,
-    })?;
     let allowed = node.common.boot_timeout.max(CONVERT_ALLOWED);
-    let loaded = Loaded::load(spec, &whole, sockets, allowed).await?;
-    let file = create(&state)?;
-    loaded
-        .save(&file)
-        .await
-        .map_err(|source| monitor(node, source))?;
-    loaded.end(END_ALLOWED).await;
-    for path in logs.into_iter().chain([whole.path]) {
-        std::fs::remove_file(&path).map_err(|source| CheckpointError::Io {
-            what: "remove",
-            path,
-            source,
-        })?;
-    }
-    running.memory = StateMemory::InSharedFile;
+    running.memory = memory::separate(spec, folder, allowed).await?;
     Ok(())
 }
 
@@ -471,14 +437,6 @@ fn create(path: &Path) -> Result<std::fs::File, CheckpointError> {
     std::fs::File::create(path).map_err(|source| CheckpointError::Io {
         what: "create",
         path: path.to_owned(),
-        source,
-    })
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), CheckpointError> {
-    std::fs::rename(from, to).map_err(|source| CheckpointError::Io {
-        what: "move",
-        path: from.to_owned(),
         source,
     })
 }

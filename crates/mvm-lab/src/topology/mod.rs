@@ -167,7 +167,8 @@ impl Default for ScriptPlan {
 /// Where machines' memory lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPlan {
-    /// What they have in common is shared; a checkpoint takes a detour that takes seconds.
+    /// What they have in common is shared; a checkpoint takes a detour that takes seconds. Under KVM, machines that are restored from
+    /// such a checkpoint share nothing.
     Shared,
     /// Each has a file of its own, copied from the snapshot: a checkpoint takes a fraction of a second.
     Own,
