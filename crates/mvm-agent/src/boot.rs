@@ -25,9 +25,13 @@ pub const SHARED_PORT_NAME: &str = "org.mvm-ci.shared";
 /// an identity.
 pub const GATEWAY_MAC: [u8; 6] = [0x52, 0x54, 0x00, 0x67, 0x77, 0x00];
 
-/// The word on the kernel command line which makes the agent reset the machine at once, before anything
+/// The word on the kernel command line which makes the agent print [`PROBE_ANSWER`] and reset the machine, before anything
 /// else. The accelerator probe boots such a guest and measures how long it takes.
 pub const PROBE_WORD: &str = "mvm.probe";
+
+/// The console line by which the probe tells the agent's reset from that of a kernel panic.
+#[doc(hidden)]
+pub const PROBE_ANSWER: &str = "mvm-agent: the probe guest has booted";
 
 /// What PID 1 does before it opens the agent channel.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //!
 //! A `/dev/kvm` that opens proves nothing: there are hosts where a virtual machine can be made under
 //! KVM and an ordinary kernel then crawls. So `auto` boots our own image under KVM with an agent that
-//! resets at once, and gives it a bound. The answer is kept in the cache, per host, kernel and QEMU.
+//! prints one line and resets, and gives it a bound. The verdict is kept in the cache, per host, guest kernel and QEMU.
 
 use std::{
     fmt,
@@ -12,7 +12,7 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
-use mvm_agent::boot::PROBE_WORD;
+use mvm_agent::boot::{PROBE_ANSWER, PROBE_WORD};
 use serde::{Deserialize, Serialize};
 
 pub use crate::machine::Accelerator;
@@ -21,7 +21,7 @@ use crate::{
     console::Console,
     files,
     image::Image,
-    machine::{Booting, LaunchError, MachineSpec, Memory},
+    machine::{Booting, MachineSpec, Memory},
     process::Exit,
 };
 
@@ -29,8 +29,12 @@ use crate::{
 const PROBE_ALLOWED: Duration = Duration::from_secs(5);
 /// A verdict against KVM may be that of one bad moment, and is looked at again after this.
 const TCG_KEPT: Duration = Duration::from_secs(24 * 3600);
-/// The probe needs no more: kernel, initramfs and nothing running.
-const PROBE_MEMORY_MIB: u32 = 128;
+/// Ample for a large kernel and its initramfs: a panic for lack of memory would count against KVM.
+const PROBE_MEMORY_MIB: u32 = 512;
+/// The agent's answer, or the reason for a panic, is among this many last lines of the console.
+const CONSOLE_LINES: usize = 200;
+/// Part of the key of verdicts; it changes when older verdicts cannot be trusted.
+const PROBE_VERSION: &str = "probe 2";
 
 /// The accelerator to use and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,9 +73,8 @@ pub async fn choose(
             reason: format!("/dev/kvm could not be opened ({error})"),
         };
     }
-    let remembered = cache
-        .root()
-        .join(format!("accelerator-{}.json", host_key(qemu_version)));
+    let key = verdict_key(qemu_version, &image.kernel);
+    let remembered = cache.root().join(format!("accelerator-{key}.json"));
     if let Some(choice) = recall(&remembered) {
         return choice;
     }
@@ -84,7 +87,22 @@ pub async fn choose(
 
 async fn probe(qemu: &Path, image: &Arc<Image>, scratch: &Path) -> Choice {
     let started = Instant::now();
-    let spec = MachineSpec {
+    let (accelerator, reason) = match boot(probe_spec(qemu, image, scratch), PROBE_ALLOWED).await {
+        Ok(()) => {
+            let seconds = started.elapsed().as_secs_f64();
+            let reason = format!("a probe guest booted in {seconds:.1} s");
+            (Accelerator::Kvm, reason)
+        }
+        Err(reason) => (Accelerator::Tcg, reason),
+    };
+    Choice {
+        accelerator,
+        reason,
+    }
+}
+
+fn probe_spec(qemu: &Path, image: &Arc<Image>, scratch: &Path) -> MachineSpec {
+    MachineSpec {
         name: "accelerator-probe".into(),
         memory_mib: PROBE_MEMORY_MIB,
         cpus: 1,
@@ -97,43 +115,48 @@ async fn probe(qemu: &Path, image: &Arc<Image>, scratch: &Path) -> Choice {
         accelerator: Accelerator::Kvm,
         kernel_parameters: vec![PROBE_WORD.into()],
         qemu_options: Vec::new(),
-        console: Console::new(scratch.join("console-accelerator-probe.log"), started),
+        console: Console::new(
+            scratch.join("console-accelerator-probe.log"),
+            Instant::now(),
+        ),
         qemu: qemu.to_owned(),
         qemu_log: scratch.join("qemu-accelerator-probe.log"),
-    };
-    let (accelerator, reason) = match run_probe(spec).await {
-        Ok(Some(Exit::Code(0))) => (
-            Accelerator::Kvm,
-            format!("a probe guest booted in {:.1?}", started.elapsed()),
-        ),
-        Ok(Some(exit)) => (
-            Accelerator::Tcg,
-            format!("QEMU ended with {exit} while a probe guest booted under KVM"),
-        ),
-        Ok(None) => (
-            Accelerator::Tcg,
-            format!("a probe guest did not boot under KVM within {PROBE_ALLOWED:?}"),
-        ),
-        Err(error) => (
-            Accelerator::Tcg,
-            format!("the probe under KVM failed: {error}"),
-        ),
-    };
-    Choice {
-        accelerator,
-        reason,
     }
 }
 
-async fn run_probe(spec: MachineSpec) -> Result<Option<Exit>, LaunchError> {
-    let machine = Booting::launch(spec, Vec::new()).await?;
-    Ok(tokio::time::timeout(PROBE_ALLOWED, machine.wait())
-        .await
-        .ok())
+/// Boots a probe guest; the error is why its accelerator is unfit.
+async fn boot(spec: MachineSpec, allowed: Duration) -> Result<(), String> {
+    let (accelerator, console) = (spec.accelerator, spec.console.clone());
+    let machine = Booting::launch(spec, Vec::new()).await;
+    let machine =
+        machine.map_err(|error| format!("the probe under {accelerator} failed: {error}"))?;
+    let Ok(exit) = tokio::time::timeout(allowed, machine.wait()).await else {
+        let seconds = allowed.as_secs();
+        return Err(format!(
+            "a probe guest did not boot under {accelerator} within {seconds} s"
+        ));
+    };
+    if exit != Exit::Code(0) {
+        return Err(format!(
+            "QEMU ended with {exit} while a probe guest booted under {accelerator}"
+        ));
+    }
+    // QEMU also ends with 0 after a kernel panic or a triple fault.
+    let lines = console.tail(CONSOLE_LINES);
+    if lines.iter().any(|line| line.contains(PROBE_ANSWER)) {
+        return Ok(());
+    }
+    let panic = lines
+        .iter()
+        .find_map(|line| Some(&line[line.find("Kernel panic")?..]));
+    Err(format!(
+        "a probe guest crashed under {accelerator}: {}",
+        panic.unwrap_or("it reset before its agent answered")
+    ))
 }
 
-/// Changes with anything that could change the answer: the host's kernel and processor, and QEMU.
-fn host_key(qemu_version: &str) -> String {
+/// Changes with anything that could change the verdict: the host's kernel and processor, QEMU, and the guest's kernel.
+fn verdict_key(qemu_version: &str, guest_kernel: &Path) -> String {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let processor = read("/proc/cpuinfo");
     let model = processor
@@ -145,6 +168,8 @@ fn host_key(qemu_version: &str) -> String {
         read("/proc/sys/kernel/osrelease"),
         model.into(),
         qemu_version.into(),
+        guest_kernel.display().to_string(),
+        PROBE_VERSION.into(),
     ];
     blake3::hash(facts.join("\0").as_bytes()).to_hex()[..16].to_owned()
 }
@@ -167,6 +192,41 @@ mod tests {
     use std::{fs::File, time::SystemTime};
 
     use super::*;
+    use crate::{
+        host::{self, HostView},
+        kernel::{Kernel, KernelSource},
+    };
+
+    /// Under the emulator, which every host has.
+    #[tokio::test]
+    async fn a_probe_succeeds_only_if_the_agent_answers() {
+        // Only a hang takes this long.
+        const ALLOWED: Duration = Duration::from_secs(120);
+        let cache = Cache::for_user().unwrap();
+        let kernel = Kernel::obtain(&cache, &KernelSource::Distribution).unwrap();
+        let image = Arc::new(Image::minimal(&kernel).build(&cache).unwrap());
+        let qemu = host::find_qemu(&HostView::of_this_host(cache.root().to_owned())).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let spec = || MachineSpec {
+            accelerator: Accelerator::Tcg,
+            ..probe_spec(&qemu.path, &image, scratch.path())
+        };
+        assert_eq!(boot(spec(), ALLOWED).await, Ok(()));
+
+        let mut panicking = spec();
+        let no_agent = "rdinit=/no/such/init".to_owned();
+        panicking.kernel_parameters.push(no_agent);
+        let reason = boot(panicking, ALLOWED).await.unwrap_err();
+        let expected = "a probe guest crashed under TCG: Kernel panic";
+        assert!(reason.starts_with(expected), "{reason}");
+    }
+
+    #[test]
+    fn a_verdict_holds_for_one_guest_kernel() {
+        let key = |kernel| verdict_key("10.0", Path::new(kernel));
+        assert_eq!(key("/a/vmlinux"), key("/a/vmlinux"));
+        assert_ne!(key("/a/vmlinux"), key("/b/vmlinux"));
+    }
 
     #[test]
     fn a_verdict_against_kvm_is_looked_at_again() {

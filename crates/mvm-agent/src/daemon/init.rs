@@ -9,11 +9,12 @@ use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::mount::{MountFlags, mount};
 use rustix::system::finit_module;
+use rustix::termios::tcdrain;
 
 use super::at_hand::{AtHand, OpenFiles};
 use super::netlink::Netlink;
 use super::{mounts, network, new_root, shutdown};
-use crate::boot::{BOOT_PLAN_PATH, BootPlan, PROBE_WORD};
+use crate::boot::{BOOT_PLAN_PATH, BootPlan, PROBE_ANSWER, PROBE_WORD};
 
 /// Makes the system usable. What fails is told on the console, and the boot goes on: the host can then
 /// still ask why. Returns what an identity takes, if all of it is there.
@@ -22,6 +23,12 @@ pub(super) fn prepare() -> Option<AtHand> {
     if fs::read_to_string("/proc/cmdline")
         .is_ok_and(|line| line.split_ascii_whitespace().any(|word| word == PROBE_WORD))
     {
+        console(PROBE_ANSWER);
+        // A reset discards what the serial port has not sent yet.
+        attempt(
+            "drain the console",
+            tcdrain(io::stderr()).map_err(Into::into),
+        );
         shutdown::reset();
     }
     attempt("mount /sys", mount_virtual("sysfs", "/sys", ""));

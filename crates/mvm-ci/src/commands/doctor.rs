@@ -32,10 +32,11 @@ pub(super) async fn doctor(arguments: DoctorArgs) -> anyhow::Result<ExitCode> {
     // Each goes above what was added before.
     found.push(isolation().await?);
     if let Some(cache) = &cache {
-        if let Some(finding) = freezing(cache, &view)? {
+        let choice = probe(cache, &view).await;
+        if let Some(finding) = freezing(cache, &view, choice.as_ref())? {
             found.push(finding);
         }
-        if let Some(choice) = probe(cache, &view).await {
+        if let Some(choice) = choice {
             found.push(Finding::accelerator(
                 &choice.accelerator.to_string(),
                 &choice.reason,
@@ -91,11 +92,18 @@ async fn isolation() -> anyhow::Result<Finding> {
 }
 
 /// Tells what the last machine that was frozen has shown; none is frozen to find out.
-fn freezing(cache: &Cache, view: &HostView) -> anyhow::Result<Option<Finding>> {
+fn freezing(
+    cache: &Cache,
+    view: &HostView,
+    choice: Option<&accelerator::Choice>,
+) -> anyhow::Result<Option<Finding>> {
     let Ok(qemu) = host::find_qemu(view) else {
         return Ok(None);
     };
-    let known = snapshot::known(cache, &qemu.path)?;
+    let known = match choice {
+        Some(choice) => snapshot::known_under(cache, &qemu.path, choice.accelerator)?,
+        None => snapshot::known(cache, &qemu.path)?,
+    };
     Ok(known.map(|known| match known {
         Known::Works(_) => Finding::freezing(Ok(())),
         Known::Nothing { reason } => Finding::freezing(Err(&reason)),

@@ -1,4 +1,4 @@
-//! Which way of freezing works with this QEMU, found out once per build by resuming what was frozen.
+//! Which way of freezing works with this QEMU, found out once per build and accelerator by resuming what was frozen.
 //!
 //! The quick way leaves the memory in a file that is shared on one side and private on the other, which QEMU calls
 //! experimental; the slow way puts it into the state. (`mapped-ram`, which newer versions have, is no
@@ -16,7 +16,7 @@ use crate::{
     cache::{Cache, ContentKey, Workspace},
     console::Console,
     files::{self, FileError, Naming},
-    machine::{MachineSpec, Memory, Owner, unconnected},
+    machine::{Accelerator, MachineSpec, Memory, Owner, unconnected},
     qmp::{QmpError, StateMemory},
 };
 
@@ -40,9 +40,23 @@ pub enum Known {
     },
 }
 
-/// Returns what is known of the QEMU at this path without devices of the user's own; tries nothing. Blocks.
+/// Returns what is known of the QEMU at this path without devices of the user's own: under KVM, or else under TCG. Tries nothing.
+/// Blocks.
 pub fn known(cache: &Cache, qemu: &Path) -> Result<Option<Known>, FileError> {
-    Ok(recall(&place(cache, qemu, &[])?))
+    match known_under(cache, qemu, Accelerator::Kvm)? {
+        None => known_under(cache, qemu, Accelerator::Tcg),
+        known => Ok(known),
+    }
+}
+
+/// [`known`] for one accelerator.
+#[doc(hidden)]
+pub fn known_under(
+    cache: &Cache,
+    qemu: &Path,
+    accelerator: Accelerator,
+) -> Result<Option<Known>, FileError> {
+    Ok(recall(&place(cache, qemu, accelerator, &[])?))
 }
 
 /// Tells whether a snapshot that has its memory there is still to be used. One made the slow way is given up once the quick way works,
@@ -50,11 +64,12 @@ pub fn known(cache: &Cache, qemu: &Path) -> Result<Option<Known>, FileError> {
 pub(super) fn is_current(
     cache: &Cache,
     qemu: &Path,
+    accelerator: Accelerator,
     options: &[String],
     memory: StateMemory,
 ) -> bool {
     memory == StateMemory::InSharedFile
-        || place(cache, qemu, options).is_ok_and(|place| {
+        || place(cache, qemu, accelerator, options).is_ok_and(|place| {
             let known = recall(&place);
             !matches!(known, None | Some(Known::Works(StateMemory::InSharedFile)))
         })
@@ -67,7 +82,7 @@ pub(super) async fn make(
     workspace: &Workspace,
     boot_allowed: Duration,
 ) -> Result<Obtained, SnapshotError> {
-    let place = place(cache, &spec.qemu, &spec.qemu_options)?;
+    let place = place(cache, &spec.qemu, spec.accelerator, &spec.qemu_options)?;
     match recall(&place) {
         Some(Known::Works(memory)) => seal(cache, spec, memory, workspace, boot_allowed).await,
         Some(Known::Nothing { reason }) => Err(SnapshotError::Unsupported { reason }),
@@ -82,10 +97,17 @@ pub(super) async fn make(
     }
 }
 
-/// Where it is kept what is known of a QEMU with these options.
-fn place(cache: &Cache, qemu: &Path, options: &[String]) -> Result<PathBuf, FileError> {
+/// Where it is kept what is known of a QEMU with this accelerator and these options.
+fn place(
+    cache: &Cache,
+    qemu: &Path,
+    accelerator: Accelerator,
+    options: &[String],
+) -> Result<PathBuf, FileError> {
     // The number changes with the way states are passed to QEMU.
-    let build = ContentKey::of("method 2").key(&cache.file_key(qemu)?);
+    let build = ContentKey::of("method 2")
+        .key(&cache.file_key(qemu)?)
+        .text(&accelerator.to_string());
     // Devices of the user's own may not be frozen, which says nothing of others.
     let key = options.iter().fold(build, |key, option| key.text(option));
     let name = format!("snapshot-method-{}.json", key.finish().short());
@@ -201,7 +223,7 @@ mod tests {
         let qemu = folder.path().join("qemu");
         std::fs::write(&qemu, "a build").unwrap();
         assert!(known(&cache, &qemu).unwrap().is_none());
-        let place = place(&cache, &qemu, &[]).unwrap();
+        let place = place(&cache, &qemu, Accelerator::Tcg, &[]).unwrap();
         let reason = "a test".to_owned();
         let text = serde_json::to_vec(&Known::Nothing { reason }).unwrap();
         std::fs::write(&place, text).unwrap();
@@ -214,12 +236,26 @@ mod tests {
     }
 
     #[test]
+    fn a_verdict_holds_for_one_accelerator() {
+        let folder = tempfile::tempdir().unwrap();
+        let cache = Cache::at(folder.path().join("cache")).unwrap();
+        let qemu = folder.path().join("qemu");
+        std::fs::write(&qemu, "a build").unwrap();
+        let place = place(&cache, &qemu, Accelerator::Tcg, &[]).unwrap();
+        let text = serde_json::to_vec(&Known::Works(StateMemory::InSharedFile)).unwrap();
+        std::fs::write(&place, text).unwrap();
+        let is_known = |accelerator| known_under(&cache, &qemu, accelerator).unwrap().is_some();
+        assert!(is_known(Accelerator::Tcg));
+        assert!(!is_known(Accelerator::Kvm));
+    }
+
+    #[test]
     fn a_snapshot_of_the_slow_way_is_used_for_a_day_or_until_the_quick_way_works() {
         let folder = tempfile::tempdir().unwrap();
         let cache = Cache::at(folder.path().join("cache")).unwrap();
         let qemu = folder.path().join("qemu");
         std::fs::write(&qemu, "a build").unwrap();
-        let place = place(&cache, &qemu, &[]).unwrap();
+        let place = place(&cache, &qemu, Accelerator::Tcg, &[]).unwrap();
         let now = std::time::SystemTime::now();
         for (works, found_out, expected) in [
             (StateMemory::InState, now, true),
@@ -230,9 +266,15 @@ mod tests {
             std::fs::write(&place, text).unwrap();
             let file = std::fs::File::options().write(true).open(&place).unwrap();
             file.set_modified(found_out).unwrap();
-            let is_used = is_current(&cache, &qemu, &[], StateMemory::InState);
+            let is_used = is_current(&cache, &qemu, Accelerator::Tcg, &[], StateMemory::InState);
             assert_eq!(is_used, expected, "{works:?}");
-            assert!(is_current(&cache, &qemu, &[], StateMemory::InSharedFile));
+            assert!(is_current(
+                &cache,
+                &qemu,
+                Accelerator::Tcg,
+                &[],
+                StateMemory::InSharedFile
+            ));
         }
     }
 }

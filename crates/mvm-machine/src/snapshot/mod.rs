@@ -33,7 +33,7 @@ use mvm_disk::Chain;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    method::{Known, known},
+    method::{Known, known, known_under},
     sealed::StaleError,
 };
 use crate::{
@@ -330,7 +330,13 @@ fn find(
     let lease = cache.lease(SNAPSHOTS, key)?;
     match sealed::open::<Content>(lease.path()) {
         Ok(Content { memory }) => {
-            let is_current = method::is_current(cache, &spec.qemu, &spec.qemu_options, memory);
+            let is_current = method::is_current(
+                cache,
+                &spec.qemu,
+                spec.accelerator,
+                &spec.qemu_options,
+                memory,
+            );
             is_current.then(|| Snapshot {
                 key: key.clone(),
                 lease,

@@ -7,12 +7,12 @@ use std::{
 
 use mvm_agent::client::{Identity, Interface};
 use mvm_machine::{
-    accelerator::Accelerator,
+    accelerator::{self, Accelerator},
     boot_tokens::{self, BootToken},
     cache::Cache,
     console::Console,
     data_disk::DataDisk,
-    host::{self, HostView},
+    host::{self, HostView, Qemu},
     image::{Image, ImageBuilder},
     kernel::{Kernel, KernelSource},
     machine::{MacAddress, MachineSpec, Memory},
@@ -47,23 +47,36 @@ impl Host {
         let image = contents(Image::minimal(&self.kernel))
             .build(&self.cache)
             .unwrap();
+        let image = Arc::new(image);
+        let qemu = host::find_qemu(&view).unwrap();
+        let accelerator = self.accelerator(&qemu, &image);
         MachineSpec {
             name: "one".to_owned(),
             memory_mib: 128,
             cpus: 1,
             memory: Memory::Anonymous,
-            image: Arc::new(image),
+            image,
             nics: Vec::new(),
             gateway: None,
             data_disk: None,
             empty_disks: Vec::new(),
-            accelerator: Accelerator::Tcg,
+            accelerator,
             kernel_parameters: Vec::new(),
             qemu_options: Vec::new(),
             console: Console::new(self.folder.path().join("console.log"), Instant::now()),
-            qemu: host::find_qemu(&view).unwrap().path,
+            qemu: qemu.path,
             qemu_log: self.folder.path().join("qemu.log"),
         }
+    }
+
+    /// The accelerator that the probe finds. It runs in a thread of its own, because the caller's may be in a runtime.
+    fn accelerator(&self, qemu: &Qemu, image: &Arc<Image>) -> Accelerator {
+        let (version, scratch) = (qemu.version.to_string(), self.folder.path());
+        let probe = || {
+            let choice = accelerator::choose(&self.cache, &qemu.path, &version, image, scratch);
+            tokio::runtime::Runtime::new().unwrap().block_on(choice)
+        };
+        std::thread::scope(|scope| scope.spawn(probe).join().unwrap()).accelerator
     }
 
     pub(crate) async fn token(&self) -> BootToken {
