@@ -4,6 +4,7 @@
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::symlink;
 
 use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
@@ -15,6 +16,14 @@ use super::at_hand::{AtHand, OpenFiles};
 use super::netlink::Netlink;
 use super::{mounts, network, new_root, shutdown};
 use crate::boot::{BOOT_PLAN_PATH, BootPlan, PROBE_ANSWER, PROBE_WORD};
+
+/// The links in `/dev` that the kernel leaves to init, and their targets.
+const DESCRIPTOR_LINKS: [(&str, &str); 4] = [
+    ("/dev/fd", "/proc/self/fd"),
+    ("/dev/stdin", "/proc/self/fd/0"),
+    ("/dev/stdout", "/proc/self/fd/1"),
+    ("/dev/stderr", "/proc/self/fd/2"),
+];
 
 /// Makes the system usable. What fails is told on the console, and the boot goes on: the host can then
 /// still ask why. Returns what an identity takes, if all of it is there.
@@ -33,6 +42,9 @@ pub(super) fn prepare() -> Option<AtHand> {
     }
     attempt("mount /sys", mount_virtual("sysfs", "/sys", ""));
     attempt("mount /dev", mount_virtual("devtmpfs", "/dev", "mode=0755"));
+    for (link, target) in DESCRIPTOR_LINKS {
+        attempt(&format!("create {link}"), symlink(target, link));
+    }
     attempt(
         "mount /dev/pts",
         mount_virtual("devpts", "/dev/pts", "mode=0620,ptmxmode=0666"),

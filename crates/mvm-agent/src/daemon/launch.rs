@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::{Access, MemfdFlags, Mode, OFlags, access, memfd_create, open};
+use rustix::fs::{Access, MemfdFlags, Mode, OFlags, access, fchmod, memfd_create, open};
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Pid;
@@ -162,16 +162,24 @@ pub(super) fn nothing() -> io::Result<OwnedFd> {
 
 /// What a program reads from: our end, which does not block, and its own.
 pub(super) fn input() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (theirs, ours) = pipe_with(PipeFlags::CLOEXEC)?;
+    let (theirs, ours) = pipe_for_any_user()?;
     ioctl_fionbio(&ours, true)?;
     Ok((ours, theirs))
 }
 
 /// What a program writes to: our end, which does not block, and its own.
 pub(super) fn output() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (ours, theirs) = pipe_with(PipeFlags::CLOEXEC)?;
+    let (ours, theirs) = pipe_for_any_user()?;
     ioctl_fionbio(&ours, true)?;
     Ok((ours, theirs))
+}
+
+/// A pipe that a program can still open as `/dev/stdout` or the like after it has changed its user. Only processes that may
+/// inspect one of its holders can reach it.
+fn pipe_for_any_user() -> io::Result<(OwnedFd, OwnedFd)> {
+    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+    fchmod(&reader, Mode::from_raw_mode(0o666))?;
+    Ok((reader, writer))
 }
 
 /// All variables that a program gets.

@@ -21,6 +21,7 @@ mod released;
 mod scripts;
 mod segments;
 mod shared;
+mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 mod warm;
