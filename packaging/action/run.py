@@ -209,11 +209,13 @@ def keep_cache() -> None:
 
 def cache_folder() -> Path:
     """The same as the program's own choice."""
-    for variable, below in [("MVM_CI_CACHE", ""), ("XDG_CACHE_HOME", "mvm-ci"), ("HOME", ".cache/mvm-ci")]:
+    if named := os.environ.get("MVM_CI_CACHE"):
+        return Path(os.path.expanduser(named)).absolute()
+    for variable, below in [("XDG_CACHE_HOME", "mvm-ci"), ("HOME", ".cache/mvm-ci")]:
         path = Path(os.environ.get(variable, ""), below)
         if path.is_absolute():
             return path
-    raise Problem("there is no place for the cache: set MVM_CI_CACHE to an absolute path")
+    raise Problem("there is no place for the cache: set MVM_CI_CACHE")
 
 
 def digest(text: str) -> str:

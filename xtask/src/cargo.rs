@@ -34,6 +34,7 @@ pub(crate) fn target() -> PathBuf {
 pub(crate) fn cargo<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments).current_dir(root());
+    command.envs(crate::variables::made_absolute());
     for (name, _) in env::vars_os() {
         let about_us = name
             .to_str()

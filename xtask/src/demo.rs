@@ -10,7 +10,11 @@ use crate::{setup, talk};
 pub(crate) async fn demo(runner: &mut Runner, options: DemoOptions) -> anyhow::Result<()> {
     let program = setup::ready(runner, &[]).await?;
     let mut command = Command::new(&program);
-    command.arg("demo").args(options.extra).current_dir(root());
+    command
+        .arg("demo")
+        .args(options.extra)
+        .current_dir(root())
+        .envs(crate::variables::made_absolute());
     runner.run("demo", command).await?;
     let program = program.strip_prefix(root()).unwrap_or(&program).display();
     talk::say(format_args!(

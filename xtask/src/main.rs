@@ -20,6 +20,7 @@ mod soak;
 mod stop;
 mod talk;
 mod test;
+mod variables;
 
 use std::process::ExitCode;
 

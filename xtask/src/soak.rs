@@ -59,6 +59,7 @@ async fn run_once(
     command
         .args(["test", scenario])
         .current_dir(root())
+        .envs(crate::variables::made_absolute())
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output);

@@ -51,7 +51,7 @@ const ARROWS: [(&str, &[&str]); 18] = [
             "mvm-text",
         ],
     ),
-    ("mvm-machine", &["mvm-agent", "mvm-disk"]),
+    ("mvm-machine", &["mvm-agent", "mvm-disk", "mvm-text"]),
     (
         "mvm-node",
         &["mvm-queue", "mvm-exec", "mvm-flow", "mvm-store", "mvm-text"],

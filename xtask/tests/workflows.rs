@@ -344,6 +344,14 @@ fn a_release_is_installed_if_its_checksum_is_right() {
         assert!(text.contains(expected), "no {expected:?} in\n{text}");
     }
 
+    let home = runner.path("home").display().to_string();
+    for (named, cache) in [("a", "TEMP/checkout/a"), ("~/a", "TEMP/home/a")] {
+        let more = [("MVM_CI_CACHE", named), ("HOME", home.as_str())];
+        let text = runner.step("install", &[&inputs[..], &more].concat());
+        let expected = format!("--- GITHUB_OUTPUT\ncache={cache}\n");
+        assert!(text.contains(&expected), "no {expected:?} in\n{text}");
+    }
+
     inputs.push(("INPUT_SHA256", "1234"));
     let text = runner.step("install", &inputs);
     let refused = format!("::error title=mvm-ci::{archive} has the SHA-256 checksum ");

@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// Names the folder in which run folders are made, as for `mvm-ci test`.
-const RUNS_VARIABLE: &str = "MVM_CI_RUNS";
+const RUNS_VARIABLE: &str = mvm_machine::path_variable::RUNS;
 /// The usual name of that folder.
 const RUNS: &str = "mvm-ci-runs";
 /// After a verdict nothing may hold the test up: work on other threads is given this long.
@@ -224,8 +224,8 @@ fn command(test: Option<&str>) -> Vec<String> {
 
 /// Where run folders are made: where [`RUNS_VARIABLE`] says, or else in cargo's target folder.
 fn runs() -> PathBuf {
-    if let Some(runs) = std::env::var_os(RUNS_VARIABLE) {
-        return runs.into();
+    if let Some(runs) = mvm_machine::path_variable::read(RUNS_VARIABLE) {
+        return runs;
     }
     // Such as target/debug/deps/cluster-1f2e3d.
     let program = std::env::current_exe().unwrap_or_default();

@@ -6,8 +6,8 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// Names the folder of the kit.
-const VARIABLE: &str = "MVM_CI_GUESTS";
+use crate::path_variable::{self, GUESTS as VARIABLE};
+
 /// Where a kit lies in a folder like `/usr`.
 const PLACE: &str = "share/mvm-ci/guests";
 
@@ -37,8 +37,7 @@ pub struct NoKit {
 
 /// Finds the kit: the one that the environment names, else the first in the usual places.
 pub fn find() -> Result<Option<PathBuf>, NoKit> {
-    let named = env::var_os(VARIABLE).filter(|named| !named.is_empty());
-    find_among(named.map(PathBuf::from), usual_places())
+    find_among(path_variable::read(VARIABLE), usual_places())
 }
 
 /// The file of that name in the kit, if there is a kit.
@@ -50,11 +49,9 @@ fn find_among(
     named: Option<PathBuf>,
     mut usual: impl Iterator<Item = PathBuf>,
 ) -> Result<Option<PathBuf>, NoKit> {
-    let Some(named) = named else {
+    let Some(folder) = named else {
         return Ok(usual.find(|folder| missing(folder).is_none()));
     };
-    // Programs named by a relative path are looked for in PATH.
-    let folder = std::path::absolute(&named).unwrap_or(named);
     match missing(&folder) {
         None => Ok(Some(folder)),
         Some(part) => Err(NoKit { folder, part }),

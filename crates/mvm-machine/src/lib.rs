@@ -18,6 +18,8 @@ pub mod guests;
 pub mod image;
 pub mod kept_disk;
 pub mod kernel;
+#[doc(hidden)]
+pub mod path_variable;
 
 mod codec;
 mod initramfs;

@@ -4,6 +4,9 @@
 pub mod duration;
 mod message;
 
+#[doc(hidden)]
+pub mod path;
+
 use std::{fmt::Display, io, path::Path};
 
 #[doc(hidden)]

@@ -83,6 +83,7 @@ pub(crate) async fn fetch(runner: &mut Runner, program: &Path) -> anyhow::Result
     command
         .args(["image", "build", MACHINE])
         .current_dir(root())
+        .envs(crate::variables::made_absolute())
         // What we print there is for programs.
         .stdout(Stdio::null());
     runner.run("set-up: machines", command).await?;

@@ -145,6 +145,7 @@ impl Program {
         // `expect-test` reads this variable while a test runs. All others that cargo sets are compiled in.
         command
             .current_dir(&self.folder)
+            .envs(crate::variables::made_absolute())
             .env("CARGO_MANIFEST_DIR", &self.folder);
         command
     }

@@ -1,8 +1,12 @@
 //! `mvm-ci up`, `ssh` and `console`, and what they share with `mvm-ci test`.
 
-use std::path::PathBuf;
+use std::{env, path::PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::{
+    Args, ValueEnum,
+    builder::{PathBufValueParser, TypedValueParser},
+};
+use mvm_text::path::expand_home;
 
 use crate::exit_codes::DETACHED;
 
@@ -43,7 +47,8 @@ pub struct RunsArgs {
         long,
         value_name = "PATH",
         default_value = "mvm-ci-runs",
-        env = "MVM_CI_RUNS"
+        env = "MVM_CI_RUNS",
+        value_parser = path_with_home()
     )]
     pub runs: PathBuf,
 }
@@ -116,11 +121,16 @@ pub struct LabArgs {
     #[arg(long, value_name = "FOLDER")]
     pub run: Option<PathBuf>,
     /// The lab behind this control socket
-    #[arg(long, value_name = "PATH", env = "MVM_CI_CONTROL")]
+    #[arg(long, value_name = "PATH", env = "MVM_CI_CONTROL", value_parser = path_with_home())]
     pub control: Option<PathBuf>,
     /// Where runs are
     #[command(flatten)]
     pub runs: RunsArgs,
+}
+
+/// Parses a path that may come from a variable, in which no shell has expanded `~`.
+fn path_with_home() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(|path| expand_home(&path, env::home_dir().as_deref()))
 }
 
 fn attach_help(text: &str) -> String {

@@ -5,6 +5,7 @@
 
 mod endings;
 mod images;
+mod paths;
 #[path = "../support/pty.rs"]
 mod pty;
 mod suite;

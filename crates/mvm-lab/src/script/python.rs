@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use mvm_machine::path_variable;
 use mvm_machine::process::{Child, Exit, Keeper, PathGuard, ProcessError};
 use rustix::process::Signal;
 use tokio::{
@@ -34,7 +35,7 @@ use crate::{
 };
 
 /// The variable that names another Python.
-const PYTHON_VARIABLE: &str = "MVM_CI_PYTHON";
+const PYTHON_VARIABLE: &str = path_variable::PYTHON;
 /// The variable by which the Python side finds its end of the conversation.
 const ENGINE_VARIABLE: &str = "MVM_CI_ENGINE";
 /// The oldest Python that runs scripts.
@@ -256,7 +257,7 @@ fn missing(source: io::Error) -> PythonError {
 }
 
 fn program() -> OsString {
-    std::env::var_os(PYTHON_VARIABLE).unwrap_or_else(|| "python3".into())
+    path_variable::read(PYTHON_VARIABLE).map_or_else(|| "python3".into(), OsString::from)
 }
 
 /// Python with our side of it. Neither the user's settings nor packages of theirs change what a script means; nothing

@@ -26,6 +26,7 @@ pub use self::storage::{BYTES_MAX_DEFAULT, Entry, Freed};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::files::{self, FileError, Naming};
+use crate::path_variable;
 use crate::process::{Keeper, PathGuard};
 
 /// A cache could not be opened.
@@ -33,7 +34,7 @@ use crate::process::{Keeper, PathGuard};
 pub enum CacheError {
     /// Neither a cache directory nor a home directory is named by the environment.
     #[error(
-        "could not find a place for the cache: none of MVM_CI_CACHE, XDG_CACHE_HOME and HOME is an absolute path; \
+        "could not find a place for the cache: MVM_CI_CACHE is not set, and neither XDG_CACHE_HOME nor HOME is an absolute path; \
          set MVM_CI_CACHE to a writable directory"
     )]
     NoPlace,
@@ -70,7 +71,8 @@ impl Cache {
                 .map(PathBuf::from)
                 .filter(|path| path.is_absolute())
         };
-        variable("MVM_CI_CACHE")
+        // The XDG specification says to ignore relative paths in its variables.
+        path_variable::read(path_variable::CACHE)
             .or_else(|| variable("XDG_CACHE_HOME").map(|path| path.join("mvm-ci")))
             .or_else(|| variable("HOME").map(|path| path.join(".cache/mvm-ci")))
             .ok_or(CacheError::NoPlace)

@@ -100,6 +100,7 @@ impl Keeper {
         inherited: Vec<OwnedFd>,
     ) -> Result<Child, ProcessError> {
         let program = command.get_program().to_string_lossy().into_owned();
+        crate::path_variable::pass_on(&mut command);
         spawn::dies_with_parent(&mut command, Signal::KILL);
         spawn_through(&self.orders, command, inherited)
             .and_then(|child| {

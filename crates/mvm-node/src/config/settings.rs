@@ -3,9 +3,10 @@
 use std::{
     ffi::OsString,
     net::{IpAddr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
+use mvm_text::path::expand_home;
 use serde::Deserialize;
 
 use super::{AuthMode, ConfigError, Member, Secret};
@@ -83,9 +84,12 @@ impl Settings {
     /// Reads the variables named after the keys: `node_id` is `MVM_CI_NODE_ID`. Members are written
     /// `1=node1,2=node2`, or with ports `1=host:HTTP:RAFT:STORE`.
     pub fn from_environment(environment: &[(OsString, OsString)]) -> Result<Self, ConfigError> {
+        let home = environment.iter().find(|(name, _)| name == "HOME");
+        let home = home.map(|(_, value)| Path::new(value));
+        let path = |text: &str| Some(expand_home(Path::new(text), home));
         Ok(Self {
             node_id: variable(environment, "node_id", |text| text.parse().ok())?,
-            data_dir: variable(environment, "data_dir", |text| Some(text.into()))?,
+            data_dir: variable(environment, "data_dir", path)?,
             listen: variable(environment, "listen", |text| text.parse().ok())?,
             cluster_listen: variable(environment, "cluster_listen", |text| text.parse().ok())?,
             members: variable(environment, "members", |text| {
@@ -104,16 +108,16 @@ impl Settings {
             })?,
             flow_listen: variable(environment, "flow_listen", |text| text.parse().ok())?,
             flow_slots: variable(environment, "flow_slots", |text| text.parse().ok())?,
-            flow_secrets: variable(environment, "flow_secrets", |text| Some(text.into()))?,
-            flow_limits: variable(environment, "flow_limits", |text| Some(text.into()))?,
+            flow_secrets: variable(environment, "flow_secrets", path)?,
+            flow_limits: variable(environment, "flow_limits", path)?,
             stop_grace_ms: variable(environment, "stop_grace_ms", |text| text.parse().ok())?,
             retain_jobs: variable(environment, "retain_jobs", |text| text.parse().ok())?,
             retain_days: variable(environment, "retain_days", |text| text.parse().ok())?,
             auth: variable(environment, "auth", |text| text.parse().ok())?,
-            tokens: variable(environment, "tokens", |text| Some(text.into()))?,
-            tls_cert: variable(environment, "tls_cert", |text| Some(text.into()))?,
-            tls_key: variable(environment, "tls_key", |text| Some(text.into()))?,
-            tls_ca: variable(environment, "tls_ca", |text| Some(text.into()))?,
+            tokens: variable(environment, "tokens", path)?,
+            tls_cert: variable(environment, "tls_cert", path)?,
+            tls_key: variable(environment, "tls_key", path)?,
+            tls_ca: variable(environment, "tls_ca", path)?,
             cluster_tls: variable(environment, "cluster_tls", |text| text.parse().ok())?,
             allowed_hosts: variable(environment, "allowed_hosts", |text| {
                 Some(text.split(',').map(|host| host.trim().to_owned()).collect())

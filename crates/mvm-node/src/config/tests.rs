@@ -194,6 +194,26 @@ fn flags_beat_environment_beats_file() {
 }
 
 #[test]
+fn paths_in_variables_may_begin_with_a_tilde() {
+    let keys = "DATA_DIR FLOW_SECRETS FLOW_LIMITS TOKENS TLS_CERT TLS_KEY TLS_CA".split(' ');
+    let variables = keys.map(|key| (format!("MVM_CI_{key}").into(), "~/a".into()));
+    let home = ("HOME".into(), "/home/ann".into());
+    let environment: Vec<_> = variables.chain([home]).collect();
+    let settings = Settings::from_environment(&environment).unwrap();
+    for path in [
+        settings.data_dir,
+        settings.flow_secrets,
+        settings.flow_limits,
+        settings.tokens,
+        settings.tls_cert,
+        settings.tls_key,
+        settings.tls_ca,
+    ] {
+        assert_eq!(path.as_deref(), Some(Path::new("/home/ann/a")));
+    }
+}
+
+#[test]
 fn members_are_read_from_one_variable() {
     let variables = [
         ("MVM_CI_MEMBERS", "1=node1, 2=127.0.0.1:1:2:3"),
