@@ -455,23 +455,13 @@ fn bad_sources_are_caught() {
 }
 
 /// The sources whose messages users of the lab and of the command line read.
-const USER_FACING: [&str; 4] = [
+const USER_FACING: [&str; 6] = [
     "crates/mvm-check/src",
     "crates/mvm-ci/src",
+    "crates/mvm-fault/src",
     "crates/mvm-lab/src",
+    "crates/mvm-machine/src",
     "crates/mvm-workload/src",
-];
-/// Sources that still put debug formats into messages. This list only gets shorter.
-const WITH_DEBUG_FORMATS: [&str; 9] = [
-    "crates/mvm-lab/src/checkpoint",
-    "crates/mvm-lab/src/lab.rs",
-    "crates/mvm-lab/src/network",
-    "crates/mvm-lab/src/node/clock.rs",
-    "crates/mvm-lab/src/node/disks.rs",
-    "crates/mvm-lab/src/node/error.rs",
-    "crates/mvm-lab/src/script",
-    "crates/mvm-workload/src/nemesis.rs",
-    "crates/mvm-workload/src/saved.rs",
 ];
 
 /// The numbers of the lines with a debug format, above the tests. A comment `// Debug format: WHY` allows one in the next line.
@@ -500,7 +490,7 @@ fn no_debug_format_reaches_a_user() {
         let is_test = path
             .iter()
             .any(|part| part == "tests" || part == "tests.rs" || part == "simulated.rs");
-        is_below(&USER_FACING) && !is_below(&WITH_DEBUG_FORMATS) && !is_test
+        is_below(&USER_FACING) && !is_test
     };
     let checked = sources().filter(|(path, _)| is_checked(path));
     assert_none(checked.flat_map(|(path, text)| {

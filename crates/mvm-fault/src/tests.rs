@@ -90,7 +90,48 @@ fn every_fault_has_a_json_form_and_words() {
         assert_eq!(serde_json::to_value(&fault).unwrap(), sample);
         words += &format!("{fault}\n");
     }
-    expect![].assert_eq(&words);
+    expect![[r#"
+        cut a - b
+        cut a -> b
+        isolate a, b
+        flap a - b (up 1s, down 500ms)
+        partition a | b, c
+        partition into halves
+        bridge a
+        bridge between a | b
+        majorities ring
+        random minority
+        delay 50ms, deviation 1.1ms a - b
+        loss 7 % a -> b
+        loss in bursts (10 % good to bad, 20 % bad to good, 0 % when good, 100 % when bad) from and to a
+        duplicate 50 % from a
+        corrupt 50 % to a
+        reorder 50 % by 10ms everywhere
+        rate 8000 bit/s with a queue of 1500 bytes everywhere
+        MTU 500 bytes everywhere
+        partition into halves on segment 2
+        a: eth1 is unplugged
+        a: crash
+        a, b: power loss
+        a: pause
+        a: hang
+        a: clock jumps by +30 s
+        a: clock drifts by -500 ppm
+        a: clock jumps by +1 s and back every 100ms
+        a: CPU limit of 10 %
+        a: memory pressure of 64 MiB
+        a: kill etcd
+        a: stop etcd
+        a: restart service etcd
+        a: disk vdb fails 1 % of writes, 100 % of flushes within bytes 0 to 4096
+        a: disk vdb has a latency of 50ms to 60ms
+        a: disk vdb stalls
+        a: disk vdb ignores flushes
+        a: disk vdb flips a bit in 0.1 % of reads
+        a: disk data is full
+        a: flip 1 bit in /data/*.wal within bytes 0 to 512
+        a: truncate /data/*.wal by 64 bytes
+    "#]].assert_eq(&words);
     let all = json!(samples()).to_string();
     let is_missing = |name: &String| !all.contains(&format!("\"{name}\""));
     let missing: Vec<String> = names().into_iter().filter(is_missing).collect();
@@ -117,7 +158,24 @@ fn values_out_of_range_and_missing_targets_are_refused() {
         of_network(json!({"mtu": {"directions": "all", "bytes": 67}})),
     ];
     let why = |value| format!("{}\n", parse(value).validate().unwrap_err());
-    expect![].assert_eq(&invalid.iter().map(why).collect::<String>());
+    expect![[r#"
+        no machine is named
+        jump -100000000000 s is out of range (-10000000000 to 10000000000)
+        drift 200000 ppm is out of range (-100000 to 100000)
+        strobe interval 0s is out of range (1ms to 1d)
+        limit 0 is out of range (0.01 to 1)
+        no process is named
+        probability 1.5 is out of range (0 to 1)
+        the range of bytes from 7 to 7 is empty
+        latency 1d 1h is out of range (0s to 1h)
+        number of bits 0 is out of range (1 to 1000000)
+        number of bytes must be greater than 0
+        no machine is named
+        no machine is named
+        rate must be greater than 0
+        MTU 67 bytes is out of range (68 to 65535)
+    "#]]
+    .assert_eq(&invalid.iter().map(why).collect::<String>());
     let not_a_number = Fault::ClockJump {
         machine: "a".to_owned(),
         seconds: f64::NAN,

@@ -314,6 +314,7 @@ fn kind(member: &Member, memory: MemoryPlan) -> String {
     let services = member.config.services.iter();
     let services: Vec<_> = services.map(|service| service.command.join(" ")).collect();
     let (mib, image) = (member.config.memory_mib, member.image.kind);
+    // Debug format: a key in the cache.
     format!("{mib} MiB, {image:?}, {memory:?}: {services:?}")
 }
 

@@ -171,14 +171,20 @@ fn find_data(input: &mut impl Read) -> io::Result<Result<(String, u64), String>>
             .ok()
             .and_then(|size| size.trim_end().parse::<u64>().ok());
         let (Some(size), b"`\n") = (size, &header[58..]) else {
-            return Ok(Err(format!("the header of its member {name:?} is broken")));
+            return Ok(Err(format!(
+                "the header of its member {name} is broken",
+                name = mvm_text::quoted(name)
+            )));
         };
         if name.starts_with("data.tar") {
             return Ok(Ok((name, size)));
         }
         let padded = size + size % 2;
         if io::copy(&mut input.take(padded), &mut io::sink())? < padded {
-            return Ok(Err(format!("its member {name:?} is cut off")));
+            return Ok(Err(format!(
+                "its member {name} is cut off",
+                name = mvm_text::quoted(name)
+            )));
         }
     }
     Ok(Err(format!(

@@ -45,7 +45,7 @@ pub enum ElfError {
         name: String,
     },
     /// A library is nowhere.
-    #[error("could not find the shared library {library}, which {needed_by:?} needs")]
+    #[error("could not find the shared library {library}, which {needed_by} needs", needed_by = mvm_text::quoted(needed_by.display()))]
     MissingLibrary {
         /// The library's name.
         library: String,
@@ -53,7 +53,7 @@ pub enum ElfError {
         needed_by: PathBuf,
     },
     /// A file is damaged or for another processor.
-    #[error("could not read {path:?} as an x86-64 program: {reason}")]
+    #[error("could not read {path} as an x86-64 program: {reason}", path = mvm_text::quoted(path.display()))]
     Malformed {
         /// The file.
         path: PathBuf,

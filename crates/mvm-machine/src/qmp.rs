@@ -63,7 +63,7 @@ pub enum QmpError {
         description: String,
     },
     /// No answer came in time.
-    #[error("could not get an answer to the QMP command {command} within {allowed:?}")]
+    #[error("could not get an answer to the QMP command {command} within {allowed}", allowed = mvm_text::duration::show(*allowed))]
     TimedOut {
         /// The command's name, or `greeting`.
         command: String,
@@ -99,7 +99,7 @@ pub enum QmpError {
         description: String,
     },
     /// What arrived is not QMP.
-    #[error("could not read QMP: {found:?} is not an expected message")]
+    #[error("could not read QMP: {found} is not an expected message", found = mvm_text::quoted(found))]
     Malformed {
         /// The beginning of the line.
         found: String,

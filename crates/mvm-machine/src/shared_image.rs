@@ -26,7 +26,7 @@ const BLOCK_BYTES: u32 = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum SharedImageError {
     /// The file system could not be put together.
-    #[error("could not write the shared disk {path:?}: {reason}")]
+    #[error("could not write the shared disk {path}: {reason}", path = mvm_text::quoted(path.display()))]
     Write {
         /// The image's file.
         path: PathBuf,

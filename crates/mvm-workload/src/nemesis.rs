@@ -125,8 +125,9 @@ impl<'r> Nemesis<'r> {
         let served = work.crew.until(State::serves_again);
         if tokio::time::timeout(allowed, served).await.is_err() {
             self.run.note(format!(
-                "no client was served for {allowed:.0?} after a fault: {}",
-                work.crew.unserved()
+                "no client was served for {allowed:.0} after a fault: {}",
+                work.crew.unserved(),
+                allowed = mvm_text::duration::show(allowed)
             ));
         }
         *late_ms = late_ms.saturating_add(millis(from.elapsed()));

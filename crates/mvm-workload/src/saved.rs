@@ -60,8 +60,7 @@ pub struct Saved {
 pub enum SavedError {
     /// There is no such file, or it cannot be read.
     #[error(
-        "could not read {path:?}: {source}; only runs of a workload that got as far as its faults have this file"
-    )]
+        "could not read {path}: {source}; only runs of a workload that got as far as its faults have this file", path = mvm_text::quoted(path.display()))]
     Read {
         /// The file.
         path: std::path::PathBuf,
@@ -69,7 +68,7 @@ pub enum SavedError {
         source: io::Error,
     },
     /// It is of another form.
-    #[error("could not read {path:?}: {why}")]
+    #[error("could not read {path}: {why}", path = mvm_text::quoted(path.display()))]
     Form {
         /// The file.
         path: std::path::PathBuf,

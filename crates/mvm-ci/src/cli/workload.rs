@@ -3,11 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
-use mvm_lab::topology::{FaultKind, FaultPlan, WorkloadKind, WorkloadPlan};
-use mvm_text::{
-    duration::{self, DurationError},
-    listed,
-};
+use mvm_lab::topology::{FaultKind, WorkloadKind, WorkloadPlan};
+use mvm_text::duration::{self, DurationError};
 
 use super::{RunArgs, value::Choice};
 use crate::exit_codes::SHRINK_EXIT_CODES;
@@ -65,27 +62,19 @@ impl FaultArg {
     }
 
     fn kind(self) -> Option<FaultKind> {
-        let mut kinds = named_kinds().map(|(_, kind)| kind);
+        let mut kinds = FaultKind::ALL.iter().copied();
         kinds.find(|kind| FaultArg::of(*kind) == self)
     }
 
-    fn name(self) -> String {
-        let named = named_kinds().find(|(_, kind)| FaultArg::of(*kind) == self);
-        named.map_or_else(|| NO_FAULTS.to_owned(), |(name, _)| name)
+    fn name(self) -> &'static str {
+        self.kind().map_or(NO_FAULTS, FaultKind::name)
     }
 }
 
 const NO_FAULTS: &str = "none";
 
-/// Every fault kind, with its name in topology files.
-fn named_kinds() -> impl Iterator<Item = (String, FaultKind)> {
-    let name = |kind| Some(serde_json::to_value(kind).ok()?.as_str()?.to_owned());
-    let kinds = FaultPlan::default().kinds.into_iter();
-    kinds.filter_map(move |kind| Some((name(kind)?, kind)))
-}
-
 fn faults() -> Choice<FaultArg> {
-    let values = named_kinds().map(|(_, kind)| FaultArg::of(kind));
+    let values = FaultKind::ALL.iter().copied().map(FaultArg::of);
     let values = values.chain([FaultArg::None]);
     Choice {
         values: values
@@ -97,20 +86,17 @@ fn faults() -> Choice<FaultArg> {
 
 /// Parses one value of `--faults`, which may have spaces around it.
 fn fault(text: &str) -> Result<FaultArg, String> {
-    match named_kinds().find(|(name, _)| name == text.trim()) {
-        Some((_, kind)) => Ok(FaultArg::of(kind)),
-        None if text.trim() == NO_FAULTS => Ok(FaultArg::None),
-        None => {
-            let names = listed(named_kinds().map(|(name, _)| name));
-            Err(format!("the fault kinds are {names}; or write {NO_FAULTS}"))
-        }
+    match text.parse() {
+        Ok(kind) => Ok(FaultArg::of(kind)),
+        Err(_) if text.trim() == NO_FAULTS => Ok(FaultArg::None),
+        Err(error) => Err(format!("{error}; or write {NO_FAULTS}")),
     }
 }
 
 /// `--faults` has `none` and a fault kind.
 #[derive(Debug, thiserror::Error)]
 #[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
-pub(crate) struct FaultsConflict(String);
+pub(crate) struct FaultsConflict(&'static str);
 
 impl WorkloadArgs {
     /// The kind that was asked for.
@@ -141,7 +127,7 @@ impl WorkloadArgs {
             words.extend(["--workload".to_owned(), kind.to_string()]);
         }
         if !self.faults.is_empty() {
-            let faults: Vec<String> = self.faults.iter().map(|fault| fault.name()).collect();
+            let faults: Vec<&str> = self.faults.iter().map(|fault| fault.name()).collect();
             words.extend(["--faults".to_owned(), faults.join(",")]);
         }
         if let Some(time) = self.time {

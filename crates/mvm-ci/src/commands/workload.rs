@@ -24,7 +24,6 @@ use mvm_workload::{
     Order, PlanError, Scripted, clients,
     saved::{self, Broken, Saved, SavedError},
     scenario,
-    schedule::Act,
     shrink::{Case, Search, Tally},
 };
 
@@ -287,21 +286,6 @@ fn conclude(search: &Search, folder: &Path) -> anyhow::Result<()> {
     let folder = folder.to_string_lossy().into_owned();
     let again = shell_line(&["mvm-ci".to_owned(), "replay".to_owned(), folder]);
     run::tell(false, &format!("{text}run it again: {again}\n"))
-}
-
-fn act_name(act: &Act) -> String {
-    match *act {
-        Act::Partition => "partition".to_owned(),
-        Act::Pause => "pause".to_owned(),
-        Act::Hang => "hang".to_owned(),
-        Act::Crash => "crash".to_owned(),
-        Act::Power => "power loss".to_owned(),
-        Act::Jump { seconds } => format!("clock jump ({seconds:+} s)"),
-        Act::Strobe { seconds, every_ms } => {
-            format!("clock strobe ({seconds:+} s every {every_ms} ms)")
-        }
-        Act::Drift { ppm } => format!("clock drift ({ppm:+} ppm)"),
-    }
 }
 
 /// Is a client that comes with mvm-ci.

@@ -64,7 +64,7 @@ pub enum WallClock {
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     /// Nobody took a checkpoint of this name.
-    #[error("could not find the checkpoint {name:?}; this run has {known:?}")]
+    #[error("could not find the checkpoint {name}; this run has {known}", name = mvm_text::quoted(name), known = mvm_text::listed(known))]
     Unknown {
         /// The name given.
         name: String,
@@ -131,7 +131,7 @@ pub enum CheckpointError {
         source: AgentError,
     },
     /// The checkpoint is not, or no longer, what was taken.
-    #[error("could not use the checkpoint {name:?}: {source}")]
+    #[error("could not use the checkpoint {name}: {source}", name = mvm_text::quoted(name))]
     Stale {
         /// Its name.
         name: String,
@@ -139,7 +139,7 @@ pub enum CheckpointError {
         source: StaleError,
     },
     /// The checkpoint was taken of something else.
-    #[error("could not use the checkpoint {name:?}: it was taken with {what}")]
+    #[error("could not use the checkpoint {name}: it was taken with {what}", name = mvm_text::quoted(name))]
     Foreign {
         /// Its name.
         name: String,
@@ -164,7 +164,7 @@ pub enum CheckpointError {
     #[error(transparent)]
     File(#[from] FileError),
     /// A file could not be handled.
-    #[error("could not {what} {path:?}: {source}")]
+    #[error("could not {what} {path}: {source}", path = mvm_text::quoted(path.display()))]
     Io {
         /// What was tried.
         what: &'static str,
@@ -287,6 +287,7 @@ pub(crate) fn topology_key(topology: &Topology) -> ContentKey {
     };
     // Only ever compared with keys of this same program, so the debugging form will do.
     ContentKey::of("topology")
+        // Debug format: a key in the cache.
         .text(&format!("{alike:?}"))
         .finish()
 }

@@ -351,8 +351,8 @@ impl Session<'_> {
                 Ok(ended.unwrap_or_default().told())
             }
             Err(_elapsed) => Err(Refusal::assertion(format!(
-                "the command did not end within {:?}",
-                timeout.get()
+                "the command did not end within {}",
+                mvm_text::duration::show(timeout.get())
             ))),
         }
     }

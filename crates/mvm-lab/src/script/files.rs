@@ -184,8 +184,9 @@ fn below(folder: &Path, name: &str) -> Result<PathBuf, Refusal> {
     match inside {
         true => Ok(folder.join(name)),
         false => Err(Refusal::value(format!(
-            "{name:?} is not a path within {}",
-            folder.display()
+            "{name} is not a path within {}",
+            folder.display(),
+            name = mvm_text::quoted(name)
         ))),
     }
 }

@@ -57,9 +57,8 @@ pub enum ScriptError {
     Topology(#[from] FileError),
     /// There is no script beside the topology.
     #[error(
-        "could not find the script {path:?}: a test folder must have {TOPOLOGY_FILE} and {SCRIPT_FILE}, and \
-         NAME.toml must have NAME.py beside it"
-    )]
+        "could not find the script {path}: a test folder must have {TOPOLOGY_FILE} and {SCRIPT_FILE}, and \
+         NAME.toml must have NAME.py beside it", path = mvm_text::quoted(path.display()))]
     NoScript {
         /// Where it was looked for.
         path: PathBuf,

@@ -48,10 +48,9 @@ const LAST_WORDS_ALLOWED: Duration = Duration::from_secs(5);
 pub enum PythonError {
     /// There is no Python.
     #[error(
-        "could not run {program:?}: {source}; scripts need Python {}.{} or newer (Debian's package python3), or \
+        "could not run {program}: {source}; scripts need Python {}.{} or newer (Debian's package python3), or \
          {PYTHON_VARIABLE} naming one",
-        VERSION_MIN.0, VERSION_MIN.1
-    )]
+        VERSION_MIN.0, VERSION_MIN.1, program = mvm_text::quoted(program.display()))]
     Missing {
         /// What was tried.
         program: OsString,
@@ -60,9 +59,8 @@ pub enum PythonError {
     },
     /// It is too old or says nothing of its age.
     #[error(
-        "could not use {program:?}: scripts need Python {}.{} or newer, its version is {said:?}",
-        VERSION_MIN.0, VERSION_MIN.1
-    )]
+        "could not use {program}: scripts need Python {}.{} or newer, its version is {said}",
+        VERSION_MIN.0, VERSION_MIN.1, program = mvm_text::quoted(program.display()), said = mvm_text::quoted(said))]
     Old {
         /// What was tried.
         program: OsString,
@@ -70,7 +68,7 @@ pub enum PythonError {
         said: String,
     },
     /// The script is no Python.
-    #[error("could not read the script {path:?} as Python:\n{problem}")]
+    #[error("could not read the script {path} as Python:\n{problem}", path = mvm_text::quoted(path.display()))]
     Syntax {
         /// The script.
         path: PathBuf,
@@ -147,7 +145,8 @@ pub(super) async fn run(
     let outcome = match tokio::time::timeout(allowed, started.attend(&session)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Err(Failure::broken(format!(
-            "the script did not end within {allowed:?} and was stopped"
+            "the script did not end within {allowed} and was stopped",
+            allowed = mvm_text::duration::show(allowed)
         ))),
     };
     outcome.map_err(|failure| judged(failure, session.failed_start()))

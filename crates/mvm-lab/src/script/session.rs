@@ -182,7 +182,11 @@ impl<'r> Session<'r> {
     pub(super) fn machine(&self, name: &str) -> Result<&Arc<Driven>, Refusal> {
         self.machines.get(name).ok_or_else(|| {
             let known: Vec<&String> = self.machines.keys().collect();
-            Refusal::value(format!("there is no machine {name:?}, there are {known:?}"))
+            Refusal::value(format!(
+                "there is no machine {name}, there are {known}",
+                name = mvm_text::quoted(name),
+                known = mvm_text::listed(known)
+            ))
         })
     }
 

@@ -60,7 +60,11 @@ impl Session<'_> {
             let elapsed = began.elapsed();
             if elapsed >= allowed {
                 return Err(Refusal::from(WaitError {
-                    condition: format!("{command:?} on {} {wanted}", node.name()),
+                    condition: format!(
+                        "{command} on {} {wanted}",
+                        node.name(),
+                        command = mvm_text::quoted(command)
+                    ),
                     elapsed,
                     allowed,
                     observation: shown(&ended),
@@ -257,7 +261,7 @@ fn shown(ended: &Ended) -> String {
     let tail: String = output.chars().skip(start).collect();
     match tail.is_empty() {
         true => how,
-        false => format!("{how}, {tail:?}"),
+        false => format!("{how}, {tail}", tail = mvm_text::quoted(tail)),
     }
 }
 

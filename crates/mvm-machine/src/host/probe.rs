@@ -23,7 +23,7 @@ const OUTPUT_BYTES_MAX: u64 = 16 * 1024;
 pub(super) enum ProbeError {
     #[error("does not start: {0}")]
     Start(#[source] io::Error),
-    #[error("does not answer --version within {allowed:?}")]
+    #[error("does not answer --version within {allowed}", allowed = mvm_text::duration::show(*allowed))]
     TimedOut { allowed: Duration },
     #[error("could not be awaited: {0}")]
     Wait(#[source] io::Error),
@@ -61,7 +61,10 @@ fn run(mut command: Command, allowed: Duration) -> Result<(String, ExitStatus), 
 /// The first line a program printed, in quotes, for an error message; empty for no output.
 pub(super) fn quoted(output: &str) -> String {
     match output.lines().map(str::trim).find(|line| !line.is_empty()) {
-        Some(line) => format!(", saying {:?}", line.chars().take(80).collect::<String>()),
+        Some(line) => format!(
+            ", saying {}",
+            mvm_text::quoted(line.chars().take(80).collect::<String>())
+        ),
         None => String::new(),
     }
 }

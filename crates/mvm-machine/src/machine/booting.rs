@@ -68,9 +68,8 @@ pub enum LaunchError {
 pub enum BootError {
     /// QEMU ended by itself.
     #[error(
-        "could not boot machine {machine}: QEMU ended with {exit} after {elapsed:.1?}{}{evidence}",
-        exit.likely_cause()
-    )]
+        "could not boot machine {machine}: QEMU ended with {exit} after {elapsed:.1}{}{evidence}",
+        exit.likely_cause(), elapsed = mvm_text::duration::show(*elapsed))]
     Ended {
         /// The machine's name.
         machine: String,
@@ -83,8 +82,7 @@ pub enum BootError {
     },
     /// No agent answered in time.
     #[error(
-        "could not boot machine {machine}: no agent answered in {elapsed:.1?} ({agent}){evidence}"
-    )]
+        "could not boot machine {machine}: no agent answered in {elapsed:.1} ({agent}){evidence}", elapsed = mvm_text::duration::show(*elapsed))]
     NoAgent {
         /// The machine's name.
         machine: String,
@@ -96,7 +94,7 @@ pub enum BootError {
         evidence: Evidence,
     },
     /// The agent answers, and the machine's systemd does not get far enough.
-    #[error("could not boot machine {machine} in {elapsed:.1?}: {system}{evidence}")]
+    #[error("could not boot machine {machine} in {elapsed:.1}: {system}{evidence}", elapsed = mvm_text::duration::show(*elapsed))]
     System {
         /// The machine's name.
         machine: String,

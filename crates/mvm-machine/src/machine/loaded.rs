@@ -28,7 +28,7 @@ pub enum LoadError {
     #[error(transparent)]
     Launch(#[from] LaunchError),
     /// The state's file could not be read.
-    #[error("could not read the saved state {path:?} of machine {machine}: {source}")]
+    #[error("could not read the saved state {path} of machine {machine}: {source}", path = mvm_text::quoted(path.display()))]
     State {
         /// The machine's name.
         machine: String,
@@ -59,7 +59,7 @@ pub enum LoadError {
         source: QmpError,
     },
     /// It was not done in time.
-    #[error("could not load the saved state of machine {machine} within {allowed:.1?}")]
+    #[error("could not load the saved state of machine {machine} within {allowed:.1}", allowed = mvm_text::duration::show(*allowed))]
     Slow {
         /// The machine's name.
         machine: String,

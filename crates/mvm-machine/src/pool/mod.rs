@@ -96,7 +96,7 @@ impl Cable {
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
     /// The folder could not be made.
-    #[error("could not make a folder for machines that wait in {place:?}: {source}")]
+    #[error("could not make a folder for machines that wait in {place}: {source}", place = mvm_text::quoted(place.display()))]
     Folder {
         /// Where.
         place: PathBuf,

@@ -48,7 +48,7 @@ pub enum ProcessError {
     #[error("could not start the thread that manages child processes: {0}")]
     Thread(#[source] io::Error),
     /// The path cannot be written in the watcher's line protocol.
-    #[error("could not guard {path:?}: the path is not valid UTF-8 or contains a line break")]
+    #[error("could not guard {path}: the path is not valid UTF-8 or contains a line break", path = mvm_text::quoted(path.display()))]
     PathNotGuardable {
         /// The path in question.
         path: PathBuf,
