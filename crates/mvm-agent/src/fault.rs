@@ -16,7 +16,7 @@ pub enum Order {
     SignalEach(Vec<ProcessId>, Signal),
     /// Fills the file systems on a disk, and answers with their types.
     Fill(FileSystems),
-    /// Removes the files that fill the file systems on a disk.
+    /// Removes the files that fill the file systems on a disk, and answers with their types.
     Empty(FileSystems),
     /// Damages the files that match a path or pattern, and answers with their paths.
     Damage {
@@ -34,7 +34,7 @@ pub enum Order {
 pub struct Answer {
     /// The processes that got the signal.
     pub processes: Vec<ProcessId>,
-    /// The types of the file systems that are full now.
+    /// The types of the file systems that were filled or emptied.
     pub types: BTreeSet<String>,
     /// The files that were damaged.
     pub files: Vec<String>,

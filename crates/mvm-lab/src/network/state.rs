@@ -3,9 +3,10 @@
 use std::{collections::BTreeSet, mem::discriminant, time::Instant};
 
 use mvm_fabric::{
-    CaptureError, Delay, Impairment, Loss, Probability, Rate, Reorder, Stopped, Switch, SwitchState,
+    CaptureError, ChangeError, Delay, Impairment, Loss, Probability, Rate, Reorder, Stopped,
+    Switch, SwitchState,
 };
-use mvm_fault::{Fault, FaultId};
+use mvm_fault::{Fault, FaultId, NetworkFault};
 use serde::{Deserialize, Serialize};
 
 use super::{Network, NetworkError, Shared, set_impairment};
@@ -212,17 +213,33 @@ impl Network {
         faults: &Saved<LinkSetting>,
     ) -> Result<(), Stopped> {
         let shared = &self.shared;
+        let flaps = lock(&shared.flaps);
         let mut ledger = lock(&shared.ledger);
         self.replace_switch(switch)?;
         ledger.load(faults.clone());
         for (id, _) in ledger.settings() {
             shared.recorder.reserve(*id);
         }
-        if ledger.has_changed() {
-            let now = Instant::now();
-            let event = shared.event("links are as in the checkpoint".to_owned(), now);
-            let event_of = |fault: &Fault| shared.event(format!("in force: {fault}"), now);
-            ledger.record(&shared.recorder, event, Subject::None, event_of);
+        // A flap is not part of a checkpoint, so nothing would heal the cut of one that has ended.
+        let is_stale = |id: &FaultId| {
+            let fault = &faults.faults[id];
+            matches!(
+                fault,
+                Fault::Network {
+                    fault: NetworkFault::Flap { .. },
+                    ..
+                }
+            ) && flaps.get(id).is_none_or(|flap| flap.fault != *fault)
+        };
+        let stale: Vec<FaultId> = faults.faults.keys().copied().filter(is_stale).collect();
+        let healed = ledger.remove(|id, _| stale.contains(&id));
+        if ledger.has_changed() || !healed.is_empty() {
+            let ways = healed.into_iter().map(|setting| setting.way).collect();
+            let words = "links are as in the checkpoint".to_owned();
+            match shared.apply(&mut ledger, ways, words, Subject::None) {
+                Err(NetworkError::Switch(ChangeError::Stopped(stopped))) => return Err(stopped),
+                applied => applied.expect("the links of the wiring exist"),
+            }
         }
         Ok(())
     }

@@ -93,7 +93,7 @@ impl Node {
         };
         let calm = self.calm_disks();
         let (running, way) = self.bring_up().await?;
-        let agent = running.agent().clone();
+        let (agent, pid) = (running.agent().clone(), running.pid());
         agent
             .configure(self.identity())
             .await
@@ -111,11 +111,12 @@ impl Node {
             drop(calm);
             self.start_services().await
         };
-        if let Err(error) = started.await {
-            return Err(self.blame_faults(error).await);
-        }
+        let started = started.await;
         drop(starting);
-        self.apply_faults().await
+        match started {
+            Ok(()) => self.apply_faults().await,
+            Err(error) => Err(self.blame_faults(error, pid).await),
+        }
     }
 
     async fn start_services(&self) -> Result<(), NodeError> {
@@ -145,14 +146,19 @@ impl Node {
     }
 
     /// If faults may have caused a start to fail, names them in the error, and turns the machine off for the next attempt.
-    async fn blame_faults(&self, error: NodeError) -> NodeError {
+    async fn blame_faults(&self, error: NodeError, pid: u32) -> NodeError {
         let faults = self.disk_faults().join(", ");
-        if faults.is_empty() && !error.is_refused_fault() {
+        let mut machine = self.machine.lock().await;
+        // If the machine has crashed meanwhile, that is the cause, and another start may be under way.
+        let is_same = machine.as_ref().is_some_and(|running| running.pid() == pid);
+        if !is_same || faults.is_empty() && !error.is_refused_fault() {
+            drop(machine);
+            // Faults may have been reverted meanwhile. The first error is the one to report.
+            let _ = self.apply_faults().await;
             return error;
         }
-        if self.kill_machine(&mut *self.machine.lock().await).await {
-            self.entered(MachineState::Crashed);
-        }
+        self.kill_machine(&mut machine).await;
+        self.entered(MachineState::Crashed);
         let why = match faults.is_empty() {
             true => error.to_string(),
             false => format!("{faults}; clear the disk and start again\n  {error}"),

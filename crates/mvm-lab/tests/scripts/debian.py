@@ -146,12 +146,18 @@ FOLDERS = ("/var/lib", "/var/files", "/var/mirrored")
 MOUNTED = "findmnt /var/files && findmnt /var/mirrored"
 with subtest("the root, volumes and arrays stay full, and a root that stalls prevents a start"):
     writes = [f"dd if=/dev/zero of={folder}/probe bs=4k count=8 conv=fsync" for folder in FOLDERS]
-    with server.disk("data").fill(), server.disk("vdb").fill(), server.disk("vdd").fill():
+    server.succeed("echo 0123456789 > /var/files/log")
+    volume, mirror = server.disk("vdb").fill(), server.disk("vde").fill()
+    with server.disk("data").fill(), server.disk("vdd").fill():
+        mirror.revert()
         server.fail(*writes)
         server.power_loss()
         with server.disk("data").stall(), t.assertRaisesRegex(MachineError, "disk data stalls"):
             server.connect()
+        volume.revert()
+        server.truncate_files("/var/files/log", by=6)
         server.wait_until_succeeds(MOUNTED, timeout=120)
-        server.fail(*writes)
+        server.fail(writes[0], writes[2])
+        t.assertEqual(server.succeed(writes[1], "cat /var/files/log"), "01234")
     server.succeed(*writes)
 server.shutdown()

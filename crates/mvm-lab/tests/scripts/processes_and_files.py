@@ -66,6 +66,9 @@ with subtest("the files of a machine that is off are damaged before its services
     t.assertLess(int(one.succeed("wc -c < /tmp/read")), 100)
     one.crash()
     one.truncate_files("/data/db/*.log")
+    one.truncate_files("/data/db/c.db", by=10)
+    inject({"truncate_files": {"machine": "one", "path": "/data/db/c.db"}}).revert()
     with t.assertRaisesRegex(MachineError, "no file matches"):
         one.connect()
     one.wait_for_unit("web")
+    t.assertEqual(one.succeed("cat /data/db/c.db"), TEXT[:50])

@@ -37,6 +37,12 @@ with subtest("other faults of the same disk, clock and links stay"):
         network.one_way(two, one)
     t.assertEqual(network.status()["cuts"], [["two", "one"]])
     network.heal([one, two])
+    with network.link(one, two) as link:
+        link.loss(0.5).delay(0.01)
+        with link.duplicate(0.5):
+            t.assertEqual(len(faults()), 3)
+        t.assertEqual(len(faults()), 2)
+    t.assertEqual(faults(), [])
 
     with one.memory_pressure(16):
         one.restart_service("memory-cache")
@@ -96,6 +102,7 @@ with subtest("lists stand for their machines, and a call that would do nothing i
     assert one.booted and two.booted
     for nothing in (
         power_loss,
+        vdb.errors,
         network.isolate,
         network.partition,
         lambda: power_loss([]),

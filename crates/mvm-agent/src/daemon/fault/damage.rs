@@ -1,99 +1,58 @@
 //! Damages stored files: flips bits in them or truncates them, and syncs the change.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, FileTimes, Metadata};
+use std::fs::{File, FileTimes};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use fastrand::Rng;
 use rustix::fs::{SeekFrom, seek};
 
-use super::about;
-use super::fill::BALLAST;
+use super::{about, paths};
 use crate::fault::Damage;
 
-/// Folders whose files are not stored data.
-const VIRTUAL: [&str; 3] = ["/dev", "/proc", "/sys"];
-/// An error lists this many entries of a folder.
-const LISTED_MAX: usize = 20;
 const READ_BYTES: usize = 64 * 1024;
 
 /// Damages every file that matches, and returns their paths. If one of them cannot be opened, none is changed.
 pub(super) fn damage(pattern: &str, damage: Damage, seed: u64) -> io::Result<Vec<String>> {
-    let matching = matching(pattern)?;
+    let matching = paths::matching(pattern)?;
+    if matching.is_empty() {
+        return Err(paths::none_found(pattern));
+    }
     let mut targets = Vec::new();
     for path in &matching {
-        let part = open(path).and_then(|file| target(&file, damage));
-        let part = part.map_err(|error| about(path.display(), &error))?;
-        targets.extend((!part.is_empty()).then_some((path, part)));
-    }
-    if targets.is_empty() {
-        return Err(nothing_to_damage(pattern, matching.len()));
+        let part = unless_removed(path, |file| target(file, damage))?;
+        targets.extend(
+            part.filter(|part| !part.is_empty())
+                .map(|part| (path, part)),
+        );
     }
     let mut random = Rng::with_seed(seed);
     let mut damaged = Vec::new();
     for (path, part) in targets {
-        match open(path).and_then(|file| change(&file, damage, part, &mut random)) {
-            Ok(()) => damaged.push(path.to_string_lossy().into_owned()),
-            // A running program has removed it meanwhile.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(about(path.display(), &error)),
-        }
+        let changed = unless_removed(path, |file| change(file, damage, part, &mut random))?;
+        damaged.extend(changed.map(|()| path.to_string_lossy().into_owned()));
     }
-    Ok(damaged)
+    match damaged.is_empty() {
+        true => Err(io::Error::other(format!(
+            "the files that match \"{pattern}\" have no data in the part to damage"
+        ))),
+        false => Ok(damaged),
+    }
 }
 
-/// Lists the regular files that a path or pattern names, each once, in the order of their paths.
-fn matching(pattern: &str) -> io::Result<Vec<PathBuf>> {
-    if !pattern.starts_with('/') {
-        return Err(io::Error::other(format!(
-            "\"{pattern}\" is not an absolute path"
-        )));
+/// Opens a file and works on it. Returns `None` if a running program has removed it meanwhile.
+fn unless_removed<T>(
+    path: &Path,
+    work: impl FnOnce(&File) -> io::Result<T>,
+) -> io::Result<Option<T>> {
+    match open(path).and_then(|file| work(&file)) {
+        Ok(result) => Ok(Some(result)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(about(path.display(), &error)),
     }
-    let named = match Path::new(pattern).exists() {
-        true => vec![PathBuf::from(pattern)],
-        false => {
-            let paths = glob::glob(pattern).map_err(|error| {
-                io::Error::other(format!("\"{pattern}\" is not a pattern: {}", error.msg))
-            })?;
-            paths.flatten().collect()
-        }
-    };
-    let mut files = Vec::new();
-    for path in named {
-        // Links are followed where they are named, but not within a folder.
-        if let Ok(metadata) = fs::metadata(&path) {
-            collect(path, metadata, &mut files)?;
-        }
-    }
-    files.sort();
-    let mut inodes = BTreeSet::new();
-    files.retain(|(_, inode)| inodes.insert(*inode));
-    Ok(files.into_iter().map(|(path, _)| path).collect())
-}
-
-fn collect(
-    path: PathBuf,
-    metadata: Metadata,
-    files: &mut Vec<(PathBuf, (u64, u64))>,
-) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if name.starts_with(BALLAST) || VIRTUAL.iter().any(|folder| path.starts_with(folder)) {
-        return Ok(());
-    }
-    if metadata.is_file() {
-        files.push((path, (metadata.dev(), metadata.ino())));
-    } else if metadata.is_dir() {
-        let entries = fs::read_dir(&path).map_err(|error| about(path.display(), &error))?;
-        for entry in entries.flatten() {
-            if let Ok(metadata) = entry.metadata() {
-                collect(entry.path(), metadata, files)?;
-            }
-        }
-    }
-    Ok(())
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -168,34 +127,10 @@ fn sample(all: u64, count: u64, random: &mut Rng) -> BTreeSet<u64> {
     chosen
 }
 
-fn nothing_to_damage(pattern: &str, matches: usize) -> io::Error {
-    if matches > 0 {
-        return io::Error::other(format!(
-            "the files that match \"{pattern}\" have no data in the part to damage"
-        ));
-    }
-    let mut folders = Path::new(pattern).ancestors();
-    let folder = folders.find(|folder| folder.is_dir());
-    let folder = folder.unwrap_or(Path::new("/"));
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let mut names = Vec::from_iter(BTreeSet::from_iter(names));
-    if names.len() > LISTED_MAX {
-        names.truncate(LISTED_MAX);
-        names.push("...".to_owned());
-    }
-    let folder = folder.display();
-    io::Error::other(match names.as_slice() {
-        [] => format!("no file matches \"{pattern}\"; {folder} is empty"),
-        names => format!(
-            "no file matches \"{pattern}\"; {folder} has {}",
-            names.join(", ")
-        ),
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const DATA: [u8; 100] = [0x55; 100];
@@ -249,6 +184,7 @@ mod tests {
         }
         fs::write(format!("{root}/empty"), "").unwrap();
         fs::hard_link(format!("{root}/my db/c"), format!("{root}/my db/d")).unwrap();
+        std::os::unix::fs::symlink(root, format!("{root}/my db/loop")).unwrap();
         let check = |pattern: &str, expected: &str| {
             let result = damage(&format!("{root}/{pattern}"), flip(1, None), 0);
             let text = result.map_or_else(|error| error.to_string(), |files| files.join(", "));
@@ -256,10 +192,11 @@ mod tests {
         };
         check("a[1].wal", "/a[1].wal");
         check("**/*.wal", "/a[1].wal, /my db/b.wal");
+        check("**", "/a[1].wal, /my db/b.wal, /my db/c");
         check("*", "/a[1].wal, /my db/b.wal, /my db/c");
         check(
             "my db/*.log",
-            "no file matches \"/my db/*.log\"; /my db has b.wal, c, d",
+            "no file matches \"/my db/*.log\"; /my db has b.wal, c, d, loop",
         );
         check(
             "empty",

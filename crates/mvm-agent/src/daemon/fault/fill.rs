@@ -13,7 +13,7 @@ use super::file_systems::{self, Root};
 use crate::fault::FileSystems;
 
 /// The names of ballast files begin with this. The files lie in the root of their file system.
-pub(super) const BALLAST: &str = ".mvm-ci-full";
+const BALLAST: &str = ".mvm-ci-full";
 const BLOCK_BYTES: usize = 4096;
 /// Each round takes the space that the previous sync released. Two or three are usual.
 const ROUNDS_MAX: u32 = 64;
@@ -31,12 +31,13 @@ pub(super) fn fill(wanted: &FileSystems) -> io::Result<BTreeSet<String>> {
     Ok(roots.into_iter().map(|root| root.kind).collect())
 }
 
-/// Removes the ballast from the file systems on a disk.
-pub(super) fn empty(wanted: &FileSystems) -> io::Result<()> {
-    for root in file_systems::open(wanted)? {
+/// Removes the ballast from the file systems on a disk, and returns their types.
+pub(super) fn empty(wanted: &FileSystems) -> io::Result<BTreeSet<String>> {
+    let roots = file_systems::open(wanted)?;
+    for root in &roots {
         remove_ballast(&root.path()).map_err(|error| about(root.device.display(), &error))?;
     }
-    Ok(())
+    Ok(roots.into_iter().map(|root| root.kind).collect())
 }
 
 /// Removes the ballast from the root of one file system.
@@ -55,25 +56,29 @@ pub(in crate::daemon) fn remove_ballast(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Adds files until a new one does not get a single block, which proves that the file system is full.
+/// Takes space until a round gets not a single block, which proves that the file system is full.
 fn fill_root(root: &Root) -> io::Result<()> {
     syncfs(&root.folder)?;
-    let paths = (0..).map(|number| root.path().join(format!("{BALLAST}-{number}")));
-    let mut paths = paths.filter(|path| !path.exists());
+    let path = |number: u32| root.path().join(format!("{BALLAST}-{number}"));
+    let mut files = (0..).take_while(|number| path(*number).exists()).count() as u32;
     for _ in 0..ROUNDS_MAX {
-        let path = paths.next().expect("there is no end of numbers");
-        let taken = match File::create_new(&path) {
-            Ok(file) => take_space(file)?,
-            // Without a free inode, existing files could still grow.
-            Err(error) if is_full(&error) && fstatvfs(&root.folder)?.f_bavail > 0 => {
-                return Err(io::Error::other("the file system has no free inode"));
+        // A new file in each round, because the size of one file is limited.
+        let file = match File::create_new(path(files)) {
+            Ok(file) => {
+                files += 1;
+                file
             }
-            Err(error) if is_full(&error) => return Ok(()),
-            Err(error) => return Err(error),
+            Err(error) if !is_full(&error) => return Err(error),
+            // XFS refuses a new file while existing ones can still grow a little.
+            Err(_) if files > 0 => File::options().write(true).open(path(files - 1))?,
+            Err(_) if fstatvfs(&root.folder)?.f_ffree > 0 => return Ok(()),
+            Err(_) => return Err(io::Error::other("the file system has no free inode")),
         };
+        let before = file.metadata()?.len();
+        let after = take_space(file)?;
         syncfs(&root.folder)?;
-        if taken == 0 {
-            return fs::remove_file(path);
+        if after == before {
+            return Ok(());
         }
     }
     Err(io::Error::other(

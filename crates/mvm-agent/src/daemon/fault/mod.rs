@@ -3,6 +3,7 @@
 mod damage;
 mod file_systems;
 mod fill;
+mod paths;
 mod process;
 mod select;
 mod signal;
@@ -36,7 +37,7 @@ fn carry_out(order: Order) -> io::Result<Answer> {
         }
         Order::SignalEach(processes, signal) => answer.processes = signal::each(&processes, signal),
         Order::Fill(file_systems) => answer.types = fill::fill(&file_systems)?,
-        Order::Empty(file_systems) => fill::empty(&file_systems)?,
+        Order::Empty(file_systems) => answer.types = fill::empty(&file_systems)?,
         Order::Damage { path, damage, seed } => answer.files = damage::damage(&path, damage, seed)?,
     }
     Ok(answer)

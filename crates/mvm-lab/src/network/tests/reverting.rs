@@ -103,3 +103,22 @@ fn a_fault_without_links_is_refused() {
     assert!(network.all().loss(0.5).is_err());
     network.heal_all().unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_has_the_faults_but_no_flap() {
+    let fixture = Fixture::new(&LinkPlan::FullMesh, 5);
+    let network = &fixture.network;
+    let isolated = network.inject(isolate("n2")).unwrap().id;
+    let flap = network.flap("n3", "n4", TEN, 9 * TEN).unwrap();
+    tokio::time::sleep(2 * TEN).await;
+    network.switch().hold().unwrap();
+    let (switch, faults) = network.save().unwrap();
+    drop(flap);
+    network.revert(isolated).unwrap();
+    let switch = Switch::restore(&switch).unwrap();
+    network.restore(switch, &faults).unwrap();
+    assert_eq!(fixture.heard(), N2_ALONE);
+    assert_eq!(state(&fixture).2.len(), 1);
+    network.revert(isolated).unwrap();
+    assert_eq!(fixture.heard(), WHOLE);
+}

@@ -39,17 +39,17 @@ impl Clock<'_> {
     ///
     /// # Errors
     ///
-    /// For a date before 1970 or after 2232; if the machine is off, or stands still.
+    /// For a date before 1970 or after 2232; if the machine is off, paused or hanging.
     pub async fn jump(self, seconds: f64) -> Result<(), NodeError> {
         let fault = |machine| Fault::ClockJump { machine, seconds };
         self.0.inject(fault).await.map(drop)
     }
 
-    /// Has the clock run too fast by so many millionths, or too slow; 0 ends that. The monotonic clock runs as fast.
+    /// Has the clock run too fast by so many ppm, or too slow; 0 ends that. The monotonic clock runs as fast.
     ///
     /// # Errors
     ///
-    /// For more than 100,000, which is 10 %; if the machine is off, or stands still.
+    /// For more than 100,000, which is 10 %; if the machine is off, paused or hanging.
     pub async fn drift(self, ppm: f64) -> Result<(), NodeError> {
         let fault = |machine| Fault::ClockDrift { machine, ppm };
         self.0.inject(fault).await.map(drop)
@@ -59,7 +59,7 @@ impl Clock<'_> {
     ///
     /// # Errors
     ///
-    /// For less than a millisecond in between; if the machine is off, or stands still.
+    /// For less than a millisecond in between; if the machine is off, paused or hanging.
     pub async fn strobe(self, seconds: f64, every: Duration) -> Result<(), NodeError> {
         let fault = |machine| Fault::ClockStrobe {
             machine,
@@ -97,7 +97,7 @@ impl Clock<'_> {
     ///
     /// # Errors
     ///
-    /// If the machine is off, or stands still.
+    /// If the machine is off, paused or hanging.
     pub async fn offset(self) -> Result<f64, NodeError> {
         let measured = self.0.awake_agent()?.clock_ahead_us().await;
         let ahead_us = measured.map_err(|source| self.0.agent_error(source))?;

@@ -23,7 +23,7 @@ use crate::{
     node::{Node, NodeError},
 };
 
-/// What QEMU tells when the host fails a request.
+/// What QEMU reports when the host fails a request.
 const FAILED: &str = "BLOCK_IO_ERROR";
 /// QEMU's name for the disk at `/data`.
 const DATA: &str = "data";
@@ -54,8 +54,8 @@ impl Drop for Calm {
     }
 }
 
-/// A private disk of a machine, from [`Node::disk`]. What is wrong with it stays until it is cleared, put back by a
-/// [`Guard`](super::Guard), or until the run ends; it outlasts the machine's crashes.
+/// A private disk of a machine, from [`Node::disk`]. Its faults stay until they are reverted or cleared, or the run ends;
+/// they outlast the machine's crashes.
 pub struct Disk<'n> {
     pub(super) node: &'n Node,
     /// What QEMU calls it.
@@ -173,7 +173,7 @@ impl Disk<'_> {
         format!("/dev/{}", self.device)
     }
 
-    /// Has requests fail with an I/O error, in place of those that failed before.
+    /// Fails requests with an I/O error, in place of those that failed before.
     ///
     /// # Errors
     ///
@@ -189,7 +189,7 @@ impl Disk<'_> {
         })
     }
 
-    /// Has each answer take so much longer, and up to `jitter` more.
+    /// Delays each request by `latency`, and by up to `jitter` more.
     ///
     /// # Errors
     ///
@@ -203,7 +203,7 @@ impl Disk<'_> {
         })
     }
 
-    /// Has the disk give no answers. They come when it is cleared.
+    /// Holds back all responses of the disk until it is cleared.
     ///
     /// # Errors
     ///
@@ -372,7 +372,7 @@ impl Node {
 }
 
 /// Warns of the first request that the host fails, as when its file system is full: the guest sees an error as of a broken
-/// disk, and people are told why. Nobody is told of requests that fail on purpose.
+/// disk, and the warning names the cause. Injected errors cause no warning.
 pub(crate) async fn watch(
     mut events: Receiver<QmpEvent>,
     machine: String,

@@ -23,6 +23,10 @@ use crate::{
 
 const FILL: &str = "fill a disk of";
 const DAMAGE: &str = "damage files on";
+/// Activates the volumes of LVM that a boot activates.
+const ACTIVATE_VOLUMES: &str = "vgchange --quiet --activate ay";
+/// Mounts the local file systems of `/etc/fstab`.
+const MOUNT_LOCAL: &str = "mount --all --test-opts no_netdev --types nonfs,nfs4,cifs";
 
 impl Node {
     /// Flips `bits` different bits in each file that matches `path`, and returns these files. The run's seed chooses the
@@ -130,9 +134,24 @@ impl Node {
 
     /// Applies the faults of files to a machine that is provisioned, and has not started its services yet.
     pub(in crate::node) async fn apply_before_services(&self) -> Result<(), NodeError> {
-        let waiting = std::mem::take(&mut lock(&self.faults).waiting);
-        for Waiting { id, fault, order } in waiting {
-            self.damage_now(&Injected { id, fault }, &order).await?;
+        if !lock(&self.faults).waiting.is_empty() {
+            self.run_if_systemd(&format!("{ACTIVATE_VOLUMES}; {MOUNT_LOCAL}"))
+                .await?;
+        }
+        // Each stays in the list until the guest has answered, so that a start which fails loses none.
+        let next = || lock(&self.faults).waiting.first().cloned();
+        while let Some(Waiting { id, fault, order }) = next() {
+            let damaged = self.damage_now(&Injected { id, fault }, &order).await;
+            if damaged
+                .as_ref()
+                .err()
+                .is_none_or(NodeError::is_refused_fault)
+            {
+                lock(&self.faults)
+                    .waiting
+                    .retain(|waiting| waiting.id != id);
+            }
+            damaged?;
         }
         for disk in self.disks_with_ballast()? {
             if self.wanted().disk(&disk.name).full {
@@ -146,17 +165,34 @@ impl Node {
     #[boxed]
     pub(super) async fn apply_fills(&self) -> Result<(), NodeError> {
         let wanted = self.wanted();
-        let mut applied = Ok(());
-        for (name, _) in self.private_disks() {
-            let (disk, wanted) = (self.disk(&name)?, wanted.disk(&name));
-            applied = applied.and(match (wanted.full, disk.has_ballast()) {
-                _ if wanted.faults.stalled => Ok(()),
-                (true, false) => disk.fill_again().await,
-                (false, true) => disk.empty().await,
-                (true, true) | (false, false) => Ok(()),
-            });
+        let names = self.private_disks().into_iter().map(|(name, _)| name);
+        let names = names.filter(|name| !wanted.disk(name).faults.stalled);
+        let disks: Vec<Disk<'_>> = names
+            .map(|name| self.disk(&name))
+            .collect::<Result<_, _>>()?;
+        let (full, free): (Vec<_>, Vec<_>) =
+            disks.iter().partition(|disk| wanted.disk(&disk.name).full);
+        let (mut applied, mut has_emptied) = (Ok(()), false);
+        for disk in free.into_iter().filter(|disk| disk.has_ballast()) {
+            applied = applied.and(disk.empty().await);
+            has_emptied |= !disk.has_ballast();
+        }
+        // Disks of one volume or array share a file system, which has just lost the ballast of all of them.
+        for disk in full
+            .into_iter()
+            .filter(|disk| has_emptied || !disk.has_ballast())
+        {
+            applied = applied.and(disk.fill_again().await);
         }
         applied
+    }
+
+    /// Does early what systemd does after a start. Errors are left for systemd to meet and report.
+    async fn run_if_systemd(&self, command: &str) -> Result<(), NodeError> {
+        if self.has_systemd() {
+            self.prepare(command).await?;
+        }
+        Ok(())
     }
 
     fn disks_with_ballast(&self) -> Result<Vec<Disk<'_>>, NodeError> {
@@ -188,36 +224,58 @@ impl Disk<'_> {
 
     async fn fill_again(&self) -> Result<(), NodeError> {
         if !self.add_ballast(self.known_types()).await? {
-            self.warn("is not full any more, because its file system is gone");
+            self.warn("may not be full: its file system was not found");
         }
         Ok(())
     }
 
-    /// Fills the disk's mounted file systems, and unmounted ones of these types. Returns whether there is any.
+    /// Fills the disk's mounted file systems, and unmounted ones of these types. Returns whether it found all of these.
     async fn add_ballast(&self, unmounted: BTreeSet<String>) -> Result<bool, NodeError> {
         let _turn = self.node.fill_turn.lock().await;
         // Noted first, because an order that fails or is cancelled may leave files.
         self.note_ballast(true, &BTreeSet::new());
-        let order = Order::Fill(self.file_systems(unmounted));
-        let types = self.node.order(FILL, &order).await?.types;
+        let types = self.order(FILL, Order::Fill, unmounted.clone()).await?;
         self.note_ballast(true, &types);
-        Ok(!types.is_empty())
+        Ok(unmounted.is_subset(&types))
     }
 
-    /// Removes the ballast. A file system that fails or is read-only keeps it until the next attempt, with a warning.
+    /// Removes the ballast. A file system that fails, is read-only or is not found keeps it until the next attempt.
     async fn empty(&self) -> Result<(), NodeError> {
         let _turn = self.node.fill_turn.lock().await;
-        let order = Order::Empty(self.file_systems(self.known_types()));
-        match self.node.order("empty a disk of", &order).await {
-            Ok(_) => self.note_ballast(false, &BTreeSet::new()),
-            Err(NodeError::Impossible { why, .. }) => {
-                self.warn(&format!(
-                    "stays full until it works again or the machine restarts: {why}"
-                ));
+        let known = self.known_types();
+        let why = match self
+            .order("empty a disk of", Order::Empty, known.clone())
+            .await
+        {
+            Ok(types) if known.is_subset(&types) => {
+                self.note_ballast(false, &types);
+                return Ok(());
             }
+            Ok(_) => "its file system was not found".to_owned(),
+            Err(NodeError::Impossible { why, .. }) => why,
             Err(error) => return Err(error),
-        }
+        };
+        self.note_ballast(true, &known);
+        self.warn(&format!(
+            "may stay full until it is cleared again or the machine restarts: {why}"
+        ));
         Ok(())
+    }
+
+    /// Carries out an order for the disk's file systems, and returns their types.
+    async fn order(
+        &self,
+        what: &'static str,
+        order: fn(FileSystems) -> Order,
+        unmounted: BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, NodeError> {
+        let order = order(self.file_systems(unmounted.clone()));
+        let types = self.node.order(what, &order).await?.types;
+        if unmounted.is_subset(&types) {
+            return Ok(types);
+        }
+        self.node.run_if_systemd(ACTIVATE_VOLUMES).await?;
+        Ok(self.node.order(what, &order).await?.types)
     }
 
     fn file_systems(&self, unmounted: BTreeSet<String>) -> FileSystems {

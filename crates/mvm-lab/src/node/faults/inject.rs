@@ -147,6 +147,17 @@ impl Node {
                 started => started,
             };
         }
+        let waiting = Vec::from_iter(
+            lock(&self.faults)
+                .waiting
+                .extract_if(.., |waiting| waiting.id == id),
+        );
+        for waiting in waiting {
+            self.record_fault(
+                format!("reverted: {}", waiting.fault.description()),
+                Subject::None,
+            );
+        }
         let Some(fault) = lock(&self.faults).ledger.fault(id).cloned() else {
             return Ok(());
         };
@@ -181,14 +192,17 @@ impl Node {
     #[boxed]
     pub(in crate::node) async fn apply_faults(&self) -> Result<(), NodeError> {
         self.apply_disks()?;
-        // A start applies the rest at its end.
-        if self.starting.load(Ordering::Relaxed) > 0 || !self.is_on().await {
+        let is_starting = self.starting.load(Ordering::Relaxed) > 0;
+        if is_starting && self.agent().is_err() || !self.is_on().await {
             return Ok(());
         }
         let mut applied = self.apply_still().await;
-        applied = applied.and(self.apply_cpu().await);
         applied = applied.and(self.apply_cable().await);
-        if self.check_awake().is_ok() {
+        // A start applies the rest at its end.
+        if !is_starting {
+            applied = applied.and(self.apply_cpu().await);
+        }
+        if !is_starting && self.check_awake().is_ok() {
             applied = applied.and(self.apply_clock().await);
             applied = applied.and(self.apply_memory().await);
             applied = applied.and(self.apply_stops().await);
@@ -250,8 +264,9 @@ impl Node {
     pub(crate) fn restore_faults(&self, saved: &SavedFaults) -> Result<(), NodeError> {
         let mut faults = lock(&self.faults);
         faults.load(saved.clone(), self.now_us());
-        for (id, _) in faults.ledger.settings() {
-            self.common.recorder.reserve(*id);
+        let waiting = faults.waiting.iter().map(|waiting| waiting.id);
+        for id in faults.ledger.settings().map(|(id, _)| *id).chain(waiting) {
+            self.common.recorder.reserve(id);
         }
         drop(faults);
         self.record_if_changed("faults are as in the checkpoint".to_owned());

@@ -25,18 +25,25 @@ impl Node {
 
     pub(super) async fn apply_memory(&self) -> Result<(), NodeError> {
         let _turn = self.fault_turn.lock().await;
-        let mib = self.wanted().memory_mib;
-        if mib == lock(&self.faults).applied.memory_mib {
-            return Ok(());
+        let mut applied = Ok(());
+        loop {
+            let mib = self.wanted().memory_mib;
+            if mib == lock(&self.faults).applied.memory_mib {
+                return applied;
+            }
+            match self.awake_agent()?.hold_memory(mib).await {
+                Ok(()) => lock(&self.faults).applied.memory_mib = mib,
+                // The pressure does not fit, which also happens to an earlier one that applies again. The next one applies.
+                Err(source @ AgentError::Guest { .. }) if mib > 0 => {
+                    let refused = MachineSetting::MemoryMib(mib);
+                    lock(&self.faults)
+                        .ledger
+                        .remove(|_, setting| *setting == refused);
+                    self.record_if_changed("the machine cannot spare the memory".to_owned());
+                    applied = applied.and(Err(self.fault_error("take memory from", source)));
+                }
+                Err(source) => return Err(self.agent_error(source)),
+            }
         }
-        let held = self.awake_agent()?.hold_memory(mib).await;
-        if let Err(AgentError::Guest { .. }) = held {
-            // An earlier pressure that applies again may no longer fit. It ends, or every later change would fail.
-            let ledger = &mut lock(&self.faults).ledger;
-            ledger.remove(|_, setting| *setting == MachineSetting::MemoryMib(mib));
-        }
-        held.map_err(|source| self.fault_error("take memory from", source))?;
-        lock(&self.faults).applied.memory_mib = mib;
-        Ok(())
     }
 }

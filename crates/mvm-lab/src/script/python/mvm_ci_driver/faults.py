@@ -104,11 +104,18 @@ class Disk:
         self._name = name
 
     def errors(
-        self, read: float = 0, write: float = 0, flush: float = 0, bytes: tuple[int, int] | None = None
+        self,
+        read: float | None = None,
+        write: float | None = None,
+        flush: float | None = None,
+        bytes: tuple[int, int] | None = None,
     ) -> Fault:
         """Fails requests with these probabilities, in place of earlier errors. With `bytes=(start, end)`, only reads and
         writes that touch this part of the disk fail."""
-        return self._inject("disk_errors", read=read, write=write, flush=flush, bytes=bytes)
+        replaces = any("disk_errors" in fault.value for fault in faults_of(self._machine._engine))
+        if read is None and write is None and flush is None and not replaces:
+            raise ValueError("errors() would fail no request: give a probability for read, write or flush")
+        return self._inject("disk_errors", read=read or 0, write=write or 0, flush=flush or 0, bytes=bytes)
 
     def slow(self, latency: Duration, jitter: Duration = 0) -> Fault:
         """Delays each request by `latency`, and by up to `jitter` more."""

@@ -20,12 +20,14 @@ def inject_into_network(engine: Engine, kind: str, **values: Any) -> Fault:
 
 class Directions:
     """Some directions of the network. Each method sets one aspect of all of them, and returns them for the next method.
-    `revert()`, or the end of a `with` statement, reverts the faults of such a chain of calls."""
+    `revert()`, or the end of a `with` statement, reverts the faults of the calls that made this object, and of those on it."""
 
-    def __init__(self, engine: Engine, which: Dict[str, Any], faults: Optional[List[Fault]] = None) -> None:
+    def __init__(self, engine: Engine, which: Dict[str, Any], earlier: Optional["Directions"] = None) -> None:
         self._engine = engine
         self._which = which
-        self._faults = faults or []
+        self._earlier = earlier
+        self._chain: List[Fault] = list(earlier._chain) if earlier else []
+        self._later: List[Fault] = []
 
     def delay(self, delay: Duration, jitter: Duration = 0, shape: str = "uniform") -> "Directions":
         """How long each frame takes, one way; the jitter's shape is uniform, normal or pareto."""
@@ -58,15 +60,21 @@ class Directions:
     def clear(self) -> "Directions":
         """Takes back all that was set; cuts stay."""
         self._engine.ask("network", {"clear": {"directions": self._which}})
-        return Directions(self._engine, self._which)
+        return self
 
     def _set(self, aspect: str, **values: Any) -> "Directions":
         fault = inject_into_network(self._engine, aspect, directions=self._which, **values)
-        return Directions(self._engine, self._which, [*self._faults, fault])
+        following = Directions(self._engine, self._which, self)
+        following._chain.append(fault)
+        earlier: Optional[Directions] = self
+        while earlier is not None:
+            earlier._later.append(fault)
+            earlier = earlier._earlier
+        return following
 
     def revert(self) -> None:
-        """Ends the faults of this chain of calls, and leaves all others in force."""
-        for fault in reversed(self._faults):
+        """Ends these faults, and leaves all others in force."""
+        for fault in reversed(self._chain + self._later):
             fault.revert()
 
     def __enter__(self) -> "Directions":
