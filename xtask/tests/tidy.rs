@@ -345,6 +345,7 @@ fn the_lab_is_quick_to_build() {
 fn a_heavy_dependency_is_caught_behind_others() {
     let lock = r#"
         package = [
+            { name = "mvm-fault" },
             { name = "mvm-fabric" },
             { name = "mvm-disk" },
             { name = "mvm-agent" },
@@ -478,6 +479,8 @@ fn debug_formats(text: &str) -> Vec<usize> {
         .filter(|(_, (line, previous))| {
             !line.starts_with("//") && !previous.starts_with("// Debug format: ")
         })
+        // A shell's `${NAME:?}` is none.
+        .filter(|(_, (line, _))| !line.contains("${{"))
         .filter(|(_, (line, _))| line.split('{').skip(1).any(is_debug))
         .map(|(number, _)| number)
         .collect()

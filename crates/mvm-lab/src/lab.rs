@@ -289,6 +289,7 @@ impl Lab {
     pub async fn end(&self) {
         for node in self.nodes.values() {
             node.end().await;
+            node.warn_of_waiting_damage();
             let most = *lock(&node.private_bytes_max);
             if most > 0 {
                 let kind = kind(&node.member, self.common.memory);

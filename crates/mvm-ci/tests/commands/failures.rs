@@ -139,7 +139,7 @@ fn exit_codes_tell_what_went_wrong() {
     check(
         node.said(&["job", "submit", "--kind", "k", "--time-limit", "soon"]),
         2,
-        &["90s"],
+        &["is not a duration such as 30ms"],
     );
     check(
         node.said(&["job", "list", "--server", "n1:3020"]),

@@ -124,7 +124,7 @@ pub enum NetworkError {
         min: Duration,
     },
     /// The file of a capture could not be made.
-    #[error("could not make the packet capture {}: {source}", path.display())]
+    #[error("could not make the packet capture {}: {source}", quoted(path.display()))]
     CaptureFile {
         /// The file.
         path: PathBuf,
@@ -132,7 +132,7 @@ pub enum NetworkError {
         source: io::Error,
     },
     /// A capture could not be written to its end.
-    #[error("could not write the packet capture {}: {}", .0.path.display(), .0.source)]
+    #[error("could not write the packet capture {}: {}", quoted(.0.path.display()), .0.source)]
     Capture(#[from] PacketCaptureError),
     /// The switch refused.
     #[error("could not change the network: {0}")]

@@ -430,9 +430,11 @@ fn a_guard_puts_back_what_it_changed_and_nothing_else() {
     network.one_way("n4", "n5").unwrap();
     drop(guard);
     assert_eq!(
-        fixture.last_event(),
-        "reverted: partition n1, n2 | n3, n4, n5; loss 50 % from and to n1; delay 0s n1 -> n3; \
-         corrupt 50 % n3 - n4"
+        lock(&fixture.events)[7..],
+        [
+            "reverted: partition n1, n2 | n3, n4, n5; loss 50 % from and to n1; delay 0s n1 -> n3; corrupt 50 % n3 - n4",
+            "in force: isolate n2"
+        ]
     );
     let told = |from: &str, to: &str| impaired(network, from, to);
     assert_eq!(told("n1", "n3"), "delay 10ms");

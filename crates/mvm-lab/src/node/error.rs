@@ -92,7 +92,7 @@ pub enum NodeError {
         source: AttachError,
     },
     /// A file for the machine's memory could not be handled.
-    #[error("could not use the memory file {}: {source}", file.display())]
+    #[error("could not use the memory file {}: {source}", quoted(file.display()))]
     Memory {
         /// The file.
         file: PathBuf,
@@ -100,7 +100,7 @@ pub enum NodeError {
         source: io::Error,
     },
     /// A file of the host that is to be put into the machine could not be read.
-    #[error("could not read {}, a file for machine {machine}: {source}", path.display())]
+    #[error("could not read {}, a file for machine {machine}: {source}", quoted(path.display()))]
     File {
         /// The machine.
         machine: String,

@@ -81,6 +81,9 @@ impl Node {
                 renewed.map_err(|source| self.agent_error(source))?;
             }
             self.apply(&settings).await?;
+            if settings.have_units() || !provision.units.is_empty() {
+                self.mount_local(was_on).await?;
+            }
         }
         Ok(())
     }

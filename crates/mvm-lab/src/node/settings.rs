@@ -5,6 +5,7 @@
 use mvm_machine::data_disk::{DataDisk, LAYERS_MOUNT_POINT};
 
 use super::{Node, NodeError};
+use crate::event::Event;
 
 /// systemd makes units of these.
 const UNITS: &[&str] = &["crypttab", "fstab", "init.d", "systemd"];
@@ -21,6 +22,14 @@ const READERS: &[(&[&str], &str)] = &[
     ),
     (&["tmpfiles.d"], "systemd-tmpfiles --create --boot"),
 ];
+
+/// Mounts what a boot mounts before services start: the local file systems of `fstab` without `nofail`, and enabled mount units.
+/// systemd would not wait for them, because `local-fs.target` was reached before the machine had them.
+const MOUNT_LOCAL: &str = r#"set --
+for unit in /run/systemd/generator/local-fs.target.requires/*.mount /etc/systemd/system/local-fs.target.*/*.mount; do
+    if [ -L "$unit" ]; then set -- "$@" "${unit##*/}"; fi
+done
+[ $# = 0 ] || systemctl start -- "$@""#;
 
 /// Names in `/etc` that differ from the image's.
 #[derive(Debug, Default)]
@@ -66,6 +75,32 @@ impl Node {
             "for folder in {folders}; do              if grep -qs \"^[^#]*[[:space:]]$folder/*[[:space:]]\" /etc/fstab || [ -e /etc/systemd/system/${{folder#/}}.mount ];              then umount $folder; fi; done"
         );
         self.prepare(&command).await.map(drop)
+    }
+
+    /// Mounts the machine's own file systems, so that no service writes to the folder beneath one.
+    ///
+    /// # Errors
+    ///
+    /// If a machine that was on before cannot mount one: its services would seem to have lost their data. At the first start,
+    /// a script may still want to format the disk, so that is a warning.
+    pub(super) async fn mount_local(&self, was_on: bool) -> Result<(), NodeError> {
+        let output = self.prepare(MOUNT_LOCAL).await?;
+        if output.success() {
+            return Ok(());
+        }
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        let error = NodeError::Provision {
+            machine: self.name().to_owned(),
+            command: "mount the file systems of /etc/fstab".to_owned(),
+            how: format!("ended: {}", output.status),
+            output: format!("\n  {}", complaint.trim()).trim_end().to_owned(),
+        };
+        if was_on {
+            return Err(error);
+        }
+        let text = format!("services start without a file system: {error}");
+        self.common.recorder.record(Event::Warning { text });
+        Ok(())
     }
 
     /// Has everybody but systemd itself read the machine's own settings. One that is refused is the machine's business: its

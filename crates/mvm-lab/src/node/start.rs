@@ -159,9 +159,11 @@ impl Node {
         }
         self.kill_machine(&mut machine).await;
         self.entered(MachineState::Crashed);
-        let why = match faults.is_empty() {
+        let why = match error.is_refused_fault() {
             true => error.to_string(),
-            false => format!("{faults}; clear the disk and start again\n  {error}"),
+            false => {
+                format!("{faults}; if that is the cause, clear the disk and start again\n  {error}")
+            }
         };
         self.impossible(START, why)
     }

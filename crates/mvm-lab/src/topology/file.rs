@@ -305,7 +305,9 @@ impl<'de> Deserialize<'de> for SegmentKey {
 
 /// Reads a time such as `"30ms"` or `"1m 30s"`.
 pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    let text = String::deserialize(deserializer)?;
+    let text = String::deserialize(deserializer).map_err(|_| {
+        D::Error::custom("a duration is a string with a unit, such as \"30s\" or \"5m\"")
+    })?;
     mvm_text::duration::parse(&text).map_err(D::Error::custom)
 }
 

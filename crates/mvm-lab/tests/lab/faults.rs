@@ -202,7 +202,7 @@ async fn a_busy_machine_gets_its_share(node: &Node) -> Outcome {
 }
 
 async fn a_killed_service_can_be_restarted(node: &Node) -> Outcome {
-    let state = "cut -d ' ' -f 3 /proc/$(pgrep -f '^sh -c while')/stat";
+    let state = "ps -o stat,args | grep '[w]hile :' | cut -c 1";
     ensure!(node.stop_process("busy").await? == 1, "more were stopped");
     node.succeed(&format!("{state} | grep T")).await?;
     node.continue_process("busy").await?;

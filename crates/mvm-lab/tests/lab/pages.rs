@@ -33,6 +33,7 @@ fn the_examples_in_python_pass() {
     let script = [examples(SCRIPTS, "python"), examples(FAULTS, "python")];
     // These machines have no etcd.
     let script = script.concat().concat().replace("etcdctl", "echo");
+    let script = script.replace("/var/lib/etcd/**/*.wal", "/etc/machine-id");
     let report = run_texts("pages", &topology, &script).report;
     assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
 }
@@ -77,6 +78,13 @@ async fn steps(run: &Run) -> Outcome {
     run.lab.start_all().await?;
     let (network, node) = (run.lab.network(), run.lab.node("n1"));
     let ping = "ping -c 1 -W 5 n2";
+
+    use mvm_lab::fault::{Fault, NetworkFault};
+
+    let jump = run.lab.inject(Fault::ClockJump { machine: "n1".into(), seconds: -30.0 }).await?;
+    let halves = run.lab.inject(NetworkFault::Halves).await?;
+    run.lab.revert(jump).await?;
+    run.lab.revert(halves).await?;
 
     let guard = node.guard();
     node.clock().jump(-30.0).await?;

@@ -219,7 +219,11 @@ fn processes_stop_and_files_are_damaged() {
     let told = run(ScriptTest::load(&folder().join("processes_and_files.toml")).unwrap());
     let report = &told.report;
     assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
-    assert!(bands(&report.folder).iter().all(|band| band.to.is_some()));
+    let bands = bands(&report.folder);
+    let open = bands.iter().filter(|band| band.to.is_none());
+    assert_eq!(open.count(), 1, "the last crash");
+    let warns = |event: &Event| matches!(event, Event::Warning { text } if text.starts_with("this fault never happened"));
+    assert!(told.events.iter().any(warns));
 }
 
 /// Machines as tests of ceph, unbound and patroni have them.
@@ -349,7 +353,7 @@ raises(NotImplementedError, "screenshot() is not supported", lambda: one.screens
 raises(NotImplementedError, "qmp_client is not supported", lambda: one.qmp_client)
 raises(NotImplementedError, "send_key() is not supported", lambda: one.send_key("ctrl-alt-delete"))
 raises(ValueError, "no machine \"two\"", lambda: network.isolate("two"))
-raises(ValueError, "1.5 is not a probability", lambda: network.all().loss(1.5))
+raises(ValueError, "probability 1.5 is out of range", lambda: network.all().loss(1.5))
 raises(ValueError, "is not a duration", lambda: one.succeed("true", timeout=-1))
 raises(RequestedAssertionFailed, "killed when its time was up", lambda: one.succeed("sleep 1000", timeout=0.5))
 raises(RequestedAssertionFailed, "last seen after", lambda: one.wait_until_succeeds("false", timeout=1))
@@ -374,7 +378,7 @@ raises(ValueError, "unknown variant `square`", lambda: network.all().delay(1, sh
 raises(ValueError, "JSON", lambda: network.all().loss(float("nan")))
 raises(TypeError, "JSON", lambda: one.succeed(b"true"))
 raises(RequestedAssertionFailed, "there is no such unit", lambda: one.wait_for_unit("ngnix"))
-network.all().rate(1e9)
+raises(ValueError, "there is no link", lambda: network.all().rate(1e9))
 print("a name with a byte that no text has:", os.fsdecode(b"\xff"))
 # A QEMU that the host kills is no machine that was switched off; the next command may have a new one.
 os.kill(one.pid, 9)

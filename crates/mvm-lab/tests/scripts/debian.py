@@ -123,10 +123,18 @@ with subtest("settings in /etc are in force"):
         "mkfs.ext4 -q -L mirrored /dev/md0 && mkdir /var/mirrored",
         "echo '/dev/store/files /var/files ext4 nofail 0 0' >>/etc/fstab",
         "echo 'LABEL=mirrored /var/mirrored ext4 nofail 0 0' >>/etc/fstab",
-        "echo 'LABEL=plain /srv ext4 nofail 0 0' >>/etc/fstab",
+        "echo 'LABEL=plain /srv ext4 defaults 0 0' >>/etc/fstab",
     )
 
+server.succeed(
+    "printf '[Service]\\nType=oneshot\\nRemainAfterExit=yes\\nExecStart=findmnt --source /dev/vdc\\n' >/etc/systemd/system/early.service",
+    "systemctl add-wants multi-user.target early",
+)
+server.disk("vdc").slow(1)
 server.reboot()
+with subtest("services start after the file systems of fstab are mounted"):
+    server.wait_for_unit("early")
+    server.disk("vdc").clear()
 server.wait_for_unit("user@1000.service")
 server.succeed("su - alice -c 'XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user is-active default.target'")
 with subtest("what was left in /etc is in force after a restart"):

@@ -30,7 +30,7 @@ with subtest("processes are found by name, path and service, and stay stopped wh
     with one.pause():
         one.continue_process(WORKER)
     t.assertEqual(stopped(), 0)
-    with t.assertRaisesRegex(ValueError, "processes: httpd, replication-worker.sh, sleep\n  services: web, worker"):
+    with t.assertRaisesRegex(ValueError, "processes: httpd, replication-worker.sh, sleep.*\n  services: web, worker"):
         one.stop_process("etcd")
 
 with subtest("a stop ends with its processes"):
@@ -68,7 +68,11 @@ with subtest("the files of a machine that is off are damaged before its services
     one.truncate_files("/data/db/*.log")
     one.truncate_files("/data/db/c.db", by=10)
     inject({"truncate_files": {"machine": "one", "path": "/data/db/c.db"}}).revert()
-    with t.assertRaisesRegex(MachineError, "no file matches"):
+    with t.assertRaisesRegex(MachineError, "no regular file matches"):
         one.connect()
     one.wait_for_unit("web")
     t.assertEqual(one.succeed("cat /data/db/c.db"), TEXT[:50])
+
+# The run warns that this never happens.
+one.crash()
+one.truncate_files("/data/db/c.db")

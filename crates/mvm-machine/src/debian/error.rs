@@ -29,7 +29,7 @@ pub enum DebianError {
     /// The disk is full.
     #[error(
         "could not build an image of Debian {suite}: no space is left in {}",
-        folders.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(" or ")
+        folders.iter().map(|folder| mvm_text::quoted(folder.display()).to_string()).collect::<Vec<_>>().join(" or ")
     )]
     NoSpace {
         /// The suite.

@@ -445,7 +445,7 @@ mod tests {
                 kernel_runs: true,
             },
         };
-        let expected = "could not boot machine node1: QEMU ended with signal 7 after 2.0s, as when the disk with the cache is full\n";
+        let expected = "could not boot machine node1: QEMU ended with signal 7 after 2s, as when the disk with the cache is full\n";
         let message = error.to_string();
         assert!(message.starts_with(expected), "{message}");
     }

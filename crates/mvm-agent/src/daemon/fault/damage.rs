@@ -196,7 +196,7 @@ mod tests {
         check("*", "/a[1].wal, /my db/b.wal, /my db/c");
         check(
             "my db/*.log",
-            "no file matches \"/my db/*.log\"; /my db has b.wal, c, d, loop",
+            "no regular file matches \"/my db/*.log\"; /my db has b.wal, c, d, loop",
         );
         check(
             "empty",

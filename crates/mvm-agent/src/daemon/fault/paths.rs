@@ -95,6 +95,12 @@ fn collect(
 
 /// Returns the error for a pattern that matches nothing. It lists the innermost folder that exists.
 pub(super) fn none_found(pattern: &str) -> io::Error {
+    if SKIPPED
+        .iter()
+        .any(|folder| Path::new(pattern).starts_with(folder))
+    {
+        return io::Error::other(format!("\"{pattern}\" is not a stored file"));
+    }
     let mut folders = Path::new(pattern).ancestors();
     let folder = folders.find(|folder| folder.is_dir());
     let folder = folder.unwrap_or(Path::new("/"));
@@ -106,9 +112,9 @@ pub(super) fn none_found(pattern: &str) -> io::Error {
     }
     let folder = folder.display();
     io::Error::other(match names.as_slice() {
-        [] => format!("no file matches \"{pattern}\"; {folder} is empty"),
+        [] => format!("no regular file matches \"{pattern}\"; {folder} is empty"),
         names => format!(
-            "no file matches \"{pattern}\"; {folder} has {}",
+            "no regular file matches \"{pattern}\"; {folder} has {}",
             names.join(", ")
         ),
     })

@@ -5,4 +5,5 @@
 
 mod command_line;
 mod documents;
+mod moved;
 mod session;

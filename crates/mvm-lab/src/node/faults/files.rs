@@ -25,7 +25,7 @@ const FILL: &str = "fill a disk of";
 const DAMAGE: &str = "damage files on";
 /// Activates the volumes of LVM that a boot activates.
 const ACTIVATE_VOLUMES: &str = "vgchange --quiet --activate ay";
-/// Mounts the local file systems of `/etc/fstab`.
+/// Mounts the local file systems of `/etc/fstab`, also those with `nofail`.
 const MOUNT_LOCAL: &str = "mount --all --test-opts no_netdev --types nonfs,nfs4,cifs";
 
 impl Node {
@@ -101,6 +101,16 @@ impl Node {
             .push(Waiting { id, fault, order });
         self.record_fault(words, Subject::None);
         Ok(Answer::default())
+    }
+
+    /// Warns at the end of a run of damage that never happened.
+    pub(crate) fn warn_of_waiting_damage(&self) {
+        for Waiting { fault, .. } in std::mem::take(&mut lock(&self.faults).waiting) {
+            let text = format!(
+                "this fault never happened, because its machine did not start again: {fault}"
+            );
+            self.common.recorder.record(Event::Warning { text });
+        }
     }
 
     async fn damage_now(&self, new: &Injected, order: &Order) -> Result<Answer, NodeError> {
@@ -302,7 +312,12 @@ impl Disk<'_> {
     }
 
     fn warn(&self, text: &str) {
-        let text = format!("disk {} of {} {text}", self.device, self.node.name());
+        let text = format!(
+            "disk {} ({}) of {} {text}",
+            self.name,
+            self.device(),
+            self.node.name()
+        );
         self.node.common.recorder.record(Event::Warning { text });
     }
 }

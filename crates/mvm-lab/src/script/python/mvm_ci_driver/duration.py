@@ -18,7 +18,10 @@ def seconds(duration: Optional[Duration]) -> Optional[float]:
     """The duration in seconds; None means without end."""
     if duration is None:
         return None
-    value = duration.total_seconds() if isinstance(duration, timedelta) else float(duration)
+    try:
+        value = duration.total_seconds() if isinstance(duration, timedelta) else float(duration)
+    except ValueError:
+        raise ValueError(f"{duration!r} is not a duration: scripts take seconds, or a timedelta") from None
     if not 0 <= value < float("inf"):
         raise ValueError(f"{duration!r} is not a duration")
     return value

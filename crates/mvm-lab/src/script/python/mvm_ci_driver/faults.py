@@ -43,6 +43,8 @@ class Fault:
 
 def inject(engine: Engine, fault: Any) -> Fault:
     """Injects a fault that is given as in docs/fault.schema.json."""
+    if not isinstance(fault, dict) or len(fault) != 1:
+        raise ValueError(f'{fault!r} is not a fault such as {{"crash": {{"machine": "node1"}}}}')
     return Fault(engine, engine.ask("inject", fault))
 
 

@@ -84,6 +84,23 @@ class Directions:
         self.revert()
 
 
+class Minority(List[str]):
+    """The names of a minority that is cut off. `revert()`, or the end of a `with` statement, ends the partition."""
+
+    def __init__(self, fault: Fault) -> None:
+        super().__init__(fault.value["network"]["fault"]["partition"]["groups"][0])
+        self._fault = fault
+
+    def revert(self) -> None:
+        self._fault.revert()
+
+    def __enter__(self) -> "Minority":
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.revert()
+
+
 class Network:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -146,8 +163,8 @@ class Network:
         return self._inject("majorities_ring")
 
     def random_minority(self) -> List[str]:
-        chosen = self._inject("random_minority").value
-        return list(chosen["network"]["fault"]["partition"]["groups"][0])
+        """Cuts off the largest minority, and returns its names."""
+        return Minority(self._inject("random_minority"))
 
     def heal(self, *machines: Any) -> None:
         """Heals the link between two machines, all links of one machine or of a list of machines, or else all links."""
