@@ -6,7 +6,7 @@ use super::{
     Invariant, Violation,
     case::{Case, complain, shown},
 };
-use crate::{
+use crate::queue::{
     action::{Action, AttemptSeen, Ended, JobId, JobSeen, NodeId, Token, Told},
     history::Operation,
 };

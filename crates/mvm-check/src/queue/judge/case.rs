@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Rules, Violation};
-use crate::{
+use crate::queue::{
     action::{At, NodeId},
     history::{Event, FinalState, History, Operation},
 };

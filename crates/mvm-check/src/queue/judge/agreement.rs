@@ -6,7 +6,7 @@ use super::{
     Invariant, Violation,
     case::{Case, complain},
 };
-use crate::action::{JobId, JobSeen};
+use crate::queue::action::{JobId, JobSeen};
 
 pub(super) fn look(case: &Case, found: &mut Vec<Violation>) {
     let mut finals = case.finals.iter();

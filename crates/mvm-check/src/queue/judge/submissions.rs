@@ -6,7 +6,7 @@ use super::{
     Ends, Invariant, Violation,
     case::{Case, complain, shown},
 };
-use crate::{
+use crate::queue::{
     action::{Action, JobId, JobSeen, NodeId, Told},
     history::Operation,
 };

@@ -13,7 +13,7 @@ use rand_pcg::{
 use serde_json::{Value, json};
 
 use self::{submitter::Submitter, worker::Worker};
-use crate::action::{Action, At, NodeId, Told};
+use crate::queue::action::{Action, At, NodeId, Told};
 
 /// What clients there are and what they do.
 #[derive(Clone, Debug)]
@@ -182,7 +182,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::action::JobId;
+    use crate::queue::action::JobId;
 
     const PLAN: Plan = Plan {
         seed: 7,

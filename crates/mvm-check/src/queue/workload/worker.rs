@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Ask, Chance, KIND, Next, Phase, Plan};
-use crate::action::{Action, At, Claim, Class, Ended, NodeId, Token, Told};
+use crate::queue::action::{Action, At, Claim, Class, Ended, NodeId, Token, Told};
 
 /// Of so many claims one is forgotten: the worker died before it had the answer, or after.
 const DIES_ONE_IN: u32 = 10;

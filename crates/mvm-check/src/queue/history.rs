@@ -10,7 +10,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::action::{Action, At, AttemptSeen, Class, JobId, JobSeen, NodeId, Told};
+use crate::queue::action::{Action, At, AttemptSeen, Class, JobId, JobSeen, NodeId, Told};
 
 /// The version of the file format, in the first line of each file.
 pub const FORMAT_VERSION: u32 = 1;
@@ -328,7 +328,7 @@ impl Recorder {
         &self,
         now: impl FnOnce() -> At,
         process: &str,
-        ask: &crate::workload::Ask,
+        ask: &crate::queue::workload::Ask,
     ) -> OperationId {
         let mut lock = self.lock();
         let (history, count) = &mut *lock;

@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::future::{Either, join_all, select};
 
-use crate::{
+use crate::queue::{
     action::{Action, At, Consistency, JobSeen, NodeId, Told},
     history::{FinalState, Recorder},
     workload::{Ask, Next, Phase, Plan, Process},

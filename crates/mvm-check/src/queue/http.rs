@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::queue::{
     action::{Action, AttemptSeen, Claim, Consistency, Ended, JobId, JobSeen, NodeId, Token, Told},
     workload::Ask,
 };
@@ -213,7 +213,7 @@ fn token(value: &Value) -> Option<Token> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::action::Class;
+    use crate::queue::action::Class;
 
     #[track_caller]
     fn check(action: &Action, status: u16, body: Value, expected: &str) {

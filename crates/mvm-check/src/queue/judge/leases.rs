@@ -11,7 +11,7 @@ use super::{
     Invariant, Violation,
     case::{Case, complain, shown},
 };
-use crate::{
+use crate::queue::{
     action::{Action, At, AttemptSeen, JobId, Token, Told},
     history::Operation,
 };

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{Ask, Chance, Next, Phase, Plan};
-use crate::action::{Action, At, Class, Consistency, JobId, NodeId, Told};
+use crate::queue::action::{Action, At, Class, Consistency, JobId, NodeId, Told};
 
 /// Of so many refused submissions one is given up, so that refusals with nothing after them are in the history.
 const GIVES_UP_ONE_IN: u32 = 3;

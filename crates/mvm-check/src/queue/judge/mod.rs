@@ -16,7 +16,7 @@ mod tests;
 use std::{fmt, time::Duration};
 
 use self::case::Case;
-use crate::history::History;
+use crate::queue::history::History;
 
 /// What must hold whatever happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Ends, Invariant, Rules, judge};
-use crate::{
+use crate::queue::{
     action::{
         Action, At, AttemptSeen, Claim, Consistency, Ended, JobId, JobSeen, NodeId, Token, Told,
     },
