@@ -2,17 +2,24 @@
 //!
 //! [`render`] makes the page from the text of the run folder's files and does no I/O. [`write`] reads a run folder and puts
 //! the page into it. Every input may be missing, cut in mid-line or from a newer version: what cannot be read is left out.
+//!
+//! The page of `mvm-ci check --html` is made here too, because both pages draw a checker's findings.
 
 mod bands;
+mod checks;
 mod data;
 mod events;
+mod findings;
 mod folder;
 mod history;
+mod json;
 mod outcome;
 mod page;
 mod queue;
 mod text;
 
+#[doc(hidden)]
+pub use self::checks::render_checks;
 pub use self::{
     folder::{REPORT, ReportError, from_folder, write},
     page::render,

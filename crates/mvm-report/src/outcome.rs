@@ -73,10 +73,15 @@ pub(crate) struct Outcome {
     /// Numbers of the history's lines that a checker objects to.
     pub(crate) offending: Vec<u64>,
     pub(crate) explanation: Vec<String>,
+    /// The checker's findings, as in `mvm-ci check --json`.
+    pub(crate) findings: Value,
 }
 
 impl Outcome {
     pub(crate) fn of(file: Option<&str>, story: &Story) -> Outcome {
+        // The findings are read apart, so that a flaw in them does not cost the verdict.
+        let whole = file.and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let findings = whole.and_then(|mut whole| Some(whole.get_mut("findings")?.take()));
         let file: File = file
             .and_then(|text| serde_json::from_str(text).ok())
             .unwrap_or_default();
@@ -117,6 +122,7 @@ impl Outcome {
             },
             offending: file.operations,
             explanation: file.explanation,
+            findings: findings.unwrap_or_default(),
         }
     }
 }

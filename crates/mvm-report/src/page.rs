@@ -1,13 +1,14 @@
 //! The page: what matters most comes first, and all of it can be read without its script.
 
-use std::fmt::Write as _;
+use std::{collections::HashSet, fmt::Write as _};
 
 use crate::{
     Inputs, Log, data,
     events::Story,
+    findings::{self, Finding, Layout, Rows},
     history::{End, History, Operation},
     outcome::{Outcome, Verdict, shell_line},
-    text::{duration, escape, link},
+    text::{duration, escape, folded, link},
 };
 
 const STYLE: &str = include_str!("../assets/report.css");
@@ -22,6 +23,8 @@ const SCRIPTS: [&str; 4] = [
 const EVENTS_BYTES_MAX: usize = 1 << 20;
 /// So many offending operations are listed; the time line marks all.
 const OFFENDING_MAX: usize = 100;
+/// So many findings are drawn; the others are listed.
+const PICTURES_MAX: usize = 20;
 
 /// Makes the page. It is complete in itself: nothing is loaded from elsewhere.
 pub fn render(inputs: &Inputs) -> String {
@@ -32,18 +35,15 @@ pub fn render(inputs: &Inputs) -> String {
     let scenario = outcome.scenario.as_ref().or(story.scenario.as_ref());
     let title = escape(scenario.unwrap_or(&inputs.name));
     let verdict = outcome.verdict;
-    let mut page = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta http-equiv=\"Content-Security-Policy\" \
-         content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <meta name=\"color-scheme\" content=\"light dark\">\n\
-         <title>{} {title}: {}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n",
-        verdict.sign(),
-        verdict.word()
-    );
+    let findings = Finding::all(&outcome.findings);
+    let style = match findings.is_empty() {
+        true => "",
+        false => findings::STYLE,
+    };
+    let tab = format!("{} {title}: {}", verdict.sign(), verdict.word());
+    let mut page = start(&tab, style, "'unsafe-inline'");
     page += &head(&title, inputs, &story, &outcome);
-    page += &objections(&history, &outcome);
+    page += &objections(&history, &outcome, &findings);
     page += &steps(&story);
     page += &time_line(&story, &history);
     page += &logs(inputs, &story);
@@ -53,6 +53,18 @@ pub fn render(inputs: &Inputs) -> String {
     page.extend(SCRIPTS);
     page += "}\n</script>\n</body>\n</html>\n";
     page
+}
+
+/// A page up to its content. The title is escaped already; `scripts` is the policy's `script-src`.
+pub(crate) fn start(title: &str, more_style: &str, scripts: &str) -> String {
+    format!(
+        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+         <meta http-equiv=\"Content-Security-Policy\" \
+         content=\"default-src 'none'; style-src 'unsafe-inline'; script-src {scripts}\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+         <meta name=\"color-scheme\" content=\"light dark\">\n\
+         <title>{title}</title>\n<style>\n{STYLE}{more_style}</style>\n</head>\n<body>\n<main>\n"
+    )
 }
 
 fn head(title: &str, inputs: &Inputs, story: &Story, outcome: &Outcome) -> String {
@@ -100,40 +112,67 @@ fn machines(story: &Story) -> Option<String> {
     (count > 0).then(|| format!("{count}: {}{more}", names.join(", ")))
 }
 
-/// What a checker objects to, in its sentences and in a table.
-fn objections(history: &History, outcome: &Outcome) -> String {
-    let rows = history.operations.iter().enumerate();
-    let offending: Vec<_> = rows.filter(|(_, operation)| operation.offends).collect();
-    if offending.is_empty() && outcome.explanation.is_empty() {
-        return String::new();
+/// What a checker objects to: its findings, its other sentences, and a table of the operations.
+fn objections(history: &History, outcome: &Outcome, findings: &[Finding]) -> String {
+    let mut table = offending_table(history);
+    if !findings.is_empty() && !table.is_empty() {
+        // The pictures show the same operations; the table adds their errors and the way to the run's time line.
+        table = folded("Find these operations in the run", &table);
+    }
+    let layout = Layout {
+        rows: Rows::WithoutPicture,
+        pictures_max: PICTURES_MAX,
+    };
+    let articles = findings::articles(findings, layout);
+    let content = articles + &explanation(outcome, findings) + &table;
+    if content.is_empty() {
+        return content;
     }
     let title = match outcome.verdict {
         Verdict::Failed => "What is wrong",
-        _ => "What the judge says",
+        _ => "What the checker says",
     };
-    let mut section = format!("<section>\n<h2>{title}</h2>\n");
-    if !outcome.explanation.is_empty() {
-        section += "<ol class=\"explanation\">";
-        for sentence in &outcome.explanation {
-            let _ = write!(section, "<li>{}</li>", escape(sentence));
-        }
-        section += "</ol>\n";
+    format!("<section>\n<h2>{title}</h2>\n{content}</section>\n")
+}
+
+/// The lines of the explanation that belong to no finding.
+fn explanation(outcome: &Outcome, findings: &[Finding]) -> String {
+    fn bare(line: &str) -> &str {
+        line.trim().trim_end_matches(':')
     }
-    if !offending.is_empty() {
-        section += "<div class=\"wide\"><table id=\"offending\">\n<thead><tr><th>Operation</th><th>Process</th>\
-                    <th>Node</th><th class=\"number\">Began</th><th class=\"number\">Took</th><th>End</th><th></th></tr></thead>\n<tbody>\n";
-        for (row, operation) in offending.iter().take(OFFENDING_MAX) {
-            section += &offending_row(*row, operation);
-        }
-        section += "</tbody></table></div>\n";
+    let shown: HashSet<&str> = findings.iter().flat_map(Finding::lines).map(bare).collect();
+    let lines = outcome.explanation.iter();
+    let lines = lines.filter(|line| !shown.contains(bare(line)));
+    let items: String = lines
+        .map(|line| format!("<li>{}</li>", escape(line)))
+        .collect();
+    let list = if findings.is_empty() { "ol" } else { "ul" };
+    match items.is_empty() {
+        true => items,
+        false => format!("<{list} class=\"explanation\">{items}</{list}>\n"),
     }
+}
+
+fn offending_table(history: &History) -> String {
+    let rows = history.operations.iter().enumerate();
+    let offending: Vec<_> = rows.filter(|(_, operation)| operation.offends).collect();
+    if offending.is_empty() {
+        return String::new();
+    }
+    let mut table = "<div class=\"wide\"><table id=\"offending\">\n<thead><tr><th>Operation</th><th>Process</th>\
+                     <th>Node</th><th class=\"number\">Began</th><th class=\"number\">Took</th><th>End</th><th></th></tr></thead>\n<tbody>\n"
+        .to_owned();
+    for (row, operation) in offending.iter().take(OFFENDING_MAX) {
+        table += &offending_row(*row, operation);
+    }
+    table += "</tbody></table></div>\n";
     if let Some(more @ 1..) = offending.len().checked_sub(OFFENDING_MAX) {
         let _ = writeln!(
-            section,
+            table,
             "<p class=\"quiet\">The time line marks {more} more.</p>"
         );
     }
-    section + "</section>\n"
+    table
 }
 
 fn offending_row(row: usize, operation: &Operation) -> String {

@@ -66,6 +66,25 @@ pub(crate) fn short(text: &str) -> String {
     visible(&short).replace(['\n', '\t'], " ")
 }
 
+/// A number with its thousands apart, as in `1,312`.
+pub(crate) fn grouped(number: u64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
+/// A number and its noun.
+pub(crate) fn counted(count: u64, one: &str, several: &str) -> String {
+    let noun = if count == 1 { one } else { several };
+    format!("{} {noun}", grouped(count))
+}
+
+/// HTML that a click on its summary unfolds. Both arguments are escaped already.
+pub(crate) fn folded(summary: &str, html: &str) -> String {
+    format!("<details><summary>{summary}</summary>\n{html}</details>\n")
+}
+
 /// A duration for people.
 pub(crate) fn duration(ms: f64) -> String {
     match ms {

@@ -24,7 +24,7 @@ const FLAGS: [&str; 11] = [
 ];
 
 /// The page after its script ran; nothing where there is no browser.
-fn shown(html: &str) -> Option<String> {
+pub(crate) fn shown(html: &str) -> Option<String> {
     let paths = env::var_os("PATH").unwrap_or_default();
     if !env::split_paths(&paths).any(|path| path.join("chromium").is_file()) {
         #[expect(clippy::print_stderr, reason = "the test tells why it does nothing")]

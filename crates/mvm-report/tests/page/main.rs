@@ -1,8 +1,11 @@
-//! The page, as text and in a browser.
+//! The pages, as text and in a browser.
 
 // Helpers of tests may unwrap as tests do.
 #![allow(clippy::unwrap_used)]
 
 mod browser;
+mod checks;
+mod documents;
+mod pictures;
 mod sample;
 mod text;

@@ -9,7 +9,7 @@ use crate::sample;
 
 /// What stands between two marks.
 #[track_caller]
-fn between<'a>(page: &'a str, begin: &str, end: &str) -> &'a str {
+pub(crate) fn between<'a>(page: &'a str, begin: &str, end: &str) -> &'a str {
     let (_, rest) = page
         .split_once(begin)
         .unwrap_or_else(|| panic!("no {begin}"));

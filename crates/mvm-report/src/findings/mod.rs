@@ -1,0 +1,17 @@
+//! A checker's findings as HTML with static pictures, for `report.html` and for the page of `mvm-ci check`.
+//!
+//! The findings arrive as the JSON of `mvm-ci check --json`. Their sentences are the checker's: only the legends are worded here.
+
+mod article;
+mod finding;
+mod graph;
+mod svg;
+mod time_line;
+
+pub(crate) use self::{
+    article::{Layout, Rows, articles},
+    finding::Finding,
+};
+
+/// The styles of findings. They use the colours of `report.css`.
+pub(crate) const STYLE: &str = include_str!("../../assets/findings.css");
