@@ -30,7 +30,6 @@ use mvm_node::{
 };
 use tracing_subscriber::EnvFilter;
 
-pub(crate) use self::workload::FaultsConflict;
 pub use self::{
     check::CheckArgs,
     cluster::{BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, OneNodeArgs},
@@ -46,6 +45,7 @@ pub use self::{
     value::When,
     workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
+pub(crate) use self::{check::CheckFlags, workload::FaultsConflict};
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this
 /// crate again.
@@ -92,7 +92,7 @@ pub enum Command {
     /// Is a client of a workload, on standard input and output
     #[command(hide = true)]
     Client(ClientArgs),
-    /// Judges a recorded history: could a correct system have answered so?
+    /// Checks recorded histories for linearizability, isolation and lost data
     Check(CheckArgs),
     /// Opens a Python prompt on a cluster, with the functions of test scripts
     Repl(ReplArgs),

@@ -85,15 +85,15 @@ pub const FLOW_EXIT_CODES: &[(u8, &str)] = &[
 
 /// The table of `mvm-ci check`.
 pub const CHECK_EXIT_CODES: &[(u8, &str)] = &[
-    (0, "valid: a correct system may have answered so"),
-    (FAILED, "invalid: no correct system answers so"),
+    (0, "valid: no anomaly was found"),
+    (FAILED, "invalid: no correct system produces this history"),
     (
         USAGE,
         "usage: an error in the command line, or a history that cannot be read or does not fit the model",
     ),
     (
         UNKNOWN,
-        "unknown: a limit ended the check, or the history cannot tell; the output says why",
+        "unknown: a limit ended the check, or the history proves too little; the output says why",
     ),
 ];
 

@@ -2,9 +2,8 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use mimalloc::MiMalloc;
-use mvm_ci::{cli::Cli, commands};
+use mvm_ci::commands;
 
 /// Requests and log entries are many small pieces of memory that threads hand to one another.
 #[global_allocator]
@@ -13,5 +12,5 @@ static MEMORY: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     // A node's jobs are each kept by a process that is this program again.
     mvm_exec::supervise_if_asked();
-    commands::run(Cli::parse())
+    commands::main()
 }

@@ -48,7 +48,13 @@ pub struct VerdictFile<'a> {
 }
 
 /// What a checker of the clients' history writes to the same file.
-const CHECKERS_KEYS: [&str; 4] = ["validity", "reason", "operations", "explanation"];
+const CHECKERS_KEYS: [&str; 5] = [
+    "validity",
+    "reason",
+    "operations",
+    "explanation",
+    "findings",
+];
 
 #[derive(Serialize)]
 struct WithChecked<'a> {

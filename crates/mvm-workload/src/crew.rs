@@ -72,6 +72,8 @@ enum Phase {
 
 pub(crate) struct State {
     phase: Phase,
+    /// How many operations of [`Phase::Work`] are open.
+    working: usize,
     history: File,
     pub(crate) judge: Judge,
     generator: Generator,
@@ -195,6 +197,7 @@ impl<'p> Crew<'p> {
         })?;
         let state = State {
             phase: Phase::SetUp,
+            working: 0,
             history,
             judge: Judge::new(crate::judge::options(&plan.workload)),
             generator: Generator::new(plan.workload.kind, seed),
@@ -410,7 +413,12 @@ impl<'p> Crew<'p> {
         let state = &mut *state;
         let (asked, is_last) = match &mut state.phase {
             Phase::SetUp => return None,
-            Phase::Work => (state.generator.next(client), false),
+            Phase::Work => {
+                state.working += 1;
+                (state.generator.next(client), false)
+            }
+            // A read is final only if it begins after the last change has completed.
+            Phase::Last { .. } if state.working > 0 => return None,
             Phase::Last { left, open } => {
                 let asked = left.pop_front()?;
                 *open += 1;
@@ -470,6 +478,7 @@ impl<'p> Crew<'p> {
         self.change(|state| {
             state.note(self.began, event);
             state.generator.told(client, asked, kind, &value);
+            state.working -= usize::from(!is_last);
             if let Phase::Last { left, open } = &mut state.phase
                 && is_last
             {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mvm_check::{
-    checkers::{self, Checked, Consistency, Limits, Model, Online, Options, Validity, Verdict},
+    checkers::{Analysis, Consistency, Limits, Model, Online, Options, Validity, Verdict, analyze},
     operations::{
         Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
     },
@@ -91,9 +91,9 @@ impl Judge {
             online
                 .push(event.clone())
                 .map_err(|error| format!("a client's answer cannot be judged: {error}"))?;
-            let checked = online.checked_so_far();
-            if self.convicted.is_none() && checked.verdict.validity() == Validity::Invalid {
-                self.convicted = Some(Judged::of(checked));
+            let analysis = online.analysis_so_far();
+            if self.convicted.is_none() && analysis.validity() == Validity::Invalid {
+                self.convicted = Some(Judged::of(analysis));
             }
         }
         self.bytes += event.value.heap_bytes();
@@ -213,30 +213,35 @@ pub struct Case {
 impl Case {
     /// Judges it as a whole, within a time limit.
     pub fn judge(self, allowed: Duration) -> Judged {
+        self.judge_with_findings(allowed).0
+    }
+
+    /// The same, with the findings as the report draws them.
+    pub(crate) fn judge_with_findings(self, allowed: Duration) -> (Judged, serde_json::Value) {
         let begun = Instant::now();
         let left = || allowed.saturating_sub(begun.elapsed());
-        let history = match history(self.events) {
-            Ok(history) => history,
-            // It grew too large since.
-            Err(error) => {
-                let unknown = || Judged::unknown(format!("the history cannot be judged: {error}"));
-                return self.convicted.unwrap_or_else(unknown);
-            }
-        };
-        let checked = match checkers::check_with_events(&history, self.options, &Limits::new(&left))
-        {
-            Ok(checked) => checked,
-            Err(error) => return Judged::unknown(format!("the history cannot be judged: {error}")),
-        };
-        match (checked.verdict.validity(), self.convicted) {
-            // A conviction must be beyond doubt.
-            (Validity::Valid, Some(_)) => Judged::unknown(
-                "the history as a whole is valid, and a part of it is not: this is a fault of mvm-ci"
+        let history = history(self.events).map_err(|error| error.to_string());
+        let analysis = history.and_then(|history| {
+            analyze(&history, &self.options.into(), &Limits::new(&left))
+                .map_err(|error| error.to_string())
+        });
+        let judged = match (analysis, self.convicted) {
+            // A violation must be beyond doubt.
+            (Ok(analysis), Some(_)) if analysis.validity() == Validity::Valid => Judged::unknown(
+                "the history as a whole is valid, and a part of it is not: this is a bug in mvm-ci"
                     .to_owned(),
             ),
-            (Validity::Unknown, Some(convicted)) => convicted,
-            _ => Judged::of(&checked),
-        }
+            (Ok(analysis), _) if analysis.validity() == Validity::Invalid => {
+                return (Judged::of(&analysis), analysis.to_json()["findings"].take());
+            }
+            // The history may have grown too large or too hard since.
+            (_, Some(earlier)) => earlier,
+            (Err(error), None) => {
+                Judged::unknown(format!("the history cannot be checked: {error}"))
+            }
+            (Ok(analysis), None) => Judged::of(&analysis),
+        };
+        (judged, serde_json::Value::Null)
     }
 }
 
@@ -262,10 +267,16 @@ impl Judged {
         }
     }
 
-    fn of(checked: &Checked) -> Judged {
+    fn of(analysis: &Analysis) -> Judged {
+        let validity = analysis.validity();
         Judged {
-            operations: checked.events.iter().copied().map(u64::from).collect(),
-            ..Judged::from(&checked.verdict)
+            validity,
+            reason: analysis.summary(),
+            operations: analysis.indexes().into_iter().collect(),
+            explanation: match validity {
+                Validity::Valid => Vec::new(),
+                Validity::Unknown | Validity::Invalid => analysis.explanation(),
+            },
         }
     }
 }
@@ -279,18 +290,15 @@ impl From<&Verdict> for Judged {
         };
         let reason = match (verdict.findings.first(), verdict.doubts.first()) {
             (Some(finding), _) => {
-                let first = finding.sentences.first().map_or("", String::as_str);
-                format!("{}{}: {first}", finding.name, of(&finding.key))
+                let conclusion = finding.sentences.last().map_or("", String::as_str);
+                format!("{}{}: {conclusion}", finding.name, of(&finding.key))
             }
-            (None, Some(doubt)) => format!(
-                "the check{} did not end: {}, of {}",
-                of(&doubt.key),
-                doubt.reason,
-                counted(doubt.operations, "operation", "operations")
-            ),
+            (None, Some(doubt)) => {
+                format!("the check{} is undecided: {}", of(&doubt.key), doubt.reason)
+            }
             (None, None) => format!(
-                "a correct system may have answered all {} operations so",
-                verdict.operations
+                "no anomaly in {}",
+                counted(verdict.operations, "operation", "operations")
             ),
         };
         let explanation = match verdict.validity() {

@@ -317,9 +317,14 @@ async fn conclude(
         (state.last_case(), exercised, has_changes, broken)
     };
     run.note(exercised.words());
-    let judged = tokio::task::spawn_blocking(move || case.judge(JUDGE_ALLOWED)).await;
-    let mut judged =
-        judged.unwrap_or_else(|error| Judged::unknown(format!("the judge failed: {error}")));
+    let judged = tokio::task::spawn_blocking(move || case.judge_with_findings(JUDGE_ALLOWED)).await;
+    let failed = |error| {
+        (
+            Judged::unknown(format!("the checker failed: {error}")),
+            json!(null),
+        )
+    };
+    let (mut judged, mut findings) = judged.unwrap_or_else(failed);
     let is_valid = judged.validity == Validity::Valid;
     let mut failure = None;
     if let Some(why) = broken {
@@ -352,13 +357,13 @@ async fn conclude(
     if let Some(failure) = &failure
         && failure.verdict != Verdict::Failed
     {
-        judged = Judged::unknown(failure.message.clone());
+        (judged, findings) = (Judged::unknown(failure.message.clone()), json!(null));
     }
     saved.exercised = Some(exercised);
     let folder = run.folder.path();
     let written = saved
         .write(folder)
-        .and_then(|()| saved::write_judged(folder, &judged));
+        .and_then(|()| saved::write_judged(folder, &judged, &findings));
     match (failure, saved.broken) {
         (Some(failure), Some(kind)) => Ok(End::Violation(kind, failure.message)),
         (Some(failure), None) => Err(failure),

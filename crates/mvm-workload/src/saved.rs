@@ -126,13 +126,16 @@ pub fn was_valid(folder: &Path) -> bool {
 }
 
 /// Writes what the judge says to where the runner adds its own verdict.
-pub(crate) fn write_judged(folder: &Path, judged: &Judged) -> io::Result<()> {
-    let verdict = json!({
+pub(crate) fn write_judged(folder: &Path, judged: &Judged, findings: &Value) -> io::Result<()> {
+    let mut verdict = json!({
         "validity": judged.validity.to_string(),
         "reason": judged.reason,
         "operations": judged.operations,
         "explanation": judged.explanation,
     });
+    if !findings.is_null() {
+        verdict["findings"] = findings.clone();
+    }
     std::fs::write(folder.join(VERDICT), format!("{verdict:#}\n"))
 }
 
@@ -153,7 +156,7 @@ mod tests {
                 validity,
                 ..Judged::unknown("?".to_owned())
             };
-            write_judged(folder.path(), &judged).unwrap();
+            write_judged(folder.path(), &judged, &Value::Null).unwrap();
             assert_eq!(was_valid(folder.path()), expected);
         }
     }

@@ -128,6 +128,8 @@ struct Open {
     asked: Asked,
     process: u64,
     answer: Option<(Kind, Value)>,
+    /// Whether it is one of the final operations.
+    is_last: bool,
 }
 
 /// A run that ends at the first conviction. Returns its verdict, and how many events there were.
@@ -170,6 +172,7 @@ fn simulate(kind: WorkloadKind, model: Model, bug: Bug, seed: u64) -> (Judged, u
             None => {
                 let asked = match &mut last {
                     None => generator.next(client),
+                    Some(_) if open.iter().flatten().any(|one| !one.is_last) => continue,
                     Some(left) => match left.pop() {
                         Some(asked) => asked,
                         None if open.iter().all(Option::is_none) => break,
@@ -178,6 +181,7 @@ fn simulate(kind: WorkloadKind, model: Model, bug: Bug, seed: u64) -> (Judged, u
                 };
                 let one = Open {
                     process: processes[client],
+                    is_last: last.is_some(),
                     answer: None,
                     asked,
                 };

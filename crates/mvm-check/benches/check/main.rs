@@ -1,7 +1,6 @@
 //! How long the checkers take for recorded histories, and for a hundred thousand transactions.
 //!
-//! Prints one line of JSON per measurement; `cargo xtask bench check` prints them as a table. The figures of Porcupine are stored
-//! ones: it is not run here. Its 530 ms are for 102 histories of etcd, so the 50 recorded ones are judged twice.
+//! Prints one line of JSON per measurement; `cargo xtask bench check` prints them as a table.
 
 // The lines are this program's output, and a measurement that cannot be made ends it.
 #![allow(
@@ -24,19 +23,19 @@ use mvm_check::{
 };
 use serde_json::json;
 
-/// What is measured, and the milliseconds that Porcupine 1.3 took, if they are stored.
-const SINGLE: [(&str, Model, Option<f64>); 7] = [
-    ("kv/c50-ok.txt", Model::Kv, Some(133.0)),
-    ("scale/cas5-1k-p10.jsonl.gz", Model::Register, None),
-    ("scale/cas5-10k-p10.jsonl.gz", Model::Register, Some(112.0)),
-    ("scale/reg-u-1k-p10.jsonl.gz", Model::Register, None),
-    ("scale/reg-u-1k-p10-stale.jsonl.gz", Model::Register, None),
-    ("scale/reg-u-10k-p10.jsonl.gz", Model::Register, Some(356.0)),
+/// What is measured, by its path from the folder of recorded histories.
+const SINGLE: [(&str, Model); 8] = [
+    ("kv/c50-ok.txt", Model::Kv),
+    ("scale/cas5-1k-p10.jsonl.gz", Model::Register),
+    ("scale/cas5-10k-p10.jsonl.gz", Model::Register),
     (
-        "scale/reg-u-10k-p10-stale.jsonl.gz",
+        "../trials/histories/cas-10k-unknown-outcomes.jsonl.gz",
         Model::Register,
-        Some(1900.0),
     ),
+    ("scale/reg-u-1k-p10.jsonl.gz", Model::Register),
+    ("scale/reg-u-1k-p10-stale.jsonl.gz", Model::Register),
+    ("scale/reg-u-10k-p10.jsonl.gz", Model::Register),
+    ("scale/reg-u-10k-p10-stale.jsonl.gz", Model::Register),
 ];
 /// For each of these, and for the transactions.
 const GOAL_MS: f64 = 2000.0;
@@ -79,22 +78,13 @@ fn recorded(folder: &Path) {
         .map(|(log, expected)| judge(log, Model::Register, *expected))
         .sum();
     print("etcd, 100 histories", took, Some(106.0));
-    print(
-        "etcd, 102 histories, Porcupine (stored)",
-        Duration::from_millis(530),
-        None,
-    );
-    for (name, model, stored) in SINGLE {
+    for (name, model) in SINGLE {
         let expected = match name.contains("stale") {
             true => Validity::Invalid,
             false => Validity::Valid,
         };
         let history = load(&folder.join(name));
         print(name, judge(&history, model, expected), Some(GOAL_MS));
-        if let Some(stored) = stored {
-            let name = format!("{name}, Porcupine (stored)");
-            print(&name, Duration::from_secs_f64(stored / 1000.0), None);
-        }
     }
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let peak = status

@@ -62,7 +62,7 @@ const fn reduced(number: u64) -> u64 {
 
 /// Two polynomials of a text's bytes. Texts that differ have the same with a chance of about one in 2^100. Joining two takes no
 /// longer than joining short ones, so a key's value may grow without limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Text {
     /// The polynomials' values; both are zero for the empty text only.
     pub(super) hash: [u64; 2],

@@ -1,4 +1,4 @@
-//! One line of a history: a client calls, or is answered.
+//! One line of a history: an invocation or a completion.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub enum Kind {
     Ok,
     /// It was certainly not done.
     Fail,
-    /// Nobody knows whether it was done, or will be.
+    /// It may have been done, or may be done later.
     Info,
 }
 
@@ -28,10 +28,14 @@ impl Kind {
         }
     }
 
-    pub(super) fn parse(word: &str) -> Option<Kind> {
-        [Kind::Invoke, Kind::Ok, Kind::Fail, Kind::Info]
-            .into_iter()
-            .find(|kind| kind.as_str() == word)
+    pub(super) const fn parse(word: &[u8]) -> Option<Kind> {
+        match word {
+            b"invoke" => Some(Kind::Invoke),
+            b"ok" => Some(Kind::Ok),
+            b"fail" => Some(Kind::Fail),
+            b"info" => Some(Kind::Info),
+            _ => None,
+        }
     }
 }
 
@@ -84,11 +88,11 @@ functions! {
 }
 
 impl Function {
-    pub(super) fn parse(word: &str) -> Option<Function> {
+    pub(super) fn parse(word: &[u8]) -> Option<Function> {
         Function::ALL
             .iter()
             .copied()
-            .find(|function| function.as_str() == word)
+            .find(|function| function.as_str().as_bytes() == word)
     }
 }
 

@@ -1,20 +1,39 @@
-//! Histories of any system: what its clients called and what they were answered, in Jepsen's terms.
+//! Histories of any system: the invocations and completions of its clients, in Jepsen's terms.
 //!
-//! What is here: values, events, their pairing to operations, readers and a writer. What judges them is in [`crate::checkers`].
+//! This module has values, events, their pairing to operations, readers and a writer; [`crate::checkers`] checks them.
 //! Files, compression and encodings other than UTF-8 are the caller's business.
+//!
+//! ```text
+//!                 +-> maps (JSON, EDN) -+
+//! read -> window -+                     +-> entries -> builder -> keys -> History
+//!                 +-> log --------------+
+//! ```
 
+mod atom;
+mod builder;
+mod entries;
 mod event;
 mod history;
+mod keys;
+mod log;
+mod maps;
+mod options;
 mod parse;
-mod pieces;
 mod read;
+mod scanner;
+mod source;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod value;
+mod window;
 
+pub(crate) use self::source::{Dialect, Position, Source};
 pub use self::{
+    builder::{Builder, HistoryLimits, PairError},
     event::{Event, Function, Kind},
-    history::{Builder, History, HistoryLimits, Operation, Outcome, PairError},
-    read::{CutOff, ReadError, read},
+    history::{History, Operation, Outcome},
+    options::{FailedCas, Keys, ReadOptions},
+    read::{CutOff, ReadError, read, read_with},
     value::Value,
 };

@@ -1,227 +1,159 @@
-//! Parses one value of JSON or EDN. The two differ in their words, their maps and in what is white space.
+//! Makes canonical values of the tokens of JSON or EDN. `atom` has the meaning of single tokens.
 
-use mvm_text::quoted;
+use std::borrow::Cow;
 
-use super::Value;
+use super::{
+    Value, atom,
+    scanner::{Scanner, Syntax, is_tag},
+};
 
 /// Deeper values are refused, so that none exhausts the stack.
 const DEPTH_MAX: usize = 64;
 
-/// Which of the two is parsed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Syntax {
-    Json,
-    Edn,
-}
-
-/// Parses a text that is one value.
+/// Parses a string that is exactly one value.
 pub(super) fn parse(text: &str, syntax: Syntax) -> Result<Value, String> {
-    let mut parser = Parser {
-        text,
-        place: 0,
-        syntax,
-    };
-    let value = parser.value(0)?;
-    match parser.peek() {
+    let mut scanner = Scanner::new(text.as_bytes(), syntax);
+    let value = scanner.value()?;
+    match scanner.peek_value()? {
         None => Ok(value),
-        Some(byte) => Err(format!("{} follows the value", quoted(char::from(byte)))),
+        Some(_) => Err(scanner.expected("the end of the value")),
     }
 }
 
-struct Parser<'a> {
-    text: &'a str,
-    place: usize,
-    syntax: Syntax,
-}
-
-impl Parser<'_> {
-    /// The next byte that is not white space.
-    fn peek(&mut self) -> Option<u8> {
-        while let Some(byte) = self.text.as_bytes().get(self.place) {
-            let blank = byte.is_ascii_whitespace() || (*byte == b',' && self.syntax == Syntax::Edn);
-            if !blank {
-                return Some(*byte);
-            }
-            self.place += 1;
-        }
-        None
+impl<'a> Scanner<'a> {
+    /// Parses the next value.
+    pub(super) fn value(&mut self) -> Result<Value, String> {
+        self.nested(0)
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, String> {
-        if depth > DEPTH_MAX {
-            return Err(format!("a value is more than {DEPTH_MAX} levels deep"));
-        }
-        match self.peek().ok_or("the line ends within a value")? {
-            b'"' => self.text().map(Value::text),
-            b'[' => self.items(b']', depth).map(Value::list),
-            b'(' if self.syntax == Syntax::Edn => self.items(b')', depth).map(Value::list),
-            b'{' => self.map(depth),
-            b'#' if self.syntax == Syntax::Edn => {
-                self.place += 1;
-                if self.text.as_bytes().get(self.place) == Some(&b'{') {
-                    return self.items(b'}', depth).map(Value::list);
-                }
-                // A tag, as that of a record.
-                self.word();
-                self.value(depth + 1)
+    /// Parses a value that may turn out not to be needed. The inner error is about its content, and the scanner has passed it;
+    /// the outer one is about its structure.
+    pub(super) fn value_or_skip(&mut self) -> Result<Result<Value, String>, String> {
+        let start = *self;
+        match self.value() {
+            Ok(value) => Ok(Ok(value)),
+            Err(reason) => {
+                *self = start;
+                self.skip().map(|()| Err(reason))
             }
-            _ => self.atom(),
         }
     }
 
-    fn items(&mut self, end: u8, depth: usize) -> Result<Vec<Value>, String> {
-        self.place += 1;
-        let mut items = Vec::new();
-        loop {
-            match self.peek() {
-                None => return Err("the line ends within a list".to_owned()),
-                Some(byte) if byte == end => {
-                    self.place += 1;
-                    return Ok(items);
-                }
-                Some(_) => {}
-            }
-            items.push(self.value(depth + 1)?);
-            self.comma(end)?;
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Value, String> {
-        self.place += 1;
-        let mut pairs = Vec::new();
-        loop {
-            match self.peek() {
-                None => return Err("the line ends within a map".to_owned()),
-                Some(b'}') => {
-                    self.place += 1;
-                    return Ok(Value::Map(pairs.into()));
-                }
-                Some(_) => {}
-            }
-            let key = self.value(depth + 1)?;
-            if self.syntax == Syntax::Json {
-                match self.peek() {
-                    Some(b':') => self.place += 1,
-                    _ => return Err(format!("no colon follows {key}")),
-                }
-            }
-            pairs.push((key, self.value(depth + 1)?));
-            self.comma(b'}')?;
-        }
-    }
-
-    /// JSON has a comma between two items.
-    fn comma(&mut self, end: u8) -> Result<(), String> {
-        if self.syntax == Syntax::Edn {
-            return Ok(());
-        }
-        match self.peek() {
-            Some(b',') => {
-                self.place += 1;
-                match self.peek() == Some(end) {
-                    true => Err("nothing follows a comma".to_owned()),
-                    false => Ok(()),
-                }
-            }
-            Some(byte) if byte != end => Err(format!(
-                "expected \",\", found {}",
-                quoted(char::from(byte))
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    fn word(&mut self) -> &str {
-        let rest = &self.text[self.place..];
-        let ends = |character: char| character.is_whitespace() || "()[]{}\",;".contains(character);
-        let end = rest.find(ends).unwrap_or(rest.len());
-        self.place += end;
-        &rest[..end]
-    }
-
-    fn atom(&mut self) -> Result<Value, String> {
-        let syntax = self.syntax;
-        let word = self.word();
-        match (syntax, word) {
-            (Syntax::Json, "null") | (Syntax::Edn, "nil") => return Ok(Value::Nil),
-            (_, "true") => return Ok(Value::Bool(true)),
-            (_, "false") => return Ok(Value::Bool(false)),
-            _ => {}
-        }
-        let digits = word.trim_end_matches('N');
-        if let Ok(number) = digits.parse() {
-            return Ok(Value::Int(number));
-        }
-        // As a float, a larger whole number would equal its neighbours.
-        if is_large(digits) {
-            return Ok(Value::text(digits));
-        }
-        let numeric = word.starts_with(|first: char| first.is_ascii_digit() || first == '-');
-        if numeric && let Ok(number) = word.parse::<f64>() {
-            return Ok(Value::real(number));
-        }
-        let is_name = |word: &str| !word.is_empty() && !word.contains('\\');
-        match word.strip_prefix(':') {
-            Some(name) if syntax == Syntax::Edn && is_name(name) => Ok(Value::text(name)),
-            None if syntax == Syntax::Edn && is_name(word) && !numeric => Ok(Value::text(word)),
-            _ => Err(format!("{} is not a value", quoted(word))),
-        }
-    }
-
-    fn text(&mut self) -> Result<String, String> {
-        self.place += 1;
-        let mut text = String::new();
-        loop {
-            let rest = &self.text[self.place..];
-            let end = rest
-                .find(['"', '\\'])
-                .ok_or("the line ends within a text")?;
-            text.push_str(&rest[..end]);
-            self.place += end + 1;
-            if rest.as_bytes()[end] == b'"' {
-                return Ok(text);
-            }
-            text.push(self.escaped()?);
-        }
-    }
-
-    fn escaped(&mut self) -> Result<char, String> {
-        let escape = self.text[self.place..].chars().next();
-        let escape = escape.ok_or("the line ends within a text")?;
-        self.place += escape.len_utf8();
-        Ok(match escape {
-            'n' => '\n',
-            't' => '\t',
-            'r' => '\r',
-            'b' => '\u{8}',
-            'f' => '\u{c}',
-            '"' | '\\' | '/' => escape,
-            'u' => {
-                let first = self.unit()?;
-                let mut units = vec![first];
-                if (0xd800..0xdc00).contains(&first) && self.text[self.place..].starts_with("\\u") {
-                    self.place += 2;
-                    units.push(self.unit()?);
-                }
-                match char::decode_utf16(units).next() {
-                    Some(Ok(character)) => character,
-                    _ => return Err("a text has half of a character".to_owned()),
-                }
-            }
-            other => return Err(format!("a text has the unknown escape {}", quoted(other))),
+    /// Passes the next value if it is a string or a keyword, and returns its bytes, usually without a copy.
+    pub(super) fn name(&mut self) -> Result<Option<Cow<'a, [u8]>>, String> {
+        Ok(match (self.peek_value()?, self.syntax) {
+            (Some(b'"'), _) => Some(match self.string()? {
+                (written, false) => written.into(),
+                (written, true) => (atom::utf8(written).and_then(atom::unescaped))
+                    .map_or(written.into(), |name| name.into_bytes().into()),
+            }),
+            (Some(b':'), Syntax::Edn) => Some(self.word()[1..].into()),
+            _ => None,
         })
     }
 
-    fn unit(&mut self) -> Result<u16, String> {
-        let digits = self.text.get(self.place..self.place + 4);
-        let unit = digits.and_then(|digits| u16::from_str_radix(digits, 16).ok());
-        self.place += 4;
-        unit.ok_or_else(|| "four hexadecimal digits must follow \\u".to_owned())
+    /// Passes the bracket `end` and returns `false`, or passes what separates the next item from the one before it.
+    pub(super) fn has_item(&mut self, end: u8, is_first: bool) -> Result<bool, String> {
+        match self.peek_value()? {
+            Some(byte) if byte == end => {
+                self.advance(1);
+                Ok(false)
+            }
+            None => Err(self.expected(&format!("\"{}\"", char::from(end)))),
+            Some(_) if is_first || self.syntax == Syntax::Edn || self.eat(b',') => Ok(true),
+            Some(_) => Err(self.expected("\",\"")),
+        }
     }
-}
 
-/// Whether it is a whole number of as many digits as the largest `i64` has, or more.
-fn is_large(word: &str) -> bool {
-    let digits = word.strip_prefix('-').unwrap_or(word);
-    digits.len() > 18 && digits.bytes().all(|byte| byte.is_ascii_digit())
+    /// Passes what separates a key from its value.
+    pub(super) fn colon(&mut self) -> Result<(), String> {
+        match self.syntax == Syntax::Edn || self.eat(b':') {
+            true => Ok(()),
+            false => Err(self.expected("\":\"")),
+        }
+    }
+
+    fn nested(&mut self, depth: usize) -> Result<Value, String> {
+        if depth > DEPTH_MAX {
+            return Err(format!("a value is more than {DEPTH_MAX} levels deep"));
+        }
+        match (self.peek_value()?, self.syntax) {
+            (Some(b'"'), _) => match self.string()? {
+                (written, false) => atom::utf8(written).map(Value::text),
+                (written, true) => atom::unescaped(atom::utf8(written)?).map(Value::text),
+            },
+            (Some(b'['), _) => self.items(b']', depth).map(Value::list),
+            (Some(b'{'), _) => self.map(None, depth),
+            (Some(b'('), Syntax::Edn) => self.items(b')', depth).map(Value::list),
+            (Some(b'#'), Syntax::Edn) => self.dispatch(depth),
+            (Some(b'\\'), Syntax::Edn) => atom::character(self.character()),
+            (Some(b'^'), Syntax::Edn) => {
+                self.advance(1);
+                self.skip()?;
+                self.nested(depth + 1)
+            }
+            _ => match self.word() {
+                [] => Err(self.expected("a value")),
+                word => atom::word(word, self.syntax),
+            },
+        }
+    }
+
+    /// Parses a value of EDN that begins with `#`.
+    fn dispatch(&mut self, depth: usize) -> Result<Value, String> {
+        match self.rest().get(1) {
+            Some(b'{') => {
+                self.advance(1);
+                self.items(b'}', depth).map(Value::set)
+            }
+            Some(b'"') => {
+                self.advance(1);
+                atom::utf8(self.string()?.0).map(Value::text)
+            }
+            Some(b'<') => atom::utf8(self.unreadable()?).map(Value::text),
+            _ => match (self.word(), self.peek()) {
+                ([b'#', b':', namespace @ ..], Some(b'{')) => {
+                    self.map(Some(atom::utf8(namespace)?), depth)
+                }
+                (b"#object", Some(b'[')) => self.object(depth),
+                (word, _) if is_tag(word) => self.nested(depth + 1),
+                (word, _) => atom::word(word, Syntax::Edn),
+            },
+        }
+    }
+
+    /// Parses `[class address content]` without the address, in which equal objects differ.
+    fn object(&mut self, depth: usize) -> Result<Value, String> {
+        let mut items = self.items(b']', depth)?;
+        if let [_, Value::Int(_), _] = items[..] {
+            items.remove(1);
+        }
+        Ok(Value::list(items))
+    }
+
+    fn items(&mut self, end: u8, depth: usize) -> Result<Vec<Value>, String> {
+        self.advance(1);
+        let mut items = Vec::new();
+        while self.has_item(end, items.is_empty())? {
+            items.push(self.nested(depth + 1)?);
+        }
+        Ok(items)
+    }
+
+    fn map(&mut self, namespace: Option<&str>, depth: usize) -> Result<Value, String> {
+        self.advance(1);
+        let mut pairs = Vec::new();
+        while self.has_item(b'}', pairs.is_empty())? {
+            let is_string = self.peek() == Some(b'"');
+            let key = match (self.nested(depth + 1)?, namespace) {
+                (Value::Text(name), Some(namespace)) if !is_string && !name.contains('/') => {
+                    Value::text(format!("{namespace}/{name}"))
+                }
+                (key, _) => key,
+            };
+            self.colon()?;
+            pairs.push((key, self.nested(depth + 1)?));
+        }
+        Ok(Value::map(pairs))
+    }
 }

@@ -30,7 +30,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_check::checkers::CheckError;
+use clap::{CommandFactory, FromArgMatches};
 use mvm_client::{ClientError, OptionsError};
 use mvm_lab::{
     environment::UnfitError,
@@ -54,12 +54,27 @@ use self::{
     workload::{NoTest, NotFailed},
 };
 use crate::{
-    cli::{Cli, Command, FaultsConflict, FlowArgs, FlowCommand, LogArgs, LogFormat},
+    cli::{CheckFlags, Cli, Command, FaultsConflict, FlowArgs, FlowCommand, LogArgs, LogFormat},
     exit_codes::{self, USAGE},
 };
 
 /// After a verdict nothing may hold the program up: work on other threads is given this long.
 const SHUTDOWN_ALLOWED: Duration = Duration::from_millis(500);
+
+/// Parses the program's arguments, and does what they say.
+pub fn main() -> ExitCode {
+    let mut program = Cli::command();
+    let matches = program.get_matches_mut();
+    let done = match matches.subcommand() {
+        // `Command::Check` cannot hold all of its flags.
+        Some(("check", flags)) => CheckFlags::from_arg_matches(flags).map(|flags| {
+            tell_unknown_variables(false);
+            check::check(&flags).unwrap_or_else(|error| failed(&error))
+        }),
+        _ => Cli::from_arg_matches(&matches).map(run),
+    };
+    done.unwrap_or_else(|error| error.format(&mut program).exit())
+}
 
 /// Does what the command line says; errors are printed with their causes.
 pub fn run(cli: Cli) -> ExitCode {
@@ -117,7 +132,7 @@ pub fn run(cli: Cli) -> ExitCode {
             Command::Replay(arguments) => workload::replay(arguments).await,
             Command::Shrink(arguments) => workload::shrink(arguments).await,
             Command::Client(arguments) => workload::client(arguments).await,
-            Command::Check(arguments) => check::check(&arguments),
+            Command::Check(arguments) => check::check(&arguments.into()),
             Command::Repl(arguments) => repl::repl(arguments).await,
             Command::Up(arguments) => up::up(arguments).await,
             Command::Ssh(arguments) => attach::ssh(arguments).await,
@@ -253,7 +268,7 @@ fn code(error: &anyhow::Error) -> u8 {
         || error.is::<FaultsConflict>()
         || error.is::<OptionsError>()
         || error.is::<InputError>()
-        || error.is::<CheckError>()
+        || error.is::<check::PageError>()
         || error.is::<PlanError>()
         || error.is::<SavedError>()
         || error.is::<NotFailed>()

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use clap::Parser as _;
+use clap::CommandFactory as _;
 use mvm_ci::cli::Cli;
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ fn every_command_of_the_pages_is_understood() {
                 "mvm-ci() {{ printf '%s\\n' mvm-ci \"$@\" >&3; }}\nexec 3>&1 >/dev/null\n{line}"
             );
             let words = output(&mut shell(folder.path(), &script)).unwrap();
-            if let Err(error) = Cli::try_parse_from(words.lines()) {
+            if let Err(error) = Cli::command().try_get_matches_from(words.lines()) {
                 panic!("{}: {line}\n{error}", path.display());
             }
             count += 1;

@@ -169,21 +169,27 @@ async fn clients_that_are_none_are_named() {
             broken.starts_with("client ") && broken.contains(why),
             "{broken}"
         );
-        assert_eq!(validity, Validity::Valid, "of nothing");
+        assert_eq!(validity, Validity::Unknown, "of nothing");
     }
+}
+
+/// Clients at work, whose operations the test itself invokes and completes.
+fn working<'p>(plan: &'p Plan, folder: &'p Path) -> Crew<'p> {
+    let port = Port {
+        machine: "n1".to_owned(),
+        address: "127.0.0.1:1".to_owned(),
+    };
+    let (began, ports) = (Instant::now(), vec![port]);
+    let crew = Crew::new(plan, 1, folder, began, ports, BTreeMap::new()).unwrap();
+    crew.change(|state| state.phase = Phase::Work);
+    crew
 }
 
 #[test]
 fn elements_that_may_be_late_are_not_lost_in_a_run_that_is_cut_short() {
     let folder = tempfile::tempdir().unwrap();
     let plan = plan("set, serializable", folder.path());
-    let port = Port {
-        machine: "n1".to_owned(),
-        address: "127.0.0.1:1".to_owned(),
-    };
-    let (began, ports) = (Instant::now(), vec![port]);
-    let crew = Crew::new(&plan, 1, folder.path(), began, ports, BTreeMap::new()).unwrap();
-    crew.change(|state| state.phase = Phase::Work);
+    let crew = working(&plan, folder.path());
     for _ in 0..100 {
         let (asked, is_last) = crew.ask(0, 0).unwrap();
         crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
@@ -192,6 +198,18 @@ fn elements_that_may_be_late_are_not_lost_in_a_run_that_is_cut_short() {
     let with_last_reads = state.judge.late_case().unwrap();
     assert_eq!(with_last_reads.judge(ALLOWED).validity, Validity::Invalid);
     assert_ne!(state.last_case().judge(ALLOWED).validity, Validity::Invalid);
+}
+
+#[test]
+fn final_reads_wait_for_the_operations_before_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let plan = plan("set", folder.path());
+    let crew = working(&plan, folder.path());
+    let (asked, is_last) = crew.ask(0, 0).unwrap();
+    crew.ask_last();
+    assert_eq!(crew.ask(1, 1), None);
+    crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
+    assert!(crew.ask(1, 1).is_some_and(|(_, is_last)| is_last));
 }
 
 #[test]
@@ -212,13 +230,7 @@ fn a_system_is_blamed_only_by_clients_that_can_speak() {
 fn a_system_that_serves_only_reads_has_not_recovered() {
     let folder = tempfile::tempdir().unwrap();
     let plan = plan("register", folder.path());
-    let port = Port {
-        machine: "n1".to_owned(),
-        address: "127.0.0.1:1".to_owned(),
-    };
-    let (began, ports) = (Instant::now(), vec![port]);
-    let crew = Crew::new(&plan, 1, folder.path(), began, ports, BTreeMap::new()).unwrap();
-    crew.change(|state| state.phase = Phase::Work);
+    let crew = working(&plan, folder.path());
     let are_served = |takes_changes: bool| {
         for client in (0..3).cycle().take(60) {
             let process = client as u64;

@@ -1,14 +1,19 @@
 //! Checkers: by tables of planted faults, and against one that tries every order.
 
-mod append;
-mod objects;
-mod rules;
+mod analyze;
+mod collections;
+mod locks;
+mod registers;
+mod sums;
+mod transactions;
 mod unfinished;
 
 use std::time::Duration;
 
 use super::*;
-use crate::operations::{Function, HistoryLimits, read};
+use crate::operations::{
+    FailedCas, Function, History, HistoryLimits, ReadOptions, read, read_with,
+};
 
 /// Reads lines such as `0 invoke write 3`; the value is EDN.
 pub(super) fn history(lines: &str) -> History {
@@ -20,11 +25,16 @@ pub(super) fn history(lines: &str) -> History {
         };
         log += &format!("{process}\t:{kind}\t:{function}\t{value}\n");
     }
-    read(log.as_bytes(), HistoryLimits::default()).unwrap().0
+    let options = ReadOptions {
+        failed_cas: Some(FailedCas::Mismatch),
+        ..ReadOptions::default()
+    };
+    read_with(log.as_bytes(), options).unwrap().0
 }
 
-pub(super) fn judged(lines: &str, options: Options) -> Verdict {
-    check(&history(lines), options, &Limits::new(&|| Duration::MAX)).unwrap()
+/// Checks lines such as those of [`history`], without limits.
+pub(super) fn analyzed(lines: &str, settings: &Settings) -> Analysis {
+    dispatch::run(&history(lines), settings, &Limits::new(&|| Duration::MAX)).unwrap()
 }
 
 /// The names of all findings, in order.
@@ -68,7 +78,9 @@ fn the_page_shows_what_is_reported() {
     };
     let (history, _) = read(block("```json\n").as_bytes(), HistoryLimits::default()).unwrap();
     let limits = Limits::new(&|| Duration::MAX);
-    let verdict = check(&history, Options::new(Model::Register), &limits).unwrap();
-    let shown = block("--model register\n");
-    assert_eq!(verdict.to_string().trim_end(), shown);
+    let analysis = analyze(&history, &Settings::detect(&history).unwrap(), &limits).unwrap();
+    assert_eq!(
+        analysis.to_string().trim_end(),
+        block("$ mvm-ci check history.jsonl\n")
+    );
 }

@@ -1,6 +1,6 @@
 //! Histories that still go on: no beginning of a right one is convicted, and a conviction stands whatever follows.
 
-use super::{objects::Random, *};
+use super::{registers::Random, *};
 use crate::operations::{Builder, Event, Kind, Value};
 
 const CLIENTS: usize = 5;

@@ -1,0 +1,122 @@
+//! The result of a check: the anomalies, what could not be decided, and what else is worth knowing.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::{
+    DataModel, Doubt, Level, Validity,
+    anomalies::{Anomaly, Detail, Witness},
+    text::{self, Name},
+    verdict::name_of,
+};
+use crate::operations::{CutOff, Operation, Source, Value};
+
+/// So many anomalies of each kind are kept; the others are only counted.
+pub(super) const KEPT_MAX: usize = 20;
+
+/// What a check found. It displays as a report for people.
+#[derive(Clone, Debug, Default)]
+pub struct Analysis {
+    pub(super) question: Option<(DataModel, Level)>,
+    pub(super) operations: usize,
+    pub(super) anomalies: Vec<Anomaly>,
+    /// How many anomalies of each kind there are, in the order in which the kinds were found.
+    pub(super) totals: Vec<(Name, usize)>,
+    pub(super) doubts: Vec<Doubt>,
+    /// What may be wrong with the file.
+    pub(super) warnings: Vec<String>,
+    pub(super) notes: Vec<String>,
+    /// Of an invalid history of transactions.
+    pub(super) levels: Option<Levels>,
+}
+
+/// Which levels a history of transactions violates and satisfies. A level that could not be decided is in neither list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct Levels {
+    pub(super) violated: Vec<Level>,
+    /// The satisfied levels that no other satisfied level implies.
+    pub(super) strongest_satisfied: Vec<Level>,
+}
+
+impl Analysis {
+    /// The worst of what was found.
+    pub fn validity(&self) -> Validity {
+        match (self.anomalies.is_empty(), self.doubts.is_empty()) {
+            (false, _) => Validity::Invalid,
+            (true, false) => Validity::Unknown,
+            (true, true) => Validity::Valid,
+        }
+    }
+
+    /// Records that the history was cut off, so that it cannot be valid.
+    pub fn doubt_end(&mut self, CutOff { line }: CutOff) {
+        let reason = format!(
+            "the file is cut off in line {line}; complete or remove its end to check the rest as a whole history"
+        );
+        self.doubt(&Value::Nil, self.operations, reason);
+    }
+
+    /// The file's own `index` of each event that shows an anomaly.
+    #[doc(hidden)]
+    pub fn indexes(&self) -> BTreeSet<u64> {
+        let witnesses = self
+            .anomalies
+            .iter()
+            .flat_map(|anomaly| &anomaly.operations);
+        let positions = witnesses
+            .flat_map(|witness| [Some(witness.source.invocation), witness.source.completion]);
+        positions.filter_map(|position| position?.index).collect()
+    }
+
+    /// Nothing is found yet in a history of so many operations.
+    pub(super) fn of(operations: usize) -> Analysis {
+        Analysis {
+            operations,
+            ..Analysis::default()
+        }
+    }
+
+    /// Reports an anomaly. Its operations are only looked at if it is kept; their sources are added later.
+    pub(super) fn report<'a>(
+        &mut self,
+        detail: impl Into<Detail>,
+        key: &Value,
+        operations: impl IntoIterator<Item = &'a Operation>,
+    ) {
+        let detail = detail.into();
+        let name = text::name(&detail);
+        let known = self.totals.iter().position(|(other, _)| *other == name);
+        let place = known.unwrap_or_else(|| {
+            self.totals.push((name, 0));
+            self.totals.len() - 1
+        });
+        self.totals[place].1 += 1;
+        if self.totals[place].1 > KEPT_MAX {
+            return;
+        }
+        let witness = |operation: &Operation| Witness {
+            operation: operation.clone(),
+            source: Source::default(),
+        };
+        self.anomalies.push(Anomaly {
+            detail,
+            key: key.clone(),
+            operations: operations.into_iter().map(witness).collect(),
+            context: Vec::new(),
+        });
+    }
+
+    /// Records that a key, or with nil the whole history, could not be decided.
+    pub(super) fn doubt(&mut self, key: &Value, operations: usize, reason: impl Into<String>) {
+        self.doubts.push(Doubt {
+            key: name_of(key),
+            operations,
+            reason: reason.into(),
+        });
+    }
+
+    pub(super) fn note(&mut self, note: String) {
+        self.notes.push(note);
+    }
+}

@@ -1,0 +1,35 @@
+//! Unique ids: no two successful operations on a key return the same id.
+
+use super::{Object, group_by};
+use crate::{
+    checkers::{Analysis, CheckError, anomalies::CollectionAnomaly, text::short},
+    operations::{Outcome, Value},
+};
+
+/// A broken generator may return one id for ever.
+const SHOWN_MAX: usize = 4;
+
+pub(super) fn check(objects: &[Object<'_>], analysis: &mut Analysis) -> Result<(), CheckError> {
+    for object in objects {
+        let generated = (object.operations.iter().copied())
+            .filter(|operation| operation.outcome == Outcome::Ok);
+        for (id, operations) in group_by(generated, |operation| &operation.answer) {
+            // More likely the client did not record the id than the system returned none.
+            if *id == Value::Nil {
+                return Err(CheckError::Value {
+                    function: "generate",
+                    event: operations[0].called,
+                    value: short(id),
+                });
+            }
+            if operations.len() > 1 {
+                let detail = CollectionAnomaly::DuplicateId {
+                    id: id.clone(),
+                    count: operations.len(),
+                };
+                analysis.report(detail, object.key, operations.into_iter().take(SHOWN_MAX));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! The names that Jepsen, Knossos, Elle, elle-cli and Maelstrom have for our models and levels.
+
+use mvm_text::{listed, quoted};
+
+use super::{DataModel, Level, Settings};
+
+/// Other names of models, with the level that their checker checks.
+const MODELS: [(&str, DataModel, Level); 24] = [
+    ("cas-register", DataModel::Register, Level::Linearizable),
+    (
+        "linearizable-register",
+        DataModel::Register,
+        Level::Linearizable,
+    ),
+    ("knossos-register", DataModel::Register, Level::Linearizable),
+    (
+        "knossos-cas-register",
+        DataModel::Register,
+        Level::Linearizable,
+    ),
+    ("lin-kv", DataModel::Register, Level::Linearizable),
+    ("list-append", DataModel::Append, Level::Linearizable),
+    ("elle-list-append", DataModel::Append, Level::Linearizable),
+    ("txn-list-append", DataModel::Append, Level::Linearizable),
+    ("wr", DataModel::RwRegister, Level::Linearizable),
+    (
+        "elle-rw-register",
+        DataModel::RwRegister,
+        Level::Linearizable,
+    ),
+    (
+        "txn-rw-register",
+        DataModel::RwRegister,
+        Level::Linearizable,
+    ),
+    ("long-fork", DataModel::RwRegister, Level::SnapshotIsolation),
+    ("set-full", DataModel::Set, Level::Eventual),
+    ("jepsen-set", DataModel::Set, Level::Eventual),
+    ("jepsen-set-full", DataModel::Set, Level::Eventual),
+    ("g-set", DataModel::Set, Level::Eventual),
+    ("broadcast", DataModel::Set, Level::Eventual),
+    ("unordered-queue", DataModel::Queue, Level::Linearizable),
+    (TOTAL_QUEUE, DataModel::Queue, Level::Linearizable),
+    ("knossos-mutex", DataModel::Mutex, Level::Linearizable),
+    ("jepsen-bank", DataModel::Bank, Level::SnapshotIsolation),
+    ("jepsen-counter", DataModel::Counter, Level::Linearizable),
+    ("g-counter", DataModel::Counter, Level::Eventual),
+    ("pn-counter", DataModel::Counter, Level::Eventual),
+];
+
+/// Jepsen's checker of this name allows duplicate deliveries.
+const TOTAL_QUEUE: &str = "total-queue";
+
+const LEVELS: [(&str, Level); 2] = [
+    ("strict-serializable", Level::Linearizable),
+    ("strong-serializable", Level::Linearizable),
+];
+
+/// A name that no model or level has. It suggests none: the most similar name is often that of a weaker check.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NameError {
+    /// Of a model.
+    #[error("{} is not a model; the models are {}", quoted(.0), listed(DataModel::ALL))]
+    Model(String),
+    /// Of a level.
+    #[error(
+        "{} is not a consistency level; from the strongest to the weakest, they are strict-serializable or {}",
+        quoted(.0),
+        listed(Level::ALL)
+    )]
+    Level(String),
+}
+
+impl Settings {
+    /// The settings that a model's name stands for. The name of another tool's checker brings that checker's level along.
+    pub fn named(name: &str) -> Result<Settings, NameError> {
+        let own = DataModel::ALL
+            .iter()
+            .find(|model| model.to_string() == name);
+        let other = MODELS.iter().find(|(alias, ..)| *alias == name);
+        match (own, other) {
+            (Some(model), _) => Ok(Settings::new(*model)),
+            (None, Some(&(_, model, level))) => Ok(Settings {
+                level,
+                at_least_once: name == TOTAL_QUEUE,
+                ..Settings::new(model)
+            }),
+            (None, None) => Err(NameError::Model(name.to_owned())),
+        }
+    }
+}
+
+impl Level {
+    /// The level of a name.
+    pub fn named(name: &str) -> Result<Level, NameError> {
+        let own = Level::ALL.iter().find(|level| level.to_string() == name);
+        let other = LEVELS.iter().find(|(alias, _)| *alias == name);
+        let level = own.or(other.map(|(_, level)| level));
+        level
+            .copied()
+            .ok_or_else(|| NameError::Level(name.to_owned()))
+    }
+}

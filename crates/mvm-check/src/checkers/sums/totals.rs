@@ -1,0 +1,87 @@
+//! The rule of every level: all reads of a bank have the same total.
+//!
+//! Accounts may be opened while clients read, so a read of fewer accounts may have less. None is closed: the money of an account
+//! that is missing later is lost, unless the level allows stale reads.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Case,
+    amount::{Amount, to_value},
+};
+use crate::{
+    checkers::{Analysis, Level, anomalies::SumAnomaly},
+    operations::Operation,
+};
+
+/// What a read shows.
+pub(super) struct Statement<'a> {
+    pub(super) read: &'a Operation,
+    /// By the number of their account.
+    pub(super) balances: Vec<(usize, Amount)>,
+    total: Amount,
+}
+
+impl<'a> Statement<'a> {
+    pub(super) fn new(read: &'a Operation, balances: Vec<(usize, Amount)>) -> Statement<'a> {
+        let total = balances.iter().map(|(_, balance)| balance).sum();
+        Statement {
+            read,
+            balances,
+            total,
+        }
+    }
+}
+
+/// Reports wrong totals. If there is none, returns the reads that show all the money.
+pub(super) fn check<'a>(
+    case: Case<'_>,
+    mut statements: Vec<Statement<'a>>,
+    given: Option<Amount>,
+    analysis: &mut Analysis,
+) -> Option<Vec<Statement<'a>>> {
+    let mut by_completion: Vec<&Statement<'a>> = statements.iter().collect();
+    by_completion.sort_unstable_by_key(|statement| statement.read.returned);
+    let most = statements.iter().map(|one| one.balances.len()).max()?;
+    // By number of accounts, the first read that was not wrong.
+    let mut firsts: BTreeMap<usize, &Statement<'a>> = BTreeMap::new();
+    let mut is_right = true;
+    for statement in by_completion {
+        let count = statement.balances.len();
+        // Until the history ends, more accounts may be opened.
+        let stated = given.filter(|_| count == most && case.settings.has_ended);
+        let contradiction = match stated {
+            Some(total) => (total != statement.total).then_some((None, total)),
+            None => (firsts.range(count..))
+                .find(|(_, earlier)| contradicts(case, earlier, statement))
+                .map(|(_, earlier)| (Some(earlier.read), earlier.total)),
+        };
+        let Some((earlier, expected)) = contradiction else {
+            firsts.entry(count).or_insert(statement);
+            continue;
+        };
+        let [expected, total] = [expected, statement.total].map(to_value);
+        let shown = earlier.into_iter().chain([statement.read]);
+        analysis.report(SumAnomaly::WrongTotal { expected, total }, case.key, shown);
+        is_right = false;
+    }
+    let total = given.unwrap_or(firsts.get(&most)?.total);
+    statements.retain(|statement| !statement.balances.is_empty());
+    if is_right && statements.iter().any(|statement| statement.total != total) {
+        let reason = "some reads show fewer accounts and another total, as if accounts were still being opened; \
+                      open all accounts before the first read, or in one transaction";
+        case.doubt(analysis, reason);
+    }
+    statements.retain(|statement| statement.total == total);
+    is_right.then_some(statements)
+}
+
+/// Whether a read contradicts one that completed before it and has at least as many accounts.
+fn contradicts(case: Case<'_>, earlier: &Statement<'_>, later: &Statement<'_>) -> bool {
+    if earlier.balances.len() == later.balances.len() {
+        return earlier.total != later.total;
+    }
+    case.settings.level == Level::Linearizable
+        && earlier.read.returned < later.read.called
+        && later.total < earlier.total
+}

@@ -1,0 +1,149 @@
+//! One row for each rule: the meaning of a failed cas, first values, null reads and sequential consistency.
+
+use super::*;
+use Validity::{Invalid, Unknown, Valid};
+
+#[track_caller]
+fn table(rows: &[(&str, &str, Validity)]) {
+    for (script, flags, expected) in rows {
+        let analysis = checked(script, flags);
+        assert_eq!(
+            analysis.validity(),
+            *expected,
+            "{script} with {flags}\n{analysis}"
+        );
+    }
+}
+
+#[test]
+fn a_failed_cas_found_another_value_or_had_no_effect() {
+    table(&[
+        ("0 write 1; 0 fail cas [1 2]; 0 read 1", "", Invalid),
+        ("0 write 1; 0 fail cas [1 2]; 0 read 1", "no-effect", Valid),
+        (
+            "0 write 1; 0 fail cas [1 2]; 0 read 2",
+            "no-effect",
+            Invalid,
+        ),
+        ("0 write 1; 0 fail cas [3 2]; 0 read 1", "", Valid),
+    ]);
+    let mut events = events("0 write 1; 0 fail cas [1 2]");
+    events[3].error = Some(Value::text("no leader"));
+    assert_eq!(
+        run(&built(events), &Settings::new(DataModel::Register)).validity(),
+        Valid
+    );
+}
+
+#[test]
+fn null_reads_can_be_ignored() {
+    table(&[
+        ("0 write 1; 0 read nil", "", Invalid),
+        ("0 write 1; 0 read nil", "ignore-null-reads", Valid),
+        (
+            "0 write 1; 0 read nil; 0 read 2",
+            "ignore-null-reads",
+            Invalid,
+        ),
+    ]);
+}
+
+#[test]
+fn a_first_value_is_given_or_in_doubt() {
+    table(&[
+        ("0 read 0; 0 cas [0 1]", "", Unknown),
+        ("0 read 0; 0 cas [0 1]", "initial=0", Valid),
+        ("0 read 0; 0 cas [0 1]", "initial=nil", Invalid),
+        ("0 read nil", "initial=0", Invalid),
+        ("0 write nil; 0 read nil", "initial=0", Valid),
+        ("0 read 0; 0 read 1", "", Invalid),
+        ("0 read nil; 0 read 0", "", Invalid),
+        ("0 write 1; 0 read 0", "", Invalid),
+        ("0 info cas [7 1]; 1 read 1", "", Unknown),
+        ("0 fail cas [nil 1]", "", Unknown),
+        ("0 fail cas [nil 1]", "initial=nil", Invalid),
+        ("0 fail write 3; 1 read 3", "", Invalid),
+        ("0 fail write 0; 1 read 0", "", Unknown),
+        ("1 read 3; 0 fail write 3", "", Unknown),
+        (r#"0 get "a"; 0 append "b"; 0 get "ab""#, "", Unknown),
+        (r#"0 append "b"; 0 get "ab""#, "", Unknown),
+        (r#"0 append "b"; 0 get "ab""#, r#"initial="a""#, Valid),
+        (r#"0 append "b"; 0 get "bb""#, "", Invalid),
+        (r#"0 fail append "b"; 0 get "b""#, "", Invalid),
+    ]);
+}
+
+#[test]
+fn sequential_consistency_keeps_only_the_order_of_each_process() {
+    let crossed = "0 write 1 @x; 1 write 1 @y; 0 read nil @y; 1 read nil @x";
+    table(&[
+        ("0 write 1; 1 read nil", "sequential", Valid),
+        ("1 read 1; 0 write 1", "sequential", Valid),
+        ("0 write 1; 0 read nil", "sequential", Invalid),
+        (
+            "0 write 1; 0 write 2; 1 read 2; 1 read 1",
+            "sequential",
+            Invalid,
+        ),
+        ("0 info write 1; 0 write 2; 0 read 1", "sequential", Valid),
+        (
+            "0 read 1; 0 info write 1",
+            "sequential initial=nil",
+            Invalid,
+        ),
+        ("0 write 1; 1 read 7", "sequential", Unknown),
+        (crossed, "sequential", Invalid),
+        (
+            "0 write 1 @x; 1 write 1 @y; 0 read nil @y; 1 read 1 @x",
+            "sequential",
+            Valid,
+        ),
+        ("0 write 1; 0 read 2", "sequential unfinished", Unknown),
+        (
+            r#"0 append "a"; 1 append "b"; 2 get "ba""#,
+            "sequential",
+            Valid,
+        ),
+        (
+            r#"0 append "a"; 0 append "b"; 2 get "ba""#,
+            "sequential",
+            Invalid,
+        ),
+    ]);
+}
+
+/// Nothing tells in which order 40 appends took effect, and the read rules out all orders.
+fn hard() -> String {
+    let all = |kind| (0..40).map(move |one| format!("{one} {kind} append \"{one}-\" @hard; "));
+    all("invoke").chain(all("ok")).collect::<String>() + "0 get \"\" @hard"
+}
+
+#[test]
+fn a_limit_makes_it_unknown_and_says_which() {
+    let history = built(events(&hard()));
+    for (time, limit) in [
+        (Duration::MAX, "memory limit"),
+        (Duration::ZERO, "time limit"),
+    ] {
+        let left = || time;
+        let mut limits = Limits::new(&left);
+        limits.bytes = 1 << 18;
+        let verdict = check(&history, Options::new(Model::Kv), &limits).unwrap();
+        let [doubt] = &verdict.doubts[..] else {
+            panic!("{verdict:?}");
+        };
+        assert_eq!((verdict.validity(), doubt.operations), (Unknown, 41));
+        assert!(doubt.reason.contains(limit), "{doubt:?}");
+    }
+}
+
+#[test]
+fn a_hard_key_leaves_time_for_the_others() {
+    let history = built(events(
+        &(hard() + r#"; 0 append "a" @easy; 0 get "" @easy"#),
+    ));
+    let looks = std::cell::Cell::new(0);
+    let left = || Duration::from_secs(40_u64.saturating_sub(looks.replace(looks.get() + 1)));
+    let verdict = check(&history, Options::new(Model::Kv), &Limits::new(&left)).unwrap();
+    assert_eq!((verdict.findings.len(), verdict.doubts.len()), (1, 1));
+}

@@ -1,0 +1,143 @@
+//! A whole analysis in words.
+
+use std::fmt;
+
+use mvm_text::listed;
+
+use super::{Paragraph, grouped, operations};
+use crate::checkers::{
+    Analysis, Doubt,
+    analysis::{KEPT_MAX, Levels},
+};
+
+/// So many doubts are printed; a hard history may have one for each of its keys.
+const DOUBTS_MAX: usize = 20;
+
+impl fmt::Display for Analysis {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "{}: {}",
+            self.validity(),
+            operations(self.operations)
+        )?;
+        if let Some((model, level)) = self.question {
+            write!(formatter, " ({model}, {level})")?;
+        }
+        writeln!(formatter)?;
+        for paragraph in self.anomalies.iter().map(Paragraph::of) {
+            writeln!(formatter, "\n{}:", paragraph.heading)?;
+            for line in paragraph.evidence {
+                writeln!(formatter, "  {line}")?;
+            }
+            for line in paragraph.conclusion {
+                writeln!(formatter, "{line}")?;
+            }
+        }
+        let remarks = self.remarks();
+        if !remarks.is_empty() {
+            writeln!(formatter)?;
+        }
+        remarks
+            .iter()
+            .try_for_each(|remark| writeln!(formatter, "{remark}"))
+    }
+}
+
+impl Analysis {
+    /// The first anomaly or doubt in one line, or that there is none.
+    #[doc(hidden)]
+    pub fn summary(&self) -> String {
+        match (
+            self.anomalies.first().map(Paragraph::of),
+            self.doubts.first(),
+        ) {
+            (
+                Some(Paragraph {
+                    heading,
+                    conclusion,
+                    ..
+                }),
+                _,
+            ) => match conclusion.first() {
+                Some(first) => format!("{heading}: {first}"),
+                None => heading,
+            },
+            (None, Some(first)) => doubt(first),
+            (None, None) => format!("no anomaly in {}", operations(self.operations)),
+        }
+    }
+
+    /// The lines of the report below its first, without indentation and empty lines.
+    #[doc(hidden)]
+    pub fn explanation(&self) -> Vec<String> {
+        let lines = |paragraph: Paragraph| {
+            [
+                vec![paragraph.heading + ":"],
+                paragraph.evidence,
+                paragraph.conclusion,
+            ]
+            .concat()
+        };
+        let findings = self.anomalies.iter().map(Paragraph::of).flat_map(lines);
+        findings.chain(self.remarks()).collect()
+    }
+
+    /// The totals of the anomalies that were cut, and the levels.
+    pub(in crate::checkers) fn overview(&self) -> Vec<String> {
+        let cut = self.totals.iter().filter(|(_, found)| *found > KEPT_MAX);
+        let totals = cut.map(|(name, found)| {
+            format!(
+                "{KEPT_MAX} of {} {} are shown",
+                grouped(*found),
+                name.several
+            )
+        });
+        totals.chain(self.levels.iter().flat_map(levels)).collect()
+    }
+
+    /// What follows the anomalies.
+    fn remarks(&self) -> Vec<String> {
+        let mut lines = self.overview();
+        lines.extend(
+            self.doubts
+                .iter()
+                .take(DOUBTS_MAX)
+                .map(|one| format!("unknown: {}", doubt(one))),
+        );
+        if self.doubts.len() > DOUBTS_MAX {
+            lines.push(format!(
+                "{DOUBTS_MAX} of {} unknown results are shown",
+                grouped(self.doubts.len())
+            ));
+        }
+        lines.extend(
+            self.warnings
+                .iter()
+                .map(|warning| format!("warning: {warning}")),
+        );
+        lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
+        lines
+    }
+}
+
+fn levels(levels: &Levels) -> [String; 2] {
+    [
+        format!("levels violated: {}", listed(&levels.violated)),
+        format!(
+            "strongest satisfied: {}",
+            listed(&levels.strongest_satisfied)
+        ),
+    ]
+}
+
+fn doubt(doubt: &Doubt) -> String {
+    match &doubt.key {
+        Some(key) => format!(
+            "key {key} ({}): {}",
+            operations(doubt.operations),
+            doubt.reason
+        ),
+        None => doubt.reason.clone(),
+    }
+}
