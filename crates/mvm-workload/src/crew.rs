@@ -262,22 +262,31 @@ impl<'p> Crew<'p> {
     }
 
     /// Has clients read all once more, within a time limit. If elements of a set may be late and some are missing, clients read again, for
-    /// as long as `late_allowed`.
+    /// as long as `late_allowed`, and longer while the checker cannot tell late from lost.
     pub(crate) async fn read_all(
         &self,
         allowed: Duration,
         late_allowed: Duration,
     ) -> Result<(), Elapsed> {
         let (begun, mut pause) = (Instant::now(), RETRY);
+        let worked = self.began.elapsed();
         loop {
             self.ask_last();
             timeout(allowed, self.until(State::has_read_all)).await?;
             let Some(case) = self.state().judge.late_case() else {
                 return Ok(());
             };
+            let asked = Instant::now();
             let judged = tokio::task::spawn_blocking(move || case.judge(ROUND_ALLOWED)).await;
-            let has_all = judged.is_ok_and(|judged| judged.validity == Validity::Valid);
-            if has_all || begun.elapsed() >= late_allowed {
+            let patience = match judged.map(|judged| judged.validity) {
+                Ok(Validity::Valid) => Duration::ZERO,
+                // An element is lost only once it is missing for twice the longest lag, and a lag may have lasted for the whole run.
+                Ok(Validity::Unknown) if asked.elapsed() < ROUND_ALLOWED => {
+                    worked.saturating_add(late_allowed).saturating_mul(2)
+                }
+                Ok(Validity::Unknown | Validity::Invalid) | Err(_) => late_allowed,
+            };
+            if begun.elapsed() >= patience {
                 return Ok(());
             }
             sleep(pause).await;

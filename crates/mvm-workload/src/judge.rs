@@ -272,7 +272,7 @@ impl Judged {
         Judged {
             validity,
             reason: analysis.summary(),
-            operations: analysis.indexes().into_iter().collect(),
+            operations: analysis.events().into_iter().map(u64::from).collect(),
             explanation: match validity {
                 Validity::Valid => Vec::new(),
                 Validity::Unknown | Validity::Invalid => analysis.explanation(),
@@ -556,7 +556,7 @@ mod tests {
             {
                 assert!(judged.operations.ends_with(&[2, 3]), "{judged:?}");
                 assert!(
-                    judged.explanation[0].ends_with("(key \"(event 77)\"):"),
+                    judged.explanation[0].contains("key \"(event 77)\""),
                     "{judged:?}"
                 );
             }

@@ -57,16 +57,16 @@ impl Analysis {
         self.doubt(&Value::Nil, self.operations, reason);
     }
 
-    /// The file's own `index` of each event that shows an anomaly.
+    /// The place of each event that shows an anomaly, among the events of the clients.
     #[doc(hidden)]
-    pub fn indexes(&self) -> BTreeSet<u64> {
+    pub fn events(&self) -> BTreeSet<u32> {
         let witnesses = self
             .anomalies
             .iter()
             .flat_map(|anomaly| &anomaly.operations);
-        let positions = witnesses
-            .flat_map(|witness| [Some(witness.source.invocation), witness.source.completion]);
-        positions.filter_map(|position| position?.index).collect()
+        let events =
+            witnesses.flat_map(|witness| [witness.operation.called, witness.operation.returned]);
+        events.filter(|event| *event != u32::MAX).collect()
     }
 
     /// Nothing is found yet in a history of so many operations.

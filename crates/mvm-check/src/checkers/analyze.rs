@@ -9,7 +9,7 @@ use super::{
     Analysis, CheckError, DataModel, Level, Limits, Settings, Validity, dispatch,
     selection::Selection, text, vocabulary,
 };
-use crate::operations::{History, Outcome, Source, Value};
+use crate::operations::{Dialect, Function, History, Operation, Outcome, Source, Value};
 
 /// Why a history cannot be checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +53,14 @@ pub enum AnalysisError {
         function: &'static str,
         /// Its index or line.
         place: String,
+        /// The value, shortened.
+        value: String,
+    },
+    /// The first value is none of the model.
+    #[error("the {model} model cannot use --initial {value}")]
+    Initial {
+        /// The model.
+        model: DataModel,
         /// The value, shortened.
         value: String,
     },
@@ -120,6 +128,12 @@ fn of_another_model(history: &History, settings: &Settings) -> Option<AnalysisEr
 /// Names the operation of an error as its file does.
 fn located(error: CheckError, history: &History, model: DataModel) -> AnalysisError {
     match error {
+        // No event has that number.
+        CheckError::Value {
+            event: u32::MAX,
+            value,
+            ..
+        } => AnalysisError::Initial { model, value },
         CheckError::Value {
             function,
             event,
@@ -211,12 +225,12 @@ fn by_order_and_by_time(
     settings: &Settings,
     limits: &Limits<'_>,
 ) -> Result<Analysis, CheckError> {
-    let mut analysis = with_weaker_level(history, settings, limits)?;
+    let mut analysis = with_hint(history, settings, limits)?;
     let Some(invocation) = history.first_time_reversal() else {
         return Ok(analysis);
     };
     if analysis.validity() == Validity::Invalid {
-        analysis = with_weaker_level(&history.ordered_by_time(), settings, limits)?;
+        analysis = with_hint(&history.ordered_by_time(), settings, limits)?;
         if analysis.validity() == Validity::Valid {
             let reason = "the history is invalid in the order of its events, and valid in the order of their times; sort it by time if \
                           the times are right, or remove them if the order is";
@@ -233,33 +247,55 @@ fn by_order_and_by_time(
     Ok(analysis)
 }
 
-/// Many sets, counters and banks never claimed to be linearizable, which is the default: says so if they satisfy a weaker level.
-fn with_weaker_level(
+/// Checks a history. If it is invalid, but valid as Jepsen's checker of its model would see it, names the flag for that.
+fn with_hint(
     history: &History,
     settings: &Settings,
     limits: &Limits<'_>,
 ) -> Result<Analysis, CheckError> {
     let mut analysis = dispatch::run(history, settings, limits)?;
-    let level = match settings.model {
-        DataModel::Set | DataModel::Counter => Level::Eventual,
-        DataModel::Bank => Level::Serializable,
-        _ => return Ok(analysis),
-    };
-    if settings.level == Level::Linearizable
+    if analysis.validity() == Validity::Invalid
         && settings.has_ended
-        && analysis.validity() == Validity::Invalid
+        && let Some((lenient, hint)) = lenient(history, settings)
+        && dispatch::run(history, &lenient, limits)
+            .is_ok_and(|lenient| lenient.validity() != Validity::Invalid)
     {
-        let weaker = Settings {
-            level,
-            ..settings.clone()
-        };
-        if dispatch::run(history, &weaker, limits)
-            .is_ok_and(|weaker| weaker.validity() == Validity::Valid)
-        {
-            analysis.note(format!(
-                "if reads may be stale, the history is valid: --consistency {level}"
-            ));
-        }
+        analysis.note(format!("no anomaly is found with {hint}"));
     }
     Ok(analysis)
+}
+
+fn lenient(history: &History, settings: &Settings) -> Option<(Settings, String)> {
+    let level = match (settings.model, settings.level) {
+        (DataModel::Set | DataModel::Counter, Level::Linearizable) => Level::Eventual,
+        (DataModel::Bank, Level::Linearizable) => Level::Serializable,
+        (DataModel::Register, _)
+            if history.dialect == Dialect::Jepsen && !settings.ignores_null_reads =>
+        {
+            let is_null_read = |operation: &Operation| {
+                (operation.function, operation.outcome, &operation.answer)
+                    == (Function::Read, Outcome::Ok, &Value::Nil)
+            };
+            let lenient = Settings {
+                ignores_null_reads: true,
+                ..settings.clone()
+            };
+            let hint =
+                "--ignore-null-reads, which takes a read of null as unknown, as Knossos does";
+            return history
+                .operations
+                .iter()
+                .any(is_null_read)
+                .then(|| (lenient, hint.to_owned()));
+        }
+        _ => return None,
+    };
+    let hint = format!("--consistency {level}, which allows stale reads and checks less");
+    Some((
+        Settings {
+            level,
+            ..settings.clone()
+        },
+        hint,
+    ))
 }

@@ -45,13 +45,16 @@ fn locate(anomalies: &mut [Anomaly], history: &History) {
     }
 }
 
-/// The other operations on the key of an anomaly that overlap one of its own; the latest if there are many.
+/// The other operations on the key of an anomaly that overlap one of its own; the latest if there are many. Transactions have no key.
 fn context(anomaly: &Anomaly, history: &History) -> Vec<Witness> {
     /// More make a picture hard to read.
     const CONTEXT_MAX: usize = 16;
     /// Reads of large sets are not worth a copy.
     const RESULT_BYTES_MAX: usize = 64 << 10;
     let own = || anomaly.operations.iter().map(|witness| &witness.operation);
+    if own().any(|operation| operation.function == Function::Txn) {
+        return Vec::new();
+    }
     let end = |operation: &Operation| match operation.returned {
         u32::MAX => operation.called,
         returned => returned,
@@ -60,7 +63,6 @@ fn context(anomaly: &Anomaly, history: &History) -> Vec<Witness> {
         own().any(|own| own.called < end(other) && other.called < end(own))
             && own().all(|own| own.called != other.called)
             && other.key == anomaly.key
-            && other.function != Function::Txn
             && other.answer.heap_bytes() <= RESULT_BYTES_MAX
     };
     let all = history.operations.iter().zip(&history.sources).rev();

@@ -40,7 +40,7 @@ const MODELS: [(&str, DataModel, Level); 24] = [
     ("g-set", DataModel::Set, Level::Eventual),
     ("broadcast", DataModel::Set, Level::Eventual),
     ("unordered-queue", DataModel::Queue, Level::Linearizable),
-    (TOTAL_QUEUE, DataModel::Queue, Level::Linearizable),
+    ("total-queue", DataModel::Queue, Level::Linearizable),
     ("knossos-mutex", DataModel::Mutex, Level::Linearizable),
     ("jepsen-bank", DataModel::Bank, Level::SnapshotIsolation),
     ("jepsen-counter", DataModel::Counter, Level::Linearizable),
@@ -48,8 +48,8 @@ const MODELS: [(&str, DataModel, Level); 24] = [
     ("pn-counter", DataModel::Counter, Level::Eventual),
 ];
 
-/// Jepsen's checker of this name allows duplicate deliveries.
-const TOTAL_QUEUE: &str = "total-queue";
+/// The checkers of these names allow an element to come twice.
+const AT_LEAST_ONCE: [&str; 4] = ["total-queue", "jepsen-set", "g-set", "broadcast"];
 
 const LEVELS: [(&str, Level); 2] = [
     ("strict-serializable", Level::Linearizable),
@@ -83,7 +83,7 @@ impl Settings {
             (Some(model), _) => Ok(Settings::new(*model)),
             (None, Some(&(_, model, level))) => Ok(Settings {
                 level,
-                at_least_once: name == TOTAL_QUEUE,
+                at_least_once: AT_LEAST_ONCE.contains(&name),
                 ..Settings::new(model)
             }),
             (None, None) => Err(NameError::Model(name.to_owned())),

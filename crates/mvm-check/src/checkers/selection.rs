@@ -2,7 +2,7 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
 };
 
 use mvm_text::quoted;
@@ -15,35 +15,31 @@ use super::{
 use crate::operations::{History, Operation, Outcome, Source, Value};
 
 /// An operation whose name has only these words leaves the data as it is.
-const HARMLESS: [&str; 28] = [
-    "all", "check", "close", "compact", "connect", "count", "debug", "final", "flush", "get",
-    "info", "list", "log", "noop", "open", "peek", "ping", "query", "read", "refresh", "scan",
-    "size", "sleep", "stats", "status", "sync", "topology", "watch",
+const HARMLESS: [&str; 27] = [
+    "all", "check", "close", "compact", "connect", "count", "debug", "final", "get", "info",
+    "list", "log", "noop", "open", "peek", "ping", "query", "read", "refresh", "scan", "size",
+    "sleep", "stats", "status", "sync", "topology", "watch",
 ];
 
-/// These are harmless until the first other operation on their key has succeeded.
+/// These are harmless if they have no value and succeed before their key is used.
 const SETUP: [&str; 3] = ["init", "setup", "create"];
 
 /// The operations of a history that a model can check.
 pub(super) struct Selection<'a> {
+    /// Empty if there are obscure operations: any of them may explain any result.
     pub(super) history: Cow<'a, History>,
     /// How many operations of each name were skipped.
     skipped: BTreeMap<&'a str, usize>,
-    /// The operations that may have changed the state: how many of each name, and the first. Their keys are not checked.
+    /// The operations that may have changed the state: how many of each name, and the first.
     pub(super) obscure: BTreeMap<&'a str, (usize, &'a Source)>,
 }
 
 impl<'a> Selection<'a> {
     pub(super) fn of(history: &'a History, settings: &Settings) -> Selection<'a> {
+        let is_named = |name: &str| settings.skipped.iter().any(|skipped| skipped == name);
         let function = |operation: &Operation, source: &Source| {
-            let is_skipped = settings
-                .skipped
-                .iter()
-                .any(|skipped| skipped == name(operation, source));
-            settings
-                .model
-                .function(operation, source)
-                .filter(|_| !is_skipped)
+            let function = settings.model.function(operation, source);
+            function.filter(|_| !is_named(name(operation, source)))
         };
         let all = || history.operations.iter().zip(&history.sources);
         let mut selection = Selection {
@@ -55,55 +51,40 @@ impl<'a> Selection<'a> {
         {
             return selection;
         }
-        // By key, and under nil for any key: when the first operation succeeded.
-        let mut in_use: HashMap<&Value, u32> = HashMap::new();
-        let mut unchecked: HashSet<&Value> = HashSet::new();
-        for (operation, source) in all() {
-            if function(operation, source).is_some() {
-                for key in [&operation.key, &Value::Nil]
-                    .into_iter()
-                    .filter(|_| operation.outcome == Outcome::Ok)
-                {
-                    let since = in_use.entry(key).or_insert(u32::MAX);
-                    *since = operation.returned.min(*since);
-                }
-                continue;
-            }
-            let name = name(operation, source);
-            let is_early = in_use
-                .get(&operation.key)
-                .is_none_or(|since| operation.called < *since);
-            if operation.outcome == Outcome::Fail
-                || settings.skipped.iter().any(|skipped| skipped == name)
-                || name.split(['-', '_']).all(|word| HARMLESS.contains(&word))
-                || (is_early && SETUP.contains(&name))
-            {
-                *selection.skipped.entry(name).or_default() += 1;
-            } else {
-                selection.obscure.entry(name).or_insert((0, source)).0 += 1;
-                unchecked.insert(&operation.key);
+        let known = || {
+            all().filter_map(|(operation, source)| {
+                Some((function(operation, source)?, operation, source))
+            })
+        };
+        // By key, and under nil for any key: when the first operation was invoked.
+        let mut first_use: HashMap<&Value, u32> = HashMap::new();
+        for (_, operation, _) in known() {
+            for key in [&operation.key, &Value::Nil] {
+                first_use.entry(key).or_insert(operation.called);
             }
         }
-        // An operation without a key may touch any key, and a transaction may touch the key of any operation.
-        let is_checked = |key: &Value| {
-            unchecked.is_empty()
-                || !(*key == Value::Nil
-                    || unchecked.contains(&Value::Nil)
-                    || unchecked.contains(key))
-        };
-        let known = all()
-            .filter(|(operation, _)| is_checked(&operation.key))
-            .filter_map(|(operation, source)| {
-                let function = function(operation, source)?;
-                Some((
-                    Operation {
-                        function,
-                        ..operation.clone()
-                    },
-                    source.clone(),
-                ))
-            });
-        selection.history = Cow::Owned(history.with_operations(known));
+        for (operation, source) in
+            all().filter(|(operation, source)| function(operation, source).is_none())
+        {
+            let name = name(operation, source);
+            match is_named(name)
+                || is_harmless(name, operation, first_use.get(&operation.key).copied())
+            {
+                true => *selection.skipped.entry(name).or_default() += 1,
+                false => selection.obscure.entry(name).or_insert((0, source)).0 += 1,
+            }
+        }
+        let checked = known().filter(|_| selection.obscure.is_empty());
+        let checked = checked.map(|(function, operation, source)| {
+            (
+                Operation {
+                    function,
+                    ..operation.clone()
+                },
+                source.clone(),
+            )
+        });
+        selection.history = Cow::Owned(history.with_operations(checked));
         selection
     }
 
@@ -117,6 +98,15 @@ impl<'a> Selection<'a> {
                 quoted(name)
             ));
         }
+        for name in settings
+            .skipped
+            .iter()
+            .filter(|name| !self.skipped.contains_key(name.as_str()))
+        {
+            analysis
+                .warnings
+                .push(format!("--skip: no operation is named {}", quoted(name)));
+        }
         for (name, (count, first)) in &self.obscure {
             let (name, first) = (quoted(name), text::reference(first));
             let reason = format!(
@@ -125,4 +115,18 @@ impl<'a> Selection<'a> {
             analysis.doubt(&Value::Nil, *count, reason);
         }
     }
+}
+
+/// Whether an operation that the model does not know leaves the state as it is. `first_use` is the first other invocation on its key.
+fn is_harmless(name: &str, operation: &Operation, first_use: Option<u32>) -> bool {
+    let is_early = operation.outcome == Outcome::Ok
+        && first_use.is_none_or(|first| operation.returned < first);
+    let has_no_value = operation.given == Value::Nil
+        && matches!(
+            operation.answer,
+            Value::Nil | Value::Bool(_) | Value::Text(_)
+        );
+    operation.outcome == Outcome::Fail
+        || name.split(['-', '_']).all(|word| HARMLESS.contains(&word))
+        || (SETUP.contains(&name) && is_early && has_no_value)
 }

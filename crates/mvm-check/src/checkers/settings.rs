@@ -18,7 +18,7 @@ pub struct Settings {
     pub initial: Option<Value>,
     /// The sum of a bank's balances; `None` if it is not known.
     pub total: Option<Value>,
-    /// Whether a queue may deliver an element more than once.
+    /// Whether a queue may deliver an element more than once, and a read of a set may have one twice.
     pub at_least_once: bool,
     /// Whether a balance may be negative.
     pub may_be_negative: bool,

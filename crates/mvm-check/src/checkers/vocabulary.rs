@@ -118,16 +118,15 @@ impl Settings {
             return Err(AnalysisError::Undetected { models });
         };
         let mut all = history.operations.iter().zip(&history.sources);
-        // A broadcast takes time to arrive.
-        let is_broadcast = model == DataModel::Set
-            && all.any(|(operation, source)| name(operation, source) == "broadcast");
-        let level = match is_broadcast {
-            true => Level::Eventual,
-            false => Level::Linearizable,
-        };
-        Ok(Settings {
-            level,
-            ..Settings::new(model)
-        })
+        // Maelstrom's sets and counters converge in time, and it marks their final reads.
+        let converges = matches!(model, DataModel::Set | DataModel::Counter)
+            && all.any(|(operation, source)| {
+                source.is_final || name(operation, source) == "broadcast"
+            });
+        let mut settings = Settings::new(model);
+        if converges {
+            (settings.level, settings.at_least_once) = (Level::Eventual, true);
+        }
+        Ok(settings)
     }
 }

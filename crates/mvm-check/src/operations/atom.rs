@@ -8,6 +8,9 @@ use super::{Value, scanner::Syntax};
 pub(super) const TRUNCATED: &str =
     "the value is truncated; print it without *print-length* and *print-level*";
 
+/// No two decimals with so few digits are the same float.
+const EXACT_DIGITS: usize = 15;
+
 /// The value of a word that is not empty.
 pub(super) fn word(bytes: &[u8], syntax: Syntax) -> Result<Value, String> {
     if let Some(number) = natural(bytes) {
@@ -54,21 +57,59 @@ fn number(word: &str, syntax: Syntax) -> Option<Value> {
     }
     if let Some((numerator, denominator)) = word.split_once('/') {
         let ratio = numerator.parse::<f64>().ok()? / denominator.parse::<f64>().ok()?;
-        return ratio.is_finite().then(|| Value::real(ratio));
+        let is_exact = significant(numerator)
+            .len()
+            .max(significant(denominator).len())
+            <= EXACT_DIGITS;
+        return ratio.is_finite().then(|| match is_exact {
+            true => Value::real(ratio),
+            false => Value::text(word),
+        });
     }
     decimal(word.strip_suffix(['N', 'M']).unwrap_or(word))
 }
 
+/// A number that would equal its neighbours as a float is kept as text, in one spelling.
 fn decimal(word: &str) -> Option<Value> {
     if let Ok(number) = word.parse() {
         return Some(Value::Int(number));
     }
-    // As a float, a larger whole number would equal its neighbours.
-    let digits = word.strip_prefix('-').unwrap_or(word);
-    match digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        true => Some(Value::text(word)),
-        false => word.parse().ok().map(Value::real),
+    let float: f64 = word.parse().ok()?;
+    let word = word.strip_prefix('+').unwrap_or(word);
+    let has_exponent = word.contains(['e', 'E']);
+    let word = match word.contains('.') && !has_exponent {
+        true => word.trim_end_matches('0').trim_end_matches('.'),
+        false => word,
+    };
+    let is_whole = !has_exponent && !word.contains('.');
+    Some(match !is_whole && survives(word, float) {
+        true => Value::real(float),
+        false => word.parse().map_or_else(|_| Value::text(word), Value::Int),
+    })
+}
+
+/// Whether a program may have printed `float` as `word`: with as few digits as it needs, or with a fixed number of them.
+fn survives(word: &str, float: f64) -> bool {
+    /// No float has more.
+    const DIGITS_MAX: usize = 767;
+    let digits = significant(word);
+    match digits.len() {
+        0 => true,
+        _ if !float.is_finite() => false,
+        1..=EXACT_DIGITS if float.is_normal() => true,
+        count => {
+            let decimals = count.min(DIGITS_MAX) - 1;
+            digits == significant(&format!("{float:e}"))
+                || digits == significant(&format!("{float:.decimals$e}"))
+        }
     }
+}
+
+/// The digits of a decimal, without its exponent and the zeros around them.
+fn significant(word: &str) -> String {
+    let mantissa = word.split(['e', 'E']).next().unwrap_or(word);
+    let digits = mantissa.trim_matches(|character| !matches!(character, '1'..='9'));
+    digits.replace('.', "")
 }
 
 /// A character of EDN, by what follows its backslash, as a string.

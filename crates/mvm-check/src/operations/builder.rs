@@ -109,6 +109,7 @@ impl Builder {
             value: event.value.canonical(),
             node,
             has_error: event.error.is_some(),
+            is_final: false,
             position: Position {
                 index: Some(event.index),
                 line: None,
@@ -122,7 +123,8 @@ impl Builder {
         let has_key_fields = self.has_key_fields;
         let mut history = self.into_history();
         if !has_key_fields {
-            keys::guess(&mut history);
+            // A key that is not known stays nil: there is no way to refuse here.
+            _ = keys::choose(&mut history, None);
         }
         history
     }
@@ -181,6 +183,7 @@ impl Builder {
             node: record.node,
             process: record.process_name,
             function: record.call.name,
+            is_final: record.is_final,
         });
         self.operations.push(Operation {
             process: record.process,
@@ -211,6 +214,11 @@ impl Builder {
         self.open.remove(&process);
         source.completion = Some(record.position);
         source.node = source.node.take().or(record.node);
+        source.is_final |= record.is_final;
+        if let Some(key) = record.key.filter(|_| operation.key == Value::Nil) {
+            self.bytes += key.heap_bytes();
+            operation.key = key;
+        }
         operation.outcome = outcome;
         operation.returned = self.events;
         operation.has_error = record.has_error;
@@ -229,6 +237,7 @@ pub(super) struct Record {
     pub(super) value: Value,
     pub(super) node: Option<Name>,
     pub(super) has_error: bool,
+    pub(super) is_final: bool,
     pub(super) position: Position,
 }
 
@@ -255,6 +264,10 @@ impl Call {
             function: Function::Read,
             name: Some(name),
         }
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        (self.name.as_deref()).map_or(self.function.as_str(), String::as_str)
     }
 }
 

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 
 use super::{
-    Builder, Dialect, FailedCas, Function, History, Kind, Operation, Outcome, PairError, Position,
-    ReadError, ReadOptions, Value, atom,
+    Builder, Dialect, FailedCas, Function, History, Kind, PairError, Position, ReadError,
+    ReadOptions, Value, atom,
     builder::{Call, Record},
-    keys,
+    clock::{Time, Times},
+    completions, keys,
     scanner::Scanner,
     source::{Name, Names},
 };
@@ -23,8 +24,9 @@ pub(super) struct Entry<'a> {
     pub(super) key: Result<Value, String>,
     pub(super) value: Result<Value, String>,
     pub(super) index: Option<u64>,
-    pub(super) time: Option<u64>,
+    pub(super) time: Option<Time>,
     pub(super) has_error: bool,
+    pub(super) is_final: bool,
 }
 
 impl Entry<'_> {
@@ -38,6 +40,7 @@ impl Entry<'_> {
         index: None,
         time: None,
         has_error: false,
+        is_final: false,
     };
 }
 
@@ -94,6 +97,7 @@ pub(super) struct Entries {
     names: Names,
     /// For each event, its place among all entries.
     places: Vec<u32>,
+    times: Times,
     count: u32,
     last_line: usize,
     /// Whether an event has neither an index nor a line of its own.
@@ -110,6 +114,7 @@ impl Entries {
             last_anonymous: u64::MAX,
             names: Names::default(),
             places: Vec::new(),
+            times: Times::default(),
             count: 0,
             last_line: 0,
             needs_places: false,
@@ -123,9 +128,13 @@ impl Entries {
 
     /// Adds the entry that begins on `line`, unless it is not a client's.
     pub(super) fn push(&mut self, entry: Entry<'_>, line: usize) -> Result<(), ReadError> {
+        let time = entry.time;
         let record = self.record(entry, line);
         if let Some(record) = record.map_err(|reason| ReadError::at(line, reason))? {
             self.needs_places |= line == self.last_line && record.position.index.is_none();
+            if let Some(time) = time {
+                self.times.note(self.places.len(), time);
+            }
             self.places.push(self.count);
             self.add(record, line)?;
         }
@@ -147,12 +156,18 @@ impl Entries {
             Dialect::Jepsen => FailedCas::NoEffect,
         });
         if self.needs_places {
-            index_by_places(&mut history, &self.places);
+            history.each_position(|position, event| {
+                position.index = (position.index).or(Some(self.places[event as usize].into()));
+            });
         }
+        self.times.settle(&mut history);
+        // A completion may fill in the pair of a key and a value, or only the value.
+        completions::adopt_values(&mut history)?;
         if !has_key_fields {
             keys::choose(&mut history, self.options.keys)?;
+            completions::adopt_values(&mut history)?;
         }
-        history.operations.iter_mut().for_each(complete_writes);
+        (history.operations.iter_mut()).for_each(completions::repeat_writes);
         Ok(history)
     }
 
@@ -168,9 +183,11 @@ impl Entries {
             return Ok(None);
         }
         let (key, value) = match kind {
-            Kind::Invoke => (entry.key?, entry.value?),
-            Kind::Ok => (Value::Nil, entry.value?),
-            Kind::Fail | Kind::Info => (Value::Nil, entry.value.unwrap_or_default()),
+            Kind::Invoke | Kind::Ok => (entry.key?, entry.value?),
+            Kind::Fail | Kind::Info => (
+                entry.key.unwrap_or_default(),
+                entry.value.unwrap_or_default(),
+            ),
         };
         let call = match entry.function.name() {
             Some(name) => self.call(&name)?,
@@ -178,6 +195,7 @@ impl Entries {
             None if keys::is_transaction_with_any_key(&value) => Call::TXN,
             None => return Err("it has no f, and its value is not a transaction".to_owned()),
         };
+        let is_final = entry.is_final || matches!(call.as_str(), "final-read" | "strong-read");
         Ok(Some(Record {
             process,
             process_name,
@@ -187,10 +205,11 @@ impl Entries {
             value,
             node: entry.node.name().map(|node| self.names.share(&node).1),
             has_error: entry.has_error,
+            is_final,
             position: Position {
                 index: entry.index,
                 line: line.try_into().ok(),
-                time: entry.time,
+                time: entry.time.map(|time| time.whole),
             },
         }))
     }
@@ -198,15 +217,19 @@ impl Entries {
     /// Elle's examples leave out the process of transactions that do not overlap. Each gets a process of its own, because the
     /// file does not say that they are of one session.
     fn anonymous_process(&mut self, entry: &Entry<'_>) -> Option<u64> {
-        if !matches!(entry.process, Field::Other(Value::Nil))
-            || entry.function.name().is_some_and(|name| *name != *b"txn")
-        {
+        if !matches!(entry.process, Field::Other(Value::Nil)) {
             return None;
         }
-        let is_open = self.builder.open_call(self.last_anonymous).is_some();
-        match (kind(&entry.kind).ok()?, is_open) {
-            (Kind::Invoke, false) => self.last_anonymous -= 1,
-            (Kind::Ok | Kind::Fail | Kind::Info, true) => {}
+        let name = entry.function.name();
+        let is_txn = name.as_deref().is_none_or(|name| name == b"txn");
+        let has_steps = entry.value.as_ref().is_ok_and(keys::has_micro_operations);
+        match (
+            kind(&entry.kind).ok()?,
+            self.builder.open_call(self.last_anonymous),
+        ) {
+            (Kind::Invoke, None) if is_txn || has_steps => self.last_anonymous -= 1,
+            (Kind::Ok | Kind::Fail | Kind::Info, Some(open))
+                if is_txn || name.as_deref() == Some(open.as_str().as_bytes()) => {}
             _ => return None,
         }
         Some(self.last_anonymous)
@@ -267,10 +290,13 @@ fn is_bystander(entry: &Entry<'_>) -> bool {
     let kind = entry.kind.name();
     let is_foreign =
         || (entry.function.name()).is_some_and(|name| Function::parse(&name).is_none());
+    let has_steps = || entry.value.as_ref().is_ok_and(keys::has_micro_operations);
     matches!(kind.as_deref(), Some(b"log" | b"sleep"))
         || match &entry.process {
             Field::Name(name) => matches!(&**name, b"nemesis" | b":nemesis"),
-            Field::Other(Value::Nil) => kind.as_deref() == Some(b"info") || is_foreign(),
+            Field::Other(Value::Nil) => {
+                kind.as_deref() == Some(b"info") || is_foreign() && !has_steps()
+            }
             Field::Other(_) => false,
         }
 }
@@ -281,31 +307,4 @@ fn kind(field: &Field<'_>) -> Result<Kind, String> {
         let name = atom::excerpt(&name);
         format!("type {name} is not invoke, ok, fail or info")
     })
-}
-
-/// Checkers take a committed transaction from its completion, which may leave out the value if nothing was read.
-fn complete_writes(operation: &mut Operation) {
-    let is_write = |step: &Value| {
-        let name = step.as_list().and_then(|step| step.first()?.as_text());
-        matches!(name, Some("w" | "write" | "append"))
-    };
-    if operation.function == Function::Txn
-        && operation.outcome == Outcome::Ok
-        && operation.answer == Value::Nil
-        && (operation.given.as_list()).is_some_and(|steps| steps.iter().all(is_write))
-    {
-        operation.answer = operation.given.clone();
-    }
-}
-
-fn index_by_places(history: &mut History, places: &[u32]) {
-    let fill = |position: &mut Position, event: u32| {
-        position.index = (position.index).or(Some(places[event as usize].into()));
-    };
-    for (operation, source) in history.operations.iter().zip(&mut history.sources) {
-        fill(&mut source.invocation, operation.called);
-        if let Some(completion) = &mut source.completion {
-            fill(completion, operation.returned);
-        }
-    }
 }

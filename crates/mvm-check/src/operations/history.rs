@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{Dialect, FailedCas, Function, Source, Value, keys};
+use super::{Dialect, FailedCas, Function, Position, Source, Value, completions, keys};
 
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -85,6 +85,18 @@ impl History {
     pub(crate) fn with_keys(&self) -> History {
         let mut history = self.clone();
         keys::split(&mut history);
+        // This is only one of two readings, so it refuses nothing.
+        let _ = completions::adopt_values(&mut history);
         history
+    }
+
+    /// Visits the position of each event, with the place of the event among all events.
+    pub(super) fn each_position(&mut self, mut visit: impl FnMut(&mut Position, u32)) {
+        for (operation, source) in self.operations.iter().zip(&mut self.sources) {
+            visit(&mut source.invocation, operation.called);
+            if let Some(completion) = &mut source.completion {
+                visit(completion, operation.returned);
+            }
+        }
     }
 }

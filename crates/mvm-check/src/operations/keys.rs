@@ -1,27 +1,27 @@
 //! Jepsen's independent keys: each value is `[key value]`, and nothing in a file says so.
 
-use super::{Function, History, Keys, Operation, Outcome, ReadError, Source, Value};
+use super::{Function, History, Keys, Operation, Outcome, ReadError, Source, Value, completions};
 
-/// Splits the values of a history whose events have no field `key`, if `keys` or else their structure says so.
+/// Finds the keys of a history whose invocations have no field `key`: in its values, if `keys` or else their structure says so, or in
+/// the fields of its completions.
 pub(super) fn choose(history: &mut History, keys: Option<Keys>) -> Result<(), ReadError> {
-    match keys {
+    let has_pairs = match keys {
         None => guess(history),
-        Some(Keys::Single) => {}
-        Some(Keys::Independent) => {
-            if let Some(error) = known(history).find_map(missing_key) {
-                return Err(error);
-            }
-            split(history);
-        }
+        Some(Keys::Single) => false,
+        Some(Keys::Independent) => known(history).find_map(missing_key).map_or(Ok(true), Err)?,
+    };
+    if !has_pairs {
+        return completions::settle_keys(history);
     }
+    split(history);
     Ok(())
 }
 
-/// Splits the values if their structure is decisive, and sets `may_have_keys` if it is ambiguous.
-pub(super) fn guess(history: &mut History) {
+/// Whether the structure of the values shows keys. Sets `may_have_keys` if it is ambiguous.
+fn guess(history: &mut History) -> bool {
     let has = |wanted| known(history).any(|(operation, _)| evidence(operation) == wanted);
     if !(history.operations.iter()).any(|operation| pair(&operation.given).is_some()) {
-        return;
+        return false;
     }
     let has_keyed_read = has(Evidence::KeyedRead);
     if has(Evidence::Against) {
@@ -31,11 +31,12 @@ pub(super) fn guess(history: &mut History) {
         || has(Evidence::KeyedUpdate)
         || has(Evidence::ScalarCas) && !has(Evidence::NestedCas)
     {
-        split(history);
+        return true;
     } else {
         history.may_have_keys = has(Evidence::Pair) || has(Evidence::NestedCas);
         history.may_have_keys &= !returns_two_elements(history);
     }
+    false
 }
 
 /// Splits each value that is a pair.
@@ -55,6 +56,11 @@ pub(super) fn split(history: &mut History) {
 /// Whether a value is a list of micro-operations, alone or after a key.
 pub(super) fn is_transaction_with_any_key(value: &Value) -> bool {
     is_transaction(value) || pair(value).is_some_and(|(_, value)| is_transaction(value))
+}
+
+/// Whether a value is a transaction whatever its `f` is, alone or after a key.
+pub(super) fn has_micro_operations(value: &Value) -> bool {
+    are_micro_operations(value) || pair(value).is_some_and(|(_, value)| are_micro_operations(value))
 }
 
 /// What one operation shows about keys.
@@ -86,6 +92,8 @@ fn evidence(operation: &Operation) -> Evidence {
     };
     match (operation.function, value) {
         (function, Value::Nil) if takes_no_argument(function) => Evidence::KeyedRead,
+        _ if are_micro_operations(&operation.given) => Evidence::Against,
+        _ if are_micro_operations(value) => Evidence::KeyedUpdate,
         (Function::Txn, _) if is_transaction(value) => Evidence::KeyedUpdate,
         (Function::Transfer, Value::Map(_)) => Evidence::KeyedUpdate,
         (Function::Txn | Function::Transfer, _) => Evidence::Against,
@@ -180,6 +188,16 @@ const fn takes_no_argument(function: Function) -> bool {
 fn is_transaction(value: &Value) -> bool {
     let is_step = |step: &Value| matches!(step.as_list(), Some([Value::Text(_), _, ..]));
     (value.as_list()).is_some_and(|steps| steps.iter().all(is_step))
+}
+
+fn are_micro_operations(value: &Value) -> bool {
+    let is_step = |step: &Value| match step.as_list() {
+        Some([Value::Text(name), _, _]) => {
+            matches!(&**name, "r" | "read" | "w" | "write" | "append")
+        }
+        _ => false,
+    };
+    (value.as_list()).is_some_and(|steps| !steps.is_empty() && steps.iter().all(is_step))
 }
 
 const fn is_scalar(value: &Value) -> bool {

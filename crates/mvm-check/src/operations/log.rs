@@ -14,7 +14,8 @@
 use std::borrow::Cow;
 
 use super::{
-    CutOff, Kind, ReadError, Value, atom,
+    CutOff, Function, Kind, ReadError, Value, atom,
+    clock::LogClock,
     entries::{Entries, Entry, Field},
     scanner::{Scanner, Syntax},
     window::Window,
@@ -77,6 +78,7 @@ struct Log {
     is_in_error: bool,
     /// The line that showed that the run is over.
     run_end: Option<usize>,
+    clock: LogClock,
 }
 
 impl Log {
@@ -87,7 +89,7 @@ impl Log {
         entries: &mut Entries,
     ) -> Result<(), ReadError> {
         let is_first = *self.first_line.get_or_insert(line) == line;
-        let Some(head) = Head::find(text).filter(|head| self.is_event(head)) else {
+        let Some(head) = Head::find(text).filter(|head| self.is_event(head, is_first)) else {
             return self.read_message(text, line, entries);
         };
         if let Some(end) = self.run_end
@@ -101,15 +103,24 @@ impl Log {
         self.is_recognized = true;
         self.has_logger |= head.prefix == Prefix::Logger;
         self.has_only_events = (is_first || self.has_only_events) && head.prefix == Prefix::None;
-        let entry = head.entry();
+        let entry = Entry {
+            time: self.clock.time(head.before),
+            ..head.entry()
+        };
         self.is_in_error = entry.has_error || head.is_failure();
         entries.push(entry, line)
     }
 
     /// Whether a line that looks like an event is one, and not a part of another message.
-    fn is_event(&self, head: &Head<'_>) -> bool {
+    fn is_event(&self, head: &Head<'_>, is_first: bool) -> bool {
+        // Such a line is refused for its type. Other lines with a wrong type are parts of printed maps.
+        let is_misspelt = || {
+            (head.has_tabs || is_first || self.has_only_events)
+                && is_function(first_word(head.rest).0)
+        };
         match head.prefix {
             Prefix::Logger => true,
+            Prefix::None if !is_type(head.kind) && !is_misspelt() => false,
             // Old versions of Knossos print a part of the history after the run.
             Prefix::None => !self.has_logger || (head.has_tabs && self.run_end.is_none()),
             Prefix::Other => !self.has_logger,
@@ -125,7 +136,8 @@ impl Log {
         let names_jepsen = contains(text, b"jepsen.");
         self.is_recognized |= names_jepsen;
         let is_comment = matches!(text, [b'#' | b';', ..]);
-        if self.has_only_events && !(self.is_in_error || is_comment || names_jepsen) {
+        let is_message = || (self.is_in_error || names_jepsen) && !resembles_event(text);
+        if self.has_only_events && !is_comment && !is_message() {
             let reason = "expected an event: a process, a type, an f and a value";
             return Err(ReadError::at(line, reason));
         }
@@ -151,6 +163,8 @@ enum Prefix {
 /// A line that looks like an event.
 struct Head<'a> {
     prefix: Prefix,
+    /// The text of the prefix.
+    before: &'a [u8],
     process: &'a [u8],
     kind: &'a [u8],
     has_tabs: bool,
@@ -178,7 +192,7 @@ impl<'a> Head<'a> {
     }
 
     fn new(
-        before: &[u8],
+        before: &'a [u8],
         process: &'a [u8],
         kind: &'a [u8],
         has_tabs: bool,
@@ -214,6 +228,7 @@ impl<'a> Head<'a> {
         };
         is_event.then_some(Head {
             prefix,
+            before,
             process,
             kind,
             has_tabs,
@@ -251,6 +266,28 @@ impl<'a> Head<'a> {
         }
         entry
     }
+}
+
+/// Whether a line that is not an event may be a damaged one: it begins with a process and a type, or has a type and a known function.
+fn resembles_event(text: &[u8]) -> bool {
+    let words = || {
+        let words = text.split(|byte| byte.is_ascii_whitespace() || b",;|\"()[]{}".contains(byte));
+        words.filter(|word| !word.is_empty())
+    };
+    let mut pairs = words().zip(words().skip(1)).enumerate();
+    pairs.any(|(place, (first, second))| {
+        // Without a colon, the words may be prose.
+        place == 0 && atom::natural(first).is_some() && is_type(second)
+            || is_type(first) && is_function(second) && (place <= 1 || first.starts_with(b":"))
+    })
+}
+
+fn is_type(word: &[u8]) -> bool {
+    Kind::parse(word.strip_prefix(b":").unwrap_or(word)).is_some()
+}
+
+fn is_function(word: &[u8]) -> bool {
+    Function::parse(word.strip_prefix(b":").unwrap_or(word)).is_some()
 }
 
 /// The first word, or the first string with its quotes, and what follows it.

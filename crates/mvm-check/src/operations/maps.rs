@@ -1,9 +1,11 @@
 //! Reads a history whose entries are objects of JSON or maps of EDN, one after another or inside one pair of brackets.
+//! Old histories of Knossos have vectors instead: `[process type f value error]`.
 //!
 //! Line ends mean nothing here. An entry is parsed straight from the window, and again if it reaches the window's end.
 
 use super::{
-    CutOff, ReadError, Value, atom,
+    CutOff, Kind, ReadError, Value, atom,
+    clock::Time,
     entries::{Entries, Entry, Field},
     scanner::{Scanner, Syntax, is_tag},
     window::Window,
@@ -91,7 +93,7 @@ fn step(scanner: &mut Scanner<'_>, state: &mut State) -> Result<Step, String> {
             false => (State::Closed, Step::Punctuation),
         },
         (_, None) => (State::Closed, Step::End),
-        (State::Start, Some(open @ (b'[' | b'('))) => {
+        (State::Start, Some(open @ (b'[' | b'('))) if !is_vector(scanner.rest()) => {
             scanner.advance(1);
             let (end, is_first) = (if open == b'[' { b']' } else { b')' }, true);
             (State::Inside { end, is_first }, Step::Punctuation)
@@ -127,6 +129,9 @@ fn decoration(scanner: &mut Scanner<'_>) -> Result<bool, String> {
 /// Parses the fields that are needed, and skips the others.
 fn fields<'a>(scanner: &mut Scanner<'a>, entry: &mut Entry<'a>) -> Result<(), String> {
     while decoration(scanner)? {}
+    if scanner.syntax == Syntax::Edn && scanner.eat(b'[') {
+        return vector(scanner, entry);
+    }
     if !scanner.eat(b'{') {
         return Err(scanner.expected("\"{\""));
     }
@@ -147,10 +152,33 @@ fn fields<'a>(scanner: &mut Scanner<'a>, entry: &mut Entry<'a>) -> Result<(), St
             b"key" => entry.key = scanner.value_or_skip()?,
             b"value" => entry.value = scanner.value_or_skip()?,
             b"index" => entry.index = natural(scanner)?,
-            b"time" => entry.time = natural(scanner)?,
+            b"time" => entry.time = Time::scan(scanner)?,
             b"error" | b"exception" => entry.has_error |= !skip_is_nil(scanner)?,
+            b"final?" | b"final" => {
+                entry.is_final |= scanner.value_or_skip()? == Ok(Value::Bool(true));
+            }
             _ => scanner.skip()?,
         }
+    }
+    Ok(())
+}
+
+/// Whether some bytes begin as `[3 :invoke` does.
+pub(super) fn is_vector(bytes: &[u8]) -> bool {
+    let mut scanner = Scanner::new(bytes, Syntax::Edn);
+    let is_open = scanner.eat(b'[');
+    let mut word = || scanner.peek().map(|_| scanner.word()).unwrap_or_default();
+    is_open && !word().is_empty() && word().strip_prefix(b":").and_then(Kind::parse).is_some()
+}
+
+/// Parses the fields of a vector, after its opening bracket.
+fn vector<'a>(scanner: &mut Scanner<'a>, entry: &mut Entry<'a>) -> Result<(), String> {
+    entry.process = Field::scan(scanner)?;
+    entry.kind = Field::scan(scanner)?;
+    entry.function = Field::scan(scanner)?;
+    entry.value = scanner.value_or_skip()?;
+    while scanner.has_item(b']', false)? {
+        entry.has_error |= !skip_is_nil(scanner)?;
     }
     Ok(())
 }
@@ -174,7 +202,7 @@ fn stray_word(
     Ok(())
 }
 
-/// Jepsen writes -1 for an index or a time that is not known.
+/// Jepsen writes -1 for an index that is not known.
 fn natural(scanner: &mut Scanner<'_>) -> Result<Option<u64>, String> {
     Ok(match scanner.value_or_skip()? {
         Ok(Value::Int(number)) => number.try_into().ok(),
@@ -192,5 +220,5 @@ fn skip_is_nil(scanner: &mut Scanner<'_>) -> Result<bool, String> {
 /// file is damaged rather than cut off.
 fn has_later_entry(rest: &[u8]) -> bool {
     (rest.split(|byte| *byte == b'\n').skip(1))
-        .any(|line| matches!(line, [b'{' | b'#', ..] | [b' ', b'{' | b'#', ..]))
+        .any(|line| matches!(line, [b'{' | b'#', ..] | [b' ', b'{' | b'#', ..]) || is_vector(line))
 }

@@ -5,12 +5,14 @@
 //!
 //! ```text
 //!                 +-> maps (JSON, EDN) -+
-//! read -> window -+                     +-> entries -> builder -> keys -> History
+//! read -> window -+                     +-> entries -> builder -> clock, completions, keys -> History
 //!                 +-> log --------------+
 //! ```
 
 mod atom;
 mod builder;
+mod clock;
+mod completions;
 mod entries;
 mod event;
 mod history;

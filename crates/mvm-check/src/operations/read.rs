@@ -104,7 +104,13 @@ fn format(window: &mut Window<'_>) -> Result<(Option<Syntax>, Dialect), ReadErro
         window.rest().trim_ascii_start(),
         [b'#', b' ' | b'#' | b'!', ..]
     );
+    let rest = window.rest().trim_ascii_start();
+    let has_vectors = match rest {
+        [b'[' | b'(', inside @ ..] => maps::is_vector(rest) || maps::is_vector(inside),
+        _ => false,
+    };
     Ok(match head[..] {
+        _ if has_vectors => (Some(Syntax::Edn), Dialect::Jepsen),
         [b'{', b'"' | b'}', ..] => (Some(Syntax::Json), Dialect::Own),
         [b'[', b'{', b'"' | b'}'] => (Some(Syntax::Json), Dialect::Jepsen),
         [b'{' | b'#' | b';' | b'^', ..]

@@ -31,7 +31,7 @@ pub(crate) struct Position {
     pub(crate) index: Option<u64>,
     /// The line on which the event begins, from 1.
     pub(crate) line: Option<u32>,
-    /// The file's own `time`, in nanoseconds.
+    /// The file's own `time` or time stamp, in nanoseconds. Absolute times count from the earliest.
     pub(crate) time: Option<u64>,
 }
 
@@ -45,6 +45,8 @@ pub(crate) struct Source {
     pub(crate) process: Option<Name>,
     /// Its `f`, if that is not the name of a [`super::Function`]. The operation's function then means nothing.
     pub(crate) function: Option<Name>,
+    /// Whether the file marks it as a final read.
+    pub(crate) is_final: bool,
 }
 
 /// Who defined the format of a history.

@@ -30,18 +30,18 @@ impl History {
         })
     }
 
-    /// The same history with its events in the order of their times. The events of each process keep their order, and operations that
+    /// The same history with its events in the order of their times. Time does not run backwards within a process, and operations that
     /// touch in time are concurrent.
     pub(crate) fn ordered_by_time(&self) -> History {
-        let mut last_of_process: HashMap<u64, (u64, u64)> = HashMap::new();
+        let mut latest_of_process: HashMap<u64, u64> = HashMap::new();
         let mut time = 0;
         let mut moment = |event: &Placed<'_>| {
             time = event.position.time.unwrap_or(time);
-            let last = last_of_process
+            let latest = latest_of_process
                 .entry(self.operations[event.operation].process)
                 .or_default();
-            *last = (time, 1 + u64::from(event.is_completion)).max((last.0, last.1 + 1));
-            *last
+            *latest = time.max(*latest);
+            (*latest, event.is_completion)
         };
         let mut events: Vec<_> = self
             .events()

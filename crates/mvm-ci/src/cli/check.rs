@@ -46,7 +46,7 @@ pub(crate) struct CheckFlags {
     /// Allows negative balances in a bank
     #[arg(long, help_heading = SYSTEM)]
     pub(crate) allow_negative: bool,
-    /// Allows a queue to deliver an element more than once
+    /// Allows a queue or a read of a set to return an element more than once
     #[arg(long, help_heading = SYSTEM)]
     pub(crate) at_least_once: bool,
     /// Allows rw-register transactions to read values that no transaction wrote, as Elle does

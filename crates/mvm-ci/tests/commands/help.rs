@@ -237,34 +237,55 @@ fn help_tells_every_flag() {
     check(
         &["check", "-h"],
         expect![[r#"
-            Judges a recorded history: could a correct system have answered so?
+            Checks recorded histories for linearizability, isolation and lost data
 
-            Usage: mvm-ci check [OPTIONS] --model <MODEL> <HISTORY>
+            Usage: mvm-ci check [OPTIONS] <HISTORY>...
 
             Arguments:
-              <HISTORY>  The history: JSON lines, Jepsen's EDN or its log, also compressed by gzip; - for
-                         standard input
+              <HISTORY>...  Histories (JSON, EDN, history.txt or jepsen.log, also gzipped), or Jepsen's store
+                            folders; - for standard input
 
             Options:
-                  --model <MODEL>          The model to check the history against [possible values: register,
-                                           kv, set, queue, lock, bank, append]
-                  --consistency <PROMISE>  What the system promises; append and set take every level, bank all
-                                           but read-committed, the others only linearizable [default:
-                                           linearizable] [possible values: linearizable, serializable,
-                                           snapshot-isolation, read-committed]
-                  --at-least-once          Lets a queue deliver an element more than once
-                  --allow-negative         Allows negative balances
-                  --limit <DURATION>       How long the check may take; then the verdict is unknown [default:
-                                           60s]
-                  --json                   Writes the verdict to standard output as JSON
-              -h, --help                   Print help (see more with '--help')
+                  --json              Prints each result as a line of JSON
+                  --html <FILE>       Also writes the results as a page, with a picture of each finding
+                  --limit <DURATION>  Time limit for each history; after it the verdict is unknown [default:
+                                      60s]
+              -h, --help              Print help (see more with '--help')
+
+            The system:
+                  --model <MODEL>        Data model; the names in Jepsen, Maelstrom and elle-cli work too
+                                         [default: the only one that fits] [possible values: register, kv,
+                                         append, rw-register, set, queue, fifo-queue, lock, mutex, bank,
+                                         counter, unique-ids]
+                  --consistency <LEVEL>  Consistency level to check for [default: linearizable] [possible
+                                         values: linearizable, sequential, strong-session-serializable,
+                                         serializable, strong-snapshot-isolation,
+                                         strong-session-snapshot-isolation, snapshot-isolation, repeatable-read,
+                                         strong-session-read-committed, read-committed, read-uncommitted,
+                                         eventual]
+                  --initial <VALUE>      First value of each register or counter, or first balances of a bank,
+                                         as JSON or EDN
+                  --total <NUMBER>       Sum of a bank's balances [default: that of the first read]
+                  --allow-negative       Allows negative balances in a bank
+                  --at-least-once        Allows a queue or a read of a set to return an element more than once
+                  --allow-unwritten      Allows rw-register transactions to read values that no transaction
+                                         wrote, as Elle does
+
+            The file:
+                  --keys <KEYS>           Whether values are [key, value] pairs [default: detected] [possible
+                                          values: independent, single]
+                  --failed-cas <MEANING>  Meaning of a cas that fails without an error [default: mismatch in
+                                          JSON lines, no-effect in Jepsen's formats] [possible values: mismatch,
+                                          no-effect]
+                  --ignore-null-reads     Ignores reads of a register that return null, as Knossos does
+                  --skip <NAME>           Skips operations with this name
 
             Exit codes:
-                0  valid: a correct system may have answered so
-                1  invalid: no correct system answers so
+                0  valid: no anomaly was found
+                1  invalid: no correct system produces this history
                 2  usage: an error in the command line, or a history that cannot be read or does not fit the
                 model
-                3  unknown: a limit ended the check, or the history cannot tell; the output says why
+                3  unknown: a limit ended the check, or the history proves too little; the output says why
             exit 0
         "#]],
     );

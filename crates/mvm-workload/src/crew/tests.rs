@@ -169,7 +169,7 @@ async fn clients_that_are_none_are_named() {
             broken.starts_with("client ") && broken.contains(why),
             "{broken}"
         );
-        assert_eq!(validity, Validity::Unknown, "of nothing");
+        assert_eq!(validity, Validity::Valid, "of nothing");
     }
 }
 
@@ -194,6 +194,10 @@ fn elements_that_may_be_late_are_not_lost_in_a_run_that_is_cut_short() {
         let (asked, is_last) = crew.ask(0, 0).unwrap();
         crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
     }
+    // The final read of the first key is empty, and the run ends before that of the second.
+    crew.ask_last();
+    let (asked, is_last) = crew.ask(0, 0).unwrap();
+    crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
     let mut state = crew.state();
     let with_last_reads = state.judge.late_case().unwrap();
     assert_eq!(with_last_reads.judge(ALLOWED).validity, Validity::Invalid);

@@ -26,6 +26,9 @@ pub(in crate::checkers) enum CollectionAnomaly {
         is_acknowledged: bool,
         /// Whether another final read has the element.
         is_in_other_read: bool,
+        /// Whether the file marks the read as final, so that it need not be the last.
+        #[serde(skip)]
+        is_marked: bool,
         #[serde(skip)]
         at: usize,
     },

@@ -14,6 +14,9 @@ pub(in crate::checkers) struct RegisterAnomaly {
     /// The first value that explains most of the history, if none was given and null does not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::checkers) assumed_initial: Option<Value>,
+    /// With an assumed first value: whether it is proven that no other one gives an order.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::checkers) fails_with_any_initial: bool,
     /// Whether there is an order if a failed cas says nothing about the value.
     pub(in crate::checkers) depends_on_failed_cas: bool,
     /// The place of the operation whose result is impossible.
@@ -31,14 +34,14 @@ pub(in crate::checkers) enum RegisterKind {
     ReadBeforeWrite,
     /// A value was read after it was overwritten.
     StaleRead {
-        /// Whether it is the first value, after an acknowledged write.
+        /// Whether it is the first value, after an acknowledged write, and no later operation saw a written one.
         is_lost_write: bool,
     },
     /// No order gives an operation its result.
     NotLinearizable {
         /// The operation cannot have found any other value than these. Empty if they are not known, or are many.
         possible: Vec<Value>,
-        /// Whether it found the first value, after an acknowledged write.
+        /// Whether it found the first value, after an acknowledged write, and no later operation saw a written one.
         is_lost_write: bool,
         /// What is wrong with the string that it read.
         #[serde(skip_serializing_if = "Option::is_none")]

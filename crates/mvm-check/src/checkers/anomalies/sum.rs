@@ -41,6 +41,11 @@ pub(in crate::checkers) enum SumAnomaly {
     },
     /// No choice of transfers leads to the balances from those of the first operation or, if the read is alone, from the first ones.
     UnexplainedBalances,
+    /// No choice of adds leads from the first value of a counter to the one that was read.
+    UnexplainedCount {
+        value: Value,
+        start: Value,
+    },
     /// A final read of a counter is not the acknowledged sum plus some of the adds of unknown outcome.
     WrongFinalValue {
         value: Value,

@@ -48,6 +48,9 @@ pub(in crate::checkers) enum TransactionAnomaly {
         class: Option<CycleClass>,
         precedence: Precedence,
         edges: Vec<Edge>,
+        /// The number of its transactions, if `edges` has only the first and the last few.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        length: Option<usize>,
         /// The orders of writes that the edges rely on and that no read shows.
         inferred: Vec<InferredOrder>,
     },
@@ -126,10 +129,18 @@ pub(in crate::checkers) struct Edge {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(in crate::checkers) struct InferredOrder {
     pub(in crate::checkers) key: Value,
-    pub(in crate::checkers) earlier: Value,
-    pub(in crate::checkers) later: Value,
+    pub(in crate::checkers) earlier: Version,
+    pub(in crate::checkers) later: Version,
     /// The cycle that the other order closes. It is empty if it takes several cycles, or too many transactions, to show.
     pub(in crate::checkers) otherwise: Vec<Edge>,
-    /// Whether the other order also moves writes that are tied to these two, because their transactions read the key first.
-    pub(in crate::checkers) moves_others: bool,
+    /// The first and the last of writes that the other order moves together, because each writer read the one before.
+    pub(in crate::checkers) tied: Vec<[Version; 2]>,
+}
+
+/// A value that was written.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(in crate::checkers) struct Version {
+    pub(in crate::checkers) value: Value,
+    /// The place of its transaction among the operations of the anomaly, if it is one of them.
+    pub(in crate::checkers) writer: Option<usize>,
 }

@@ -1,15 +1,20 @@
 //! Unique ids: no two successful operations on a key return the same id.
 
-use super::{Object, group_by};
+use super::{Object, doubt_unchecked, group_by};
 use crate::{
-    checkers::{Analysis, CheckError, anomalies::CollectionAnomaly, text::short},
+    checkers::{Analysis, CheckError, Settings, anomalies::CollectionAnomaly, text::short},
     operations::{Outcome, Value},
 };
 
 /// A broken generator may return one id for ever.
 const SHOWN_MAX: usize = 4;
 
-pub(super) fn check(objects: &[Object<'_>], analysis: &mut Analysis) -> Result<(), CheckError> {
+pub(super) fn check(
+    objects: &[Object<'_>],
+    settings: &Settings,
+    analysis: &mut Analysis,
+) -> Result<(), CheckError> {
+    let mut ids = 0;
     for object in objects {
         let generated = (object.operations.iter().copied())
             .filter(|operation| operation.outcome == Outcome::Ok);
@@ -22,6 +27,7 @@ pub(super) fn check(objects: &[Object<'_>], analysis: &mut Analysis) -> Result<(
                     value: short(id),
                 });
             }
+            ids += operations.len();
             if operations.len() > 1 {
                 let detail = CollectionAnomaly::DuplicateId {
                     id: id.clone(),
@@ -30,6 +36,9 @@ pub(super) fn check(objects: &[Object<'_>], analysis: &mut Analysis) -> Result<(
                 analysis.report(detail, object.key, operations.into_iter().take(SHOWN_MAX));
             }
         }
+    }
+    if ids < 2 {
+        doubt_unchecked("fewer than two ids were generated", settings, analysis);
     }
     Ok(())
 }

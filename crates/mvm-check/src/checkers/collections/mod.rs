@@ -8,7 +8,8 @@ mod tally;
 use std::{collections::HashMap, hash::Hash};
 
 use super::{
-    Analysis, CheckError, DataModel, Limits, Settings, anomalies::CollectionAnomaly, text::short,
+    Analysis, CheckError, DataModel, Limits, Settings, Validity, anomalies::CollectionAnomaly,
+    text::short,
 };
 use crate::operations::{History, Operation, Outcome, Value};
 
@@ -29,7 +30,7 @@ pub(super) fn check(
         .collect();
     match settings.model {
         DataModel::Set => set::check(history, &objects, settings, limits, &mut analysis),
-        DataModel::UniqueIds => ids::check(&objects, &mut analysis),
+        DataModel::UniqueIds => ids::check(&objects, settings, &mut analysis),
         _ => queue::check(&objects, settings, limits, &mut analysis),
     }?;
     Ok(analysis)
@@ -40,6 +41,16 @@ struct Object<'a> {
     key: &'a Value,
     /// In the order of their invocations.
     operations: Vec<&'a Operation>,
+}
+
+/// Keeps a whole history in which there was nothing to check from being valid.
+fn doubt_unchecked(cause: &str, settings: &Settings, analysis: &mut Analysis) {
+    if settings.has_ended && analysis.validity() == Validity::Valid {
+        let reason = format!(
+            "{cause}, so the history proves nothing; run the test for longer, or with fewer faults"
+        );
+        analysis.doubt(&Value::Nil, analysis.operations, reason);
+    }
 }
 
 /// Groups items, in the order in which the groups first appear.

@@ -26,6 +26,10 @@ impl<'a> Tally<'a> {
         self.elements += elements;
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys == 0
+    }
+
     /// Records the doubt, if any key was added. `reason` gets the number of elements.
     pub(super) fn doubt(&self, analysis: &mut Analysis, reason: impl FnOnce(usize) -> String) {
         let Some(key) = self.first_key else {

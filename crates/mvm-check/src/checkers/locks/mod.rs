@@ -4,13 +4,14 @@
 //! share. Each key is a lock of its own.
 
 mod heirs;
+mod holds;
 mod lease;
 mod mutex;
 mod tokens;
 
-use self::heirs::Lives;
+use self::{heirs::Lives, tokens::Token};
 use super::{Analysis, CheckError, DataModel, Limits, Settings};
-use crate::operations::{History, Operation, Outcome};
+use crate::operations::{Function, History, Operation, Outcome, Value};
 
 pub(super) fn check(
     history: &History,
@@ -25,6 +26,18 @@ pub(super) fn check(
             true => mutex::check(key, &operations, &mut analysis),
             false => lease::check(key, &operations, &lives, limits, &mut analysis),
         }
+    }
+    let can_be_wrong = |one: &Operation| {
+        (one.function == Function::Release && one.outcome == Outcome::Ok)
+            || Token::of(one).is_some()
+    };
+    if settings.model == DataModel::Lock
+        && settings.has_ended
+        && !history.operations().iter().any(can_be_wrong)
+    {
+        let reason = "no acquire returned a fencing token and no release succeeded, so nothing was checked: a lease may end at any \
+                      time; record tokens or releases, or use --model mutex if only a release frees the lock";
+        analysis.doubt(&Value::Nil, history.operations().len(), reason);
     }
     tokens::note_unordered(history.operations(), &mut analysis);
     Ok(analysis)

@@ -11,7 +11,7 @@ use super::{
     tokens::{self, Token},
 };
 use crate::{
-    checkers::{Analysis, anomalies::LockAnomaly},
+    checkers::{Analysis, anomalies::LockAnomaly, text::short},
     operations::{Function, Operation, Outcome, Value},
 };
 
@@ -48,7 +48,14 @@ pub(super) fn check(key: &Value, operations: &[&Operation], analysis: &mut Analy
         before: operation,
     };
     let mut steps: Vec<Step<'_>> = operations.iter().map(step).collect();
-    let do_rise = tokens::check(key, operations.iter().copied(), analysis);
+    let constant = tokens::constant(operations);
+    if let Some(result) = constant.filter(|_| analysis.notes.is_empty()) {
+        analysis.note(format!(
+            "each successful acquire of a mutex returned {}, so that was not checked as a fencing token",
+            short(result)
+        ));
+    }
+    let do_rise = constant.is_none() && tokens::check(key, operations.iter().copied(), analysis);
     if let Some(order @ [.., culprit]) = dead_end(&steps).as_deref() {
         let shown = in_order(evidence(order).iter().map(|step| step.operation));
         let place = place_of(culprit.operation, &shown);

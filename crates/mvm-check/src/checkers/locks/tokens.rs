@@ -22,10 +22,8 @@ impl<'a> Token<'a> {
     /// The token that an acquire was granted, if it has one that can be ordered.
     pub(super) fn of(acquire: &'a Operation) -> Option<Token<'a>> {
         // Jepsen's clients repeat the value of the invocation, such as the name of the client.
-        if acquire.answer == acquire.given {
-            return None;
-        }
-        match written(acquire)? {
+        let given = acquire.given.get("token").unwrap_or(&acquire.given);
+        match written(acquire).filter(|token| *token != given)? {
             Value::Int(number) => Some(Token::Small((*number).into())),
             Value::Text(text) => text.parse().map(Token::Small).ok().or_else(|| {
                 let digits = text.trim_start_matches('0');
@@ -43,6 +41,17 @@ fn written(acquire: &Operation) -> Option<&Value> {
     let token = acquire.answer.get("token").unwrap_or(&acquire.answer);
     let is_granted = acquire.function == Function::Acquire && acquire.outcome == Outcome::Ok;
     (is_granted && *token != Value::Nil).then_some(token)
+}
+
+/// The result that all grants have, if there are several. It only says that the acquire succeeded.
+pub(super) fn constant<'a>(operations: &[&'a Operation]) -> Option<&'a Value> {
+    let is_grant =
+        |one: &&Operation| one.function == Function::Acquire && one.outcome == Outcome::Ok;
+    let mut grants = operations.iter().copied().filter(is_grant).peekable();
+    let first = grants.next()?;
+    let token = Token::of(first)?;
+    let is_constant = grants.peek().is_some() && grants.all(|one| Token::of(one) == Some(token));
+    written(first).filter(|_| is_constant)
 }
 
 pub(super) fn note_unordered(operations: &[Operation], analysis: &mut Analysis) {

@@ -1,6 +1,9 @@
 //! Strings as sequences of the parts that puts and appends wrote.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    ops::Range,
+};
 
 use super::object::{EMPTY, Effect, State, Step, UNSEEN};
 use crate::{
@@ -78,21 +81,20 @@ impl<'a> Parts<'a> {
         self.writers.get(part).map_or(&[], Vec::as_slice)
     }
 
-    /// Splits a string into parts, if there is exactly one way.
+    /// Splits a string into parts, if there is exactly one way and it is found with bounded work.
     pub(super) fn split<'t>(&self, text: &'t str) -> Option<Vec<&'t str>> {
         // For each end, in how many ways the string up to it can be split, and where the last part begins.
         let mut ways = vec![(0_u8, 0); text.len() + 1];
         ways[0].0 = 1;
+        let mut work = work_for(text);
         for start in 0..text.len() {
             let count = ways[start].0;
             if count == 0 {
                 continue;
             }
-            for end in self.lengths.iter().map(|length| start + length) {
-                if text
-                    .get(start..end)
-                    .is_some_and(|one| self.writers.contains_key(one))
-                {
+            for length in self.lengths.range(..=text.len() - start) {
+                let end = start + length;
+                if self.has(text, start..end, &mut work)? {
                     ways[end] = (ways[end].0.saturating_add(count), start);
                 }
             }
@@ -106,4 +108,40 @@ impl<'a> Parts<'a> {
         split.reverse();
         Some(split)
     }
+
+    /// The lengths that remain of a string when parts are taken off its end, the shortest first. Lengths that parts reach from one
+    /// of the `bases` are left out. Nothing if that takes too much work.
+    pub(super) fn remainders(&self, text: &str, mut bases: BTreeSet<usize>) -> Option<Vec<usize>> {
+        let mut work = work_for(text);
+        let (mut ends, mut remainders) = (BTreeSet::from([text.len()]), BTreeSet::new());
+        while let Some(end) = ends.pop_last() {
+            remainders.insert(end);
+            for length in self.lengths.range(..=end) {
+                if self.has(text, end - length..end, &mut work)? {
+                    ends.insert(end - length);
+                }
+            }
+        }
+        while let Some(start) = bases.pop_first() {
+            remainders.remove(&start);
+            for length in self.lengths.range(..=text.len() - start) {
+                if self.has(text, start..start + length, &mut work)? {
+                    bases.insert(start + length);
+                }
+            }
+        }
+        Some(Vec::from_iter(remainders))
+    }
+
+    /// Whether a range of a string is a part. Nothing if the work is used up.
+    fn has(&self, text: &str, range: Range<usize>, work: &mut usize) -> Option<bool> {
+        *work = work.checked_sub(range.len())?;
+        let piece = text.get(range);
+        Some(piece.is_some_and(|piece| self.writers.contains_key(piece)))
+    }
+}
+
+/// How many bytes may be looked up for one string. Parts of many lengths that overlap would take cubic time.
+const fn work_for(text: &str) -> usize {
+    text.len().saturating_mul(256).saturating_add(1 << 20)
 }

@@ -5,6 +5,7 @@ use super::{
     object::{EMPTY, Effect, Object, State, Step, UNSEEN, observed, written},
     strings,
 };
+use crate::checkers::hashing::QuickSet;
 use crate::{
     checkers::{
         Analysis, Level,
@@ -25,6 +26,7 @@ pub(super) struct Explanation {
     pub(super) places: Vec<usize>,
     pub(super) culprit: Option<usize>,
     pub(super) assumed_initial: Option<Value>,
+    pub(super) fails_with_any_initial: bool,
     pub(super) depends_on_failed_cas: bool,
 }
 
@@ -35,6 +37,7 @@ impl Explanation {
             places,
             culprit: None,
             assumed_initial: None,
+            fails_with_any_initial: false,
             depends_on_failed_cas: false,
         }
     }
@@ -50,6 +53,7 @@ impl Explanation {
             kind: self.kind,
             level,
             assumed_initial: self.assumed_initial,
+            fails_with_any_initial: self.fails_with_any_initial,
             depends_on_failed_cas: self.depends_on_failed_cas,
             culprit: (self.places.iter()).position(|place| Some(*place) == self.culprit),
         };
@@ -105,13 +109,28 @@ impl Scene<'_> {
         self.since == 0 && seen.is_some_and(|seen| seen != self.first) && !is_written
     }
 
+    /// Whether the culprit saw the first value after an acknowledged write, and no later operation saw a value that was written before.
     fn is_lost_write(&self) -> bool {
         let seen = self.culprit.effect.needs();
         let is_acknowledged =
             |step: &Step| !step.effect.is_pure() && step.returned < self.culprit.called;
+        let before = self
+            .steps
+            .iter()
+            .filter(|step| step.called < self.culprit.returned);
+        let written: QuickSet<_> = before.filter_map(|step| step.effect.writes()).collect();
+        let has_appends = self.has_appends();
+        let sees_write = |step: &Step| {
+            let is_later = !step.is_optional() && step.returned > self.culprit.returned;
+            is_later
+                && step.effect.needs().is_some_and(|value| {
+                    value != self.first && (has_appends || written.contains(&value))
+                })
+        };
         seen == Some(self.first)
             && self.writes_of(seen).next().is_none()
             && self.earlier().any(is_acknowledged)
+            && !self.steps.iter().any(sees_write)
     }
 
     fn unwritten(&self) -> (RegisterKind, Vec<usize>) {

@@ -2,9 +2,10 @@
 //!
 //! Only an operation that no acknowledged write precedes can see the first value, so the candidates are few.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashMap;
 
 use super::{
+    appends::{Parts, text_of},
     object::{EMPTY, Effect, Object, State, Step, UNSEEN, observed, written},
     sources::unwritten,
 };
@@ -15,6 +16,9 @@ use crate::{
     },
     operations::{Function, Operation, Value},
 };
+
+/// So many first values are tried at most. Each takes a search.
+const CANDIDATES_MAX: usize = 64;
 
 /// A first value other than null.
 #[derive(Clone, Debug)]
@@ -76,10 +80,22 @@ impl<'a> Opening<'a> {
         self.steps.iter().filter_map(weakened).collect()
     }
 
-    /// The first values that are worth trying after null, the most likely first.
-    pub(super) fn candidates(&self) -> Vec<Start> {
+    /// The first values that are worth trying after null, the most likely first, and whether these are all.
+    pub(super) fn candidates(&self) -> (Vec<Start>, bool) {
         let mut starts = self.seen();
-        starts.extend(self.unexplained_prefix());
+        let prefixes = self.unexplained_prefixes();
+        let has_all_prefixes = (prefixes.as_ref()).is_some_and(|all| all.len() <= CANDIDATES_MAX);
+        let start = |prefix: &str| Start {
+            state: Text::new(prefix).hash,
+            value: Some(Value::text(prefix)),
+        };
+        starts.extend(
+            prefixes
+                .into_iter()
+                .flatten()
+                .take(CANDIDATES_MAX)
+                .map(start),
+        );
         let refused = self.refused();
         let is_usual = |start: &Start| start.value == Some(Value::Int(0));
         starts.retain(|start| is_usual(start) || !refused(start));
@@ -94,7 +110,9 @@ impl<'a> Opening<'a> {
         }
         let mut states = QuickSet::from_iter([EMPTY]);
         starts.retain(|start| states.insert(start.state));
-        starts
+        let are_all = has_all_prefixes && starts.len() <= CANDIDATES_MAX;
+        starts.truncate(CANDIDATES_MAX);
+        (starts, are_all)
     }
 
     fn is_early(&self, step: &Step) -> bool {
@@ -128,41 +146,35 @@ impl<'a> Opening<'a> {
         self.early().filter_map(start).collect()
     }
 
-    /// What remains of the first string that was read when all that was appended is taken off its end.
-    fn unexplained_prefix(&self) -> Option<Start> {
-        let reads = self.early().filter(|step| step.effect.is_pure());
-        let read = reads.min_by_key(|step| step.returned)?;
-        let text = self.operations[read.place].answer.as_text()?;
+    /// What may remain of the first string that was read when appended parts are taken off its end. A string that puts and appends
+    /// of the history make up is left out: a duplicated append is the likelier source. Nothing if that takes too much work.
+    fn unexplained_prefixes(&self) -> Option<Vec<&'a str>> {
         let places = self.steps.iter().map(|step| &step.place);
-        let all = (places.chain(&self.object.failures)).map(|place| &self.operations[*place]);
-        let appends = all.filter(|operation| operation.function == Function::Append);
-        let parts: HashSet<&str> = appends.filter_map(|one| one.given.as_text()).collect();
-        let lengths: BTreeSet<usize> = parts.iter().map(|part| part.len()).collect();
-        let (mut ends, mut shortest) = (BTreeSet::from([text.len()]), text.len());
-        while let Some(end) = ends.pop_last() {
-            shortest = end;
-            let starts = lengths.iter().filter_map(|length| end.checked_sub(*length));
-            let is_part = |start: &usize| {
-                *start < end && text.get(*start..end).is_some_and(|one| parts.contains(one))
-            };
-            ends.extend(starts.filter(is_part));
-        }
-        let prefix = &text[..shortest];
-        let state = Text::new(prefix).hash;
-        // A put may be the beginning of a string, but it is no first value for that.
-        let is_put =
-            |step: &Step| step.effect.writes() == Some(state) && step.called < read.returned;
-        (!parts.is_empty() && !self.steps.iter().any(is_put)).then(|| Start {
-            state,
-            value: Some(Value::text(prefix)),
-        })
+        let all = places.chain(&self.object.failures).copied();
+        let is_append = |place: &usize| self.operations[*place].function == Function::Append;
+        let mut appends = all.filter(is_append).peekable();
+        let reads = self.early().filter(|step| step.effect.is_pure());
+        let (Some(read), Some(_)) = (reads.min_by_key(|step| step.returned), appends.peek()) else {
+            return Some(Vec::new());
+        };
+        let own = |step: &Step| text_of(&self.operations[step.place]);
+        let text = own(read);
+        let is_put = |step: &&Step| step.effect.writes().is_some() && step.called < read.returned;
+        let puts = self.steps.iter().filter(is_put).map(own);
+        let bases = puts.filter(|put| text.starts_with(put)).map(str::len);
+        let parts = Parts::new(self.operations, appends);
+        let ends = parts.remainders(text, bases.chain([0]).collect())?;
+        Some(ends.into_iter().map(|end| &text[..end]).collect())
     }
 
-    /// Tells the values that a failed operation tried to write before they were first seen. That write is the likelier source.
+    /// Tells the values that a failed write tried to write before they were first seen. That write is the likelier source. A failed
+    /// cas does not count: it fails in any correct run, and often just because the register has its new value already.
     fn refused(&self) -> impl Fn(&Start) -> bool {
         let mut tried: HashMap<&Value, u32> = HashMap::new();
         for operation in (self.object.failures.iter()).map(|place| &self.operations[*place]) {
-            if let Some(value) = written(operation).filter(|value| value.as_text() != Some("")) {
+            if operation.function != Function::Cas
+                && let Some(value) = written(operation).filter(|value| value.as_text() != Some(""))
+            {
                 tried.entry(value).or_insert(operation.called);
             }
         }

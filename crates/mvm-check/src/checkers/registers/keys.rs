@@ -12,9 +12,6 @@ use crate::{
     operations::Operation,
 };
 
-/// So many first values are tried at most. Each takes a search.
-const CANDIDATES_MAX: usize = 64;
-
 /// Whether a key has an order. A `Start` replaces the first value that was assumed.
 #[derive(Clone, Debug)]
 pub(super) enum Standing {
@@ -77,8 +74,8 @@ impl Question<'_> {
         effort: Effort,
     ) -> Standing {
         let opening = Opening::new(self.operations, object, steps, self.level);
-        let candidates = opening.candidates();
-        if candidates.is_empty() {
+        let (candidates, are_all) = opening.candidates();
+        if candidates.is_empty() && are_all {
             return Standing::Invalid(None, violation);
         }
         // One search can rule out all candidates, which spares a long history many.
@@ -89,9 +86,9 @@ impl Question<'_> {
             Decision::Invalid(certain) => Some(Standing::Invalid(None, certain)),
             Decision::Valid | Decision::Undecided(_) => None,
         };
-        let mut ended = (candidates.len() > CANDIDATES_MAX).then_some("the limit of first values");
+        let mut ended = (!are_all).then_some("the limit of first values");
         let mut best = (None, violation);
-        for start in candidates.into_iter().take(CANDIDATES_MAX) {
+        for start in candidates {
             match self.decide(steps, start.state, effort) {
                 Decision::Valid => return Standing::Valid(Some(start)),
                 Decision::Invalid(later) if later.time() > best.1.time() => {
@@ -105,6 +102,13 @@ impl Question<'_> {
             Some(limit) => certain.unwrap_or(Standing::Undecided(limit)),
             None => Standing::Invalid(best.0, best.1),
         }
+    }
+
+    /// Whether it is proven that no first value gives the steps an order. Not all first values are candidates.
+    pub(super) fn fails_with_any_first(&self, object: &Object, steps: &[Step]) -> bool {
+        let steps = Opening::new(self.operations, object, steps, self.level).without_first_value();
+        let decision = self.decide(&steps, object.first, Effort::Medium);
+        matches!(decision, Decision::Invalid(_))
     }
 
     /// For steps that have an order only without their failed cas operations: the last of these that the violation needs.

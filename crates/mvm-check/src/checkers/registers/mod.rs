@@ -34,7 +34,7 @@ pub use self::online::{Online, OnlineError};
 use self::{
     decision::Effort,
     keys::{Question, Standing},
-    object::{Object, written},
+    object::{Object, Step, written},
 };
 use super::{Analysis, CheckError, DataModel, Level, Limits, Settings};
 use crate::operations::{FailedCas, Function, History, Operation, Outcome, Value};
@@ -66,6 +66,11 @@ pub(super) fn check(
     if let count @ 1.. = ignored.count() {
         let reads = counted(count, "read of null was", "reads of null were");
         analysis.note(format!("{reads} ignored"));
+    }
+    let mut steps = objects.iter().flat_map(|object| &object.steps);
+    if settings.has_ended && !operations.is_empty() && !steps.any(Step::is_observation) {
+        let reason = "no read or cas observed a value, so there was nothing to check";
+        analysis.doubt(&Value::Nil, operations.len(), reason);
     }
     Ok(analysis)
 }

@@ -90,6 +90,11 @@ impl Step {
         matches!(self.effect, Effect::IsNot(_))
     }
 
+    /// Whether its result says something about the value.
+    pub(super) const fn is_observation(&self) -> bool {
+        !self.is_optional() && (self.effect.needs().is_some() || self.is_mismatch())
+    }
+
     /// Whether it appends to a string.
     pub(super) const fn is_append(&self) -> bool {
         matches!(self.effect, Effect::Grows(_))

@@ -104,6 +104,7 @@ fn shown(
     };
     Explanation {
         assumed_initial: start.and_then(|start| start.value.clone()),
+        fails_with_any_initial: start.is_some() && question.fails_with_any_first(object, steps),
         ..explanation
     }
 }

@@ -56,7 +56,8 @@ fn weaken(question: &Question<'_>, objects: &[Object], parts: &mut [Part]) -> bo
     let mut is_weakened = false;
     for (object, part) in objects.iter().zip(parts) {
         let opening = Opening::new(question.operations, object, &object.steps, question.level);
-        if !question.is_first_known && !opening.candidates().is_empty() {
+        let (candidates, are_all) = opening.candidates();
+        if !question.is_first_known && (!candidates.is_empty() || !are_all) {
             part.steps = opening.without_first_value();
             is_weakened = true;
         }

@@ -56,6 +56,13 @@ pub(super) fn to_value(amount: Amount) -> Value {
     }
 }
 
+pub(super) fn common_divisor(left: Amount, right: Amount) -> Amount {
+    match right {
+        0 => left,
+        _ => common_divisor(right, left % right),
+    }
+}
+
 /// The reason for a doubt about a value with an [`Unfit::Inexact`] number.
 pub(super) fn inexact(value: &Value) -> String {
     format!(

@@ -8,7 +8,7 @@ use super::{
     ledger::{Change, Effect, Ledger, Read},
     linearizable, short, stale,
     totals::{self, Statement},
-    wrong_value,
+    wrong_initial, wrong_value,
 };
 use crate::{
     checkers::{Analysis, CheckError, Level, anomalies::SumAnomaly, hashing::QuickMap},
@@ -49,7 +49,8 @@ pub(super) fn check<'a>(
     if last_read.is_none() {
         return Ok(None);
     }
-    let (first, total) = given(case, &mut accounts).unwrap_or_else(|reason| {
+    let first = first_balances(case, &mut accounts)?;
+    let (first, total) = given(case, first).unwrap_or_else(|reason| {
         case.doubt(analysis, reason);
         (None, None)
     });
@@ -59,11 +60,7 @@ pub(super) fn check<'a>(
                 linearizable::check(case, &ledger, analysis)
             }
             Ok(ledger) => stale::check_balances(case, &ledger, analysis),
-            Err(reason) if case.settings.level == Level::Linearizable => {
-                case.doubt(analysis, reason)
-            }
-            Err(reason) if analysis.notes.is_empty() => analysis.note(reason),
-            Err(_) => {}
+            Err(reason) => case.doubt(analysis, reason),
         }
     }
     Ok(last_read)
@@ -99,30 +96,31 @@ fn without_nulls(balances: Balances) -> Option<Vec<(usize, Amount)>> {
     balances.into_iter().map(known).collect()
 }
 
+/// Reads `--initial`, which must name an account that a read has shown.
+fn first_balances<'a>(
+    case: Case<'a>,
+    accounts: &mut Accounts<'a>,
+) -> Result<Option<Vec<(usize, Amount)>>, CheckError> {
+    let shown = accounts.names.len();
+    let initial = case.settings.initial.as_ref();
+    let balances = initial.filter(|one| **one != Value::Nil).map(|initial| {
+        let first = accounts.balances(initial).ok().and_then(without_nulls);
+        let first = first.filter(|first| first.iter().any(|(account, _)| *account < shown));
+        first.ok_or_else(|| wrong_initial(initial))
+    });
+    balances.transpose()
+}
+
 /// The first balances and the total, as far as the settings state them.
 type Given = (Option<Vec<(usize, Amount)>>, Option<Amount>);
 
-fn given<'a>(case: Case<'a>, accounts: &mut Accounts<'a>) -> Result<Given, String> {
+fn given(case: Case<'_>, first: Option<Vec<(usize, Amount)>>) -> Result<Given, String> {
     let total = case.settings.total.as_ref().map(|total| {
         amount::parse(total).map_err(|_| format!("--total must be a number, not {}", short(total)))
     });
     let total = total.transpose()?;
-    let Some(initial) = case
-        .settings
-        .initial
-        .as_ref()
-        .filter(|one| **one != Value::Nil)
-    else {
+    let Some(first) = first else {
         return Ok((None, total));
-    };
-    let shown = accounts.names.len();
-    let first = accounts.balances(initial).ok().and_then(without_nulls);
-    let Some(first) = first.filter(|first| first.iter().any(|(account, _)| *account < shown))
-    else {
-        let initial = short(initial);
-        return Err(format!(
-            "--initial must be the first balances of the accounts as a read returns them, not {initial}"
-        ));
     };
     let sum = first.iter().map(|(_, balance)| balance).sum();
     match total.is_none_or(|total| total == sum) {
@@ -154,11 +152,16 @@ fn ledger<'a>(
                 "a transfer must look like {example}, not {found}"
             )));
         };
+        // A failed transfer is only kept as evidence, and opens no account.
+        let is_known = |name| (accounts.numbers).contains_key(&plain(Cow::Borrowed(name)));
+        if operation.outcome == Outcome::Fail && !(is_known(from) && is_known(to)) {
+            continue;
+        }
         let [from, to] = [from, to].map(|name| accounts.number(Cow::Borrowed(name)));
         if operation.outcome == Outcome::Ok && from.max(to) >= shown {
             let account = short(&accounts.names[from.max(to)]);
             return Err(unchecked(format!(
-                "a transfer names account {account}, which no read shows"
+                "a transfer names account {account}, which no read shows; read all accounts at once"
             )));
         }
         changes.extend(Effect::new(from, to, amount).map(|effect| Change { operation, effect }));
@@ -166,7 +169,7 @@ fn ledger<'a>(
     let count = accounts.names.len();
     if count.saturating_mul(statements.len()) > case.limits.bytes / size_of::<Amount>() {
         return Err(unchecked(
-            "there are too many accounts and reads for the memory limit".to_owned(),
+            "there are too many accounts and reads for the memory limit; use fewer accounts or a shorter test".to_owned(),
         ));
     }
     // A read that has the whole total may leave out empty accounts.
@@ -199,14 +202,18 @@ fn transfer(operation: &Operation) -> Option<(&Value, &Value, Amount)> {
         })
 }
 
+/// A string of a whole number as that number.
+fn plain(name: Cow<'_, Value>) -> Cow<'_, Value> {
+    let whole = name.as_text().and_then(|text| {
+        let number = text.parse::<i64>().ok()?;
+        (number.to_string() == text).then_some(Value::Int(number))
+    });
+    whole.map_or(name, Cow::Owned)
+}
+
 impl<'a> Accounts<'a> {
     fn number(&mut self, name: Cow<'a, Value>) -> usize {
-        let whole = name.as_text().and_then(|text| {
-            let number = text.parse::<i64>().ok()?;
-            (number.to_string() == text).then_some(Value::Int(number))
-        });
-        let name = whole.map_or(name, Cow::Owned);
-        *self.numbers.entry(name).or_insert_with_key(|name| {
+        *self.numbers.entry(plain(name)).or_insert_with_key(|name| {
             self.names.push(name.as_ref().clone());
             self.names.len() - 1
         })

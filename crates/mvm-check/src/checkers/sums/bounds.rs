@@ -173,11 +173,17 @@ impl Excess<'_> {
         read: &Operation,
         analysis: &mut Analysis,
     ) {
-        let touches =
-            |change: &&Change<'_>| [change.effect.from, change.effect.to].contains(&self.account);
+        // A failed change matters only if it explains the value.
+        let matters = |change: &&Change<'_>| {
+            let gain = change.effect.gain(self.account);
+            match change.operation.outcome {
+                Outcome::Fail => (self.lowest..=self.highest).contains(&(self.value - gain)),
+                Outcome::Ok | Outcome::Info => gain != 0,
+            }
+        };
         let changes = changes
             .iter()
-            .filter(touches)
+            .filter(matters)
             .map(|change| change.operation);
         let (between, omitted) = excerpt(changes, self.earlier.read, read);
         let anomaly = SumAnomaly::OutOfRange {

@@ -3,8 +3,10 @@
 use super::{
     Case,
     amount::{self, Amount, Unfit},
+    eventual,
+    first::{self, Guess},
     ledger::{Change, Effect, Ledger, Read},
-    linearizable, short, stale, wrong_value,
+    linearizable, wrong_initial, wrong_value,
 };
 use crate::{
     checkers::{Analysis, CheckError, Level, Validity},
@@ -16,12 +18,7 @@ pub(super) fn check<'a>(
     case: Case<'a>,
     analysis: &mut Analysis,
 ) -> Result<Option<&'a Operation>, CheckError> {
-    let is_ignored =
-        |read: &&Operation| case.settings.ignores_null_reads && read.answer == Value::Nil;
-    let reads: Vec<&Operation> = case
-        .successful_reads()
-        .filter(|read| !is_ignored(read))
-        .collect();
+    let reads: Vec<&Operation> = case.successful_reads().collect();
     let adds = case.changes().filter(|add| add.outcome != Outcome::Fail);
     let values = reads.iter().map(|read| (*read, &read.answer));
     let values = values.filter(|(_, value)| **value != Value::Nil);
@@ -39,45 +36,71 @@ pub(super) fn check<'a>(
         _ if reads.is_empty() => {}
         None => check_without_initial(case, &reads, analysis),
         Some(Value::Nil) => check_from(0, case, &reads, analysis),
-        Some(initial) => match amount::parse(initial) {
-            Ok(first) => check_from(first, case, &reads, analysis),
-            Err(_) => case.doubt(
-                analysis,
-                format!("--initial must be a number, not {}", short(initial)),
-            ),
-        },
+        Some(initial) => {
+            let first = amount::parse(initial).map_err(|_| wrong_initial(initial))?;
+            check_from(first, case, &reads, analysis);
+        }
     }
     Ok(reads.last().copied())
 }
 
-/// Assumes 0, unless that is wrong and a read shows another value before any add can have taken effect.
+/// Assumes 0. If that is wrong, and another first value explains the history, the verdict is unknown.
 fn check_without_initial(case: Case<'_>, reads: &[&Operation], analysis: &mut Analysis) {
-    let first_add = case.changes().find(|add| add.outcome != Outcome::Fail);
-    let early = reads
-        .iter()
-        .filter(|read| first_add.is_none_or(|add| read.returned < add.called));
-    let shown = early
-        .filter_map(|read| amount::parse(&read.answer).ok())
-        .next();
-    let is_invalid_from = |first: Amount| {
+    let trial = |first: Amount| {
         let mut trial = Analysis::default();
         check_from(first, case, reads, &mut trial);
-        trial.validity() == Validity::Invalid
+        trial
     };
-    match shown.filter(|first| *first != 0 && is_invalid_from(0)) {
-        None => check_from(0, case, reads, analysis),
-        Some(first) if is_invalid_from(first) => check_from(first, case, reads, analysis),
+    let is_invalid_from = |first: Amount| trial(first).validity() == Validity::Invalid;
+    let from_zero = trial(0);
+    if from_zero.validity() != Validity::Invalid {
+        return analysis.doubts.extend(from_zero.doubts);
+    }
+    let reason = match shown_before_adds(case, reads) {
+        Some(first) if first == 0 || is_invalid_from(first) => {
+            return check_from(first, case, reads, analysis);
+        }
         Some(first) => {
             let first = amount::to_value(first);
-            let reason = format!(
+            format!(
                 "the counter was {first} before the first add, not 0; if it starts there, pass --initial {first}"
-            );
-            case.doubt(analysis, reason);
+            )
         }
-    }
+        None => match first::positive(case, ledger(0, case, reads), is_invalid_from) {
+            Guess::Impossible => return check_from(0, case, reads, analysis),
+            Guess::Fits(first) => {
+                let first = amount::to_value(first);
+                format!(
+                    "the reads are wrong if the counter starts at 0, but not if it starts at {first}; pass its first value, as in \
+                     --initial {first} or --initial 0"
+                )
+            }
+            Guess::GaveUp => "the reads are wrong if the counter starts at 0, and the search for another first value reached its \
+                              limit; pass its first value with --initial"
+                .to_owned(),
+        },
+    };
+    case.doubt(analysis, reason);
+}
+
+/// The value of a read that completed before any add can have taken effect.
+fn shown_before_adds(case: Case<'_>, reads: &[&Operation]) -> Option<Amount> {
+    let first_add = case.changes().find(|add| add.outcome != Outcome::Fail);
+    let mut early = reads
+        .iter()
+        .filter(|read| first_add.is_none_or(|add| read.returned < add.called));
+    early.find_map(|read| amount::parse(&read.answer).ok())
 }
 
 fn check_from(first: Amount, case: Case<'_>, reads: &[&Operation], analysis: &mut Analysis) {
+    let ledger = ledger(first, case, reads);
+    match case.settings.level == Level::Linearizable {
+        true => linearizable::check(case, &ledger, analysis),
+        false => eventual::check(case, &ledger, first, analysis),
+    }
+}
+
+fn ledger<'a>(first: Amount, case: Case<'a>, reads: &[&'a Operation]) -> Ledger<'a> {
     let balances = |value: Amount| vec![value, -value];
     let changes = case.changes().filter_map(|operation| {
         let effect = Effect::new(1, 0, amount::parse(&operation.given).ok()?)?;
@@ -88,14 +111,10 @@ fn check_from(first: Amount, case: Case<'_>, reads: &[&Operation], analysis: &mu
         // A store returns null for a counter that was never written.
         balances: balances(amount::parse(&operation.answer).unwrap_or(first)),
     });
-    let ledger = Ledger {
+    Ledger {
         accounts: Vec::new(),
         first: Some(balances(first)),
         changes: changes.collect(),
         reads: reads.collect(),
-    };
-    match case.settings.level == Level::Linearizable {
-        true => linearizable::check(case, &ledger, analysis),
-        false => stale::check_final_counts(case, &ledger, first, analysis),
     }
 }

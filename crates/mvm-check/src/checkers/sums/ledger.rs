@@ -21,6 +21,19 @@ impl Effect {
         (from != to && amount != 0).then_some(Effect { from, to, amount })
     }
 
+    pub(super) fn reversed(self) -> Effect {
+        Effect {
+            from: self.to,
+            to: self.from,
+            ..self
+        }
+    }
+
+    /// What an account gains by it.
+    pub(super) fn gain(&self, account: usize) -> Amount {
+        self.amount * (Amount::from(self.to == account) - Amount::from(self.from == account))
+    }
+
     /// Applies it so many times; a negative number reverts it.
     pub(super) fn apply(&self, balances: &mut [Amount], times: i128) {
         balances[self.from] -= self.amount * times;
@@ -29,18 +42,28 @@ impl Effect {
 }
 
 /// A transfer or an add, of any outcome.
+#[derive(Clone, Copy)]
 pub(super) struct Change<'a> {
     pub(super) operation: &'a Operation,
     pub(super) effect: Effect,
 }
 
+impl Change<'_> {
+    /// What it adds to a counter.
+    pub(super) fn added(&self) -> Amount {
+        self.effect.gain(0)
+    }
+}
+
 /// A successful read.
+#[derive(Clone)]
 pub(super) struct Read<'a> {
     pub(super) operation: &'a Operation,
     pub(super) balances: Vec<Amount>,
 }
 
 /// The history of one key. All its lists of balances have the same length and the same sum.
+#[derive(Clone)]
 pub(super) struct Ledger<'a> {
     /// The names of a bank's accounts; empty for a counter.
     pub(super) accounts: Vec<Value>,

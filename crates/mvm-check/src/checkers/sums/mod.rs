@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  bank ──▶ totals ──┬──▶ ledger ──▶ linearizable: bounds, then the search for an order (moves, subset)
-//!  counter ──────────┘           └─▶ weaker levels: stale (subset)
+//!  counter ──────────┘           └─▶ weaker levels: stale for a bank (subset), eventual for a counter (reachable)
 //! ```
 //!
 //! Each key is a bank or a counter of its own.
@@ -11,9 +11,12 @@ mod amount;
 mod bank;
 mod bounds;
 mod counter;
+mod eventual;
+mod first;
 mod ledger;
 mod linearizable;
 mod moves;
+mod reachable;
 mod search;
 mod stale;
 mod subset;
@@ -24,11 +27,12 @@ use super::{
     Analysis, CheckError, DataModel, Limits, Settings,
     text::{grouped, short},
 };
-use crate::operations::{Dialect, Function, History, Operation, Outcome, Value};
+use crate::operations::{Dialect, Function, History, Operation, Outcome, Source, Value};
 
 /// The check of one key.
 #[derive(Clone, Copy)]
 struct Case<'a> {
+    history: &'a History,
     key: &'a Value,
     /// In the order of their invocations.
     operations: &'a [&'a Operation],
@@ -45,6 +49,7 @@ pub(super) fn check(
     let mut unread = 0;
     for (key, operations) in &history.by_key() {
         let case = Case {
+            history,
             key,
             operations,
             settings,
@@ -79,7 +84,16 @@ fn changes(settings: &Settings) -> &'static str {
 impl<'a> Case<'a> {
     fn successful_reads(self) -> impl Iterator<Item = &'a Operation> {
         let operations = self.operations.iter().copied();
-        operations.filter(|one| one.function == Function::Read && one.outcome == Outcome::Ok)
+        let is_ignored =
+            move |read: &Operation| self.settings.ignores_null_reads && read.answer == Value::Nil;
+        operations.filter(move |one| {
+            one.function == Function::Read && one.outcome == Outcome::Ok && !is_ignored(one)
+        })
+    }
+
+    fn source(self, operation: &Operation) -> &'a Source {
+        let operations = self.history.operations();
+        &self.history.sources[operations.partition_point(|one| one.called < operation.called)]
     }
 
     /// The transfers or adds, whatever their outcome.
@@ -131,6 +145,15 @@ fn wrong_value(operation: &Operation, value: &Value) -> CheckError {
     CheckError::Value {
         function: operation.function.as_str(),
         event: operation.called,
+        value: short(value),
+    }
+}
+
+/// The first value belongs to no event.
+fn wrong_initial(value: &Value) -> CheckError {
+    CheckError::Value {
+        function: "--initial",
+        event: u32::MAX,
         value: short(value),
     }
 }

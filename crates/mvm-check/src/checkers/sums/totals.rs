@@ -1,7 +1,7 @@
 //! The rule of every level: all reads of a bank have the same total.
 //!
 //! Accounts may be opened while clients read, so a read of fewer accounts may have less. None is closed: the money of an account
-//! that is missing later is lost, unless the level allows stale reads.
+//! that is missing later is lost, unless the level allows stale reads and no total is given.
 
 use std::collections::BTreeMap;
 
@@ -45,11 +45,24 @@ pub(super) fn check<'a>(
     let most = statements.iter().map(|one| one.balances.len()).max()?;
     // By number of accounts, the first read that was not wrong.
     let mut firsts: BTreeMap<usize, &Statement<'a>> = BTreeMap::new();
+    // The completion of the first read that shows a total.
+    let shown_at = |total: Amount| {
+        let complete = statements
+            .iter()
+            .filter(|one| !one.balances.is_empty() && one.total == total);
+        complete
+            .map(|one| one.read.returned)
+            .min()
+            .unwrap_or(u32::MAX)
+    };
+    let opened = given.map_or(u32::MAX, shown_at);
     let mut is_right = true;
     for statement in by_completion {
         let count = statement.balances.len();
-        // Until the history ends, more accounts may be opened.
-        let stated = given.filter(|_| count == most && case.settings.has_ended);
+        // Until a read has shown all the money, or the history ends, more accounts may be opened.
+        let is_complete =
+            opened < statement.read.called || (count == most && case.settings.has_ended);
+        let stated = given.filter(|_| is_complete);
         let contradiction = match stated {
             Some(total) => (total != statement.total).then_some((None, total)),
             None => (firsts.range(count..))
@@ -66,13 +79,23 @@ pub(super) fn check<'a>(
         is_right = false;
     }
     let total = given.unwrap_or(firsts.get(&most)?.total);
-    statements.retain(|statement| !statement.balances.is_empty());
-    if is_right && statements.iter().any(|statement| statement.total != total) {
+    let opened = shown_at(total);
+    let mut others = statements
+        .iter()
+        .filter(|one| is_right && one.total != total);
+    if others.clone().any(|one| opened < one.read.called) {
+        let reason = format!(
+            "some reads show fewer accounts and another total than an earlier one, as if they were older than those accounts; \
+             if no read can be that stale, pass --total {}",
+            to_value(total)
+        );
+        case.doubt(analysis, reason);
+    } else if others.any(|one| !one.balances.is_empty()) {
         let reason = "some reads show fewer accounts and another total, as if accounts were still being opened; \
                       open all accounts before the first read, or in one transaction";
         case.doubt(analysis, reason);
     }
-    statements.retain(|statement| statement.total == total);
+    statements.retain(|one| !one.balances.is_empty() && one.total == total);
     is_right.then_some(statements)
 }
 

@@ -109,7 +109,9 @@ fn the_name_of_another_checker_brings_its_guarantees() {
     let strict = of_file(&stale, &Settings::new(DataModel::Set)).unwrap();
     assert_eq!(
         strict.notes,
-        ["if reads may be stale, the history is valid: --consistency eventual"]
+        [
+            "no anomaly is found with --consistency eventual, which allows stale reads and checks less"
+        ]
     );
 }
 
@@ -145,13 +147,19 @@ fn other_operations_are_skipped_unless_they_may_change_the_state() {
             Validity::Unknown,
         ),
         ("0 ping nil ok nil | 0 read nil fail nil", Validity::Unknown),
-        // Another key is checked all the same.
         (
-            "0 delete [:a nil] ok [:a nil] | 0 write [:b 1] ok [:b 1] | 0 read [:b nil] ok [:b nil]",
-            Validity::Invalid,
+            "0 write 1 ok 1 | 0 flush-all nil ok nil | 0 read nil ok nil",
+            Validity::Unknown,
         ),
         (
-            "0 write [:a 1] ok [:a 1] | 0 delete [:a nil] ok [:a nil] | 0 read [:a nil] ok [:a nil]",
+            "0 init nil info nil | 1 write 1 ok 1 | 1 read nil ok nil",
+            Validity::Unknown,
+        ),
+        ("0 init 7 ok 7 | 0 read nil ok nil", Validity::Unknown),
+        ("0 write 1 ok 1 | 0 get nil ok 99", Validity::Unknown),
+        // Its value names two keys.
+        (
+            "0 write [1 5] ok [1 5] | 0 move [2 1] ok [2 1] | 0 read [1 nil] ok [1 6]",
             Validity::Unknown,
         ),
     ] {
@@ -175,6 +183,32 @@ fn other_operations_are_skipped_unless_they_may_change_the_state() {
         "{doubted}\n{}",
         of_file(&text, &settings).unwrap()
     ));
+}
+
+#[test]
+fn a_lost_write_is_invalid_and_names_the_flag_for_knossoss_reading() {
+    let lost = register("0 write 1 ok 1 | 0 read nil ok nil | 0 read nil ok 1");
+    assert_eq!(lost.validity(), Validity::Invalid);
+    assert!(lost.notes[0].contains("--ignore-null-reads"), "{lost}");
+    let stale = register("0 read nil ok nil | 0 write 1 ok 1 | 0 write 2 ok 2 | 0 read nil ok 1");
+    assert_eq!(stale.notes, [""; 0]);
+}
+
+#[test]
+fn operations_that_touch_in_time_are_concurrent() {
+    let text = edn(
+        "1 write 2 ok 2 | 0 write 1 ok 1 | 0 read nil ok 1 | 0 read nil ok 1 | 2 read nil ok nil",
+    );
+    let timed = text.lines().zip([3, 5, 0, 1, 2, 5, 5, 6, 0, 1]);
+    let timed: String = timed
+        .map(|(line, time)| line.replace('}', &format!(" :time {time}}}\n")))
+        .collect();
+    assert_eq!(
+        of_file(&timed, &Settings::new(DataModel::Register))
+            .unwrap()
+            .validity(),
+        Validity::Unknown
+    );
 }
 
 #[test]
@@ -248,7 +282,7 @@ fn times_that_run_backwards_are_no_anomaly() {
         // A coarse clock cannot order the read and the write.
         ([10, 20, 30, 30, 30, 29], Validity::Unknown, true),
         // The read is stale by the times too.
-        ([10, 20, 19, 60, 70, 80], Validity::Invalid, true),
+        ([10, 20, 30, 60, 70, 69], Validity::Invalid, true),
     ] {
         let timed = text
             .lines()
@@ -287,7 +321,12 @@ fn a_finding_names_its_operations_as_the_file_does() {
         no order of the operations lets this read return null: an acknowledged write was lost
     "#]]
     .assert_eq(&analysis.to_string());
-    assert_eq!(Vec::from_iter(analysis.indexes()), [8, 10, 12, 13]);
+    let summary = analysis.summary();
+    assert!(
+        summary.starts_with("key \"k93\" is not linearizable at index 12-13: no order"),
+        "{summary}"
+    );
+    assert_eq!(Vec::from_iter(analysis.events()), [0, 2, 4, 5]);
     let finding = &analysis.to_json()["findings"][0];
     assert_eq!(
         [

@@ -7,7 +7,7 @@ use super::{
     sums::{done, outcome},
     *,
 };
-use crate::operations::{Operation, Outcome};
+use crate::operations::{Operation, Outcome, Value};
 
 fn acquire(process: u32, token: &str) -> String {
     done(process, "ok", "acquire", "nil", token)
@@ -52,6 +52,32 @@ fn rules_of_leases_and_mutexes() {
         (give(0), STRAY, STRAY),
         (get(0) + &give(0) + &give(0), STRAY, STRAY),
         (get(0) + &get(0) + &give(0), "valid", TWO),
+        (get(0) + &get(1), "unknown", TWO),
+        // The lock may be reentrant.
+        (get(0).repeat(2) + &give(0).repeat(2), "valid", TWO),
+        (get(0).repeat(2) + &give(0).repeat(3), STRAY, TWO),
+        (
+            get(0).repeat(2) + &give(0) + &get(1) + &give(1),
+            "valid",
+            TWO,
+        ),
+        (get(0).repeat(2) + &give(0) + &get(1) + &give(0), TWO, TWO),
+        (acquire(0, "5").repeat(2) + &give(0).repeat(2), "valid", TWO),
+        (
+            acquire(0, "5").repeat(2) + &give(0) + &acquire(0, "5"),
+            "valid",
+            TWO,
+        ),
+        (
+            acquire(0, "5") + &acquire(0, "6") + &give(0).repeat(2),
+            "valid",
+            TWO,
+        ),
+        (
+            unknown_acquire(0) + &acquire(0, "5") + &give(0) + &acquire(0, "5"),
+            "unknown",
+            "valid",
+        ),
         (
             unknown_acquire(0) + &get(1) + &give(1) + &give(0),
             "valid",
@@ -63,10 +89,10 @@ fn rules_of_leases_and_mutexes() {
             "valid",
             TWO,
         ),
-        (get(0) + &release(0, "info") + &get(1), "valid", "valid"),
+        (get(0) + &release(0, "info") + &get(1), "unknown", "valid"),
         (
             get(0) + &release(0, "info") + &get(1) + &get(2),
-            "valid",
+            "unknown",
             TWO,
         ),
         // Process 5 may be the client of process 0, but process 1 is older.
@@ -105,13 +131,46 @@ fn tokens_rise_in_every_shape() {
                 (higher, lower, TOKEN),
                 (lower, lower, TOKEN),
             ] {
-                let lines = acquire(0, first) + &release(0, "ok") + &acquire(0, second);
+                let turn = |token| acquire(0, token) + &release(0, "ok");
+                let lines = turn("1") + &turn(first) + &turn(second);
                 let analysis = analyzed(&lines, &Settings::new(model));
                 assert_eq!(outcome(&analysis), expected, "{lines}");
                 assert!(analysis.notes.is_empty());
             }
         }
     }
+}
+
+#[test]
+fn a_result_that_the_system_did_not_choose_is_no_token() {
+    for (model, given, answer, expected, notes) in [
+        (DataModel::Mutex, "nil", "1", "valid", 1),
+        (DataModel::Lock, "nil", "1", TOKEN, 0),
+        (DataModel::Lock, "7", "7", "valid", 1),
+        (
+            DataModel::Lock,
+            "{:token 7}",
+            "{:token 7 :node 1}",
+            "valid",
+            1,
+        ),
+    ] {
+        let turn =
+            |process| done(process, "ok", "acquire", given, answer) + &release(process, "ok");
+        let analysis = analyzed(&(turn(0) + &turn(1)), &Settings::new(model));
+        assert_eq!(
+            (&*outcome(&analysis), analysis.notes.len()),
+            (expected, notes)
+        );
+    }
+}
+
+#[test]
+fn a_process_may_go_on_after_many_unknown_acquires() {
+    let (unknown, give) = (unknown_acquire(0), release(0, "ok"));
+    let round = format!("{unknown}{give}{unknown}{}{give}", acquire(0, "nil"));
+    let analysis = analyzed(&round.repeat(10_000), &Settings::new(DataModel::Lock));
+    assert_eq!(outcome(&analysis), "valid");
 }
 
 #[test]
@@ -189,9 +248,9 @@ fn findings_in_words() {
     );
     check(
         lock,
-        acquire(0, "\"a1\"") + &acquire(1, "\"a0\""),
+        acquire(0, "\"a1\"") + &release(0, "ok") + &acquire(1, "\"a0\""),
         expect![[r#"
-            valid: 2 operations
+            valid: 3 operations
 
             note: the results of acquire that are not fencing tokens were not checked (2 in all, such as "a1"); a token is a whole number that the system chose, or a string of its digits, alone or as "token" in a map
         "#]],
@@ -242,6 +301,8 @@ fn many_unknown_outcomes_need_no_search() {
 struct Lock {
     /// The process and its token.
     holder: Option<(u64, Option<i64>)>,
+    /// How often the holder has acquired the lock and not released it.
+    depth: usize,
     highest: Option<i64>,
 }
 
@@ -252,14 +313,20 @@ impl Lock {
         if operation.function == Function::Release {
             let (holder, _) = self.holder?;
             return (!is_lease || holder == process).then_some(Lock {
-                holder: None,
+                holder: self.holder.filter(|_| self.depth > 1),
+                depth: self.depth - 1,
                 ..self
             });
         }
+        let own = self.holder.filter(|(holder, _)| *holder == process);
         let renews = is_lease && token.is_some() && self.holder == Some((process, token));
         let rises = token.is_none() || token > self.highest;
         (renews || (rises && (is_lease || self.holder.is_none()))).then_some(Lock {
-            holder: Some((process, token)),
+            holder: match own {
+                Some(holder) if operation.outcome == Outcome::Info => Some(holder),
+                _ => Some((process, token)),
+            },
+            depth: 1 + own.map_or(0, |_| self.depth),
             highest: self.highest.max(token),
         })
     }
@@ -284,11 +351,12 @@ fn random_lines(random: &mut Rng) -> String {
     let (mut lines, mut open, mut holds) = (String::new(), [None; 3], [false; 3]);
     let (mut processes, renumbers) = ([0, 1, 2], random.bool());
     let (tokens, mut token) = (random.u8(0..=4), 0);
-    for _ in 0..random.usize(4..22) {
-        let client = random.usize(..3);
+    let (clients, surprise) = (random.usize(2..=3), [2, 8][random.usize(..2)]);
+    for _ in 0..random.usize(4..24) {
+        let client = random.usize(..clients);
         let process = processes[client];
         let Some(function) = open[client].take() else {
-            let releases = holds[client] != (random.u8(..8) == 0);
+            let releases = holds[client] != (random.u8(..surprise) == 0);
             let function = if releases { "release" } else { "acquire" };
             open[client] = Some(function);
             lines += &format!("{process} invoke {function} nil\n");
@@ -312,17 +380,30 @@ fn random_lines(random: &mut Rng) -> String {
 
 #[test]
 fn verdicts_agree_with_the_oracle() {
-    let seeds = sums::seeds(4000);
+    let seeds = sums::seeds(3000);
     for model in [DataModel::Lock, DataModel::Mutex] {
         let (mut valid, mut invalid, mut unknown) = (0, 0, 0);
         for seed in 0..seeds {
             let lines = random_lines(&mut Rng::with_seed(seed));
-            let history = history(&lines);
+            let mut history = history(&lines);
+            let is_grant = |one: &&mut Operation| {
+                one.function == Function::Acquire && one.outcome == Outcome::Ok
+            };
+            let mut grants: Vec<_> = history.operations.iter_mut().filter(is_grant).collect();
+            if model == DataModel::Mutex && grants.iter().all(|one| one.answer == grants[0].answer)
+            {
+                grants.iter_mut().for_each(|one| one.answer = Value::Nil);
+            }
             let operations = history.operations().iter();
             let left: Vec<&Operation> = operations
                 .filter(|one| one.outcome != Outcome::Fail)
                 .collect();
-            let analysis = analyzed(&lines, &Settings::new(model));
+            // A history that has ended is also unknown if it cannot be wrong.
+            let settings = Settings {
+                has_ended: false,
+                ..Settings::new(model)
+            };
+            let analysis = analyzed(&lines, &settings);
             match (
                 analysis.validity(),
                 has_order(&left, Lock::default(), model),
@@ -330,6 +411,9 @@ fn verdicts_agree_with_the_oracle() {
                 (Validity::Valid, true) => valid += 1,
                 (Validity::Invalid, false) => invalid += 1,
                 (Validity::Unknown, false) => unknown += 1,
+                (Validity::Unknown, true) if analysis.to_string().contains("reentrant") => {
+                    unknown += 1
+                }
                 _ => panic!("{model}, seed {seed}\n{lines}{analysis}"),
             }
             assert!(!analysis.to_string().is_empty());

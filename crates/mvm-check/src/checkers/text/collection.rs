@@ -68,22 +68,24 @@ fn conclusion(detail: &CollectionAnomaly, function: Function) -> String {
             format!("the read has {}, but {reason}", short(element))
         }
         DuplicateElement { element } => format!(
-            "the read has {} more than once, but a set holds each element once",
+            "the read has {} more than once, but a set holds each element once; --at-least-once allows this",
             short(element)
         ),
         LostFromSet {
             element,
             is_acknowledged,
             is_in_other_read,
+            is_marked,
             ..
         } => {
             let proof = match is_acknowledged {
                 true => "its add was acknowledged",
                 false => "an earlier read has it",
             };
-            let read = match is_in_other_read {
-                true => "one of the final reads",
-                false => "the last read",
+            let read = match (is_in_other_read, is_marked) {
+                (true, _) => "one of the final reads",
+                (false, true) => "a final read",
+                (false, false) => "the last read",
             };
             format!("{read} lacks {}, although {proof}", short(element))
         }

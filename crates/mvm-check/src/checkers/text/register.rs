@@ -46,10 +46,12 @@ pub(super) fn describe(detail: &RegisterAnomaly, anomaly: &Anomaly) -> Descripti
         (None, cause) => cause.unwrap_or_default(),
     });
     if let Some(value) = &detail.assumed_initial {
+        let others = match detail.fails_with_any_initial {
+            true => "no other first value makes it valid",
+            false => "if it is another, pass --initial VALUE",
+        };
         let value = short(value);
-        conclusion.push(format!(
-            "this takes {value} as the first value; no other first value makes it valid"
-        ));
+        conclusion.push(format!("this takes {value} as the first value; {others}"));
     }
     if detail.depends_on_failed_cas {
         conclusion.push(

@@ -4,10 +4,11 @@ use std::fmt;
 
 use mvm_text::listed;
 
-use super::{Paragraph, grouped, operations};
+use super::{Paragraph, describe, grouped, operations, reference};
 use crate::checkers::{
-    Analysis, Doubt,
+    Analysis, Doubt, Level,
     analysis::{KEPT_MAX, Levels},
+    anomalies::Anomaly,
 };
 
 /// So many doubts are printed; a hard history may have one for each of its keys.
@@ -48,21 +49,8 @@ impl Analysis {
     /// The first anomaly or doubt in one line, or that there is none.
     #[doc(hidden)]
     pub fn summary(&self) -> String {
-        match (
-            self.anomalies.first().map(Paragraph::of),
-            self.doubts.first(),
-        ) {
-            (
-                Some(Paragraph {
-                    heading,
-                    conclusion,
-                    ..
-                }),
-                _,
-            ) => match conclusion.first() {
-                Some(first) => format!("{heading}: {first}"),
-                None => heading,
-            },
+        match (self.anomalies.first(), self.doubts.first()) {
+            (Some(anomaly), _) => in_one_line(anomaly),
             (None, Some(first)) => doubt(first),
             (None, None) => format!("no anomaly in {}", operations(self.operations)),
         }
@@ -121,13 +109,33 @@ impl Analysis {
     }
 }
 
+/// The heading of an anomaly, the place of its impossible operation, and what it means.
+fn in_one_line(anomaly: &Anomaly) -> String {
+    let (description, mut line) = (describe(anomaly), Paragraph::of(anomaly).heading);
+    if let Some(culprit) = description
+        .culprit
+        .and_then(|place| anomaly.operations.get(place))
+    {
+        line += &format!(" at {}", reference(&culprit.source));
+    }
+    // The meaning of a cycle follows the reasons for its edges.
+    let meaning = match description.cycle.is_empty() {
+        true => description.conclusion.first(),
+        false => description.conclusion.last(),
+    };
+    meaning.map_or(line.clone(), |meaning| format!("{line}: {meaning}"))
+}
+
 fn levels(levels: &Levels) -> [String; 2] {
+    let is_undecided =
+        levels.strongest_satisfied.is_empty() && !levels.violated.contains(&Level::ReadUncommitted);
+    let satisfied = match is_undecided {
+        true => "not decided".to_owned(),
+        false => listed(&levels.strongest_satisfied),
+    };
     [
         format!("levels violated: {}", listed(&levels.violated)),
-        format!(
-            "strongest satisfied: {}",
-            listed(&levels.strongest_satisfied)
-        ),
+        format!("strongest satisfied: {satisfied}"),
     ]
 }
 

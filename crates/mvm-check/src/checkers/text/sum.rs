@@ -11,7 +11,9 @@ pub(super) fn name(detail: &SumAnomaly) -> Name {
         SumAnomaly::WrongTotal { .. } => ("wrong total", "wrong totals"),
         SumAnomaly::NegativeBalance { .. } => ("negative balance", "negative balances"),
         SumAnomaly::NullBalance { .. } => ("null balance", "null balances"),
-        SumAnomaly::OutOfRange { account: None, .. } => ("wrong count", "wrong counts"),
+        SumAnomaly::OutOfRange { account: None, .. } | SumAnomaly::UnexplainedCount { .. } => {
+            ("wrong count", "wrong counts")
+        }
         SumAnomaly::OutOfRange { .. } | SumAnomaly::UnexplainedBalances => {
             ("wrong balance", "wrong balances")
         }
@@ -113,6 +115,9 @@ fn sentence(detail: &SumAnomaly, is_alone: bool) -> String {
             };
             format!("no choice of the transfers that did not fail leads from {ends}")
         }
+        SumAnomaly::UnexplainedCount { value, start } => format!(
+            "the counter was {start} at first, and no choice of the adds that did not fail turns that into {value}"
+        ),
         SumAnomaly::WrongFinalValue {
             value,
             acknowledged,

@@ -4,7 +4,7 @@ use super::{Arrow, Description, Name, grouped, short};
 use crate::{
     checkers::anomalies::{
         Anomaly, CycleClass, DependencyKind, Edge, InferredOrder, KeyType, Precedence,
-        TransactionAnomaly,
+        TransactionAnomaly, Version,
     },
     operations::{Outcome, Value},
 };
@@ -69,6 +69,7 @@ pub(super) fn describe(detail: &TransactionAnomaly, anomaly: &Anomaly) -> Descri
     if let TransactionAnomaly::Cycle {
         object,
         edges,
+        length,
         inferred,
         ..
     } = detail
@@ -76,6 +77,7 @@ pub(super) fn describe(detail: &TransactionAnomaly, anomaly: &Anomaly) -> Descri
         description.culprit = None;
         description.cycle = edges.iter().map(|edge| arrow(edge, *object)).collect();
         description.conclusion = premises(edges, inferred, anomaly);
+        (description.conclusion).extend(length.and_then(|length| omission(edges, length)));
     }
     description.conclusion.push(meaning(detail, &label(last)));
     description
@@ -138,10 +140,11 @@ fn meaning(detail: &TransactionAnomaly, reader: &str) -> String {
             expected,
             is_suffix,
         } => format!(
-            "{reader} read {}, but after its own earlier steps the key must {} {}",
+            "{reader} read {}, but after its own earlier steps the key must {} {}{}",
             short(read),
             if *is_suffix { "end with" } else { "be" },
-            short(expected)
+            short(expected),
+            difference(read, expected, *is_suffix).unwrap_or_default()
         ),
         TransactionAnomaly::LostUpdate {
             object,
@@ -160,6 +163,38 @@ fn meaning(detail: &TransactionAnomaly, reader: &str) -> String {
             class, precedence, ..
         } => cycle_meaning(*class, *precedence).to_owned(),
     }
+}
+
+/// Where a list that was read first differs from the expected one, if they are too long to see that.
+fn difference(read: &Value, expected: &Value, is_suffix: bool) -> Option<String> {
+    const PLAIN_MAX: usize = 8;
+    let (read, expected) = (read.as_list()?, expected.as_list()?);
+    if read.len().max(expected.len()) <= PLAIN_MAX {
+        return None;
+    }
+    let skipped = match is_suffix {
+        true => read.len().saturating_sub(expected.len()),
+        false => 0,
+    };
+    let pairs = read[skipped..].iter().zip(expected);
+    let same = pairs.take_while(|(one, other)| one == other).count();
+    let [found, due] = [read.get(skipped + same), expected.get(same)]
+        .map(|element| element.map_or_else(|| "nothing".to_owned(), short));
+    Some(format!(
+        "; they first differ at element {}, where the read has {found} instead of {due}",
+        grouped(skipped + same + 1)
+    ))
+}
+
+/// Says where the edges of a long cycle have their gap.
+fn omission(edges: &[Edge], length: usize) -> Option<String> {
+    let gap = edges.windows(2).find(|pair| pair[0].to != pair[1].from)?;
+    Some(format!(
+        "the cycle has {} transactions; those between {} and {} are not shown",
+        grouped(length),
+        label(gap[0].to),
+        label(gap[1].from)
+    ))
 }
 
 const fn cycle_meaning(class: Option<CycleClass>, precedence: Precedence) -> &'static str {
@@ -202,12 +237,16 @@ const fn cycle_meaning(class: Option<CycleClass>, precedence: Precedence) -> &'s
 
 /// The facts that a cycle relies on, apart from its edges.
 fn premises(edges: &[Edge], inferred: &[InferredOrder], anomaly: &Anomaly) -> Vec<String> {
-    let mut lines: Vec<String> = inferred.iter().map(inference).collect();
-    if inferred.iter().any(|order| order.moves_others) {
-        lines.push(
-            "if a transaction reads a key and then writes it, no other write of that key comes in between"
-                .to_owned(),
-        );
+    let mut lines = Vec::new();
+    for order in inferred {
+        lines.push(inference(order));
+        lines.extend(order.tied.iter().map(|[first, last]| {
+            format!(
+                "no other write comes between {} and {}, because each writer from one to the other read the value before its own",
+                version(first),
+                version(last)
+            )
+        }));
     }
     let is_unknown =
         |edge: &&Edge| anomaly.operations[edge.from].operation.outcome == Outcome::Info;
@@ -223,8 +262,8 @@ fn premises(edges: &[Edge], inferred: &[InferredOrder], anomaly: &Anomaly) -> Ve
 fn inference(order: &InferredOrder) -> String {
     let claim = format!(
         "{} must come before {} in key {}",
-        short(&order.earlier),
-        short(&order.later),
+        version(&order.earlier),
+        version(&order.later),
         short(&order.key)
     );
     let Some(first) = order.otherwise.first() else {
@@ -232,11 +271,25 @@ fn inference(order: &InferredOrder) -> String {
     };
     let hops = (order.otherwise.iter())
         .map(|edge| format!(" -{}-> {}", abbreviation(edge.dependency), label(edge.to)));
+    let is_missed =
+        |edge: &&Edge| edge.dependency == DependencyKind::ReadWrite && edge.key == order.key;
+    let reads = order.otherwise.iter().filter(is_missed).map(|edge| {
+        let (reader, value) = (label(edge.from), short(&edge.previous));
+        format!(", where {reader} read {value}")
+    });
     format!(
         "{claim}: the other order has the cycle {}{}",
         label(first.from),
-        hops.collect::<String>()
+        hops.chain(reads).collect::<String>()
     )
+}
+
+/// As in `2 (T4)`.
+fn version(Version { value, writer }: &Version) -> String {
+    match writer {
+        Some(writer) => format!("{} ({})", short(value), label(*writer)),
+        None => short(value),
+    }
 }
 
 fn arrow(edge: &Edge, object: KeyType) -> Arrow {

@@ -54,6 +54,7 @@ pub(super) fn report(
             class: Some(cycle.class()),
             precedence: cycle.precedence(),
             edges: participants.add(&cycle),
+            length: cycle.excessive_length(),
             inferred: Vec::new(),
         };
         analysis.report(anomaly, &Value::Nil, participants.operations);

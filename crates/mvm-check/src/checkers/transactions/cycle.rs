@@ -3,11 +3,16 @@
 use super::{NONE, dependencies::Dependency, steps::Transactions};
 use crate::{
     checkers::{
-        anomalies::{CycleClass, DependencyKind, Edge, KeyType, Precedence},
+        anomalies::{CycleClass, DependencyKind, Edge, KeyType, Precedence, Version},
         hashing::QuickMap,
     },
     operations::{Operation, Value},
 };
+
+/// A cycle of more transactions is shown only in part.
+const SHOWN_MAX: usize = 32;
+/// So many edges are shown at each end of such a cycle.
+const END_EDGES: usize = 4;
 
 /// Dependencies that pass each of their transactions once, beginning with the one that was invoked first.
 #[derive(Clone, Debug)]
@@ -79,6 +84,11 @@ impl Cycle {
         self.0.len()
     }
 
+    /// The number of transactions, if they are too many to show.
+    pub(super) fn excessive_length(&self) -> Option<usize> {
+        (self.len() > SHOWN_MAX).then_some(self.len())
+    }
+
     pub(super) fn class(&self) -> CycleClass {
         let is_missed = |place: usize| self.0[place % self.len()].kind == DependencyKind::ReadWrite;
         match (0..self.len()).filter(|place| is_missed(*place)).count() {
@@ -140,13 +150,23 @@ impl<'a> Participants<'a> {
         self.operations.len() + new.count()
     }
 
-    /// Adds the transactions of a cycle, and returns its edges.
+    /// Adds the transactions of a cycle, and returns its edges. Of a long one, these are the first and the last few.
     pub(super) fn add(&mut self, cycle: &Cycle) -> Vec<Edge> {
-        cycle
-            .0
-            .iter()
-            .map(|dependency| self.edge(*dependency))
-            .collect()
+        let (head, tail) = match cycle.excessive_length() {
+            Some(length) => (&cycle.0[..END_EDGES], &cycle.0[length - END_EDGES..]),
+            None => (&cycle.0[..], &[][..]),
+        };
+        let shown = head.iter().chain(tail);
+        shown.map(|dependency| self.edge(*dependency)).collect()
+    }
+
+    /// The value of a write, and the place of its transaction if that is shown.
+    pub(super) fn version(&self, write: u32) -> Version {
+        let step = &self.transactions[write];
+        Version {
+            value: step.value.clone(),
+            writer: self.places.get(&step.transaction).copied(),
+        }
     }
 
     fn edge(&mut self, dependency: Dependency) -> Edge {

@@ -1,5 +1,7 @@
 //! The versions of lists. The longest read of a list shows the order of its writers; all appends that it lacks come later.
 
+use std::collections::BTreeMap;
+
 use super::{
     NONE,
     rules::{Isolation, Rules},
@@ -37,8 +39,11 @@ pub(super) fn versions<'a>(
             .reads()
             .for_each(|(read, _)| lists.check_internal(read));
     }
-    let orders = lists.orders();
+    let (mut orders, forks) = lists.orders();
     let mut reads = lists.link_reads(&orders);
+    if rules.isolation == Isolation::Uncommitted {
+        lists.reconcile(forks, &mut orders);
+    }
     let unread = lists.link_appends(&orders);
     if rules.isolation >= Isolation::Snapshot {
         lists.link_missed(&mut reads, &orders, &unread);
@@ -60,6 +65,9 @@ pub(super) fn versions<'a>(
 
 /// The steps that appended the elements of a key's longest read; `None` if its reads show no single order of known steps.
 type Order = Option<Vec<u32>>;
+
+/// For each key whose reads are not all beginnings of one list, the appends of each read.
+type Forks = BTreeMap<u32, Vec<Order>>;
 
 struct Lists<'a, 'b> {
     transactions: &'a Transactions<'a>,
@@ -106,7 +114,7 @@ impl<'a> Lists<'a, '_> {
     }
 
     /// The order of each key.
-    fn orders(&mut self) -> Vec<Order> {
+    fn orders(&mut self) -> (Vec<Order>, Forks) {
         let transactions = self.transactions;
         let mut longest = vec![NONE; transactions.keys.len()];
         for (read, step) in transactions.reads() {
@@ -123,28 +131,52 @@ impl<'a> Lists<'a, '_> {
             }
         };
         let mut orders: Vec<Order> = longest.iter().map(trace).collect();
-        let mut forked = QuickSet::default();
+        let mut forks = Forks::new();
         for (read, step) in transactions.reads() {
             let longest = longest[step.key as usize];
             if !elements(&transactions[longest]).starts_with(elements(step)) {
                 self.report_incompatible([read.min(longest), read.max(longest)]);
-                orders[step.key as usize] = None;
-                forked.insert(step.key);
+                let order = orders[step.key as usize].take();
+                forks.entry(step.key).or_insert_with(|| vec![order]);
             }
         }
         // The longest read of such a key does not stand for the others.
         for (read, step) in transactions.reads() {
-            if forked.contains(&step.key) && read != longest[step.key as usize] {
-                self.trace(read);
+            if let Some(fork) = forks.get_mut(&step.key)
+                && read != longest[step.key as usize]
+            {
+                fork.push(self.trace(read));
             }
         }
-        if self.isolation == Isolation::Uncommitted && !forked.is_empty() {
-            self.analysis.note(format!(
-                "keys whose reads have incompatible orders, which this level allows, were not checked for G0: {}",
-                grouped(forked.len())
-            ));
+        (orders, forks)
+    }
+
+    /// Where uncommitted elements may be read, they may also vanish again. Finds the orders of the acknowledged ones.
+    fn reconcile(&mut self, forks: Forks, orders: &mut [Order]) {
+        let mut undecided = Vec::new();
+        for (key, reads) in forks {
+            // A read that could not be traced has its anomaly or doubt already.
+            let Some(mut reads) = reads.into_iter().collect::<Option<Vec<_>>>() else {
+                continue;
+            };
+            for read in &mut reads {
+                read.retain(|append| self.versions.has_committed(*append));
+            }
+            reads.sort_by_key(Vec::len);
+            match reads.is_sorted_by(|shorter, longer| longer.starts_with(shorter)) {
+                true => orders[key as usize] = reads.pop(),
+                false => undecided.push(self.transactions.keys[key as usize]),
+            }
         }
-        orders
+        let Some(key) = undecided.first() else { return };
+        let others = match undecided.len() {
+            1 => String::new(),
+            count => format!(" ({} keys have such reads)", grouped(count)),
+        };
+        let reason = format!(
+            "reads have committed elements in incompatible orders, so G0 cannot be ruled out{others}; --consistency read-committed shows them"
+        );
+        (self.analysis).doubt(key, self.transactions.operations.len(), reason);
     }
 
     fn report_incompatible(&mut self, reads: [u32; 2]) {
@@ -178,10 +210,15 @@ impl<'a> Lists<'a, '_> {
         let key = transactions[read].key;
         let (anomaly, first) = match transactions.origin(key, element, self.isolation) {
             Origin::Ambiguous => {
-                self.versions.observe_ambiguous(key, element);
+                self.versions
+                    .observe_ambiguous(key, element, Origin::Ambiguous);
                 return None;
             }
-            Origin::Unwritten if self.versions.may_be_written_later(self.has_ended) => return None,
+            Origin::Unwritten | Origin::Aborted(_)
+                if self.versions.may_be_written_later(self.has_ended) =>
+            {
+                return None;
+            }
             Origin::Unwritten => {
                 let value = element.clone();
                 (TransactionAnomaly::GarbageRead { object, value }, read)

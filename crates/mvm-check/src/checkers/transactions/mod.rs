@@ -12,8 +12,10 @@ mod components;
 mod cycle;
 mod dependencies;
 mod graph;
+mod initial;
 mod levels;
 mod lists;
+mod parse;
 mod refutation;
 mod registers;
 mod rules;
@@ -25,7 +27,7 @@ mod versions;
 use self::{
     dependencies::{Dependencies, by_completion},
     graph::{Components, Graph},
-    registers::FirstValues,
+    initial::FirstValues,
     rules::{Isolation, Rules},
     search::{Conclusion, Limit, Search},
     steps::Transactions,
@@ -34,7 +36,7 @@ use self::{
 use super::{
     Analysis, CheckError, DataModel, Limits, Settings, Validity,
     anomalies::{KeyType, Precedence},
-    text::short,
+    text::grouped,
 };
 use crate::operations::{History, Value};
 
@@ -74,6 +76,7 @@ pub(super) fn check(
     }
     if settings.has_ended
         && !history.operations().is_empty()
+        && transactions.disputed.is_empty()
         && transactions.reads().next().is_none()
     {
         let reason = "no committed transaction read anything, so there was nothing to check";
@@ -103,29 +106,24 @@ struct Checker<'a> {
 impl<'a> Checker<'a> {
     /// In a survey, the analysis may lack the cycles that make the history invalid.
     fn run(self) -> (Validity, Analysis) {
-        let guessed = self.guess_first_values();
-        if let Some((key, value)) = guessed.iter().min_by_key(|(key, _)| **key)
-            && let (Validity::Valid | Validity::Unknown, mut analysis) = self.run_from(&guessed)
-        {
-            let reason = format!(
-                "{0} was read but never written, which is an anomaly unless it is the first value of its key; if it is, use --initial {0}, or --allow-unwritten if keys start with different values",
-                short(value)
-            );
-            analysis.doubt(
-                self.transactions.keys[*key as usize],
-                analysis.operations,
-                reason,
-            );
-            return (Validity::Unknown, analysis);
+        let plain = self.run_from(&FirstValues::default());
+        if plain.0 != Validity::Invalid {
+            return plain;
         }
-        self.run_from(&FirstValues::default())
+        let guessed = self.guess_first_values();
+        if guessed.is_empty() {
+            return plain;
+        }
+        let (validity, mut analysis) = self.run_from(&guessed);
+        initial::disclose(self.transactions, &guessed, &mut analysis);
+        (validity.max(Validity::Unknown), analysis)
     }
 
     /// The values that may be the first ones of their registers, if the settings leave that open.
     fn guess_first_values(self) -> FirstValues<'a> {
         let is_open = self.settings.initial.is_none() && !self.settings.may_read_unwritten;
         match is_open && self.transactions.key_type == KeyType::Register {
-            true => registers::unwritten_values(self.transactions, self.rules.isolation),
+            true => initial::guess(self.transactions, self.rules),
             false => FirstValues::default(),
         }
     }
@@ -142,6 +140,7 @@ impl<'a> Checker<'a> {
             doubt(Limit::Time, &mut analysis);
             return (Validity::Unknown, analysis);
         }
+        doubt_disputed(transactions, &mut analysis);
         let versions = match transactions.key_type {
             KeyType::List => lists::versions(transactions, rules, settings, &mut analysis),
             KeyType::Register => {
@@ -264,6 +263,21 @@ impl<'a> Checker<'a> {
             Purpose::Survey => work,
         }
     }
+}
+
+/// Gives one doubt for all keys that were left out.
+fn doubt_disputed(transactions: &Transactions<'_>, analysis: &mut Analysis) {
+    let Some(key) = transactions.disputed.first() else {
+        return;
+    };
+    let others = match transactions.disputed.len() {
+        1 => String::new(),
+        count => format!(" ({} keys have such writes)", grouped(count)),
+    };
+    let reason = format!(
+        "the invocation and the completion of a transaction have different writes, so this key was not checked{others}; record all writes in both"
+    );
+    analysis.doubt(key, analysis.operations, reason);
 }
 
 fn doubt(limit: Limit, analysis: &mut Analysis) {

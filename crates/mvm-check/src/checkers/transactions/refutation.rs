@@ -63,6 +63,7 @@ pub(super) fn report<'a>(
         class: is_certain.then_some(class),
         precedence: precedences.fold(shown.cycle.precedence(), Ord::max),
         edges: participants.add(&shown.cycle),
+        length: shown.cycle.excessive_length(),
         inferred: (premises.iter().take(ORDERS_MAX))
             .map(|premise| inferred(transactions, premise, &mut participants))
             .collect(),
@@ -90,12 +91,15 @@ fn inferred(
             participants.place(transactions[step].transaction);
         }
     }
+    let runs = [earlier, later];
     InferredOrder {
         key: transactions.key(later.first).clone(),
-        earlier: transactions[earlier.last].value.clone(),
-        later: transactions[later.first].value.clone(),
+        earlier: participants.version(earlier.last),
+        later: participants.version(later.first),
         otherwise: otherwise.unwrap_or_default(),
-        moves_others: earlier.first != earlier.last || later.first != later.last,
+        tied: (runs.into_iter().filter(|run| run.first != run.last))
+            .map(|run| [run.first, run.last].map(|write| participants.version(write)))
+            .collect(),
     }
 }
 

@@ -6,6 +6,7 @@
 
 use super::{
     NONE,
+    initial::FirstValues,
     rules::{Isolation, Rules},
     steps::{Origin, Transactions},
     versions::{ExternalRead, Run, Versions, by_version},
@@ -23,9 +24,6 @@ use crate::{
 /// In place of the step that wrote a version: it is the first value of its key.
 const INITIAL: u32 = NONE;
 
-/// The first values of keys by their numbers, where they differ from [`Settings::initial`].
-pub(super) type FirstValues<'a> = QuickMap<u32, &'a Value>;
-
 /// Finds the dependencies between transactions on registers, and reports the anomalies that are not cycles.
 pub(super) fn versions<'a>(
     transactions: &'a Transactions<'a>,
@@ -41,6 +39,7 @@ pub(super) fn versions<'a>(
         versions: Versions::new(transactions, rules),
         analysis,
         reported: QuickSet::default(),
+        foreign: QuickMap::default(),
         ignored: 0,
     };
     let initial = settings.initial.as_ref().unwrap_or(&Value::Nil);
@@ -61,29 +60,8 @@ pub(super) fn versions<'a>(
     if rules.isolation >= Isolation::Snapshot {
         registers.link_versions(&mut external);
     }
-    if registers.ignored > 0 {
-        let count = grouped(registers.ignored);
-        (registers.analysis).note(format!(
-            "reads of values that no transaction wrote were ignored: {count}"
-        ));
-    }
+    registers.disclose_ignored();
     registers.versions
-}
-
-/// For each key, the first value other than null that was read and never written. Any other such value stays an anomaly.
-pub(super) fn unwritten_values<'a>(
-    transactions: &Transactions<'a>,
-    isolation: Isolation,
-) -> FirstValues<'a> {
-    let mut values = FirstValues::default();
-    for (_, step) in transactions.reads() {
-        if *step.value != Value::Nil
-            && transactions.origin(step.key, step.value, isolation) == Origin::Unwritten
-        {
-            values.entry(step.key).or_insert(step.value);
-        }
-    }
-    values
 }
 
 struct Registers<'a, 'b> {
@@ -94,11 +72,32 @@ struct Registers<'a, 'b> {
     analysis: &'b mut Analysis,
     /// The values that have an anomaly already, which further reads would only repeat.
     reported: QuickSet<(u32, &'a Value)>,
+    /// The versions that were written outside the history, each named by its first read.
+    foreign: QuickMap<(u32, &'a Value), u32>,
     /// The number of reads of unwritten values that were allowed.
     ignored: usize,
 }
 
 impl<'a> Registers<'a, '_> {
+    /// Counts the reads of unwritten values, and doubts a history that has no others.
+    fn disclose_ignored(&mut self) {
+        if self.ignored == 0 {
+            return;
+        }
+        let count = grouped(self.ignored);
+        self.analysis.note(format!(
+            "reads of values that no transaction wrote were ignored: {count}"
+        ));
+        let mut reads = self.transactions.reads();
+        if self.settings.has_ended
+            && self.analysis.anomalies.is_empty()
+            && reads.all(|(_, step)| self.foreign.contains_key(&(step.key, step.value)))
+        {
+            let reason = "every read returned a value that no transaction wrote, so there was nothing to check";
+            (self.analysis).doubt(&Value::Nil, self.transactions.operations.len(), reason);
+        }
+    }
+
     /// Whether a read returned what its transaction last read or wrote. Reports it if it had to and did not.
     fn repeats_own_step(&mut self, read: u32) -> bool {
         let step = self.transactions[read];
@@ -121,25 +120,22 @@ impl<'a> Registers<'a, '_> {
     fn trace(&mut self, read: u32, first: &Value) -> Option<u32> {
         let (transactions, object) = (self.transactions, KeyType::Register);
         let (key, value) = (transactions[read].key, transactions[read].value);
+        let is_open = self.versions.may_be_written_later(self.settings.has_ended);
         let (anomaly, shown) = match (
             transactions.origin(key, value, self.isolation),
             value == first,
         ) {
+            (Origin::Unwritten, false) if self.settings.may_read_unwritten => {
+                self.ignored += 1;
+                return Some(*self.foreign.entry((key, value)).or_insert(read));
+            }
+            (Origin::Unwritten | Origin::Aborted(_), _) if is_open => return None,
             (Origin::Unwritten | Origin::Aborted(_), true) => return Some(INITIAL),
-            (Origin::Step(_), true) | (Origin::Ambiguous, _) => {
-                self.versions.observe_ambiguous(key, value);
+            (origin @ Origin::Step(_), true) | (origin @ Origin::Ambiguous, _) => {
+                self.versions.observe_ambiguous(key, value, origin);
                 return None;
             }
             (Origin::Step(write), false) => return self.link_read(write, read).then_some(write),
-            (Origin::Unwritten, false) if self.settings.may_read_unwritten => {
-                self.ignored += 1;
-                return None;
-            }
-            (Origin::Unwritten, false)
-                if self.versions.may_be_written_later(self.settings.has_ended) =>
-            {
-                return None;
-            }
             (Origin::Unwritten, false) => {
                 let value = value.clone();
                 (TransactionAnomaly::GarbageRead { object, value }, read)
@@ -206,7 +202,10 @@ impl<'a> Registers<'a, '_> {
                 continue;
             };
             let next = transactions[*updater].last_write;
-            chains.next.insert(version, next);
+            // A version from outside is in no run, so the next one begins its own.
+            if transactions[version].is_write {
+                chains.next.insert(version, next);
+            }
             for reader in readers {
                 self.versions.link(DependencyKind::ReadWrite, reader, next);
             }

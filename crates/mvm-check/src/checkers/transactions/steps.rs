@@ -2,13 +2,16 @@
 
 use std::ops::{Index, Range};
 
-use super::{NONE, rules::Isolation};
+use super::{
+    NONE,
+    parse::{Micro, parse},
+    rules::Isolation,
+};
 use crate::{
     checkers::{
         Analysis, CheckError,
         anomalies::{KeyType, TransactionAnomaly},
-        hashing::QuickMap,
-        text::short,
+        hashing::{QuickMap, QuickSet},
     },
     operations::{Operation, Outcome, Value},
 };
@@ -43,6 +46,8 @@ pub(super) enum Origin {
 struct Writers {
     /// One that did not fail, if there is any.
     step: u32,
+    /// The one that was invoked first.
+    first: u32,
     all: u8,
     not_failed: u8,
 }
@@ -52,6 +57,8 @@ pub(super) struct Transactions<'a> {
     pub(super) operations: &'a [Operation],
     pub(super) key_type: KeyType,
     pub(super) keys: Vec<&'a Value>,
+    /// The keys that were left out, because the invocation and the completion of a transaction disagree on its writes to them.
+    pub(super) disputed: Vec<&'a Value>,
     steps: Vec<Step<'a>>,
     /// The first step of each transaction, and then the number of steps.
     starts: Vec<u32>,
@@ -64,17 +71,31 @@ impl<'a> Transactions<'a> {
             operations,
             key_type,
             keys: Vec::new(),
+            disputed: Vec::new(),
             steps: Vec::new(),
             starts: vec![0],
             writers: QuickMap::default(),
         };
+        let mut disputed = QuickSet::default();
+        for operation in operations {
+            for key in parse(operation, key_type)?.disputed {
+                if disputed.insert((&operation.key, key)) {
+                    transactions.disputed.push(key);
+                }
+            }
+        }
         // For each key, its number and its latest step. The keys of independent tests are distinct.
         let mut known: QuickMap<(&Value, &Value), (u32, u32)> = QuickMap::default();
         for (transaction, operation) in (0..).zip(operations) {
             let start = transactions.steps.len() as u32;
-            for step in parse(operation, key_type)? {
-                let (is_write, key, value) = step?;
-                if !is_write && operation.outcome != Outcome::Ok {
+            for Micro {
+                is_write,
+                key,
+                value,
+            } in parse(operation, key_type)?.micros
+            {
+                let is_known = is_write || operation.outcome == Outcome::Ok;
+                if !is_known || disputed.contains(&(&operation.key, key)) {
                     continue;
                 }
                 let (key, latest) = known.entry((&operation.key, key)).or_insert_with(|| {
@@ -115,9 +136,11 @@ impl<'a> Transactions<'a> {
                 .entry((step.key, step.value))
                 .or_insert(Writers {
                     step: number,
+                    first: number,
                     all: 0,
                     not_failed: 0,
                 });
+            writers.first = number;
             writers.all = writers.all.saturating_add(1);
             if !has_failed {
                 writers.step = number;
@@ -150,7 +173,7 @@ impl<'a> Transactions<'a> {
         self.operation(step).outcome
     }
 
-    fn operation(&self, step: u32) -> &'a Operation {
+    pub(super) fn operation(&self, step: u32) -> &'a Operation {
         &self.operations[self[step].transaction as usize]
     }
 
@@ -174,6 +197,13 @@ impl<'a> Transactions<'a> {
         }
     }
 
+    /// Whether a read completed before any write of its value was invoked, even one that failed.
+    pub(super) fn precedes_its_writers(&self, read: u32) -> bool {
+        let writers = self.writers.get(&(self[read].key, self[read].value));
+        let returned = self.operation(read).returned;
+        writers.is_none_or(|writers| returned < self.operation(writers.first).called)
+    }
+
     /// Reports an anomaly of one key, with the transactions of these steps.
     pub(super) fn report(
         &self,
@@ -193,33 +223,4 @@ impl<'a> Index<u32> for Transactions<'a> {
     fn index(&self, step: u32) -> &Step<'a> {
         &self.steps[step as usize]
     }
-}
-
-/// For each micro-operation: whether it writes, its key, and its value.
-fn parse(
-    operation: &Operation,
-    key_type: KeyType,
-) -> Result<impl Iterator<Item = Result<(bool, &Value, &Value), CheckError>>, CheckError> {
-    let steps = match operation.outcome {
-        Outcome::Ok => &operation.answer,
-        Outcome::Fail | Outcome::Info => &operation.given,
-    };
-    let wrong = move || CheckError::Value {
-        function: "txn",
-        event: operation.called,
-        value: short(steps),
-    };
-    Ok(steps.as_list().ok_or_else(wrong)?.iter().map(move |step| {
-        let Some([function, key, value]) = step.as_list() else {
-            return Err(wrong());
-        };
-        match (key_type, function.as_text(), value) {
-            (KeyType::List, Some("append"), _) | (KeyType::Register, Some("w" | "write"), _) => {
-                Ok((true, key, value))
-            }
-            (KeyType::List, Some("r" | "read"), Value::Nil | Value::List(_))
-            | (KeyType::Register, Some("r" | "read"), _) => Ok((false, key, value)),
-            _ => Err(wrong()),
-        }
-    }))
 }

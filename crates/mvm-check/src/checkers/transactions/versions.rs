@@ -5,7 +5,7 @@ use super::{
     NONE,
     dependencies::{Dependencies, Dependency},
     rules::{Isolation, Rules},
-    steps::Transactions,
+    steps::{Origin, Transactions},
 };
 use crate::{
     checkers::{
@@ -49,8 +49,8 @@ pub(super) struct Versions<'a> {
     pub(super) dependencies: Dependencies,
     /// For each key that has several, the runs whose order matters and is not known.
     pub(super) unordered: Vec<Vec<Run>>,
-    /// For each read of a value that several steps wrote: its key and that value.
-    ambiguous: Vec<(u32, &'a Value)>,
+    /// For each read of a value that several steps wrote, or one step although it is the first value: its key, value and origin.
+    ambiguous: Vec<(u32, &'a Value, Origin)>,
 }
 
 impl<'a> Versions<'a> {
@@ -74,8 +74,8 @@ impl<'a> Versions<'a> {
     }
 
     /// Records that the writer of a value that was read is not known.
-    pub(super) fn observe_ambiguous(&mut self, key: u32, value: &'a Value) {
-        self.ambiguous.push((key, value));
+    pub(super) fn observe_ambiguous(&mut self, key: u32, value: &'a Value, origin: Origin) {
+        self.ambiguous.push((key, value, origin));
     }
 
     /// Whether the transaction of a step is known to have committed.
@@ -134,29 +134,30 @@ impl<'a> Versions<'a> {
         self.transactions.report(analysis, anomaly, &updaters);
     }
 
-    /// Whether a value that no transaction has written so far may still get a writer that the rules put before its reader.
+    /// Whether a value that only failed transactions have written so far, or none, may still get a writer that the rules put before its reader.
     pub(super) fn may_be_written_later(&self, has_ended: bool) -> bool {
         !has_ended && self.rules.precedence != Precedence::Realtime
     }
 
     /// Gives one doubt for all reads whose writer is not known.
     pub(super) fn doubt_ambiguous(&self, analysis: &mut Analysis) {
-        let Some(&(key, value)) = self.ambiguous.first() else {
+        let Some(&(key, value, origin)) = self.ambiguous.first() else {
             return;
         };
-        let mut keys: Vec<u32> = self.ambiguous.iter().map(|(key, _)| *key).collect();
+        let mut keys: Vec<u32> = self.ambiguous.iter().map(|(key, ..)| *key).collect();
         keys.sort_unstable();
         keys.dedup();
         let others = match keys.len() {
             1 => String::new(),
             count => format!(" ({} keys have such values)", grouped(count)),
         };
-        let written = match self.transactions.key_type {
-            KeyType::List => "appended",
-            KeyType::Register => "written",
+        let cause = match (self.transactions.key_type, origin) {
+            (KeyType::List, _) => "was appended more than once",
+            (KeyType::Register, Origin::Ambiguous) => "was written more than once",
+            (KeyType::Register, _) => "is the first value and was also written",
         };
         let reason = format!(
-            "{} was {written} more than once, so the writer that a read saw is unknown{others}; use each value only once for a key",
+            "{} {cause}, so the writer that a read saw is unknown{others}; use each value only once for a key",
             short(value)
         );
         let key = self.transactions.keys[key as usize];

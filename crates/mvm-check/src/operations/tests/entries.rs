@@ -105,6 +105,21 @@ fn transactions_need_no_process_unless_they_overlap() {
 }
 
 #[test]
+fn a_transaction_may_have_any_name() {
+    let history = whole(&edn(
+        "nil :invoke :write [[:w 1 2]]; nil :info :note; nil :ok :write; nil :invoke :look [[:r 1 nil]]; nil :fail :look",
+    ));
+    assert_eq!(
+        shown(&history),
+        r#"nil write [["w",1,2]] ok [["w",1,2]]; nil look [["r",1,null]] fail null"#
+    );
+    let steps = "[[:r 1 nil] [:r 2 nil]]";
+    assert!(!whole(&edn(&format!("nil :invoke :read {steps}"))).may_have_keys);
+    let overlapping = format!("nil :invoke :look {steps}; nil :invoke :look {steps}");
+    assert_refused(&edn(&overlapping), "line 2: it has no process");
+}
+
+#[test]
 fn read_refuses_a_foreign_operation() {
     let error = read(edn("0 :invoke :jump").as_bytes(), HistoryLimits::default()).unwrap_err();
     assert!(matches!(error, ReadError::Line { line: 1, .. }));
@@ -150,5 +165,22 @@ fn a_failed_cas_has_the_meaning_of_its_format() {
         };
         let (history, _) = read_with(input.as_bytes(), options).unwrap();
         assert_eq!(history.failed_cas, expected);
+    }
+}
+
+#[test]
+fn a_final_read_is_marked_by_a_field_or_its_name() {
+    let json = |field| format!(r#"{{"process":0,"type":"invoke","f":"read",{field}}}"#);
+    for (input, expected) in [
+        (edn("0 :invoke :read nil :final? true; 0 :ok :read"), true),
+        (edn("0 :invoke :read; 0 :ok :read [] :final? true"), true),
+        (edn("0 :invoke :read nil :final? false; 0 :ok :read"), false),
+        (edn("0 :invoke :strong-read"), true),
+        ("0\t:invoke\t:final-read\tnil\n".to_owned(), true),
+        (json(r#""final":true"#), true),
+        (json(r#""final?":true"#), true),
+        (json(r#""final":null"#), false),
+    ] {
+        assert_eq!(whole(&input).sources[0].is_final, expected, "{input}");
     }
 }

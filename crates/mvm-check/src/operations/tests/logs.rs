@@ -69,14 +69,12 @@ fn every_layout_is_read_with_tabs_or_blanks() {
         ] {
             let history = whole(&input);
             assert_eq!(shown(&history), EXPECTED, "{input}");
-            let line = Some(5);
-            assert_eq!(
-                history.sources[0].invocation,
-                Position {
-                    line,
-                    ..Position::default()
-                }
-            );
+            let expected = Position {
+                index: None,
+                line: Some(5),
+                time: input.contains("05:06:07").then_some(0),
+            };
+            assert_eq!(history.sources[0].invocation, expected);
         }
     }
 }
@@ -137,6 +135,37 @@ fn a_line_that_looks_like_an_event_is_never_dropped() {
         "line 2: it is not JSON, EDN or a line of a Jepsen log",
     );
     assert_refused("INFO jepsen.core - Running test\n", "it has no operations");
+}
+
+#[test]
+fn a_printed_map_has_no_events() {
+    for line in ["  2 :udp :b]}", "2\t:udp\t:b]}", "  2 :nodes :read]}"] {
+        let input = format!("INFO jepsen.core - Test:\n{{:ports [\n{line}\n{}", log(0));
+        assert_eq!(shown(&whole(&input)), EXPECTED);
+    }
+}
+
+#[test]
+fn an_error_does_not_hide_a_damaged_event() {
+    let after_error = |line| format!("0\t:invoke\t:read\tnil\n0\t:fail\t:read\tnil\n{line}\n");
+    for line in [
+        "1,:ok,:read,2",
+        "1;ok",
+        ":ok :read 2",
+        "c1 ok read 2",
+        "a b :ok :read 2",
+        "1 :okay :read 2",
+    ] {
+        assert_refused(&after_error(line), "line 3: ");
+    }
+    for line in [
+        "2 :udp :b",
+        " {:type :ok, :f :read}",
+        "it did not fail read 2",
+        "; 1,:ok",
+    ] {
+        assert_eq!(shown(&whole(&after_error(line))), "0 read null fail null");
+    }
 }
 
 #[test]

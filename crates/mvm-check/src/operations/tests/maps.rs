@@ -36,6 +36,28 @@ fn json_has_any_layout() {
     }
 }
 
+#[test]
+fn old_histories_have_vectors() {
+    let vectors =
+        "[3 :invoke :cas [1 2]]\n[:nemesis :info :cut \"a]\"] [3\t:info\t:cas\t[1 2]\t:lost]\n";
+    for input in [
+        vectors.to_owned(),
+        format!("[{vectors}]"),
+        format!("; old\n{vectors}"),
+    ] {
+        let history = whole(&input);
+        assert_eq!(shown(&history), "3 cas [1,2] info [1,2]");
+        assert!(history.operations[0].has_error);
+    }
+    let cut = format!("{vectors}[4 :invoke :write 1");
+    assert_eq!(text(&cut).unwrap().1, Some(CutOff { line: 3 }));
+    assert_refused(&format!("{cut}\n{vectors}"), "line 3: expected");
+    assert_refused(
+        &format!("{vectors}[4 :invoke :read]"),
+        "line 3: expected a value",
+    );
+}
+
 /// A history that has `form` in each place that is not checked.
 pub(super) fn around(form: &str) -> String {
     format!(

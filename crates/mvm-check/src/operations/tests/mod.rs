@@ -1,10 +1,12 @@
 //! The readers, by tables and by mutation, and the writer.
 
+mod completions;
 mod entries;
 mod keys;
 mod logs;
 mod maps;
 mod mutations;
+mod times;
 mod values;
 
 use std::fmt::Write as _;

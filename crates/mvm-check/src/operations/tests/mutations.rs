@@ -14,6 +14,9 @@ fn the_reader_never_panics() {
         format!("[{}]", JSON.trim_end().replace('\n', ",")),
         "0 :invoke :cas [1 [2 3]]\n\"a\"\t:invoke\t:read\tnil\n\"a\"\t:ok\t:read\t[1 3]\n"
             .to_owned(),
+        "[0 :invoke :write nil]\n[0 :ok :write 1.50 :late]\n".to_owned(),
+        JSON.replace(":5,", r#":"2021-03-04T05:06:07.5Z","#)
+            .replace(":9,", ":0.25,"),
         super::logs::log(0),
         super::logs::log(5),
     ];

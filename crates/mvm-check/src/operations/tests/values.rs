@@ -49,6 +49,16 @@ fn values_are_compared_by_content() {
     for (left, right, are_equal) in [
         ("-7e0", "-7", true),
         ("7.5", "7", false),
+        ("0.10000000000000001", "0.1", true),
+        ("1.00000000000000000001", "1.00000000000000000002", false),
+        ("1.00000000000000000001", "+1.000000000000000000010M", true),
+        ("1700000000.1234567", "1700000000.1234568", false),
+        ("9007199254740993.00M", "9007199254740993", true),
+        ("9007199254740993.0", "9007199254740992.0", false),
+        ("1e400", "2e400", false),
+        ("1e-400", "0", false),
+        ("-0.0", "0e5", true),
+        ("90071992547409931/2", "90071992547409933/2", false),
         ("18446744073709551615", "18446744073709551614", false),
         (
             r#"{"a":1,"b":{"c":2,"d":3}}"#,
@@ -66,6 +76,24 @@ fn values_are_compared_by_content() {
     ] {
         let [one, other] = [left, right].map(|text| Value::parse(text).unwrap());
         assert_eq!(one == other, are_equal, "{left} and {right}");
+    }
+}
+
+#[test]
+fn printed_floats_stay_numbers() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..2000 {
+        let (any, usual) = (f64::from_bits(random.u64(..)), random.f64() * 1e3);
+        for (float, printed) in [
+            (any, format!("{any:e}")),
+            (any, format!("{any:.16e}")),
+            (usual, format!("{usual}")),
+            (usual, format!("{usual:.20}")),
+        ] {
+            if float.is_finite() {
+                assert_eq!(Value::parse(&printed), Ok(Value::real(float)), "{printed}");
+            }
+        }
     }
 }
 

@@ -144,20 +144,30 @@ fn settings(flags: &CheckFlags, history: &History) -> Result<Settings, AnalysisE
     settings.may_be_negative = flags.allow_negative;
     settings.may_read_unwritten = flags.allow_unwritten;
     settings.ignores_null_reads = flags.ignore_null_reads;
-    settings.skipped = flags.skip.clone();
+    settings.skipped = flags
+        .skip
+        .iter()
+        .map(|name| name.trim_start_matches(':').to_owned())
+        .collect();
     Ok(settings)
 }
 
-/// A flag that asks for a check which this model would not make, and the models that do.
+/// A flag that would have no effect on this model, and the models that take it.
 fn misplaced(flags: &CheckFlags, model: DataModel) -> Option<(&'static str, &'static [DataModel])> {
     use DataModel::{Bank, Counter, Kv, Register, RwRegister};
-    let uses: [(bool, &str, &[DataModel]); 2] = [
+    let uses: [(bool, &str, &[DataModel]); 4] = [
         (
             flags.initial.is_some(),
             "--initial",
             &[Register, Kv, RwRegister, Bank, Counter],
         ),
         (flags.total.is_some(), "--total", &[Bank]),
+        (
+            flags.ignore_null_reads,
+            "--ignore-null-reads",
+            &[Register, Kv],
+        ),
+        (flags.allow_unwritten, "--allow-unwritten", &[RwRegister]),
     ];
     let mut misplaced = uses
         .into_iter()

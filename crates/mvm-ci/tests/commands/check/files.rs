@@ -34,7 +34,18 @@ fn a_store_folder_stands_for_the_history_of_each_run() {
     write(folder, "store/etcd/2/history.jsonl", &stale());
     symlink("etcd/2", folder.join("store/latest")).unwrap();
     let (code, output) = check_in(folder, &["store"]);
-    expect![[""]].assert_eq(&output);
+    expect![[r#"
+        store/etcd/1/history.txt: valid: 2 operations (register, linearizable)
+        store/etcd/2/history.jsonl: invalid: 2 operations (register, linearizable)
+
+        the register is not linearizable:
+          process 0 wrote 1         lines 1-2
+          process 1 then read null  lines 3-4
+        no order of the operations lets this read return null: an acknowledged write was lost
+
+        2 histories: 1 valid, 1 invalid
+    "#]]
+    .assert_eq(&output);
     assert_eq!(code, Some(1));
     assert_eq!(check_in(folder, &["store/latest"]).0, Some(1));
     assert_eq!(check_in(folder, &["store/etcd/1"]).0, Some(0));

@@ -60,7 +60,7 @@ fn the_exit_code_is_the_verdict() {
     let stale_and_cut = format!("{stale}{{\"process\":");
     for (history, code, words) in [
         (SOUND, 0, "valid: 2 operations"),
-        (&one, 0, "valid: 1 operation (register, linearizable)\n"),
+        (&one, 3, "unknown: 1 operation (register, linearizable)\n"),
         (&stale, 1, "is not linearizable"),
         (&stale_and_cut, 1, "is not linearizable"),
         (
@@ -255,6 +255,7 @@ fn each_flag_changes_the_verdict() {
     let unwritten = sequence(&[
         (0, "txn", r#"[["w",0,1]]"#, r#"[["w",0,1]]"#),
         (0, "txn", r#"[["r",0,null]]"#, r#"[["r",0,3]]"#),
+        (0, "txn", r#"[["r",0,null]]"#, r#"[["r",0,1]]"#),
     ]);
     let stale = sequence(&[(0, "write", "1", "1"), (1, "read", "null", "null")]);
     for (history, model, flag, without, with) in [
@@ -265,7 +266,7 @@ fn each_flag_changes_the_verdict() {
         (&null_read, "register", "--ignore-null-reads", 1, 0),
         (&pairs, "register", "--keys=independent", 3, 0),
         (&pairs, "register", "--keys=single", 3, 1),
-        (&other, "register", "--skip=rotate", 3, 0),
+        (&other, "register", "--skip=:rotate", 3, 0),
         (&stale, "register", "--consistency=sequential", 1, 0),
         (&stale, "register", "--total=1", 1, 2),
         (&balances, "bank", "--total=11", 0, 1),

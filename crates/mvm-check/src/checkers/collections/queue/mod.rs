@@ -11,7 +11,7 @@ use self::{
     fifo::Order,
 };
 use super::{
-    OUT_OF_TIME, Object, returned_elements,
+    OUT_OF_TIME, Object, doubt_unchecked, returned_elements,
     tally::{Tally, elements_were},
 };
 use crate::{
@@ -48,7 +48,18 @@ pub(super) fn check(
         }
     }
     summary.report(analysis);
+    let mut operations = objects.iter().flat_map(|object| &object.operations);
+    if !operations.any(|operation| moves_element(operation)) {
+        let cause = "no enqueue was acknowledged and no element was delivered";
+        doubt_unchecked(cause, settings, analysis);
+    }
     Ok(())
+}
+
+/// Whether an operation certainly put an element in or took one out.
+fn moves_element(operation: &Operation) -> bool {
+    (operation.function, operation.outcome) == (Function::Enqueue, Outcome::Ok)
+        || delivered(operation).is_ok_and(|elements| !elements.is_empty())
 }
 
 /// The elements that an operation certainly took out. A drain of unknown outcome may list those that it got before it timed out.

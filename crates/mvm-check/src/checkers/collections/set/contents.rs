@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::{
     checkers::{
-        Analysis, CheckError, Limits,
+        Analysis, CheckError, Limits, Settings,
         anomalies::{CollectionAnomaly, Origin},
         collections::{NEVER, Object, blame, deadline, returned_elements},
     },
@@ -16,6 +16,9 @@ pub(super) struct Set<'a> {
     pub(super) elements: Vec<Element<'a>>,
     /// In the order of their invocations.
     pub(super) reads: Vec<Read<'a>>,
+    /// How many elements are in a read more than once, if that is allowed.
+    pub(super) repeated: usize,
+    may_repeat: bool,
     places: HashMap<&'a Value, usize>,
 }
 
@@ -27,6 +30,7 @@ pub(super) struct Read<'a> {
 
 /// A value that was added or read. Of several adds, only the first to begin and the first to be acknowledged matter: the element enters
 /// the set between those two events, and the other adds change nothing.
+#[derive(Clone)]
 pub(super) struct Element<'a> {
     pub(super) value: &'a Value,
     /// The first add that did not fail.
@@ -49,10 +53,14 @@ impl<'a> Set<'a> {
     /// Collects the operations of a key; `None` if the time is over.
     pub(super) fn of(
         object: &Object<'a>,
+        settings: &Settings,
         limits: &Limits<'_>,
         analysis: &mut Analysis,
     ) -> Result<Option<Set<'a>>, CheckError> {
-        let mut set = Set::default();
+        let mut set = Set {
+            may_repeat: settings.at_least_once,
+            ..Set::default()
+        };
         let operations = || object.operations.iter().copied();
         for add in operations().filter(|add| add.function == Function::Add) {
             let place = set.place(&add.given);
@@ -72,22 +80,32 @@ impl<'a> Set<'a> {
 
     /// The place of the last read that lacks an element, if the element was known to be in the set before that read began.
     pub(super) fn last_stale_read(&self, element: &Element<'_>) -> Option<usize> {
-        let last = self.reads.len().checked_sub(1)?;
-        let read = match element.last_seen == Some(last) {
-            true => element.seen_since.checked_sub(1)?,
-            false => last,
-        };
-        let is_due = element.known() < self.reads[read].operation.called;
-        (is_due && !element.is_anomalous).then_some(read)
+        match self.is_in_last_read(element) {
+            true => self.last_lagging_read(element),
+            false => self.if_due(element, self.reads.len().checked_sub(1)?),
+        }
     }
 
-    /// How many acknowledged elements are not in the last read.
+    /// The same among the reads before one that has the element.
+    pub(super) fn last_lagging_read(&self, element: &Element<'_>) -> Option<usize> {
+        self.if_due(element, element.seen_since.checked_sub(1)?)
+    }
+
+    pub(super) fn is_in_last_read(&self, element: &Element<'_>) -> bool {
+        (element.last_seen).is_some_and(|read| read + 1 == self.reads.len())
+    }
+
+    /// How many acknowledged elements are neither in the last read nor reported.
     pub(super) fn unchecked(&self) -> usize {
-        let is_in_last = |read: usize| read + 1 == self.reads.len();
         (self.elements.iter())
-            .filter(|element| element.acknowledged.is_some())
-            .filter(|element| !element.last_seen.is_some_and(is_in_last))
+            .filter(|element| element.acknowledged.is_some() && !element.is_anomalous)
+            .filter(|element| !self.is_in_last_read(element))
             .count()
+    }
+
+    fn if_due(&self, element: &Element<'_>, read: usize) -> Option<usize> {
+        let is_due = element.known() < self.reads[read].operation.called;
+        (is_due && !element.is_anomalous).then_some(read)
     }
 
     fn place(&mut self, value: &'a Value) -> usize {
@@ -104,7 +122,14 @@ impl<'a> Set<'a> {
             let place = self.place(value);
             let element = &mut self.elements[place];
             if element.last_seen == Some(number) {
-                element.report_duplicate(read, analysis);
+                match (
+                    std::mem::replace(&mut element.is_duplicated, true),
+                    self.may_repeat,
+                ) {
+                    (true, _) => {}
+                    (false, true) => self.repeated += 1,
+                    (false, false) => element.report_duplicate(read, analysis),
+                }
                 continue;
             }
             element.see(read, number);
@@ -181,12 +206,10 @@ impl<'a> Element<'a> {
         }
     }
 
-    fn report_duplicate(&mut self, read: &Operation, analysis: &mut Analysis) {
-        if !std::mem::replace(&mut self.is_duplicated, true) {
-            let element = self.value.clone();
-            let detail = CollectionAnomaly::DuplicateElement { element };
-            analysis.report(detail, &read.key, [read]);
-        }
+    fn report_duplicate(&self, read: &Operation, analysis: &mut Analysis) {
+        let element = self.value.clone();
+        let detail = CollectionAnomaly::DuplicateElement { element };
+        analysis.report(detail, &read.key, [read]);
     }
 
     fn report_unexpected(&mut self, read: &Operation, analysis: &mut Analysis) {

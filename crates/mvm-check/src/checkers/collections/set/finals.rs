@@ -1,81 +1,92 @@
-//! Decides which reads of a set are final, and so may not be stale at any level.
+//! The reads by which a set is judged in the end if reads may be stale, and what they say of each element.
 //!
-//! A final read begins after every acknowledged element was acknowledged. The last read to begin is final, and so are the reads of other
-//! processes in the same round: those that overlap it, or that are in the [`burst`] at the end of the history. A read that completed
-//! before the last one began is otherwise not final, because a test may poll, with any process, until late elements appear.
+//! If the file marks reads as final, these count. Otherwise the last read to begin counts, with the reads of other processes in the burst
+//! at the end of the history. No other read does, because a test may poll, with any process, until late elements appear.
 
 use std::collections::HashSet;
 
-use super::contents::Set;
-use crate::operations::{Function, History};
+use super::{clock::Clock, contents::Set};
+use crate::{
+    checkers::collections::{NEVER, group_by},
+    operations::Operation,
+};
 
-/// A burst follows a pause of at least so many nanoseconds, in which the system could converge. Maelstrom pauses for 10 s.
-const PAUSE_MIN: u64 = 1_000_000_000;
-/// The reads of a burst begin within so many nanoseconds. Our workloads poll every second or less often.
-const BURST_MAX: u64 = 100_000_000;
+/// A read that counts, by its place among the reads of its set.
+pub(super) struct Final {
+    read: usize,
+    /// It must have the elements that were known before this event.
+    due: u32,
+    /// Later reads of its process, which make up for what it lacks.
+    retries: Vec<usize>,
+}
 
 /// What the final reads say of one element, as places among all reads.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sighting {
+    /// A read that should have it, and does not.
     pub(super) absent: Option<usize>,
     pub(super) present: Option<usize>,
 }
 
-/// The places of the final reads, in ascending order.
-pub(super) fn of(set: &Set<'_>, burst: Option<u32>) -> Vec<usize> {
-    let read = |place: &usize| set.reads[*place].operation;
-    let Some(last) = set.reads.last().map(|last| last.operation) else {
-        return Vec::new();
-    };
-    let adds = set
-        .elements
-        .iter()
-        .filter_map(|element| element.acknowledged);
-    let settled = adds.map(|add| add.returned).max();
-    let mut processes = HashSet::new();
-    let mut finals: Vec<usize> = (0..set.reads.len())
-        .rev()
-        .take_while(|place| settled.is_none_or(|settled| settled < read(place).called))
-        // A process that reads again has begun a new round.
-        .take_while(|place| processes.insert(read(place).process))
-        .filter(|place| {
-            let is_in_burst = burst.is_some_and(|burst| burst <= read(place).called);
-            is_in_burst || last.called < read(place).returned
+/// The last marked read of each process: what an earlier one lacks for good, this one lacks too.
+pub(super) fn marked(set: &Set<'_>, clock: &Clock<'_>) -> Vec<Final> {
+    let operation = |read: &usize| set.reads[*read].operation;
+    let last_marked = |(_, mut reads): (u64, Vec<usize>)| {
+        let at = (reads.iter()).rposition(|read| clock.source(operation(read)).is_final)?;
+        Some(Final {
+            read: reads[at],
+            due: operation(&reads[at]).called,
+            retries: reads.split_off(at + 1),
         })
-        .collect();
-    finals.reverse();
-    finals
+    };
+    let processes = group_by(0..set.reads.len(), |read| operation(read).process);
+    processes.into_iter().filter_map(last_marked).collect()
 }
 
-/// For each element, the last of the final reads that lacks it and the last that has it.
-pub(super) fn sightings(set: &Set<'_>, finals: &[usize]) -> Vec<Sighting> {
+/// The last read, and those before it in the burst that begins with this event.
+pub(super) fn unmarked(set: &Set<'_>, burst: Option<u32>) -> Vec<Final> {
+    let burst = burst.unwrap_or(NEVER);
+    let is_last = |read: usize| read + 1 == set.reads.len();
+    let mut processes = HashSet::new();
+    let reads = set.reads.iter().map(|read| read.operation).enumerate();
+    let to_final = |(read, operation): (usize, &Operation)| Final {
+        read,
+        // What became known during the burst has had no pause in which to spread.
+        due: if is_last(read) {
+            operation.called
+        } else {
+            burst
+        },
+        retries: Vec::new(),
+    };
+    reads
+        .rev()
+        .take_while(|(read, operation)| is_last(*read) || burst <= operation.called)
+        // A process that reads again has begun a new round.
+        .take_while(|(_, operation)| processes.insert(operation.process))
+        .map(to_final)
+        .collect()
+}
+
+/// What these reads say of each element.
+pub(super) fn sightings(set: &Set<'_>, finals: &[Final]) -> Vec<Sighting> {
+    let known = |element: &usize| set.elements[*element].known();
     let mut sightings = vec![Sighting::default(); set.elements.len()];
-    let mut in_all: Vec<usize> = (0..set.elements.len()).collect();
+    // Those that no read has lacked so far. The earliest are at the end, from where they are cheap to remove.
+    let mut open: Vec<usize> = (0..set.elements.len()).collect();
+    open.sort_by_key(|element| std::cmp::Reverse(known(element)));
     let mut marks = vec![None; set.elements.len()];
-    for &read in finals.iter().rev() {
-        for &element in &set.reads[read].elements {
-            marks[element] = Some(read);
-            sightings[element].present.get_or_insert(read);
+    for Final { read, due, retries } in finals {
+        for &seen in std::iter::once(read).chain(retries) {
+            for &element in &set.reads[seen].elements {
+                marks[element] = Some(read);
+                sightings[element].present.get_or_insert(seen);
+            }
         }
-        for element in in_all.extract_if(.., |element| marks[*element] != Some(read)) {
-            sightings[element].absent = Some(read);
+        let first_due = open.partition_point(|element| known(element) >= *due);
+        for element in open.extract_if(first_due.., |element| marks[*element] != Some(read)) {
+            sightings[element].absent = Some(*read);
         }
     }
     sightings
-}
-
-/// When the burst begins, if the history has times and ends with one: after a pause, only reads, all at nearly the same time. Quick reads
-/// that a test issues at once, one for each node, need not overlap.
-pub(super) fn burst(history: &History) -> Option<u32> {
-    let time = |place: usize| history.sources[place].invocation.time;
-    let operations = history.operations();
-    let end = time(operations.len().checked_sub(1)?)?;
-    let is_in_burst = |place: &usize| {
-        let before_end = time(*place).and_then(|time| end.checked_sub(time));
-        operations[*place].function == Function::Read
-            && before_end.is_some_and(|before_end| before_end <= BURST_MAX)
-    };
-    let first = (0..operations.len()).rev().take_while(is_in_burst).last()?;
-    let pause = time(first)?.checked_sub(time(first.checked_sub(1)?)?)?;
-    (pause >= PAUSE_MIN).then_some(operations[first].called)
 }

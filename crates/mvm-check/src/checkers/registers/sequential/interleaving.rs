@@ -27,6 +27,9 @@ pub(super) enum Scope {
 /// So many operations of each process are looked at to rank a change.
 const LOOKAHEAD: usize = 16;
 
+/// Ranking one change looks at all processes. From so many on, the clock is read for each move and each change.
+const CROWD: usize = 64;
+
 /// The drawbacks of a change, the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
@@ -102,14 +105,14 @@ impl<'a> Interleaving<'a> {
             if self.unfinished == 0 {
                 return Ok(true);
             }
-            if count.is_multiple_of(64) && limits.is_over() {
+            if (count.is_multiple_of(64) || self.progress.len() >= CROWD) && limits.is_over() {
                 return Err("the time limit");
             }
             if (visited.len() + stack.len()) * 48 > limits.bytes / 2 {
                 return Err("the memory limit");
             }
             if visited.insert(self.fingerprint) {
-                let moves = self.moves().into_iter().rev();
+                let moves = self.moves(limits)?.into_iter().rev();
                 stack.extend(moves.map(|(_, number)| (number, self.trail.len())));
             }
             let Some((number, length)) = stack.pop() else {
@@ -151,7 +154,7 @@ impl<'a> Interleaving<'a> {
     }
 
     /// The changes that can come next, with their ranks, the most promising first.
-    fn moves(&self) -> Vec<(Rank, usize)> {
+    fn moves(&self, limits: &Limits<'_>) -> Result<Vec<(Rank, usize)>, &'static str> {
         let actions = &self.programs.actions;
         let heads = (0..self.progress.len()).filter_map(|process| self.head(process));
         let mut heads: Vec<usize> = heads.collect();
@@ -168,6 +171,9 @@ impl<'a> Interleaving<'a> {
             let Some(state) = self.change(number) else {
                 continue;
             };
+            if heads.len() >= CROWD && limits.is_over() {
+                return Err("the time limit");
+            }
             // An operation of unknown outcome can wait until one that may depend on it is next. Of those that are alike, any will do.
             let is_needless = action.step.is_optional()
                 && (state == self.states[action.key]
@@ -178,7 +184,7 @@ impl<'a> Interleaving<'a> {
             }
         }
         moves.sort_unstable();
-        moves
+        Ok(moves)
     }
 
     /// The next operations of processes that depend on the value of a key.

@@ -1,6 +1,7 @@
 //! Sets, queues and unique ids: the notation of their tables, and the tests of ids.
 
 mod agreement;
+mod late;
 mod oracle;
 mod queues;
 mod sets;
@@ -96,7 +97,8 @@ fn ids_do_not_repeat() {
     let ids = Settings::new(DataModel::UniqueIds);
     for (entries, expected) in [
         ("0 read 1; 1 read \"1\"; 0 read [1 2]; 0 read [2 1]", VALID),
-        ("0 read 1; 1 read? 1; 2 read! 1; 3 read? nil", VALID),
+        ("0 read 1; 1 read? 1; 2 read! 1; 3 read 2", VALID),
+        ("0 read 1; 1 read? 2; 2 read! 3", UNKNOWN),
         ("0 read 1; 1 read 2; 0 read 1; 0 read 1", &["duplicate id"]),
         ("0 read [\"n1\" 2]; 1 read [\"n1\" 2]", &["duplicate id"]),
     ] {
@@ -104,6 +106,45 @@ fn ids_do_not_repeat() {
     }
     let analysis = checked(&in_keys("0 read 1", 2), &ids);
     assert_eq!(analysis.validity(), Validity::Valid);
+}
+
+#[test]
+fn a_history_without_elements_proves_nothing() {
+    for (model, empty, other) in [
+        (
+            DataModel::Set,
+            "0 add? 1; 1 add! 2; 1 read []",
+            "0 add? 1; 1 read [1]",
+        ),
+        (
+            DataModel::Queue,
+            "0 enqueue? 1; 1 dequeue nil",
+            "0 enqueue? 1; 1 dequeue 1",
+        ),
+        (
+            DataModel::FifoQueue,
+            "0 enqueue! 1; 1 drain []",
+            "0 enqueue? 1; 1 drain? [1]",
+        ),
+        (DataModel::UniqueIds, "0 read 1", "0 read 2"),
+    ] {
+        let settings = Settings::new(model);
+        expect(&settings, empty, UNKNOWN);
+        expect(&unfinished(settings.clone()), empty, VALID);
+        // One key with elements is enough.
+        let mut both = history(&expanded(&format!(
+            "{empty}; {}",
+            other.replace("0 ", "5 ")
+        )));
+        for operation in &mut both.operations[empty.split(';').count()..] {
+            operation.key = Value::Int(1);
+        }
+        assert_eq!(
+            checked(&both, &settings).validity(),
+            Validity::Valid,
+            "{model}"
+        );
+    }
 }
 
 #[test]

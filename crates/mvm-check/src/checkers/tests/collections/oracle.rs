@@ -13,12 +13,12 @@ pub(super) fn verdict(history: &History, settings: &Settings) -> Validity {
         .filter(possible)
         .collect::<Vec<_>>();
     match settings.model {
-        DataModel::Set => set(operations, settings),
+        DataModel::Set => set(operations, history.operations(), settings),
         DataModel::UniqueIds => {
             let ids = ok(operations, Function::Read);
             let is_repeated =
                 |id: &&Operation| ids.iter().filter(|one| one.answer == id.answer).count() > 1;
-            graded(!ids.iter().any(is_repeated), true)
+            graded(!ids.iter().any(is_repeated), ids.len() > 1)
         }
         _ => queue(operations, settings),
     }
@@ -79,7 +79,7 @@ fn has_order(
     false
 }
 
-fn set(operations: &[&Operation], settings: &Settings) -> Validity {
+fn set(operations: &[&Operation], all: &[Operation], settings: &Settings) -> Validity {
     let is_strict = settings.level == Level::Linearizable;
     let step = |place: usize, step: usize, contents: &Contents| {
         let operation = operations[place];
@@ -106,43 +106,46 @@ fn set(operations: &[&Operation], settings: &Settings) -> Validity {
     let required = |one: &Operation| usize::from(one.outcome == Outcome::Ok);
     let is_possible = has_order(operations, required, step, |_| true);
     match settings.has_ended {
-        true => graded(is_possible, true).max(final_reads(operations)),
+        true => graded(is_possible, true).max(last_read(operations, all, is_strict)),
         false => graded(is_possible, true),
     }
 }
 
-/// Final reads have each element that was acknowledged or read before the first of them.
-fn final_reads(operations: &[&Operation]) -> Validity {
+/// The last read has each element that was acknowledged or read. The history has neither times nor marks.
+fn last_read(operations: &[&Operation], all: &[Operation], is_strict: bool) -> Validity {
     let (adds, reads) = (
         ok(operations, Function::Add),
         ok(operations, Function::Read),
     );
-    let Some(last) = reads.last() else {
+    let has = |read: &Operation, value: &Value| listed(read).contains(value);
+    let acknowledged = adds.iter().map(|add| (&add.given, add.returned));
+    let shown =
+        (reads.iter()).flat_map(|read| listed(read).iter().map(|value| (value, read.returned)));
+    let proofs: Vec<(&Value, u32)> = acknowledged.chain(shown).collect();
+    let Some(last) = reads.last().filter(|_| !proofs.is_empty()) else {
         return Validity::Unknown;
     };
-    let is_settled = |read: &Operation| {
-        let is_before = |add: &Operation, one: &&Operation| {
-            one.given == add.given && one.returned < read.called
-        };
-        adds.iter()
-            .all(|add| adds.iter().any(|one| is_before(add, one)))
-    };
-    let is_final = |read: &&Operation| {
-        let round = reads.iter().filter(|one| one.called >= read.called);
-        let processes: HashSet<u64> = round.clone().map(|one| one.process).collect();
-        is_settled(read) && last.called < read.returned && processes.len() == round.count()
-    };
-    let finals: Vec<&Operation> = reads.iter().copied().filter(is_final).collect();
-    let mut acknowledged = adds.iter().map(|add| &add.given);
-    let Some(first) = finals.first() else {
-        return graded(true, acknowledged.all(|value| listed(last).contains(value)));
-    };
-    let earlier = reads.iter().filter(|read| read.returned < first.called);
-    let mut due = acknowledged.chain(earlier.flat_map(|read| listed(read)));
-    graded(
-        due.all(|value| finals.iter().all(|read| listed(read).contains(value))),
-        true,
-    )
+    if is_strict {
+        return graded(true, adds.iter().all(|add| has(last, &add.given)));
+    }
+    let mut lag = 0;
+    for (value, known) in &proofs {
+        for (place, read) in reads.iter().enumerate() {
+            if !has(read, value) && reads[place..].iter().any(|later| has(later, value)) {
+                lag = lag.max(read.called.saturating_sub(*known));
+            }
+        }
+    }
+    let tried = all.iter().filter(|one| one.function == Function::Read);
+    let waited = tried
+        .map(|read| read.called.saturating_sub(last.returned))
+        .max();
+    let excused = (2 * lag).max(waited.unwrap());
+    let verdicts = proofs.iter().map(|(value, known)| match has(last, value) {
+        true => Validity::Valid,
+        false => graded(last.called.saturating_sub(*known) <= excused, false),
+    });
+    verdicts.max().unwrap()
 }
 
 fn queue(operations: &[&Operation], settings: &Settings) -> Validity {
@@ -174,7 +177,10 @@ fn queue(operations: &[&Operation], settings: &Settings) -> Validity {
     };
     let has_final_drain = enqueues.iter().all(|one| one.returned < began);
     let with = |unknown| Queue { unknown, ..whole }.has_order();
-    let is_certain = || with(&[Function::Dequeue]) && (has_final_drain || all_seen.has_order());
+    let delivers = |one: &&Operation| one.function != Function::Enqueue && !listed(one).is_empty();
+    let has_elements = !enqueues.is_empty() || operations.iter().any(delivers);
+    let is_certain =
+        || has_elements && with(&[Function::Dequeue]) && (has_final_drain || all_seen.has_order());
     let is_possible = with(&[Function::Dequeue, Function::Drain]);
     graded(
         is_possible,

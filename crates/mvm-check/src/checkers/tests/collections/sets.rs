@@ -58,59 +58,8 @@ fn linearizable_reads_agree_on_one_order() {
 }
 
 #[test]
-fn only_final_reads_may_not_be_stale() {
-    let both = "1 invoke read nil; 2 invoke read nil";
-    for (entries, expected) in [
-        // Polling, by one process or by several.
-        ("0 add 1; 1 read []; 1 read [1]".into(), VALID),
-        ("0 add 1; 1 read []; 2 read [1]".into(), VALID),
-        (
-            format!("0 add 1; {both}; 2 ok read []; 2 read [1]; 1 ok read []"),
-            VALID,
-        ),
-        // One round.
-        (
-            format!("0 add 1; {both}; 2 ok read []; 1 ok read [1]"),
-            LOST,
-        ),
-        (
-            format!("0 add 1; {both}; 2 ok read [1]; 1 ok read []"),
-            LOST,
-        ),
-        (
-            format!("0 add 1; {both}; 2 ok read [1]; 3 read [1]; 1 ok read []"),
-            LOST,
-        ),
-        (
-            format!("0 add? 1; {both}; 2 ok read [1]; 3 read []; 1 ok read []"),
-            VALID,
-        ),
-        (
-            "1 invoke read nil; 0 add 1; 2 read [1]; 1 ok read []".into(),
-            VALID,
-        ),
-        ("0 add 1; 1 read []; 0 add 2".into(), UNKNOWN),
-    ] {
-        expect(&eventual_set(), &entries, expected);
-    }
-    expect(&unfinished(eventual_set()), "0 add 1; 1 read []", VALID);
-}
-
-#[test]
-fn reads_at_once_after_a_pause_are_final_without_overlapping() {
-    for (process, milliseconds, expected) in [
-        (2, [0, 10_000, 10_002], Validity::Invalid),
-        (1, [0, 10_000, 10_002], Validity::Valid),
-        (2, [0, 10_000, 11_000], Validity::Valid),
-        (2, [0, 5, 7], Validity::Valid),
-    ] {
-        let mut history = history(&expanded(&format!(
-            "0 add 1; 1 read []; {process} read [1]"
-        )));
-        for (source, time) in history.sources.iter_mut().zip(milliseconds) {
-            source.invocation.time = Some(time * 1_000_000);
-        }
-        let validity = checked(&history, &eventual_set()).validity();
-        assert_eq!(validity, expected, "{process} {milliseconds:?}");
-    }
+fn at_least_once_allows_an_element_twice_in_a_read() {
+    let settings = at_least_once(DataModel::Set);
+    expect(&settings, "0 add 1; 1 read [1 1]", VALID);
+    expect(&settings, "0 add 1; 0 add 2; 1 read [1 1]", LOST);
 }

@@ -2,7 +2,10 @@
 
 use expect_test::{Expect, expect};
 
-use super::{Analysis, DataModel, Settings, checked, eventual_set, expanded, history, in_keys};
+use super::{
+    Analysis, DataModel, Settings, at_least_once, checked, eventual_set, expanded, history,
+    in_keys, late::timed,
+};
 use crate::checkers::text::Paragraph;
 
 /// The headings, operations and conclusions, and the doubts and notes.
@@ -47,48 +50,48 @@ fn linearizable_sets() {
         &Settings::new(DataModel::Set),
         &cases,
         expect![[r#"
-        unexpected element:
-          process 1 read [1]
-        the read has 1, but the history has no add of it
+            unexpected element:
+              process 1 read [1]
+            the read has 1, but the history has no add of it
 
-        unexpected element:
-          process 0 failed to add 1
-          process 1 then read [1]
-        the read has 1, but its add failed
+            unexpected element:
+              process 0 failed to add 1
+              process 1 then read [1]
+            the read has 1, but its add failed
 
-        unexpected element:
-          process 1 read [1]
-          process 0 then added 1
-        the read has 1, but its add began only afterwards
+            unexpected element:
+              process 1 read [1]
+              process 0 then added 1
+            the read has 1, but its add began only afterwards
 
-        duplicate element:
-          process 1 read [1,1]
-        the read has 1 more than once, but a set holds each element once
+            duplicate element:
+              process 1 read [1,1]
+            the read has 1 more than once, but a set holds each element once; --at-least-once allows this
 
-        lost element:
-          process 0 tried to add 1 (outcome unknown)
-          process 1 read [1]
-          process 1 then read []
-        the last read lacks 1, although an earlier read has it
+            lost element:
+              process 0 tried to add 1 (outcome unknown)
+              process 1 read [1]
+              process 1 then read []
+            the last read lacks 1, although an earlier read has it
 
-        stale read:
-          process 0 added 1
-          process 1 then read []
-        the read lacks 1, which was in the set before the read began
+            stale read:
+              process 0 added 1
+              process 1 then read []
+            the read lacks 1, which was in the set before the read began
 
-        incompatible reads:
-          process 2 read [1]
-          process 3 read [2]
-        only the first read has 1 and only the second has 2, but in a set that only grows, one read contains the other
+            incompatible reads:
+              process 2 read [1]
+              process 3 read [2]
+            only the first read has 1 and only the second has 2, but in a set that only grows, one read contains the other
 
-        reordered adds:
-          process 1 read [2]
-          process 0 added 1
-          process 0 then added 2
-        the read has 2 but lacks 1, although the add of 1 completed before the add of 2 began
+            reordered adds:
+              process 1 read [2]
+              process 0 added 1
+              process 0 then added 2
+            the read has 2 but lacks 1, although the add of 1 completed before the add of 2 began
 
-        unknown: no read succeeded; end the test with a read, and retry it until it succeeds
-    "#]],
+            unknown: no read succeeded; end the test with a read, and retry it until it succeeds
+        "#]],
     );
 }
 
@@ -102,32 +105,59 @@ fn eventual_sets() {
         &eventual_set(),
         &cases,
         expect![[r#"
-        lost element:
-          process 0 added 1
-          process 1 then read [1]
-          process 2 read []
-        one of the final reads lacks 1, although its add was acknowledged
+            lost element:
+              process 0 added 1
+              process 2 then read []
+            the last read lacks 1, although its add was acknowledged
 
-        note: 1 element was missing from a read and appeared later
-    "#]],
+            note: 1 element was missing from a read and appeared later
+        "#]],
     );
 }
 
 #[test]
-fn a_note_has_times_if_the_history_has() {
-    let mut history = history(&expanded("0 add 1; 1 read []; 1 read [1]"));
-    history.sources[0].completion.as_mut().unwrap().time = Some(1_000_000);
-    history.sources[1].invocation.time = Some(251_000_000);
+fn eventual_sets_with_times() {
+    let cases = [
+        "0: 0 add 1; 250: 1 read []; 300: 1 read [1]; 400: 0 add 2; 500: 1 read [1]",
+        "0: 0 add 1; 5: 1 read []; 9000: 1 read? nil",
+        "0: 0 add 1; 5: 1 read []; 9000*: 1 read? nil",
+        "0: 0 add 1; 9000*: 1 read []",
+    ];
+    let printed = cases.map(|entries| words(&checked(&timed(entries), &eventual_set())));
     expect![[r#"
+        unknown: 1 element was missing at the end, but may only be late, as other reads were up to 250ms behind; read again after a pause of more than 500ms
         note: 1 element was missing from a read and appeared later; the stalest read was 250ms behind
-    "#]].assert_eq(&words(&checked(&history, &eventual_set())));
+
+        unknown: 1 element was missing from a read soon after the add, and no later read succeeded; read again after a pause, and retry until it succeeds
+
+        unknown: no final read succeeded; retry the final reads until they succeed
+
+        lost element:
+          process 0 added 1
+          process 1 then read []
+        a final read lacks 1, although its add was acknowledged
+    "#]].assert_eq(&printed.join("\n"));
+}
+
+#[test]
+fn repeated_elements_are_noted() {
+    let cases = ["0 add 1; 1 read [1 1]; 1 read [1 1]", "0 add? 1; 1 read []"];
+    check(
+        &at_least_once(DataModel::Set),
+        &cases,
+        expect![[r#"
+        note: 1 element was in a read more than once
+
+        unknown: no add was acknowledged and no element was read, so the history proves nothing; run the test for longer, or with fewer faults
+    "#]],
+    );
 }
 
 #[test]
 fn many_keys_share_one_doubt() {
     let history = in_keys("0 add 1; 0 add 2", 600);
     expect![[r#"
-        unknown: in 600 keys (the first is 0), 1,200 elements were not checked, because no successful read began after the last acknowledged add; end the test with a read, and retry it until it succeeds
+        unknown: in 600 keys (the first is 0), 1,200 elements were not checked, because no successful read began late enough; end the test with a read, and retry it until it succeeds
     "#]].assert_eq(&words(&checked(&history, &eventual_set())));
 }
 

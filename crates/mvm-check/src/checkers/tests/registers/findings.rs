@@ -46,6 +46,7 @@ fn of_registers() {
             ("0 fail write 3; 1 read 3", ""),
             ("0 write 1; 1 read 3", ""),
             ("0 write 1; 1 read 3; 0 write 3", ""),
+            ("0 write 1; 1 read nil; 1 read 1", ""),
         ],
         expect![[r#"
             key "k93" is not linearizable:
@@ -94,6 +95,11 @@ fn of_registers() {
               process 1 read 3        index 2-3  0.02 s
               process 0 then wrote 3  index 4-5  0.04 s
             no order of the operations lets this read return 3: the write of that value began only afterwards
+
+            the register is not linearizable:
+              process 0 wrote 1         index 0-1  0.00 s
+              process 1 then read null  index 2-3  0.02 s
+            no order of the operations lets this read return null: it is a stale read, of a value that was already overwritten
         "#]],
     );
 }
@@ -143,6 +149,7 @@ fn of_first_values() {
             ("0 fail cas [nil 1] @a", ""),
             (r#"0 append "b"; 0 get "ab""#, ""),
             ("0 read 0; 0 write 1; 0 write 2; 1 read 1", ""),
+            (r#"0 append "b"; 0 get "ab"; 0 get "a""#, ""),
         ],
         expect![[r#"
             unknown: the history is valid if the register starts as 0; pass --initial 0, or --initial null if it starts empty
@@ -161,6 +168,12 @@ fn of_first_values() {
               process 1 then read 1   index 6-7  0.06 s
             no order of the operations lets this read return 1: it is a stale read, of a value that was already overwritten
             this takes 0 as the first value; no other first value makes it valid
+
+            the string is not linearizable:
+              process 0 appended "b"   index 0-1  0.00 s
+              process 0 then read "a"  index 4-5  0.04 s
+            no order of the operations lets this read return "a": it lacks "b", which was acknowledged before the read began
+            this takes "a" as the first value; if it is another, pass --initial VALUE
         "#]],
     );
 }

@@ -64,6 +64,21 @@ fn is_valid(history: &History, firsts: &[Value], level: Level) -> bool {
     has_order(firsts, &all, level)
 }
 
+/// The verdict of a whole history that has an order.
+fn with_order(history: &History) -> Validity {
+    let observes = |one: &Operation| match (one.function, one.outcome) {
+        (Function::Read | Function::Get | Function::Cas, Outcome::Ok) => true,
+        (Function::Cas, Outcome::Fail) => {
+            !one.has_error && history.failed_cas == FailedCas::Mismatch
+        }
+        _ => false,
+    };
+    match history.operations().iter().any(observes) {
+        true => Validity::Valid,
+        false => Validity::Unknown,
+    }
+}
+
 /// A small history of a faulty system. In some, the results of two reads are swapped.
 fn small(system: System, seed: u64) -> (Vec<Event>, History) {
     let mut random = Rng::with_seed(!seed);
@@ -137,7 +152,7 @@ fn small_histories_are_decided_as_by_trying_every_order() {
                 let analysis = run(&history, &settings(system.model(), level, Some(first)));
                 assert_eq!(
                     analysis.validity(),
-                    validity(expected),
+                    validity(expected).max(with_order(&history)),
                     "{level}, seed {seed}, {system:?}\n{analysis}"
                 );
                 assert!(!analysis.to_string().contains("nobody"));
@@ -189,13 +204,14 @@ fn a_first_value_that_explains_a_history_makes_it_unknown() {
             // A failed write is the likelier source of its value. Without real time, so is any write.
             let is_suspect = |first: &Value| {
                 history.operations().iter().any(|one| {
-                    (one.outcome == Outcome::Fail || level == Level::Sequential)
+                    (one.outcome == Outcome::Fail && one.function != Function::Cas
+                        || level == Level::Sequential)
                         && one.given.as_list().map_or(&one.given, |pair| &pair[1]) == first
                 })
             };
             let others: Vec<&Value> = firsts.iter().filter(explains).collect();
             let allowed: &[Validity] = match others[..] {
-                _ if explains(&&Value::Nil) => &[Validity::Valid],
+                _ if explains(&&Value::Nil) => &[with_order(&history)],
                 [] => &[Validity::Invalid],
                 _ if others
                     .iter()

@@ -27,7 +27,7 @@ fn a_failed_cas_found_another_value_or_had_no_effect() {
         ),
         ("0 write 1; 0 fail cas [3 2]; 0 read 1", "", Valid),
     ]);
-    let mut events = events("0 write 1; 0 fail cas [1 2]");
+    let mut events = events("0 write 1; 0 fail cas [1 2]; 0 read 1");
     events[3].error = Some(Value::text("no leader"));
     assert_eq!(
         run(&built(events), &Settings::new(DataModel::Register)).validity(),
@@ -39,12 +39,31 @@ fn a_failed_cas_found_another_value_or_had_no_effect() {
 fn null_reads_can_be_ignored() {
     table(&[
         ("0 write 1; 0 read nil", "", Invalid),
-        ("0 write 1; 0 read nil", "ignore-null-reads", Valid),
+        (
+            "0 write 1; 0 read nil; 0 read 1",
+            "ignore-null-reads",
+            Valid,
+        ),
         (
             "0 write 1; 0 read nil; 0 read 2",
             "ignore-null-reads",
             Invalid,
         ),
+    ]);
+}
+
+#[test]
+fn a_history_that_observed_nothing_is_unknown() {
+    table(&[
+        ("0 write 1; 0 write 2; 1 info read nil", "", Unknown),
+        ("0 write 1; 1 info cas [1 2]", "sequential", Unknown),
+        (r#"0 put "a"; 1 fail get nil"#, "", Unknown),
+        ("0 write 1; 0 read nil", "ignore-null-reads", Unknown),
+        ("0 write 1; 0 fail cas [2 3]", "no-effect", Unknown),
+        ("0 write 1; 0 fail cas [2 3]", "", Valid),
+        ("0 write 1; 0 cas [1 2]", "", Valid),
+        ("0 write 1 @x; 0 read nil @y", "", Valid),
+        ("0 write 1", "unfinished", Valid),
     ]);
 }
 
@@ -65,6 +84,11 @@ fn a_first_value_is_given_or_in_doubt() {
         ("0 fail write 3; 1 read 3", "", Invalid),
         ("0 fail write 0; 1 read 0", "", Unknown),
         ("1 read 3; 0 fail write 3", "", Unknown),
+        ("0 fail cas [1 3]; 0 read 3", "", Unknown),
+        ("0 fail cas [1 3]; 0 read 3", "no-effect", Unknown),
+        (r#"0 append "b"; 0 get "abb""#, "", Unknown),
+        (r#"0 append "b"; 0 append "c"; 0 get "acbbc""#, "", Unknown),
+        (r#"0 info put "a"; 1 append "b"; 1 get "abb""#, "", Invalid),
         (r#"0 get "a"; 0 append "b"; 0 get "ab""#, "", Unknown),
         (r#"0 append "b"; 0 get "ab""#, "", Unknown),
         (r#"0 append "b"; 0 get "ab""#, r#"initial="a""#, Valid),
@@ -135,6 +159,37 @@ fn a_limit_makes_it_unknown_and_says_which() {
         assert_eq!((verdict.validity(), doubt.operations), (Unknown, 41));
         assert!(doubt.reason.contains(limit), "{doubt:?}");
     }
+}
+
+#[test]
+fn parts_that_overlap_in_many_ways_take_bounded_work() {
+    let appends = (1..=100).map(|length| format!("0 append \"{}\"; ", "a".repeat(length)));
+    let script = format!(
+        "{}0 get \"{}\"",
+        appends.collect::<String>(),
+        "a".repeat(5049)
+    );
+    let analysis = checked(&script, "");
+    assert!(
+        analysis.doubts[0].reason.contains("--initial"),
+        "{analysis}"
+    );
+    assert_eq!(checked(&script, "initial=nil").validity(), Invalid);
+}
+
+#[test]
+fn the_clock_is_read_while_the_moves_of_many_processes_are_ranked() {
+    let pairs =
+        (0..200).map(|one| format!("{one} write {}; {one} read {}", one % 5, (one + 1) % 5));
+    let history = built(events(&pairs.collect::<Vec<_>>().join("; ")));
+    let looks = std::cell::Cell::new(0);
+    let left = || Duration::from_secs(150_u64.saturating_sub(looks.replace(looks.get() + 1)));
+    let settings = settings(DataModel::Register, Level::Sequential, Some(Value::Nil));
+    let analysis = dispatch::run(&history, &settings, &Limits::new(&left)).unwrap();
+    assert!(
+        analysis.doubts[0].reason.contains("time limit"),
+        "{analysis}"
+    );
 }
 
 #[test]

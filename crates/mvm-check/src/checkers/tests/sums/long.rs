@@ -55,6 +55,47 @@ fn a_correct_system_is_valid() {
     }
 }
 
+/// Half of the reads are stale, so that no order in real time can help the search.
+#[test]
+fn stale_reads_meet_no_limit_at_the_weaker_levels() {
+    let wide = |most, plan| Plan {
+        amounts: (1, most),
+        balance: 1000,
+        ..plan
+    };
+    for plan in [
+        WORKLOAD,
+        JEPSEN,
+        wide(20, WORKLOAD),
+        wide(10, JEPSEN),
+        wide(1000, COUNTER),
+    ] {
+        for operations in [60, 300, 2000].map(|count| count * seeds(1) as usize) {
+            let mut history = Plan { operations, ..plan }.run(1);
+            let reads = history
+                .operations
+                .iter_mut()
+                .filter(|one| one.answer != Value::Nil);
+            let mut reads: Vec<_> = reads.collect();
+            for place in (1..reads.len() - 1).rev().step_by(2) {
+                reads[place].answer = reads[place / 2].answer.clone();
+            }
+            history.sources.last_mut().unwrap().is_final = true;
+            let model = plan.settings().model;
+            let settings = Settings {
+                initial: Some(plan.first()),
+                ..at(model.levels()[1], model)
+            };
+            let analysis = checked(&history, &settings);
+            assert_eq!(
+                outcome(&analysis),
+                "valid",
+                "{operations}, {plan:?}\n{analysis}"
+            );
+        }
+    }
+}
+
 /// After many more timeouts, some of those transfers can undo the lost one, and then the history is linearizable.
 #[test]
 fn a_lost_transfer_is_found() {

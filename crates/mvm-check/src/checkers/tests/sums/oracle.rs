@@ -58,13 +58,18 @@ fn is_allowed(history: &History, settings: &Settings) -> bool {
     let mut shown = reads.iter().map(|read| numbers(&read.answer));
     let changes = || changes.iter().copied();
     match (settings.level, settings.initial.as_ref().map(numbers)) {
+        (Level::Linearizable, None) if settings.model == DataModel::Counter => {
+            (0..80).any(|first| has_order(&all, Some(vec![first])))
+        }
         (Level::Linearizable, first) => has_order(&all, first),
         (Level::Eventual, first) => {
+            let possible = reachable(first.clone().unwrap(), changes());
             let sum = changes()
                 .filter(|add| add.outcome == Outcome::Ok)
                 .fold(first.unwrap(), changed);
             let unknown = changes().filter(|add| add.outcome == Outcome::Info);
             reachable(sum, unknown).contains(&shown.next_back().unwrap())
+                && shown.all(|read| possible.contains(&read))
         }
         (_, Some(first)) => {
             let states = reachable(first, changes());
@@ -120,12 +125,17 @@ fn agree(accounts: usize, level: Level, knows_first: bool) {
             initial,
             ..plan.settings()
         };
+        // Without times, a stale read leaves open which reads are final.
+        history.sources.last_mut().unwrap().is_final = seed % 4 > 0;
         let analysis = checked(&history, &settings);
-        let unseen = level == Level::Eventual && analysis.validity() == Validity::Unknown;
+        let unseen =
+            level == Level::Eventual && seed % 4 == 0 && analysis.validity() == Validity::Unknown;
         match (analysis.validity(), is_allowed(&history, &settings)) {
             (Validity::Valid, true) => valid += 1,
             (Validity::Invalid, false) => invalid += 1,
-            (_, true) if unseen => unknown += 1,
+            _ if unseen => unknown += 1,
+            // It starts at 30.
+            (Validity::Unknown, true) if analysis.to_string().contains("--initial") => valid += 1,
             _ => panic!(
                 "seed {seed}, {plan:?}\n{:#?}\n{analysis}",
                 history.operations()
@@ -149,5 +159,6 @@ fn banks() {
 #[test]
 fn counters() {
     agree(1, Level::Linearizable, true);
+    agree(1, Level::Linearizable, false);
     agree(1, Level::Eventual, true);
 }

@@ -43,9 +43,9 @@ fn transfers_count() {
         (
             done(1, "ok", "transfer", "[0 1 3]", "nil") + &after,
             "unknown",
-            "valid",
+            "unknown",
         ),
-        (transfer("ok", 1, 2, "3") + &after, "unknown", "valid"),
+        (transfer("ok", 1, 2, "3") + &after, "unknown", "unknown"),
     ] {
         let lines = before.clone() + &lines;
         check(&BANK, &lines, linearizable);
@@ -60,7 +60,38 @@ fn transfers_count() {
     check(&BANK, &lines, "valid");
     check(&from("{\"0\" 8 \"1\" 2}", &BANK), &lines, "valid");
     check(&from("[5 5]", &BANK), &lines, wrong);
-    check(&from("{:a 5 :b 5}", &BANK), &lines, "unknown");
+}
+
+#[test]
+fn a_malformed_first_value_is_an_error() {
+    for (settings, initial, answer) in [
+        (BANK, "10", "[5 5]"),
+        (BANK, "{:a 5}", "[5 5]"),
+        (COUNTER, "[1]", "1"),
+    ] {
+        let limits = Limits::new(&|| Duration::MAX);
+        let result = dispatch::run(&history(&read(answer)), &from(initial, &settings), &limits);
+        assert!(matches!(
+            result,
+            Err(CheckError::Value {
+                function: "--initial",
+                event: u32::MAX,
+                ..
+            })
+        ));
+    }
+}
+
+#[test]
+fn the_memory_limit_is_a_doubt_and_failed_transfers_do_not_reach_it() {
+    let mut limits = Limits::new(&|| Duration::MAX);
+    limits.bytes = 200;
+    for (kind, expected) in [("fail", "wrong balance"), ("info", "unknown")] {
+        let transfers: String = (2..20).map(|from| transfer(kind, from, 0, "1")).collect();
+        let history = history(&(read("[5 5]") + &transfers + &read("[1 9]")));
+        let analysis = dispatch::run(&history, &at(Level::Serializable, DataModel::Bank), &limits);
+        assert_eq!(outcome(&analysis.unwrap()), expected);
+    }
 }
 
 #[test]
@@ -72,7 +103,7 @@ fn totals_and_accounts() {
         (&["{1 5 2 nil}"], "null balance", "null balance"),
         // An account is lost with its money, or the read is old.
         (&["{1 3 2 7}", "{1 3}"], wrong, "unknown"),
-        (&["{1 3 2 7}", "{}"], wrong, "valid"),
+        (&["{1 3 2 7}", "{}"], wrong, "unknown"),
         // Accounts are opened between the first reads.
         (&["{1 10}", "{1 10 2 10}"], "unknown", "unknown"),
         (&["{1 10}", "{1 10 2 10}", "{1 10 2 9}"], wrong, wrong),
@@ -107,6 +138,12 @@ fn totals_and_accounts() {
     check(&total(10), &(read("{}") + &read("{1 3 2 7}")), "valid");
     check(&total(11), &read("{1 3 2 7}"), wrong);
     check(&total(10), &(read("{1 3}") + &read("{1 3 2 7}")), "unknown");
+    for &level in DataModel::Bank.levels() {
+        for later in ["{}", "nil", "{1 3}"] {
+            let lines = read("{1 3 2 7}") + &read(later) + &read("{1 3 2 7}");
+            check(&Settings { level, ..total(10) }, &lines, wrong);
+        }
+    }
 }
 
 #[test]
@@ -134,10 +171,25 @@ fn counters() {
             "valid",
         ),
         (add("ok", 3) + &read("0"), wrong),
-        (add("fail", 3) + &add("ok", 1) + &read("4"), wrong),
+        (
+            read("0") + &add("fail", 3) + &add("ok", 1) + &read("4"),
+            wrong,
+        ),
+        (
+            add("ok", 3) + &read("13") + &add("ok", 3) + &read("16"),
+            "unknown",
+        ),
+        (
+            add("ok", 3) + &read("13") + &add("ok", 3) + &read("13"),
+            wrong,
+        ),
+        (read("-7") + &add("ok", 1) + &read("-6"), "unknown"),
         (add("info", 3) + &read("0") + &read("3"), "valid"),
         (add("info", 3) + &read("3") + &read("0"), wrong),
-        (add("info", 3) + &read("2"), "not linearizable"),
+        (
+            read("nil") + &add("info", 3) + &read("2"),
+            "not linearizable",
+        ),
         (read("7") + &add("ok", 1) + &read("8"), "unknown"),
         (read("7") + &add("ok", 1) + &read("7"), wrong),
     ] {
@@ -149,35 +201,87 @@ fn counters() {
             .reason
             .contains("--initial 7")
     );
+    for &level in DataModel::Counter.levels() {
+        let analysis = analyzed(
+            &(add("ok", 3) + &read("13")),
+            &at(level, DataModel::Counter),
+        );
+        assert!(analysis.doubts[0].reason.contains("--initial 10"));
+    }
     check(&from("7", &COUNTER), &lines, "valid");
     check(&from("0", &COUNTER), &lines, wrong);
+}
+
+/// Operations such as `2 ok read 5 900-901`, with their times in milliseconds, and with `final` if the file marks them.
+fn eventual(operations: &str, has_times: bool) -> String {
+    let fields = |one| str::split_whitespace(one).collect::<Vec<_>>();
+    let operations: Vec<Vec<&str>> = operations.split(',').map(fields).collect();
+    let lines = operations.iter().map(|one| {
+        let given = if one[2] == "add" { one[3] } else { "nil" };
+        done(one[0].parse().unwrap(), one[1], one[2], given, one[3])
+    });
+    let mut history = history(&lines.collect::<String>());
+    for (place, one) in operations.iter().enumerate() {
+        let (begin, end) = one[4].split_once('-').unwrap_or((one[4], one[4]));
+        let source = &mut history.sources[place];
+        source.is_final = one.last() == Some(&"final");
+        if has_times {
+            let [begin, end] = [begin, end].map(|time| time.parse::<u64>().unwrap() * 1_000_000);
+            history.operations[place].time = begin;
+            source.completion.as_mut().unwrap().time = Some(end);
+        }
+    }
+    outcome(&checked(&history, &at(Level::Eventual, DataModel::Counter)))
 }
 
 #[test]
 fn only_final_reads_count_if_a_counter_is_eventual() {
     let wrong = "wrong final count";
-    // The adds begin at 5 s. Each read has its process, its time in milliseconds, and its result.
-    for (reads, timed, untimed) in [
-        (&[(2, 5001, 0), (2, 15_000, 5)][..], "valid", "valid"),
-        (&[(2, 5001, 0), (3, 15_000, 2)], "valid", "unknown"),
-        (&[(2, 15_000, 0), (3, 15_001, 2)], wrong, "unknown"),
-        (&[(2, 15_000, 2), (3, 15_001, 4)], wrong, wrong),
-        (&[(2, 5001, 0)], "unknown", wrong),
-        (&[], "unknown", "unknown"),
+    for (rest, timed, untimed) in [
+        ("2 ok read 0 20, 2 ok read 2 9000", "valid", "valid"),
+        ("2 ok read 0 20, 3 ok read 2 9000", "valid", "unknown"),
+        ("2 ok read 0 9000, 3 ok read 2 9001", wrong, "unknown"),
+        ("2 ok read 2 9000, 3 ok read 0 9001", wrong, wrong),
+        ("2 ok read 0 20", "unknown", wrong),
+        ("2 ok read 0 20, 2 ok read 0 9000", wrong, "unknown"),
+        (
+            "2 ok read 0 900, 3 info read nil 9000",
+            "unknown",
+            "unknown",
+        ),
+        (
+            "2 ok read 0 9000, 2 info read nil 9001",
+            "unknown",
+            "unknown",
+        ),
+        ("1 info add 3 20, 2 ok read 5 9000", "valid", "valid"),
+        ("1 info add 3 20", "unknown", "unknown"),
+        // The quiet period begins when the last add completes.
+        ("1 ok add 3 20-8999, 2 ok read 2 9000", "unknown", wrong),
+        ("1 info add 3 20-8999, 2 ok read 0 9000", "unknown", wrong),
+        ("1 fail add 3 20-8999, 2 ok read 0 9000", wrong, wrong),
+        // Marks decide alone.
+        ("2 ok read 0 20 final, 3 ok read 2 9000 final", wrong, wrong),
+        ("2 ok read 0 9000, 3 ok read 2 9001 final", "valid", "valid"),
+        (
+            "2 ok read 0 9000, 3 info read nil 9001 final",
+            "unknown",
+            "unknown",
+        ),
+        (
+            "2 ok read 2 9000, 3 info read nil 9001 final",
+            "unknown",
+            "unknown",
+        ),
+        (
+            "2 ok read 1 20, 2 ok read 2 9000",
+            "wrong count",
+            "wrong count",
+        ),
     ] {
-        let mut lines = read("0") + &add("ok", 2) + &add("info", 3);
-        for (process, _, value) in reads {
-            lines += &done(*process, "ok", "read", "nil", &value.to_string());
-        }
-        let (mut history, settings) = (history(&lines), at(Level::Eventual, DataModel::Counter));
-        assert_eq!(outcome(&checked(&history, &settings)), untimed, "{reads:?}");
-        let times = [0, 5000, 5000]
-            .into_iter()
-            .chain(reads.iter().map(|read| read.1));
-        for (operation, time) in history.operations.iter_mut().zip(times) {
-            operation.time = time * 1_000_000;
-        }
-        assert_eq!(outcome(&checked(&history, &settings)), timed, "{reads:?}");
+        let operations = format!("0 ok read 0 0, 1 ok add 2 10, {rest}");
+        assert_eq!(eventual(&operations, true), timed, "{rest}");
+        assert_eq!(eventual(&operations, false), untimed, "{rest}");
     }
 }
 
@@ -230,7 +334,7 @@ fn unread_changes_are_not_valid() {
 
 #[test]
 fn a_limit_is_never_valid() {
-    let history = history(&(add("ok", 3) + &read("3")));
+    let history = history(&(add("info", 3) + &read("3")));
     for level in [Level::Linearizable, Level::Eventual] {
         let analysis = dispatch::run(
             &history,

@@ -70,6 +70,26 @@ fn banks() {
             no order of the transfers and the other reads lets the last read return these balances
         "#]],
     );
+    // The read that overlaps the transfer of 3 may have it or not, and the failed transfer explains nothing.
+    let overlapping = transfer("ok", 0, 1, "3").replace("\n1 ok", &format!("\n{}1 ok", first()));
+    check(
+        &bank,
+        first()
+            + &overlapping
+            + &transfer("fail", 0, 1, "1")
+            + &transfer("info", 1, 0, "4")
+            + &first(),
+        expect![[r#"
+            invalid: 6 operations
+
+            the bank is not linearizable:
+              process 0 read {"0":5,"1":5}                                      lines 1-2
+              process 1 then transferred 3 from 0 to 1                          lines 3-6
+              process 1 then tried to transfer 4 from 1 to 0 (outcome unknown)  lines 9-10
+              process 0 read {"0":5,"1":5}                                      lines 11-12
+            no order of the transfers and the other reads lets the last read return these balances
+        "#]],
+    );
     let serializable = at(Level::Serializable, DataModel::Bank);
     check(
         &serializable,
@@ -105,7 +125,18 @@ fn counters() {
             2 more operations of that time are not shown
         "#]],
     );
-    let eventual = at(Level::Eventual, DataModel::Counter);
+    let eventual = from("0", &at(Level::Eventual, DataModel::Counter));
+    check(
+        &eventual,
+        add("ok", 2) + &read("1") + &read("2"),
+        expect![[r#"
+            invalid: 3 operations
+
+            wrong count:
+              process 0 read 1  lines 3-4
+            the counter was 0 at first, and no choice of the adds that did not fail turns that into 1
+        "#]],
+    );
     check(
         &eventual,
         add("ok", 1) + &add("info", 3) + &read("3"),

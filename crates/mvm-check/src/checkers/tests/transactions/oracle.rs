@@ -169,12 +169,21 @@ impl Oracle<'_> {
                 .all(|reader| reader.reads().all(|read| explains(reader, read)))
     }
 
-    /// Whether two reads of a list disagree. Read uncommitted allows that, and has no definition by states then.
+    /// Whether two reads of a list disagree on acknowledged elements. Read uncommitted has no definition by states then.
     fn is_undefined(&self) -> bool {
         let reads = || self.all.iter().flat_map(Transaction::reads);
+        let acknowledged = |key: usize, list: &[usize]| -> Vec<usize> {
+            let writers = || self.all.iter().filter(|one| one.outcome == "ok");
+            let writes = || writers().flat_map(Transaction::writes);
+            let values = list.iter().copied();
+            values
+                .filter(|value| writes().any(|write| write == (key, *value)))
+                .collect()
+        };
         let forks = |(_, key, one): (_, _, &[usize])| {
             reads().any(|(_, same, other)| {
-                key == same && !one.starts_with(other) && !other.starts_with(one)
+                let (one, other) = (acknowledged(key, one), acknowledged(same, other));
+                key == same && !one.starts_with(&other) && !other.starts_with(&one)
             })
         };
         (self.model, self.level) == (DataModel::Append, Level::ReadUncommitted)
@@ -369,7 +378,10 @@ fn compare(model: DataModel, seed: u64, (all, lines): (Vec<Transaction>, String)
         match analysis.validity() {
             Validity::Valid => levels.strongest_satisfied.push(level),
             Validity::Invalid => assert!(levels.violated.contains(&level), "{context}"),
-            Validity::Unknown => assert!(may_be_unknown, "{context}"),
+            Validity::Unknown => assert!(
+                may_be_unknown || expected.contains(&(level, None)),
+                "{context}"
+            ),
         }
         for (level, is_valid) in &expected {
             let contradicted = if *is_valid == Some(true) {
@@ -400,7 +412,10 @@ fn verdicts_agree_with_the_definitions_by_states() {
             let [valid, invalid, unknown] =
                 [Validity::Valid, Validity::Invalid, Validity::Unknown].map(count);
             println!("{model} at {level}: {valid} valid, {invalid} invalid, {unknown} unknown");
-            assert!(valid > seeds / 4 && invalid > seeds / 50 && unknown < seeds / 8);
+            // Lists that fork leave read uncommitted undecided.
+            let may_fork = (model, *level) == (DataModel::Append, Level::ReadUncommitted);
+            let unknown_max = seeds / if may_fork { 4 } else { 8 };
+            assert!(valid > seeds / 4 && invalid > seeds / 50 && unknown < unknown_max);
         }
     }
 }

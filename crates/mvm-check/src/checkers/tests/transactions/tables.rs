@@ -52,7 +52,9 @@ fn anomalies_of_lists() {
         ("!a x 1 | r x [1]", ReadCommitted, "G1a", UNCOMMITTED),
         ("a x 1, a x 2 | r x [1]", ReadCommitted, "G1b", UNCOMMITTED),
         ("a x 1, r y [1] | a y 1, r x [1]", ReadCommitted, "G1c", UNCOMMITTED),
-        ("a x 1 | a x 2 | r x [1 2] | r x [2]", ReadCommitted, "incompatible order", UNCOMMITTED),
+        ("a x 1 | a x 2 | r x [1 2] | r x [2]", ReadCommitted, "incompatible order", NOTHING),
+        ("a x 1 | ?a x 2 | r x [1] | r x [2]", ReadCommitted, "incompatible order", UNCOMMITTED),
+        ("a x 1, a y 1 | a x 2, a y 2 | r x [1 2], r y [2 1] | !a x 9 | r x [1 9]", ReadUncommitted, "G0", NOTHING),
         ("a x 1, r x []", SnapshotIsolation, "internal", COMMITTED),
         ("a x 1 | r x [], r x [1]", RepeatableRead, "internal", COMMITTED),
         ("r x [], a x 1 | r x nil, a x 2", SnapshotIsolation, "lost update", COMMITTED),
@@ -137,10 +139,12 @@ fn histories_that_cannot_be_decided() {
         (
             RwRegister,
             "w x 1; w x nil; r x nil",
-            "null was written more than once",
+            "null is the first value and was also written",
         ),
         (Append, "a x 1 | ?r x nil", "nothing to check"),
         (RwRegister, "r x 0, r y 5; w x 1; r x 1", "--initial 0"),
+        (RwRegister, "r x 0; !w x 0; w x 1", "--initial 0"),
+        (RwRegister, "r x 0; w x 0", "--initial 0"),
     ] {
         let analysis = analyzed(&lines(script), &Settings::new(model));
         assert_eq!(analysis.validity(), Validity::Unknown, "{script}");
@@ -177,6 +181,89 @@ fn first_values_and_values_from_outside() {
     let analysis = analyzed(&lines(script), &allowed);
     assert_eq!(analysis.validity(), Validity::Valid);
     assert!(analysis.notes[0].ends_with("ignored: 1"), "{analysis}");
+}
+
+#[test]
+fn a_guessed_first_value_hides_no_anomaly_and_spoils_no_valid_history() {
+    for (script, name) in [
+        ("r x 0, w x 1; r x 0, w x 2", "lost update"),
+        ("r x 0, r y 5; w x 1; r x 0", "G-single-realtime"),
+    ] {
+        let analysis = analyzed(&lines(script), &Settings::new(RwRegister));
+        assert_eq!(kinds(&analysis), [name]);
+        let assumption = r#"this takes 0 as the first value of key "x""#;
+        assert!(analysis.notes[0].starts_with(assumption), "{analysis}");
+    }
+    let serializable = settings(RwRegister, Serializable);
+    for (script, expected) in [
+        ("r x 1; w x 1", Validity::Valid),
+        ("r x 1; w x 1; r x 0", Validity::Unknown),
+        ("r x 1, r y 0; w x 1; r x nil", Validity::Unknown),
+        ("!w x 1; r x 1", Validity::Invalid),
+    ] {
+        assert_eq!(validity(script, &serializable), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_value_from_outside_is_one_version() {
+    let allowed = Settings {
+        may_read_unwritten: true,
+        ..Settings::new(RwRegister)
+    };
+    for (script, expected) in [
+        ("r x 10, w x 11; r x 10, w x 12", Validity::Invalid),
+        ("r x 10, w x 11; r x 10", Validity::Invalid),
+        ("r x 10, w x 11; w x 12; r x 11", Validity::Invalid),
+        ("r x 10, w x 11; r x 20, w x 21; r x 21", Validity::Valid),
+        ("w x 1; r x 99, r x 99", Validity::Unknown),
+    ] {
+        assert_eq!(validity(script, &allowed), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_completion_may_have_other_writes_than_its_invocation() {
+    use Validity::{Invalid, Unknown, Valid};
+    #[rustfmt::skip]
+    let table = [
+        (RwRegister, "[:w x nil]", "info txn [[:w x 7]]", "r x 7", Valid),
+        (RwRegister, "[:w x nil] [:w x 2]", "ok txn [[:w x 1] [:w x 2]]", "r x 2", Valid),
+        (RwRegister, "[:w x 1] [:w y 1]", "info txn [[:w x 1]]", "r y 1", Valid),
+        (RwRegister, "[:w x 1] [:w y 1]", "ok txn [[:w y 1] [:w x 1]]", "r y 1", Valid),
+        (RwRegister, "[:w x 5]", "info txn [[:w x 7]]", "r x 7", Unknown),
+        (Append, "[:append x 1] [:r y nil]", "ok txn [[:r y nil]]", "r x [1]", Unknown),
+        (Append, "[:append x 1] [:r y nil]", "ok txn [[:r y nil]]", "r y [1]", Invalid),
+    ];
+    for (model, invoked, completion, rest, expected) in table {
+        let (invoked, completion) = (
+            format!("0 invoke txn [{invoked}]"),
+            format!("0 {completion}"),
+        );
+        let lines = [invoked, completion, lines(&format!("| {rest}"))].join("\n");
+        let analysis = analyzed(&lines, &Settings::new(model));
+        assert_eq!(analysis.validity(), expected, "{lines}{analysis}");
+    }
+}
+
+#[test]
+fn without_real_time_a_later_write_may_explain_a_read() {
+    for (model, script) in [
+        (Append, "!a x 1; r x [1]"),
+        (RwRegister, "!w x 1; r x 1"),
+        (RwRegister, "w x 1; r x nil"),
+    ] {
+        let is_invalid = |level, has_ended| {
+            let settings = Settings {
+                has_ended,
+                ..settings(model, level)
+            };
+            validity(script, &settings) == Validity::Invalid
+        };
+        assert!(!is_invalid(StrongSessionSerializable, false), "{script}");
+        assert!(is_invalid(StrongSessionSerializable, true), "{script}");
+        assert!(is_invalid(Linearizable, false), "{script}");
+    }
 }
 
 #[test]

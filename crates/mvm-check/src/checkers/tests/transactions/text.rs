@@ -202,7 +202,7 @@ fn registers() {
               T3: process 0 committed [write "x" 1]  lines 1-2
               T1 ended before T2 began
               T2 read 1 from key "x", a version before the 2 that T1 wrote
-            1 must come before 2 in key "x": the other order has the cycle T3 -realtime-> T1 -ww-> T3
+            1 (T3) must come before 2 (T1) in key "x": the other order has the cycle T3 -realtime-> T1 -ww-> T3
             a stale read: a transaction missed a write that comes before it, given the order in real time
 
             G-single-realtime:
@@ -212,8 +212,8 @@ fn registers() {
               T4: process 0 committed [read "x" 1; write "x" 2]  lines 3-4
               T1 ended before T2 began
               T2 read 2 from key "x", a version before the 3 that T1 wrote
-            2 must come before 3 in key "x": the other order has the cycle T3 -realtime-> T1 -ww-> T3
-            if a transaction reads a key and then writes it, no other write of that key comes in between
+            2 (T4) must come before 3 (T1) in key "x": the other order has the cycle T3 -realtime-> T1 -ww-> T3
+            no other write comes between 1 (T3) and 2 (T4), because each writer from one to the other read the value before its own
             a stale read: a transaction missed a write that comes before it, given the order in real time
 
             G-single:
@@ -222,8 +222,8 @@ fn registers() {
               T3: process 1 committed [write "x" 2; write "y" 2]  lines 2-5
               T1 wrote 1 to key "x", which T2 read
               T2 read 2 from key "y", a version before the 1 that T1 wrote
-            2 must come before 1 in key "y": the other order has the cycle T1 -ww-> T3 -ww-> T1
-            2 must come before 1 in key "x": the other order has the cycle T3 -wr-> T2 -rw-> T3
+            2 (T3) must come before 1 (T1) in key "y": the other order has the cycle T1 -ww-> T3 -ww-> T1
+            2 (T3) must come before 1 (T1) in key "x": the other order has the cycle T3 -wr-> T2 -rw-> T3, where T2 read 1
             read skew: a transaction missed a write of another, although it depends on the effects of that one
 
             no version order in key "y":
@@ -238,9 +238,57 @@ fn registers() {
               T2 read 2 from key "y", a version before the 1 that T3 wrote
               T3 wrote 1 to key "s", which T4 read
               T4 read 2 from key "x", a version before the 1 that T1 wrote
-            2 must come before 1 in key "y": the other order has the cycle T1 -wr-> T5 -rw-> T6 -wr-> T4 -rw-> T1
-            2 must come before 1 in key "x": the other order leads to forbidden cycles too
+            2 (T6) must come before 1 (T3) in key "y": the other order has the cycle T1 -wr-> T5 -rw-> T6 -wr-> T4 -rw-> T1, where T5 read 1
+            2 (T7) must come before 1 (T1) in key "x": the other order leads to forbidden cycles too
             every order of the writes leads to a cycle of dependencies that this level forbids"#]],
+    );
+}
+
+#[test]
+fn long_cycles_and_lists() {
+    let ring = (0..40).map(|key| format!("a {key} 1, r {} [1]", (key + 39) % 40));
+    let ring = ring.collect::<Vec<_>>().join("; ");
+    let appends: String = (1..=10).map(|one| format!("a x {one}; ")).collect();
+    let grown = appends + "r x [1 2 3 4 5 6 7 8 9], r x [1 2 3 4 5 6 7 8 9 10]";
+    let cases = [
+        (Level::Serializable, &*ring),
+        (Level::Serializable, &*grown),
+    ];
+    check(
+        Append,
+        &cases,
+        &expect![[r#"
+        G1c:
+          T1: process 0 committed [append 0 1; read 39 [1]]   lines 1-2
+          T2: process 0 committed [append 1 1; read 0 [1]]    lines 3-4
+          T3: process 0 committed [append 2 1; read 1 [1]]    lines 5-6
+          T4: process 0 committed [append 3 1; read 2 [1]]    lines 7-8
+          T5: process 0 committed [append 4 1; read 3 [1]]    lines 9-10
+          T6: process 0 committed [append 36 1; read 35 [1]]  lines 73-74
+          T7: process 0 committed [append 37 1; read 36 [1]]  lines 75-76
+          T8: process 0 committed [append 38 1; read 37 [1]]  lines 77-78
+          T9: process 0 committed [append 39 1; read 38 [1]]  lines 79-80
+          T1 appended 1 to key 0, which T2 read
+          T2 appended 1 to key 1, which T3 read
+          T3 appended 1 to key 2, which T4 read
+          T4 appended 1 to key 3, which T5 read
+          T6 appended 1 to key 36, which T7 read
+          T7 appended 1 to key 37, which T8 read
+          T8 appended 1 to key 38, which T9 read
+          T9 appended 1 to key 39, which T1 read
+        the cycle has 40 transactions; those between T5 and T6 are not shown
+        circular information flow: each of these transactions depends on the effects of the one before it
+
+        internal in key "x":
+          T1: process 0 committed [read "x" [1,2,3,4,5,6,7,8,9]; read "x" [1,2,3,4,5,6,7,8,9,10]]  lines 21-22
+        T1 read [1,2,3,4,5,6,7,8,9,10], but after its own earlier steps the key must be [1,2,3,4,5,6,7,8,9]; they first differ at element 10, where the read has 10 instead of nothing
+
+        G-single:
+          T1: process 0 committed [append "x" 10]                                                  lines 19-20
+          T2: process 0 committed [read "x" [1,2,3,4,5,6,7,8,9]; read "x" [1,2,3,4,5,6,7,8,9,10]]  lines 21-22
+          T1 appended 10 to key "x", which T2 read
+          T2 read key "x" without 10, which T1 appended
+        read skew: a transaction missed a write of another, although it depends on the effects of that one"#]],
     );
 }
 
