@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// A change of the guest.
+/// A change of the guest, or a question about it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
     /// Sends a signal to the selected processes, and answers with them. Selecting none is an error.
@@ -27,6 +27,20 @@ pub enum Order {
         /// The seed of all random choices.
         seed: u64,
     },
+    /// Answers with the server that listens on a TCP port.
+    FindServer {
+        /// The port.
+        port: u16,
+        /// The process group of each service of the agent.
+        services: BTreeMap<String, i32>,
+    },
+    /// Answers with the life of a server.
+    Look {
+        /// The service or unit of the server.
+        owner: Owner,
+        /// The server's TCP port.
+        port: u16,
+    },
 }
 
 /// The result of an [`Order`]. Each order sets the field that it names.
@@ -38,12 +52,53 @@ pub struct Answer {
     pub types: BTreeSet<String>,
     /// The files that were damaged.
     pub files: Vec<String>,
+    /// The server that was found.
+    pub server: FoundServer,
+    /// The life of the server that was looked at.
+    pub life: Life,
+}
+
+/// The server of a port.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FoundServer {
+    /// The name that selects its processes; `None` if only systemd has the socket.
+    pub process: Option<String>,
+    /// The service or unit that starts it.
+    pub service: Option<String>,
+    /// Whether systemd has the socket, too.
+    pub has_socket_unit: bool,
+    /// Its data files, as patterns.
+    pub files: Vec<String>,
+}
+
+/// A service or a unit.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Owner {
+    /// A service of the agent, by its process group.
+    Group(i32),
+    /// A unit of systemd, by its full name.
+    Unit(String),
+}
+
+/// The state of a server's processes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Life {
+    /// There are none.
+    #[default]
+    Gone,
+    /// All were killed or are exiting. They may still have their port and their locks.
+    Ending,
+    /// Some are alive.
+    Running,
+    /// All are alive, and the port listens.
+    Listening,
 }
 
 /// Selects processes by name or path. If none matches, it selects those of a service or unit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Selector {
-    /// The name, or the absolute path, of a program or script.
+    /// The name, or the absolute path, of a program or script; or `command:LINE` or `port:NUMBER`.
     pub name: String,
     /// The service or unit, with the topology's aliases resolved.
     pub unit: String,

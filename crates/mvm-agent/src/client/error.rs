@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::{Cause, TooLarge};
+use crate::protocol::{ANY_ADDRESS, Cause, TooLarge};
 
 /// Why a request to a guest failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -55,7 +55,8 @@ pub enum AgentError {
     },
     /// Nobody accepted a connection in time.
     #[error(
-        "nothing accepted connections on {host} port {port} within {} ms ({attempts} attempt{}, the last one: {last})",
+        "nothing accepted connections on {}port {port} within {} ms ({attempts} attempt{}, the last one: {last})",
+        if host == ANY_ADDRESS { String::new() } else { format!("{host} ") },
         waited.as_millis(),
         if *attempts == 1 { "" } else { "s" }
     )]

@@ -13,6 +13,7 @@ mod driver;
 mod error;
 mod faults;
 mod files;
+mod forward;
 mod handshake;
 mod machine;
 mod service;
@@ -31,10 +32,13 @@ pub use self::command::{
     Command, DetachedCommand, Event, OUTPUT_BYTES_MAX, Output, Running, Stdin,
 };
 pub use self::error::{AgentError, ChannelEnd};
+pub use self::forward::Forward;
 pub use self::service::{FollowedService, ServiceCommand, ServiceEvent};
 pub use self::share::Share;
-pub use self::tcp::{DialedStream, Forward};
+pub use self::tcp::DialedStream;
 pub use self::terminal::{Terminal, TerminalInput, TerminalOptions};
+#[doc(hidden)]
+pub use crate::protocol::ANY_ADDRESS;
 pub use crate::protocol::{
     Bend, DRIFT_PPB_MAX, ExitStatus, Identity, Interface, ServiceInfo, ServiceState, Strobe,
     WindowSize,

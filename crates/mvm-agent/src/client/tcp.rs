@@ -1,28 +1,23 @@
-//! TCP in the guest's network, used from the host.
+//! TCP in the guest's network, used from the host. Forwarded ports are in [`super::forward`].
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{JoinHandle, JoinSet};
 
 use super::channel::{Inbound, SendError, Stream};
 use super::error::AgentError;
-use super::{Agent, unexpected_reply};
+use super::{Agent, Forward, unexpected_reply};
 use crate::protocol::{Reply, Request, ToGuest};
-
-/// How many connections one forwarded port carries at once; more wait in the host's accept queue.
-const FORWARDED_CONNECTIONS_MAX: usize = 256;
 
 impl Agent {
     /// Waits until something in the guest's reach accepts connections on a port. The guest itself tries
     /// again and again, and at least once; `host` is an address, or a name in its `/etc/hosts`, whose addresses are all tried.
+    /// `*` stands for every address of the guest.
     ///
     /// # Errors
     ///
@@ -62,28 +57,32 @@ impl Agent {
     }
 
     /// Opens a TCP connection from within the guest. It waits as long as the guest's kernel does, minutes
-    /// where packets vanish; dropping the future gives up in the guest too.
+    /// where packets vanish; dropping the future gives up in the guest too. 0.0.0.0 stands for the loopback, or else
+    /// any address at which the guest listens on the port.
     ///
     /// # Errors
     ///
     /// [`AgentError::Guest`] when the connection was not accepted, among others.
     #[boxed]
     pub async fn dial(&self, address: SocketAddr) -> Result<DialedStream, AgentError> {
-        let mut stream = self.open(Request::Dial(address))?;
+        let mut dialed = self.begin_dial(address)?;
         loop {
-            match stream.next().await? {
-                Inbound::Started => {
-                    return Ok(DialedStream {
-                        stream,
-                        unread: Vec::new(),
-                        taken: 0,
-                        eof: false,
-                    });
-                }
+            match dialed.stream.next().await? {
+                Inbound::Started => return Ok(dialed),
                 Inbound::Done(_) => return Err(unexpected_reply()),
                 Inbound::Following(_) | Inbound::Data(..) | Inbound::End | Inbound::Exited(_) => {}
             }
         }
+    }
+
+    /// Opens a connection without waiting for the guest. It can be written at once; a refusal is the error of its first read.
+    pub(super) fn begin_dial(&self, address: SocketAddr) -> Result<DialedStream, AgentError> {
+        Ok(DialedStream {
+            stream: self.open(Request::Dial(address))?,
+            unread: Vec::new(),
+            taken: 0,
+            eof: false,
+        })
     }
 
     /// Opens a TCP connection as [`Agent::dial`] does, to a port of the guest's loopback: of IPv4, or else of IPv6.
@@ -113,87 +112,6 @@ impl Agent {
     ) -> Result<Forward, AgentError> {
         let agent = self.clone();
         Forward::listen(local, guest, move || Some(agent.clone())).await
-    }
-}
-
-/// A forwarded port. Dropping it closes the port and all its connections.
-#[derive(Debug)]
-pub struct Forward {
-    local_addr: SocketAddr,
-    task: JoinHandle<()>,
-}
-
-impl Forward {
-    /// Listens on the host at `local` (port 0: any free one) and forwards every connection to `guest`, dialled from
-    /// within the guest by the agent that `agent` returns then, until the returned guard is dropped. A connection that
-    /// cannot be made, because there is no agent or the guest refuses, is closed at once. For 127.0.0.1 it is dialled as
-    /// [`Agent::dial_loopback`] does.
-    ///
-    /// # Errors
-    ///
-    /// [`AgentError::Listen`].
-    pub async fn listen(
-        local: SocketAddr,
-        guest: SocketAddr,
-        agent: impl Fn() -> Option<Agent> + Send + 'static,
-    ) -> Result<Forward, AgentError> {
-        let failed = |error| AgentError::Listen {
-            address: local,
-            error: Arc::new(error),
-        };
-        let listener = TcpListener::bind(local).await.map_err(failed)?;
-        let local_addr = listener.local_addr().map_err(failed)?;
-        let task = tokio::spawn(accept(listener, agent, guest));
-        Ok(Forward { local_addr, task })
-    }
-
-    /// Where it listens on the host.
-    pub fn local_addr(&self) -> SocketAddr {
-        self.local_addr
-    }
-}
-
-impl Drop for Forward {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Accepts for ever; the connections end with it.
-async fn accept(listener: TcpListener, agent: impl Fn() -> Option<Agent>, guest: SocketAddr) {
-    let mut connections = JoinSet::new();
-    loop {
-        while connections.try_join_next().is_some() {}
-        if connections.len() >= FORWARDED_CONNECTIONS_MAX {
-            connections.join_next().await;
-        }
-        match listener.accept().await {
-            Ok((connection, _)) => match agent() {
-                Some(agent) => drop(connections.spawn(relay(connection, agent, guest))),
-                None => tracing::debug!(%guest, "no agent carries a forwarded connection"),
-            },
-            Err(error) => {
-                // Out of descriptors, or a peer that was gone at once: the next accept may well succeed.
-                tracing::debug!(%error, "could not accept a forwarded connection");
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        }
-    }
-}
-
-async fn relay(mut connection: TcpStream, agent: Agent, guest: SocketAddr) {
-    let dialed = match guest.ip() == Ipv4Addr::LOCALHOST {
-        true => agent.dial_loopback(guest.port()).await,
-        false => agent.dial(guest).await,
-    };
-    let relayed = match dialed {
-        Ok(mut dialed) => tokio::io::copy_bidirectional(&mut connection, &mut dialed)
-            .await
-            .map(drop),
-        Err(error) => Err(io::Error::other(error)),
-    };
-    if let Err(error) = relayed {
-        tracing::debug!(%guest, %error, "a forwarded connection failed");
     }
 }
 

@@ -25,6 +25,7 @@ mod identity;
 mod init;
 mod launch;
 mod layers;
+mod listeners;
 mod mounts;
 mod netlink;
 mod network;

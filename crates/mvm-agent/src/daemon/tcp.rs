@@ -1,5 +1,6 @@
 //! TCP on behalf of the host: waiting for a port and relaying a connection.
 
+use std::mem::MaybeUninit;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -11,12 +12,15 @@ use rustix::net::{
     sockopt,
 };
 
+use super::listeners;
 use super::services::Services;
 use super::work::{Input, InputQueue, Kind, Outlet, Progress, Work, failure, refusal};
-use crate::protocol::{Cause, DATA_BYTES_MAX, Failure, Lane, Reply, ToHost};
+use crate::protocol::{ANY_ADDRESS, Cause, DATA_BYTES_MAX, Failure, Lane, Reply, ToHost};
 
-/// The pause between two attempts to connect: well below what a person or a test notices.
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause between two attempts to connect doubles from the first to the longest. A server that is nearly ready is
+/// noticed at once, and one that takes long keeps the processor.
+const PAUSE_FIRST: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// How long one attempt may take. A packet lost while the peer's interface comes up would otherwise cost
 /// the kernel's retransmission time, which doubles from one second.
@@ -70,6 +74,18 @@ fn resolve(host: &str) -> Result<Vec<IpAddr>, Failure> {
     }
 }
 
+/// Returns the guest's loopbacks, and its other addresses that listen on a port. A firewall rule may forward a port of the
+/// loopback on which no socket listens.
+fn own_addresses(port: u16) -> Vec<IpAddr> {
+    let mut addresses = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    for listener in listeners::on_port(port) {
+        if !addresses.contains(&listener.target().ip()) {
+            addresses.push(listener.target().ip());
+        }
+    }
+    addresses
+}
+
 fn find_host(hosts: &str, host: &str) -> Vec<IpAddr> {
     let found = hosts.lines().filter_map(|line| {
         let mut words = line.split('#').next()?.split_ascii_whitespace();
@@ -88,6 +104,7 @@ pub(super) struct PortWait {
     port: u16,
     deadline: Instant,
     attempts: u32,
+    pause: Duration,
     last: Cause,
     attempt: Attempt,
 }
@@ -115,6 +132,7 @@ impl PortWait {
             port,
             deadline,
             attempts: 0,
+            pause: PAUSE_FIRST,
             last,
             attempt: Attempt::Paused { until: now },
         }
@@ -123,7 +141,11 @@ impl PortWait {
     fn try_once(&mut self, now: Instant) -> Result<(), Failure> {
         self.attempts = self.attempts.saturating_add(1);
         let mut sockets = Vec::new();
-        for address in resolve(&self.host)? {
+        let addresses = match self.host.as_str() {
+            ANY_ADDRESS => own_addresses(self.port),
+            host => resolve(host)?,
+        };
+        for address in addresses {
             match begin_connect(SocketAddr::new(address, self.port)) {
                 Ok(socket) => sockets.push(socket),
                 Err(errno) => self.last = Cause::Os(errno.raw_os_error()),
@@ -158,10 +180,21 @@ impl PortWait {
         });
         if sockets.is_empty() {
             self.attempt = Attempt::Paused {
-                until: now + RETRY_INTERVAL,
+                until: self.deadline.min(now + self.pause),
             };
+            self.pause = PAUSE_MAX.min(2 * self.pause);
         }
         is_open
+    }
+
+    /// Returns why the port counts as closed. After a wait for one of the guest's own ports, it adds those that are open.
+    fn cause(&self) -> Cause {
+        let is_own = self.host == ANY_ADDRESS
+            || resolve(&self.host).is_ok_and(|all| all.iter().all(IpAddr::is_loopback));
+        match is_own && self.attempts > 1 {
+            true => Cause::Other(format!("{}; {}", self.last, listeners::summary())),
+            false => self.last.clone(),
+        }
     }
 
     /// When the wait is over. One that has no time is a look, whose one attempt is seen through: a port of another machine
@@ -211,10 +244,9 @@ impl Work for PortWait {
             return Ok(Progress::Done(Reply::Nothing));
         }
         if now >= self.end() {
-            let last = self.last.clone();
             return Ok(Progress::Done(Reply::PortClosed {
                 attempts: self.attempts,
-                last,
+                last: self.cause(),
             }));
         }
         Ok(Progress::Going)
@@ -226,6 +258,8 @@ impl Work for PortWait {
 pub(super) struct Dial {
     address: SocketAddr,
     socket: OwnedFd,
+    /// If the connection is refused, the guest's other addresses are searched for the port.
+    may_search: bool,
     connected: bool,
     pending: InputQueue,
     /// The peer takes no more, or was told that no more comes.
@@ -236,17 +270,39 @@ pub(super) struct Dial {
 
 impl Dial {
     pub(super) fn begin(address: SocketAddr) -> Result<Self, Failure> {
+        let may_search = address.ip() == Ipv4Addr::UNSPECIFIED;
+        let address = match may_search {
+            true => SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())),
+            false => address,
+        };
         let socket = begin_connect(address)
             .map_err(|errno| failure(format!("connect to {address}"), &errno.into()))?;
         let (connected, output_closed, input_closed) = (false, false, false);
         Ok(Self {
             address,
             socket,
+            may_search,
             connected,
             pending: InputQueue::default(),
             output_closed,
             input_closed,
         })
+    }
+
+    /// Whether the connection is established by now. Only a refusal costs a search for the server's address.
+    fn connect(&mut self) -> Result<bool, Errno> {
+        let result = is_connected(&self.socket);
+        if result.is_ok() || !std::mem::take(&mut self.may_search) {
+            return result;
+        }
+        let found = listeners::on_port(self.address.port());
+        let mut targets = found.iter().map(listeners::Listener::target);
+        let Some(target) = targets.find(|target| *target != self.address) else {
+            return result;
+        };
+        self.address = target;
+        self.socket = begin_connect(target)?;
+        is_connected(&self.socket)
     }
 
     fn write(&mut self, outlet: &mut Outlet<'_>) {
@@ -270,13 +326,13 @@ impl Dial {
         if room == 0 || self.input_closed {
             return Ok(());
         }
-        let mut buffer = [0; DATA_BYTES_MAX];
+        let mut buffer = [MaybeUninit::uninit(); DATA_BYTES_MAX];
         match rustix::io::read(&self.socket, &mut buffer[..room]) {
-            Ok(0) => {
+            Ok(([], _)) => {
                 self.input_closed = true;
                 outlet.send(&ToHost::End);
             }
-            Ok(count) => outlet.data(Lane::Main, &buffer[..count]),
+            Ok((bytes, _)) => outlet.data(Lane::Main, bytes),
             Err(Errno::AGAIN | Errno::INTR) => {}
             Err(errno) => return Err(errno),
         }
@@ -313,11 +369,12 @@ impl Work for Dial {
         }
     }
 
-    /// The peer still gets what was sent before, as from a program that closes its socket.
+    /// The peer still gets what was sent before, as from a program that closes its socket. A connection that was not
+    /// established yet is given up.
     fn closed(&mut self) -> bool {
         self.pending.end();
         self.input_closed = true;
-        self.output_closed || self.pending.is_empty()
+        !self.connected || self.output_closed || self.pending.is_empty()
     }
 
     fn advance(
@@ -326,9 +383,11 @@ impl Work for Dial {
         _services: &Services,
         outlet: &mut Outlet<'_>,
     ) -> Result<Progress, Failure> {
-        let failed = |errno: Errno| failure(format!("connect to {}", self.address), &errno.into());
         if !self.connected {
-            if !is_connected(&self.socket).map_err(failed)? {
+            let connected = self.connect();
+            let failed =
+                |errno: Errno| failure(format!("connect to {}", self.address), &errno.into());
+            if !connected.map_err(failed)? {
                 return Ok(Progress::Going);
             }
             self.connected = true;

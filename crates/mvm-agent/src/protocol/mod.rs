@@ -29,6 +29,10 @@ use crate::wire;
 /// same in every version, so that two versions can tell that they differ.
 pub const VERSION: u16 = 8;
 
+/// The host of a [`Request::WaitForPort`] that stands for every address of the guest.
+#[doc(hidden)]
+pub const ANY_ADDRESS: &str = "*";
+
 /// How much a side may send on one stream before the other grants more, in [`cost`] units.
 pub const WINDOW: u32 = 256 * 1024;
 

@@ -33,14 +33,14 @@ pub enum Request {
     },
     /// Wait until a TCP connection is accepted.
     WaitForPort {
-        /// An address, or a name in the guest's `/etc/hosts`.
+        /// An address, or a name in the guest's `/etc/hosts`, or `*` for every address of the guest.
         host: String,
         /// The TCP port.
         port: u16,
         /// How long to try.
         timeout: Duration,
     },
-    /// Open a TCP connection and relay its bytes.
+    /// Open a TCP connection and relay its bytes. 0.0.0.0 stands for any address at which the guest listens on the port.
     Dial(SocketAddr),
     /// Become somebody.
     Configure {

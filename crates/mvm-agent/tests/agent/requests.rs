@@ -341,6 +341,41 @@ async fn ports_are_waited_for_and_forwarded() {
 }
 
 #[tokio::test]
+async fn abandoned_connections_give_way_to_new_ones() {
+    let guest = Guest::start();
+    let agent = guest.connect().await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let here = SocketAddr::from(([127, 0, 0, 1], 0));
+    let forward = agent.forward(here, listener.local_addr().unwrap());
+    let forward = forward.await.unwrap();
+    // More than a port carries at once. The server neither responds nor closes them, as if it were stopped.
+    let mut accepted = Vec::new();
+    for _ in 0..260 {
+        drop(TcpStream::connect(forward.local_addr()).await.unwrap());
+        let next = tokio::time::timeout(HANG, listener.accept()).await;
+        accepted.push(next.unwrap().unwrap());
+    }
+}
+
+#[tokio::test]
+async fn waiting_for_a_port_backs_off_and_lists_the_open_ones() {
+    let guest = Guest::start();
+    let agent = guest.connect().await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent = TcpSocket::new_v4().unwrap();
+    silent.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let waited = agent.wait_for_port("127.0.0.1", port, Duration::from_secs(1));
+    let error = waited.await.unwrap_err();
+    assert!(
+        matches!(error, AgentError::PortClosed { attempts: ..=8, .. }),
+        "{error}"
+    );
+    let open = listener.local_addr().unwrap().to_string();
+    assert!(error.to_string().contains(&open), "{error}");
+}
+
+#[tokio::test]
 async fn a_service_that_listens_on_ipv6_only_is_reached() {
     let guest = Guest::start();
     let agent = guest.connect().await.unwrap();

@@ -130,8 +130,11 @@ pub enum NodeError {
     /// The guest did not come up.
     #[error(transparent)]
     Boot(Box<BootError>),
-    /// The agent channel failed.
-    #[error("could not talk to the agent on {machine}: {source}")]
+    /// The agent channel failed, or a port did not open.
+    #[error("{} {machine}: {source}", match source {
+        AgentError::PortClosed { .. } => "on machine",
+        _ => "could not talk to the agent on",
+    })]
     Agent {
         /// The machine.
         machine: String,

@@ -7,6 +7,7 @@ mod ending;
 mod error;
 mod faults;
 mod provision;
+mod server;
 mod settings;
 mod start;
 mod terminal;
@@ -24,7 +25,9 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
-use mvm_agent::client::{Agent, AgentError, DialedStream, ExitStatus, Forward, Output};
+use mvm_agent::client::{
+    ANY_ADDRESS, Agent, AgentError, DialedStream, ExitStatus, Forward, Output,
+};
 use mvm_fault::FaultId;
 use mvm_machine::{
     machine::{MachineSpec, Memory, MemoryUse, Running, Stopped},
@@ -38,6 +41,8 @@ use tokio::{
     task::JoinSet,
 };
 
+#[doc(hidden)]
+pub use self::server::Server;
 pub use self::{
     error::NodeError,
     faults::{Clock, Disk, Errors, Guard},
@@ -283,12 +288,12 @@ impl Node {
             .await?
     }
 
-    /// Waits until something listens on a TCP port of the machine's loopback, of IPv4 or IPv6.
+    /// Waits until something listens on a TCP port, at any address of the machine, of IPv4 or IPv6.
     #[boxed]
     pub async fn wait_for_open_port(&self, port: u16, allowed: Duration) -> Result<(), NodeError> {
         let waited = self
             .agent()?
-            .wait_for_port("localhost", port, allowed)
+            .wait_for_port(ANY_ADDRESS, port, allowed)
             .await;
         waited.map_err(|source| self.agent_error(source))
     }
@@ -311,26 +316,26 @@ impl Node {
             })
     }
 
-    /// Opens a TCP connection to a port of the machine's loopback, of IPv4 or else of IPv6, through the agent: it works
-    /// whatever the network does.
+    /// Opens a TCP connection to a port of the machine's loopback, or else of any address at which the machine listens on
+    /// it. It goes through the agent, so it works whatever the network does.
     #[boxed]
     pub async fn dial(&self, port: u16) -> Result<DialedStream, NodeError> {
         self.agent()?
-            .dial_loopback(port)
+            .dial((Ipv4Addr::UNSPECIFIED, port).into())
             .await
             .map_err(|source| self.agent_error(source))
     }
 
-    /// Listens on the host, at `local` (port 0: any free one), and forwards every connection to a port of the machine's
-    /// loopback, as [`Node::dial`] does, until the returned guard is dropped.
+    /// Listens on the host, at `local` (port 0: any free one), and forwards every connection to a port of the machine,
+    /// as [`Node::dial`] does, until the returned guard is dropped.
     ///
     /// It goes through the agent, so it works whatever the network does, and on across restarts of the machine and
-    /// checkpoints. While the machine is off, connections are closed at once. A checkpoint is refused while
+    /// checkpoints. While the machine is off, connections are reset at once. A checkpoint is refused while
     /// connections are open.
     #[boxed]
     pub async fn forward(&self, local: SocketAddr, port: u16) -> Result<Forward, NodeError> {
         let agent = Arc::clone(&self.agent);
-        let guest = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let guest = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
         let listening = Forward::listen(local, guest, move || lock(&agent).clone());
         listening.await.map_err(|source| NodeError::Forward {
             machine: self.name().to_owned(),

@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Refuses to start a machine that would wait for its own programs on a disk that stalls.
-    fn check_disk_responds(&self) -> Result<(), NodeError> {
+    pub(super) fn check_disk_responds(&self) -> Result<(), NodeError> {
         let services = self.member.config.services.iter();
         let mut programs = services
             .filter(|service| service.start == ServiceStart::WithMachine)

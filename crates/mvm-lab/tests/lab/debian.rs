@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, time::Duration};
 use mvm_lab::{
     checkpoint::WallClock,
     ensure,
-    node::NodeError,
+    node::{Node, NodeError},
     scenario::{Outcome, Run, ScenarioFuture},
     service::ServiceSpec,
     topology::{
@@ -190,6 +190,7 @@ async fn steps(run: &Run) -> Outcome {
 
     let unit = nodes[0].unit("ssh", None).await?;
     ensure!(unit.properties["Description"] == "changed", "{unit:?}");
+    a_unit_is_killed_and_started(own).await?;
     all_read_what_one_writes(run, &["deb1", "deb2", "small"], "at first").await?;
     shared_files_keep_modes_and_links(run).await?;
 
@@ -211,6 +212,26 @@ async fn steps(run: &Run) -> Outcome {
     all_read_what_one_writes(run, &left, "after a checkpoint").await?;
     run.lab.restore("one off", WallClock::Now).await?;
     all_read_what_one_writes(run, &left, "after a restore").await
+}
+
+/// `servers.rs` has more of this, on a machine without systemd.
+async fn a_unit_is_killed_and_started(node: &Node) -> Outcome {
+    let server = node.server(22).await?;
+    ensure!(server.process == "ssh.service", "{server:?}");
+    ensure!(!node.start_server(&server).await?, "it was started twice");
+    // systemd alone would wait for an hour, and then refuse.
+    node.succeed(
+        "mkdir /run/systemd/system/ssh.service.d && cd /run/systemd/system/ssh.service.d && \
+         printf '[Unit]\\nStartLimitIntervalSec=1d\\nStartLimitBurst=1\\n[Service]\\nRestartSec=1h\\n' >slow.conf && \
+         systemctl daemon-reload",
+    )
+    .await?;
+    for _ in 0..2 {
+        node.kill(&server.process).await?;
+        ensure!(node.start_server(&server).await?, "it was not started");
+        node.wait_for_open_port(22, ALLOWED).await?;
+    }
+    Ok(())
 }
 
 /// Each of them writes to the folder that all have in common, and the host reads it too.

@@ -1,6 +1,9 @@
 //! Ports of machines on the host.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::{
+    io::ErrorKind,
+    net::{Ipv4Addr, SocketAddr},
+};
 
 use mvm_lab::{
     checkpoint::WallClock,
@@ -32,26 +35,43 @@ async fn ensure_says(port: SocketAddr, expected: &str) -> Outcome {
     Ok(says.await?)
 }
 
+/// Checks that a connection, which may have been opened, is reset.
+async fn ensure_reset(opened: std::io::Result<TcpStream>) -> Outcome {
+    let read = async { opened?.read(&mut [0]).await };
+    let read = read.await.map_err(|error| error.kind());
+    ensure!(read == Err(ErrorKind::ConnectionReset), "{read:?}");
+    Ok(())
+}
+
 async fn a_port_stays_forwarded(run: &Run) -> Outcome {
     let lab = &run.lab;
     let (n1, n2) = (lab.node("n1"), lab.node("n2"));
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let forwards = [n1.forward(any, 70).await?, n2.forward(any, 70).await?];
     let [one, other] = forwards.each_ref().map(|forward| forward.local_addr());
-    let mut refused = String::new();
-    // Nobody is there yet.
-    let closed = TcpStream::connect(one)
-        .await
-        .unwrap()
-        .read_to_string(&mut refused)
-        .await;
-    ensure!(refused.is_empty(), "{closed:?}: {refused:?}");
+    ensure_reset(TcpStream::connect(one).await).await?;
 
     lab.start_all().await?;
     lab.network().isolate("n1")?;
     ensure_says(one, "n1").await?;
     ensure_says(other, "n2").await?;
+    n1.hang().await?;
+    let mut waiting = TcpStream::connect(one).await.unwrap();
+    n1.resume().await?;
+    ensure!(
+        waiting.read_u8().await.ok() == Some(b'n'),
+        "no response after a hang"
+    );
+    drop(waiting);
+    n1.pause().await?;
+    drop(TcpStream::connect(one).await);
+    n1.resume().await?;
+    ensure_says(one, "n1").await?;
+    n1.pause().await?;
+    let waiting = TcpStream::connect(one).await;
     n1.crash().await;
+    ensure_reset(waiting).await?;
+    ensure_reset(TcpStream::connect(one).await).await?;
     n1.start().await?;
     ensure_says(one, "n1").await?;
     lab.checkpoint("forwarded").await?;

@@ -20,6 +20,7 @@ mod power;
 mod released;
 mod scripts;
 mod segments;
+mod servers;
 mod shared;
 mod streams;
 #[path = "../support/mod.rs"]

@@ -1,11 +1,13 @@
 //! `mvm-agent fault`: carries out one order of [`crate::fault`] in the guest.
 
 mod damage;
+mod data_files;
 mod file_systems;
 mod fill;
 mod paths;
 mod process;
 mod select;
+mod server;
 mod signal;
 
 use std::io::{self, Write};
@@ -39,6 +41,8 @@ fn carry_out(order: Order) -> io::Result<Answer> {
         Order::Fill(file_systems) => answer.types = fill::fill(&file_systems)?,
         Order::Empty(file_systems) => answer.types = fill::empty(&file_systems)?,
         Order::Damage { path, damage, seed } => answer.files = damage::damage(&path, damage, seed)?,
+        Order::FindServer { port, services } => answer.server = server::find(port, services)?,
+        Order::Look { owner, port } => answer.life = server::life(&owner, port)?,
     }
     Ok(answer)
 }

@@ -67,7 +67,7 @@ fn entries(folder: &Path) -> impl Iterator<Item = DirEntry> {
     entries.filter(|entry| !is_skipped(&entry.path()))
 }
 
-fn is_skipped(path: &Path) -> bool {
+pub(super) fn is_skipped(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with(OWN_FILES) || SKIPPED.iter().any(|folder| path.starts_with(folder))
 }

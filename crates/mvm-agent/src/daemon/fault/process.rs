@@ -1,5 +1,6 @@
 //! The guest's processes, as `/proc` describes them (proc(5)).
 
+use std::fmt::Display;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,11 @@ use crate::fault::ProcessId;
 
 /// The kernel appends this to the path of a program whose file was removed or replaced.
 const REMOVED: &str = " (deleted)";
+/// The kernel's flags `PF_EXITING` and `PF_KTHREAD`.
+const EXITING: u32 = 0x4;
+const KERNEL_THREAD: u32 = 0x0020_0000;
+/// The bit of `SIGKILL` in a set of signals.
+const KILL: u64 = 1 << (libc::SIGKILL - 1);
 
 /// A process that runs a program.
 #[derive(Clone, Debug)]
@@ -21,6 +27,13 @@ pub(super) struct Process {
     pub(super) units: Vec<String>,
 }
 
+impl Process {
+    /// Returns the arguments as one line, without the padding that a process leaves when it sets its own title.
+    pub(super) fn command_line(&self) -> String {
+        self.arguments.join(" ").trim_end().to_owned()
+    }
+}
+
 /// The fields of `/proc/PID/stat` that faults need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Status {
@@ -30,12 +43,30 @@ pub(super) struct Status {
     pub(super) state: char,
     pub(super) parent: i32,
     pub(super) group: i32,
+    pub(super) flags: u32,
+    pub(super) threads: u32,
+    /// The set of signals that the first thread has not handled yet.
+    pub(super) pending: u64,
 }
 
 impl Status {
     /// Reads the status of a process; `None` if it is gone.
     pub(super) fn of(pid: i32) -> Option<Status> {
         Status::parse(&text(format!("/proc/{pid}/stat")))
+    }
+
+    /// Whether all threads have ended. The first one is a zombie while others still hold the files and sockets.
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.state, 'Z' | 'X') && self.threads <= 1
+    }
+
+    /// Whether the process was killed or is exiting.
+    pub(super) fn is_ending(&self) -> bool {
+        self.flags & EXITING != 0 || self.pending & KILL != 0
+    }
+
+    pub(super) fn is_of_kernel(&self) -> bool {
+        self.flags & KERNEL_THREAD != 0
     }
 
     fn parse(stat: &str) -> Option<Status> {
@@ -52,6 +83,9 @@ impl Status {
             state: fields[0].chars().next()?,
             parent: fields[1].parse().ok()?,
             group: fields[2].parse().ok()?,
+            flags: fields[6].parse().ok()?,
+            threads: fields[17].parse().ok()?,
+            pending: fields.get(28).map_or(Ok(0), |set| set.parse()).ok()?,
         })
     }
 }
@@ -59,12 +93,36 @@ impl Status {
 /// Lists all processes except PID 1, the agent and the kernel's threads.
 pub(super) fn list() -> io::Result<Vec<Process>> {
     let agent = fs::read_link("/proc/self/exe")?;
-    let entries = fs::read_dir("/proc")?.flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let processes = pids.filter(|pid| *pid != 1).filter_map(read);
+    let processes = pids()?.filter(|pid| *pid != 1).filter_map(read);
     Ok(processes
         .filter(|process| process.program != agent)
         .collect())
+}
+
+/// Lists the ids of all processes.
+pub(super) fn pids() -> io::Result<impl Iterator<Item = i32>> {
+    let entries = fs::read_dir("/proc")?.flatten();
+    Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()))
+}
+
+/// Lists the descriptors of a process: the link of each, and its target.
+pub(super) fn descriptors(pid: i32) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    let entries = fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten();
+    entries
+        .flatten()
+        .filter_map(|entry| Some((entry.path(), fs::read_link(entry.path()).ok()?)))
+}
+
+/// Whether a process has one of these sockets, which are named as the targets of descriptors.
+pub(super) fn has_socket(pid: i32, sockets: &[PathBuf]) -> bool {
+    descriptors(pid).any(|(_, target)| sockets.contains(&target))
+}
+
+/// Returns the units that contain a process, from the outermost to the innermost.
+pub(super) fn units_of(pid: impl Display) -> Vec<String> {
+    units(&text(format!("/proc/{pid}/cgroup")))
 }
 
 fn read(pid: i32) -> Option<Process> {
@@ -78,7 +136,7 @@ fn read(pid: i32) -> Option<Process> {
         program: program.strip_suffix(REMOVED).unwrap_or(&program).into(),
         arguments: arguments.split_terminator('\0').map(Into::into).collect(),
         directory: fs::read_link(folder.join("cwd")).unwrap_or_default(),
-        units: units(&text(folder.join("cgroup"))),
+        units: units_of(pid),
     })
 }
 
@@ -105,6 +163,21 @@ mod tests {
         assert_eq!((status.name.as_str(), status.state), ("a) R (b", 'S'));
         assert_eq!((status.parent, status.group, status.id.started), (1, 5, 99));
         assert_eq!(Status::parse(""), None);
+    }
+
+    #[test]
+    fn a_process_has_ended_with_its_last_thread() {
+        let status = |state, flags, threads, pending| {
+            let stat = format!(
+                "7 (a) {state} 1 5 5 0 -1 {flags} 1 2 3 4 5 6 7 8 20 0 {threads} 0 99 0 0 0 0 0 0 0 0 {pending} 0"
+            );
+            let status = Status::parse(&stat).unwrap();
+            (status.is_ending(), status.has_ended())
+        };
+        assert_eq!(status('S', 0, 3, 0), (false, false));
+        assert_eq!(status('D', 0, 3, 256), (true, false));
+        assert_eq!(status('Z', 4, 3, 0), (true, false));
+        assert_eq!(status('Z', 4, 1, 0), (true, true));
     }
 
     #[test]

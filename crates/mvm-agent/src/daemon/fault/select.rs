@@ -1,13 +1,18 @@
-//! Decides which processes a name, a path, a service or a unit selects.
+//! Decides which processes a name, a path, a command line, a port, a service or a unit selects.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::process::Process;
+use super::process::{self, Process};
+use crate::daemon::listeners;
 use crate::fault::Selector;
 
+/// Begins a selector for the server with this command line.
+pub(super) const COMMAND_PREFIX: &str = "command:";
+/// Begins a selector for the server that listens on this TCP port.
+pub(super) const PORT_PREFIX: &str = "port:";
 /// The kernel keeps this many bytes of a process's name.
 const NAME_BYTES: usize = 15;
 /// Programs that run a script which their command line names, without the version in their names.
@@ -29,6 +34,14 @@ pub(super) fn select<'p>(selector: &Selector, all: &'p [Process]) -> Vec<&'p Pro
     if name.starts_with('/') {
         return filter(&|process| has_path(process, Path::new(name)));
     }
+    if let Some(line) = name.strip_prefix(COMMAND_PREFIX) {
+        return family(&filter(&|process| process.command_line() == line), all);
+    }
+    if let Some(Ok(port)) = name.strip_prefix(PORT_PREFIX).map(str::parse) {
+        let sockets = sockets_of(port);
+        let listens = |process: &Process| process::has_socket(process.status.id.pid, &sockets);
+        return family(&filter(&listens), all);
+    }
     let named = filter(&|process| has_name(process, name));
     if !named.is_empty() {
         return named;
@@ -39,7 +52,48 @@ pub(super) fn select<'p>(selector: &Selector, all: &'p [Process]) -> Vec<&'p Pro
         return filter(&|process| is_in_service(process, *group, all));
     }
     let units = [selector.unit.clone(), real_unit(service)];
-    filter(&|process| process.units.iter().any(|unit| units.contains(unit)))
+    let is_meant = |unit: &String| units.contains(unit) || units.contains(&template(unit));
+    filter(&|process| process.units.iter().any(is_meant))
+}
+
+/// Returns the sockets of the server on a port, named as the targets of descriptors. If servers share the port at different
+/// addresses, it is the one that a forwarded connection reaches.
+pub(super) fn sockets_of(port: u16) -> Vec<PathBuf> {
+    let found = listeners::on_port(port);
+    let reached = found.iter().filter(|one| one.address == found[0].address);
+    let names = reached.map(|listener| format!("socket:[{}]", listener.inode));
+    names.map(PathBuf::from).collect()
+}
+
+/// Returns these processes with their descendants and their wrappers, which are ancestors without other children.
+fn family<'p>(processes: &[&Process], all: &'p [Process]) -> Vec<&'p Process> {
+    let mut pids = BTreeSet::from_iter(processes.iter().map(|process| process.status.id.pid));
+    loop {
+        let is_new_member = |status: &&process::Status| {
+            let children = all
+                .iter()
+                .filter(|child| child.status.parent == status.id.pid);
+            let mut children = children.map(|child| child.status.id.pid).peekable();
+            let is_wrapper = children.peek().is_some() && children.all(|pid| pids.contains(&pid));
+            !pids.contains(&status.id.pid) && (is_wrapper || pids.contains(&status.parent))
+        };
+        let new = all
+            .iter()
+            .map(|process| &process.status)
+            .filter(is_new_member);
+        let new = Vec::from_iter(new.map(|status| status.id.pid));
+        if new.is_empty() {
+            let is_member = |process: &&Process| pids.contains(&process.status.id.pid);
+            return all.iter().filter(is_member).collect();
+        }
+        pids.extend(new);
+    }
+}
+
+/// Returns the template of a unit, such as `a@.service` for `a@1.service`; the unit itself if it has none.
+fn template(unit: &str) -> String {
+    let name = unit.split_once('@').map(|(name, _)| name);
+    name.map_or_else(|| unit.to_owned(), |name| format!("{name}@.service"))
 }
 
 /// The error for a selector that matches nothing. It lists what could be selected.
@@ -132,7 +186,7 @@ fn script(process: &Process) -> Option<&str> {
 }
 
 /// Whether a process is in the process group of a service, or descends from a process that is.
-fn is_in_service(process: &Process, group: i32, all: &[Process]) -> bool {
+pub(super) fn is_in_service(process: &Process, group: i32, all: &[Process]) -> bool {
     let parent = |child: &&Process| {
         let mut all = all.iter();
         all.find(|parent| parent.status.id.pid == child.status.parent)
@@ -175,7 +229,7 @@ mod tests {
             ("daemon", "/x/daemon", "daemon", 1, 7, ""),
             ("web", "/x/web", "web", 99, 8, "web.service"),
             ("helper", "/x/helper", "helper", 8, 8, "web.service"),
-            ("bash", "/x/bash", "bash -euo pipefail /x/job.sh", 99, 10, ""),
+            ("bash", "/x/bash", "bash -euo pipefail /x/job.sh", 99, 10, "job@1.service"),
         ];
         let processes = (0..).zip(table);
         let processes = processes.map(|(pid, (name, program, line, parent, group, unit))| {
@@ -185,6 +239,9 @@ mod tests {
                 state: 'S',
                 parent,
                 group,
+                flags: 0,
+                threads: 1,
+                pending: 0,
             };
             Process {
                 status,
@@ -227,6 +284,13 @@ mod tests {
             ("kafka", &[5]),
             ("web", &[8]),
             ("web.service", &[8, 9]),
+            ("job@1.service", &[10]),
+            ("job@.service", &[10]),
+            ("job@2.service", &[]),
+            ("command:web", &[8, 9]),
+            ("command:helper", &[8, 9]),
+            ("command:daemon", &[1, 7]),
+            ("command:sleep", &[]),
         ] {
             let found = select(&selector(name), &all);
             let found: Vec<i32> = found.iter().map(|process| process.status.id.pid).collect();

@@ -70,5 +70,5 @@ fn send(processes: &[ProcessId], signal: Signal) -> Vec<ProcessId> {
 /// Returns the state of a process; `None` if it has ended.
 fn state(id: ProcessId) -> Option<char> {
     let status = Status::of(id.pid).filter(|status| status.id == id)?;
-    (!matches!(status.state, 'Z' | 'X')).then_some(status.state)
+    (!status.has_ended()).then_some(status.state)
 }

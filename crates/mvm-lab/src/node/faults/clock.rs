@@ -111,6 +111,21 @@ impl Node {
         Clock(self)
     }
 
+    /// Sets the wall clock, which a pause leaves behind, to the host's time plus the skew of the faults in force. It ends no fault.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off, paused or hanging.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn resync_clock(&self) -> Result<(), NodeError> {
+        self.awake_agent()?;
+        let turn = self.fault_turn.lock().await;
+        lock(&self.faults).applied.clock = None;
+        drop(turn);
+        self.apply_clock().await
+    }
+
     #[boxed]
     pub(in crate::node) async fn apply_clock(&self) -> Result<(), NodeError> {
         let _turn = self.fault_turn.lock().await;

@@ -97,6 +97,13 @@ impl Node {
         Err(self.impossible("find a disk of", why))
     }
 
+    /// Returns the names that [`Node::disk`] and disk faults take, one for each disk.
+    #[doc(hidden)]
+    pub fn disk_names(&self) -> Vec<String> {
+        let spec = self.next_spec();
+        spec.named_disks().map(|(name, ..)| name).collect()
+    }
+
     pub(in crate::node) fn private_disks(&self) -> Vec<(String, DataDisk)> {
         let spec = self.next_spec();
         let disks = spec.private_disks();

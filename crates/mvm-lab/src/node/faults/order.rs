@@ -14,7 +14,7 @@ const ORDER_ALLOWED: Duration = Duration::from_secs(300);
 
 impl Node {
     /// Has the guest carry out an order. `what` is for [`Node::impossible`], if the guest refuses.
-    pub(super) async fn order(
+    pub(in crate::node) async fn order(
         &self,
         what: &'static str,
         order: &Order,

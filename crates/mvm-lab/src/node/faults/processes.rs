@@ -1,6 +1,6 @@
 //! Faults of a guest's processes and services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::fault::{Answer, Order, ProcessId, Selector, Signal};
@@ -165,18 +165,23 @@ impl Node {
         name: &str,
         signal: Signal,
     ) -> Result<Answer, NodeError> {
+        let selector = Selector {
+            name: name.to_owned(),
+            unit: self.resolve(name),
+            services: self.service_groups().await?,
+        };
+        self.order(what, &Order::Signal(selector, signal)).await
+    }
+
+    /// Returns the process group of each service of the topology that was started.
+    pub(in crate::node) async fn service_groups(&self) -> Result<BTreeMap<String, i32>, NodeError> {
         let services = self.awake_agent()?.services().await;
         let services = services.map_err(|source| self.agent_error(source))?;
         let services = services.into_iter();
         let services = services.filter(|service| !(self.has_systemd() && service.name == JOURNAL));
-        let selector = Selector {
-            name: name.to_owned(),
-            unit: self.resolve(name),
-            services: services
-                .map(|service| (service.name, service.pid))
-                .collect(),
-        };
-        self.order(what, &Order::Signal(selector, signal)).await
+        Ok(services
+            .map(|service| (service.name, service.pid))
+            .collect())
     }
 }
 

@@ -36,7 +36,7 @@ pub struct UnitState {
 
 impl UnitState {
     /// Reads what `systemctl show` prints.
-    fn parse(name: &str, shown: &str) -> UnitState {
+    pub(super) fn parse(name: &str, shown: &str) -> UnitState {
         let lines = shown.lines().filter_map(|line| line.split_once('='));
         let properties: BTreeMap<String, String> = lines
             .map(|(key, value)| (key.to_owned(), value.to_owned()))

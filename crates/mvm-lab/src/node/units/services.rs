@@ -116,7 +116,7 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn has_service(&self, name: &str) -> bool {
+    pub(in crate::node) fn has_service(&self, name: &str) -> bool {
         let mut services = self.member.config.services.iter();
         services.any(|service| service.name == name)
     }

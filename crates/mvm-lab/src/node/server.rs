@@ -1,0 +1,292 @@
+//! The server that listens on a port of a machine: finding it, and starting it again after a fault.
+//!
+//! The guest looks at its own processes (`mvm-agent fault`). systemd is asked only if that does not settle the matter, since
+//! each run of `systemctl` is expensive under an emulator.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_agent::{
+    client::{ANY_ADDRESS, AgentError, ExitStatus, ServiceState},
+    fault::{Life, Order, Owner},
+};
+
+use super::{Node, NodeError, UnitState};
+use crate::{run_folder::shell_line, wait::Seen};
+
+const FIND: &str = "find the server on";
+const START: &str = "start the server on";
+/// Killed processes end, and systemd notices it, within seconds even on a busy host.
+const SETTLING_ALLOWED: Duration = Duration::from_secs(120);
+/// systemd's own restart is awaited if its delay is shorter. Cutting it short might stop a server that has just started.
+const RESTART_DELAY_AWAITED_SECONDS: f64 = 10.0;
+
+/// The server that listens on a port; see [`Node::server`].
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Server {
+    /// Selects all of its processes and no others, for `Fault::Kill` and `Fault::StopProcess`.
+    pub process: String,
+    /// The service or unit that [`Node::start_server`] starts; `None` if nothing would start the server again.
+    pub service: Option<String>,
+    /// Its data files, each as a `path` for `Fault::CorruptFiles`.
+    pub files: Vec<String>,
+    port: u16,
+    /// The unit by which systemd listens for it.
+    socket: Option<String>,
+}
+
+impl Node {
+    /// Finds the server that listens on a TCP port, at any address.
+    ///
+    /// # Errors
+    ///
+    /// If no process listens there, with the ports that do listen; if the machine is off, paused or hanging.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn server(&self, port: u16) -> Result<Server, NodeError> {
+        let services = self.service_groups().await?;
+        let order = Order::FindServer { port, services };
+        let found = self.order(FIND, &order).await?.server;
+        let (socket, activated) = match found.has_socket_unit {
+            true => self.socket_unit(port).await?.unzip(),
+            false => (None, None),
+        };
+        let (process, service) = match (activated, found.process) {
+            // Each connection has an instance of its own, which only the socket starts.
+            (Some(template), _) if template.ends_with("@.service") => (template, socket.clone()),
+            (_, Some(process)) => (process, found.service),
+            (Some(unit), None) => (unit.clone(), Some(unit)),
+            (None, None) => {
+                let why = format!("systemd listens on port {port}, but for no service");
+                return Err(self.impossible(FIND, why));
+            }
+        };
+        Ok(Server {
+            process,
+            service,
+            files: found.files,
+            port,
+            socket,
+        })
+    }
+
+    /// Starts a server's service unless it runs or is being started, and returns whether it had to. It does not wait until
+    /// the server is ready.
+    ///
+    /// It does nothing while a stalled disk has the server's program or keeps its killed processes from ending: call it again
+    /// when the disk responds.
+    ///
+    /// # Errors
+    ///
+    /// If the service cannot be started; if the machine is off, paused or hanging.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn start_server(&self, server: &Server) -> Result<bool, NodeError> {
+        self.awake_agent()?;
+        let is_starting = self.starting.load(Ordering::Relaxed) > 0;
+        let Some(name) = server.service.as_deref().filter(|_| !is_starting) else {
+            return Ok(false);
+        };
+        let probe = || async {
+            if self.check_disk_responds().is_err() {
+                return Seen::Done(Ok(false));
+            }
+            let started = match self.has_service(name) {
+                true => self.start_ended_service(name, server.port).await,
+                false => self.start_ended_unit(name, server).await,
+            };
+            match started {
+                Ok(Seen::Done(started)) => Seen::Done(Ok(started)),
+                Ok(Seen::NotYet(_)) if self.has_stalled_disk() => Seen::Done(Ok(false)),
+                Ok(Seen::NotYet(seen)) => Seen::NotYet(seen),
+                Err(error) => Seen::Done(Err(error)),
+            }
+        };
+        self.wait_for(&format!("{name} start"), SETTLING_ALLOWED, probe)
+            .await?
+    }
+
+    /// Tells, by one attempt, whether a TCP port accepts connections at any address of the machine.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off, paused or hanging.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn is_listening(&self, port: u16) -> Result<bool, NodeError> {
+        let agent = self.awake_agent()?;
+        match agent.wait_for_port(ANY_ADDRESS, port, Duration::ZERO).await {
+            Ok(()) => Ok(true),
+            Err(AgentError::PortClosed { .. }) => Ok(false),
+            Err(source) => Err(self.agent_error(source)),
+        }
+    }
+
+    /// Returns the socket unit that listens on a port, and the service that it activates.
+    async fn socket_unit(&self, port: u16) -> Result<Option<(String, String)>, NodeError> {
+        let arguments = "show --property=Id,Listen,Accept,Triggers '*.socket'";
+        let shown = self.succeed(&format!("systemctl {arguments}")).await?;
+        Ok(find_socket(&shown, port))
+    }
+
+    async fn life(&self, owner: Owner, port: u16) -> Result<Life, NodeError> {
+        Ok(self.order(START, &Order::Look { owner, port }).await?.life)
+    }
+
+    async fn start_ended_service(&self, name: &str, port: u16) -> Result<Seen<bool>, NodeError> {
+        // Two callers must not both find that it has ended.
+        let _turn = self.fault_turn.lock().await;
+        let services = self.awake_agent()?.services().await;
+        let services = services.map_err(|source| self.agent_error(source))?;
+        if let Some(service) = services.iter().find(|service| service.name == name) {
+            let life = self.life(Owner::Group(service.pid), port).await?;
+            match (service.state, life) {
+                // A service that ended well may have left its server in the background.
+                (
+                    ServiceState::Running | ServiceState::Ended(ExitStatus::Code(0)),
+                    Life::Running | Life::Listening,
+                ) => return Ok(Seen::Done(false)),
+                (ServiceState::Running, _) | (_, Life::Ending) => {
+                    return Ok(Seen::NotYet("its processes are ending".to_owned()));
+                }
+                (ServiceState::Ended(_), _) => {}
+            }
+        }
+        // Its last lines belong in the log before those of the next start.
+        if let Some(ended) = self.services.lock().await.get(name) {
+            ended.lost().await;
+        }
+        self.start_service(name).await?;
+        Ok(Seen::Done(true))
+    }
+
+    async fn start_ended_unit(&self, name: &str, server: &Server) -> Result<Seen<bool>, NodeError> {
+        let look = || self.life(Owner::Unit(name.to_owned()), server.port);
+        let mut life = look().await?;
+        if life == Life::Listening {
+            return Ok(Seen::Done(false));
+        }
+        let unit = shell_line(&[name.to_owned()]);
+        let show = format!("systemctl show --property=ActiveState,SubState,Job,RestartUSec {unit}");
+        let shown = match self.succeed(&show).await {
+            Ok(shown) => shown,
+            // systemd does not respond while it executes itself again.
+            Err(error @ NodeError::Command { .. }) => return Ok(Seen::NotYet(error.to_string())),
+            Err(error) => return Err(error),
+        };
+        let state = UnitState::parse(name, &shown);
+        if life == Life::Gone {
+            // systemd often restarts a unit in less time than `systemctl` takes.
+            life = look().await?;
+        }
+        let verb = match next_step(&state, life) {
+            Step::Nothing => return Ok(Seen::Done(false)),
+            Step::LookAgain => {
+                let seen = format!("it is {}, but has no live process", state.active_state);
+                return Ok(Seen::NotYet(seen));
+            }
+            Step::Start => "start",
+            Step::Restart => "restart",
+        };
+        let units = server.socket.iter().cloned().chain([name.to_owned()]);
+        let units = shell_line(&Vec::from_iter(units));
+        // `reset-failed` clears the count of starts, which kills drive to its limit. It fails for a unit that is not loaded.
+        let start = format!("systemctl reset-failed {units}; systemctl --no-block {verb} {units}");
+        self.succeed(&start).await?;
+        let was_due = state.active_state == "activating" && verb == "start";
+        Ok(Seen::Done(!was_due))
+    }
+}
+
+/// The action that gets a unit running.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Nothing,
+    /// systemd has not noticed the end of the processes, or has just started new ones.
+    LookAgain,
+    Start,
+    Restart,
+}
+
+fn next_step(state: &UnitState, life: Life) -> Step {
+    let property = |name: &str| state.properties.get(name).map_or("", String::as_str);
+    match (state.active_state.as_str(), property("SubState"), life) {
+        ("inactive", ..) if state.has_job => Step::Nothing,
+        (_, "auto-restart", _) if is_long(property("RestartUSec")) => Step::Restart,
+        (_, "auto-restart", _) | ("inactive" | "failed" | "deactivating", ..) => Step::Start,
+        (.., Life::Running | Life::Listening) => Step::Nothing,
+        _ if state.name.ends_with(".socket") => Step::Nothing,
+        // With `RemainAfterExit`, as for init scripts, a unit stays active without processes.
+        (_, "exited", Life::Gone) => Step::Restart,
+        (.., Life::Gone | Life::Ending) => Step::LookAgain,
+    }
+}
+
+/// Whether a delay as systemd prints it, such as `100ms` or `1min 30s`, is too long to wait for.
+fn is_long(delay: &str) -> bool {
+    let largest = delay.split(' ').next().unwrap_or_default();
+    match largest.strip_suffix('s').map(str::parse::<f64>) {
+        Some(Ok(seconds)) => seconds >= RESTART_DELAY_AWAITED_SECONDS,
+        Some(Err(_)) => false,
+        None => largest != "0",
+    }
+}
+
+/// Finds the socket of a port, and its service, in what `systemctl show` prints for socket units.
+fn find_socket(shown: &str, port: u16) -> Option<(String, String)> {
+    let listens = format!(":{port} (Stream)");
+    let mut units = shown.split("\n\n");
+    let unit = units.find(|unit| unit.lines().any(|line| line.ends_with(&listens)))?;
+    let properties = UnitState::parse("", unit).properties;
+    let socket = properties.get("Id")?;
+    let service = match properties.get("Accept")?.as_str() {
+        "yes" => format!("{}@.service", socket.strip_suffix(".socket")?),
+        _ => properties.get("Triggers")?.clone(),
+    };
+    Some((socket.clone(), service))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_is_started_unless_it_has_processes_that_stay() {
+        for (state, life, expected) in [
+            ("active running 0", Life::Running, Step::Nothing),
+            ("activating start 0", Life::Running, Step::Nothing),
+            ("active running 0", Life::Gone, Step::LookAgain),
+            ("activating start 0", Life::Ending, Step::LookAgain),
+            ("active exited 0", Life::Running, Step::Nothing),
+            ("active exited 0", Life::Gone, Step::Restart),
+            ("deactivating stop-post 0", Life::Running, Step::Start),
+            ("failed failed 0", Life::Gone, Step::Start),
+            ("inactive dead 0", Life::Gone, Step::Start),
+            ("inactive dead 0 12", Life::Gone, Step::Nothing),
+            ("activating auto-restart 0", Life::Gone, Step::Start),
+            ("activating auto-restart 100ms", Life::Gone, Step::Start),
+            ("activating auto-restart 5s", Life::Gone, Step::Start),
+            ("activating auto-restart 30s", Life::Gone, Step::Restart),
+            ("activating auto-restart 2min", Life::Gone, Step::Restart),
+        ] {
+            let values = ["ActiveState", "SubState", "RestartUSec", "Job"]
+                .iter()
+                .zip(state.split(' '));
+            let shown = Vec::from_iter(values.map(|(name, value)| format!("{name}={value}")));
+            let unit = UnitState::parse("a.service", &shown.join("\n"));
+            assert_eq!(next_step(&unit, life), expected, "{state}");
+        }
+    }
+
+    #[test]
+    fn a_socket_unit_is_found_by_its_port() {
+        let shown = "Accept=no\nListen=0.0.0.0:8080 (Stream)\nListen=/run/a (Stream)\nId=a.socket\nTriggers=web.service\n\n\
+                     Accept=yes\nListen=[::]:80 (Stream)\nId=b.socket\nTriggers=\n";
+        let found = |port| find_socket(shown, port).map(|(socket, unit)| socket + " " + &unit);
+        assert_eq!(found(8080).unwrap(), "a.socket web.service");
+        assert_eq!(found(80).unwrap(), "b.socket b@.service");
+        assert_eq!(found(8), None);
+    }
+}
