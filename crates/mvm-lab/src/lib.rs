@@ -36,6 +36,7 @@ pub mod warm;
 
 mod background;
 mod cluster_test;
+mod formed;
 mod host_memory;
 mod journal;
 mod ledger;

@@ -14,6 +14,7 @@ use crate::{
     control::Control,
     environment::{Environment, EnvironmentOptions},
     event::{Details, EVENTS_VERSION, Event, LineListener, Listener, Recorder, milliseconds},
+    formed::Formed,
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
     prepared,
@@ -224,6 +225,8 @@ impl Begun {
             steps(&run).await
         };
         let outcome = steps.await;
+        // Other runs must not wait for a cluster that did not form, while its machines stay.
+        run.formed.end();
         (Some(run), outcome)
     }
 
@@ -247,6 +250,7 @@ impl Begun {
             accelerator: environment.accelerator.to_string(),
         });
         let stage = Stage {
+            scenario: &self.scenario,
             environment: Arc::new(environment),
             start: options.start,
             capture: options.capture,
@@ -356,6 +360,7 @@ fn tell_attaching(run: &Run, outcome: &Outcome) {
 
 /// What a run's labs are built from.
 pub(crate) struct Stage<'a> {
+    scenario: &'a str,
     pub(crate) environment: Arc<Environment>,
     pub(crate) start: StartBy,
     capture: bool,
@@ -385,6 +390,7 @@ impl Stage<'_> {
             control: control.ok(),
             recorder: self.recorder.clone(),
             background: Background::default(),
+            formed: Formed::new(self.scenario),
         })
     }
 }

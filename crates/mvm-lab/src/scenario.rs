@@ -7,6 +7,7 @@ use crate::{
     checkpoint::CheckpointError,
     control::Control,
     event::{Event, Recorder, StepOutcome, milliseconds},
+    formed::Formed,
     lab::{Lab, LabError},
     network::{Network, NetworkError},
     node::{Node, NodeError},
@@ -135,6 +136,7 @@ pub struct Run {
     /// Where other processes ask for it, if it could be opened.
     pub control: Option<Control>,
     pub(crate) recorder: Recorder,
+    pub(crate) formed: Formed,
 }
 
 impl Run {

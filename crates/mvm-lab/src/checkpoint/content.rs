@@ -10,6 +10,7 @@ use mvm_machine::{
     qmp::StateMemory,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{environment::Environment, ledger::Saved, network::LinkSetting, node::SavedFaults};
 
@@ -29,6 +30,11 @@ impl Checkpoint {
     pub fn name(&self) -> &str {
         &self.name
     }
+
+    /// Returns the attachment of the label that it was taken with.
+    pub(crate) fn attachment(&self) -> &Value {
+        &self.content.attachment
+    }
 }
 
 /// A checkpoint, but for the machines' memories, states and disks.
@@ -47,6 +53,8 @@ pub(super) struct Content {
     /// The run's clock, in milliseconds.
     pub(super) clock_ms: f64,
     pub(super) taken_unix_ms: u64,
+    #[serde(default)]
+    pub(super) attachment: Value,
 }
 
 /// One machine of a checkpoint.

@@ -25,7 +25,7 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use async_recursion::async_recursion as boxed;
@@ -39,6 +39,7 @@ use mvm_machine::{
     qmp::QmpError,
     snapshot::{StaleError, sealed},
 };
+use serde_json::Value;
 
 pub use self::content::Checkpoint;
 use self::content::Content;
@@ -58,6 +59,16 @@ pub enum WallClock {
     Now,
     /// It goes on where it stood.
     Continues,
+}
+
+/// How a checkpoint is filed in the cache.
+pub(crate) struct Label {
+    /// The name in events and errors.
+    pub(crate) name: String,
+    /// The file that leads to the last checkpoint with this label.
+    pub(crate) pointer: PathBuf,
+    /// Data that is sealed with a new checkpoint.
+    pub(crate) attachment: Value,
 }
 
 /// Why a checkpoint could not be taken or brought back.
@@ -221,16 +232,14 @@ impl Checkpoint {
     }
 }
 
-/// Finds the last checkpoint taken under `name` of `topology` on this host; one that is stale or damaged is removed.
-/// Blocks.
+/// Finds the last checkpoint taken with a label; one that is stale or damaged is removed. Blocks.
 pub(crate) fn find(
     environment: &Environment,
-    topology: &Topology,
-    name: &str,
+    label: &Label,
 ) -> Result<Option<Checkpoint>, CheckpointError> {
-    let pointer = pointer(environment, topology, name);
+    let Label { name, pointer, .. } = label;
     let cache = &environment.cache;
-    let Some(mut key) = pointed(&pointer) else {
+    let Some(mut key) = pointed(pointer) else {
         return Ok(None);
     };
     let lease = loop {
@@ -238,7 +247,7 @@ pub(crate) fn find(
             break lease;
         }
         // Another run may have put a newer one in its place meanwhile.
-        match pointed(&pointer) {
+        match pointed(pointer) {
             Some(newer) if newer != key => key = newer,
             Some(_) | None => return Ok(None),
         }
@@ -305,7 +314,7 @@ impl Lab {
     /// [`CheckpointError::Busy`], [`CheckpointError::Paused`], or what went wrong; the machines run on, unless one
     /// of them was lost.
     pub async fn checkpoint(&self, name: &str) -> Result<(), CheckpointError> {
-        let checkpoint = take::take(self, name, take::After::GoOn).await?;
+        let checkpoint = take::take(self, &self.label(name), take::After::GoOn).await?;
         let earlier = lock(&self.checkpoints).insert(name.to_owned(), Arc::new(checkpoint));
         // It is obsolete, unless machines or forks are based on it.
         if let Some(earlier) = earlier.and_then(Arc::into_inner) {
@@ -318,9 +327,32 @@ impl Lab {
 
     /// Freezes all running machines together under a name, and ends them: quicker, since nothing is copied.
     pub(crate) async fn checkpoint_and_end(&self, name: &str) -> Result<(), CheckpointError> {
-        let checkpoint = take::take(self, name, take::After::End).await?;
+        let checkpoint = take::take(self, &self.label(name), take::After::End).await?;
         lock(&self.checkpoints).insert(name.to_owned(), Arc::new(checkpoint));
         Ok(())
+    }
+
+    /// [`Lab::checkpoint`] for other runs, which [`find`] it by its label. Returns its key in the cache.
+    pub(crate) async fn checkpoint_as(&self, label: &Label) -> Result<ContentKey, CheckpointError> {
+        let checkpoint = Arc::new(take::take(self, label, take::After::GoOn).await?);
+        self.keep_base(&checkpoint);
+        Ok(checkpoint.key.clone())
+    }
+
+    /// Restores a checkpoint into machines that have never run, and sets their wall clocks. After an error they are as before.
+    pub(crate) async fn restore_unused(
+        &self,
+        checkpoint: &Arc<Checkpoint>,
+    ) -> Result<(), CheckpointError> {
+        let unused: Vec<_> = self.nodes().map(|node| node.next_spec()).collect();
+        let restored = bring_back::bring_back(self, checkpoint, WallClock::Now).await;
+        if restored.is_err() {
+            for (node, spec) in self.nodes().zip(&unused) {
+                lock(&node.spec).keep_disks(spec);
+                node.known.store(false, Ordering::Relaxed);
+            }
+        }
+        restored
     }
 
     /// Puts all machines back to where they were at a checkpoint: of this run or, if it has none of this name, of
@@ -386,13 +418,21 @@ impl Lab {
         }
     }
 
+    fn label(&self, name: &str) -> Label {
+        Label {
+            name: name.to_owned(),
+            pointer: pointer(&self.common.environment, &self.topology, name),
+            attachment: Value::Null,
+        }
+    }
+
     async fn find_checkpoint(&self, name: &str) -> Result<Arc<Checkpoint>, CheckpointError> {
         if let Some(checkpoint) = lock(&self.checkpoints).get(name) {
             return Ok(Arc::clone(checkpoint));
         }
         let environment = Arc::clone(&self.common.environment);
-        let (topology, wanted) = (self.topology.clone(), name.to_owned());
-        let found = blocking(move || find(&environment, &topology, &wanted)).await?;
+        let label = self.label(name);
+        let found = blocking(move || find(&environment, &label)).await?;
         let checkpoint = Arc::new(found.ok_or_else(|| CheckpointError::Unknown {
             name: name.to_owned(),
             known: lock(&self.checkpoints).keys().cloned().collect(),
@@ -403,7 +443,7 @@ impl Lab {
 }
 
 /// Runs work that blocks on a thread for that.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))

@@ -20,11 +20,11 @@ use mvm_machine::{
 use tokio::sync::MutexGuard;
 
 use super::{
-    CHECKPOINTS, Checkpoint, CheckpointError, blocking,
+    CHECKPOINTS, Checkpoint, CheckpointError, Label, blocking,
     content::{
         Content, DiskContent, MachineContent, RunningContent, disk_files, memory_file, state_file,
     },
-    memory, pointed, pointer,
+    memory, pointed,
 };
 use crate::{
     event::{Event, milliseconds, precise_ms},
@@ -77,9 +77,10 @@ struct Kept {
 
 pub(super) async fn take(
     lab: &Lab,
-    name: &str,
+    label: &Label,
     after: After,
 ) -> Result<Checkpoint, CheckpointError> {
+    let name = &label.name;
     let environment = &lab.common.environment;
     let cache = environment.cache.clone();
     let key = ContentKey::of("checkpoint 2")
@@ -106,8 +107,9 @@ pub(super) async fn take(
         link_faults: kept.link_faults,
         clock_ms: kept.clock_ms,
         taken_unix_ms: kept.taken_unix_ms,
+        attachment: label.attachment.clone(),
     };
-    let pointer = pointer(environment, &lab.topology, name);
+    let pointer = label.pointer.clone();
     let (environment, name) = (lab.common.environment.clone(), name.to_owned());
     blocking(move || {
         sealed::seal(workspace.path(), &content)?;

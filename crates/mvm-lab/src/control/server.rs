@@ -4,7 +4,10 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use mvm_machine::process::{Keeper, PathGuard};
@@ -38,6 +41,7 @@ pub struct ControlError {
 pub struct Control {
     socket: PathBuf,
     serving: JoinHandle<()>,
+    machines: Arc<Machines>,
     _pointer: PathGuard,
     _folder: PathGuard,
 }
@@ -56,15 +60,17 @@ impl Control {
         let pointer = point_to(&socket, &folder.control()).map_err(trouble(
             "write the path of the control socket to the run folder",
         ))?;
-        let machines = Machines {
+        let machines = Arc::new(Machines {
             folder: folder.path().to_owned(),
             nodes: nodes
                 .map(|node| (node.name().to_owned(), Arc::downgrade(node)))
                 .collect(),
-        };
+            was_attached: AtomicBool::new(false),
+        });
         Ok(Control {
             socket,
-            serving: tokio::spawn(serve(listener, Arc::new(machines))),
+            serving: tokio::spawn(serve(listener, Arc::clone(&machines))),
+            machines,
             _pointer: pointer,
             _folder: private,
         })
@@ -73,6 +79,11 @@ impl Control {
     /// Returns the socket.
     pub fn socket(&self) -> &Path {
         &self.socket
+    }
+
+    /// Returns whether another process has asked for a machine, which it may have changed.
+    pub(crate) fn was_attached(&self) -> bool {
+        self.machines.was_attached.load(Ordering::Relaxed)
     }
 }
 
@@ -101,10 +112,12 @@ fn point_to(socket: &Path, file: &Path) -> io::Result<PathGuard> {
 pub(super) struct Machines {
     folder: PathBuf,
     nodes: BTreeMap<String, Weak<Node>>,
+    was_attached: AtomicBool,
 }
 
 impl Machines {
     pub(super) fn find(&self, name: &str) -> Result<Arc<Node>, Refusal> {
+        self.was_attached.store(true, Ordering::Relaxed);
         let known = || self.nodes.keys().cloned().collect::<Vec<_>>().join(", ");
         let node = self.nodes.get(name).ok_or_else(|| Refusal {
             kind: RefusalKind::UnknownMachine,

@@ -139,6 +139,7 @@ pub(super) async fn run(
     allowed: Option<Duration>,
     workload: Option<&dyn Workload>,
 ) -> Outcome {
+    run.formed.end();
     let started = Python::start(run, task).map_err(|error| Failure::trouble(&error))?;
     let allowed = allowed.unwrap_or(Duration::MAX);
     let session = Session::new(run, workload);

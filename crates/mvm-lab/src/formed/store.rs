@@ -1,0 +1,256 @@
+//! Checkpoints of formed clusters in the cache: finding, restoring, taking and pruning them.
+//!
+//! The checkpoints are on the shelf of all others. The cache's folder `formed` has small files about them: a pointer for each key,
+//! a list of checkpoints for each test, and a history for each script.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
+
+use mvm_machine::{
+    cache::{Cache, ContentKey, Workspace},
+    files::{self, FileError},
+};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use super::key::cluster_key;
+use crate::{
+    checkpoint::{self, CHECKPOINTS, Checkpoint, CheckpointError, Label, blocking},
+    event::Event,
+    lab::StartBy,
+    lock::lock,
+    scenario::{Failure, Outcome, Run},
+};
+
+const FOLDER: &str = "formed";
+/// Checkpoints of one test with the same workload inputs: enough to switch between a version with a bug and one without.
+const VERSIONS_MAX: usize = 2;
+/// An agent refuses a checkpoint until it has seen the end of the connections that the workload has just closed.
+const BUSY_ALLOWED: Duration = Duration::from_secs(3);
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The checkpoints of one cluster, by the inputs of the workload.
+pub(crate) struct Store {
+    cache: Cache,
+    script: Option<PathBuf>,
+    key: ContentKey,
+}
+
+impl Store {
+    /// Computes the cluster's key. Returns `None` with `--cold`, and after a warning if an input cannot be read.
+    pub(crate) async fn open(run: &Run, script: Option<&Path>) -> Option<Store> {
+        if run.lab.common.start == StartBy::ColdBoot {
+            return None;
+        }
+        let script = script.map(Path::to_owned);
+        let key = current_key(run, script.clone()).await;
+        let key = key.inspect_err(|error| warn(run, "look up", error)).ok()?;
+        let cache = run.lab.common.environment.cache.clone();
+        Some(Store { cache, script, key })
+    }
+
+    /// Waits until no other run forms this cluster, and makes others wait while the returned guard lives.
+    pub(crate) async fn turn(&self, inputs: &str) -> Option<Workspace> {
+        let (cache, key) = (self.cache.clone(), self.key_of("turn", inputs));
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        // Not a blocking task, for which the runtime of an interrupted run would wait.
+        let waiter = move || drop(sender.send(cache.workspace(CHECKPOINTS, &key)));
+        // Without a turn two runs form the cluster at once, which is only slower.
+        std::thread::Builder::new().spawn(waiter).ok()?;
+        receiver.await.ok()?.ok()
+    }
+
+    /// Opens the checkpoint for `inputs`, and warns if it is damaged.
+    pub(crate) async fn find(&self, run: &Run, inputs: &str) -> Option<Arc<Checkpoint>> {
+        let (environment, label) = (Arc::clone(&run.lab.common.environment), self.label(inputs));
+        match blocking(move || checkpoint::find(&environment, &label)).await {
+            Ok(found) => found.map(Arc::new),
+            Err(error) => {
+                warn(run, "use", &error);
+                self.forget(inputs);
+                None
+            }
+        }
+    }
+
+    /// Restores a checkpoint into machines that have never run. If that fails, it warns and leaves them as they were.
+    pub(crate) async fn restore(
+        &self,
+        run: &Run,
+        inputs: &str,
+        checkpoint: Arc<Checkpoint>,
+    ) -> bool {
+        if let Err(error) = run.lab.restore_unused(&checkpoint).await {
+            warn(run, "restore", &error);
+            self.forget(inputs);
+            return false;
+        }
+        self.mark_used(run, inputs);
+        true
+    }
+
+    /// Takes the checkpoint for `inputs`. Returns false, after a note or a warning, if it cannot.
+    ///
+    /// # Errors
+    ///
+    /// If a machine did not continue.
+    pub(crate) async fn keep(&self, run: &Run, inputs: &str, attachment: Value) -> Outcome<bool> {
+        let key = current_key(run, self.script.clone()).await;
+        let has_changed = !key.is_ok_and(|key| key == self.key);
+        let why = has_changed.then_some("a file of the test has changed during the run");
+        if let Some(why) = why.or_else(|| obstacle(run)) {
+            run.note(format!("the formed cluster is not cached: {why}"));
+            return Ok(false);
+        }
+        let label = Label {
+            attachment,
+            ..self.label(inputs)
+        };
+        match take_when_idle(run, &label).await {
+            Ok(key) => {
+                self.mark_used(run, inputs);
+                let (cache, list) = (self.cache.clone(), self.list(run, inputs));
+                blocking(move || prune(&cache, &list, key)).await;
+                return Ok(true);
+            }
+            Err(CheckpointError::Busy { machine, .. }) => run.note(format!(
+                "the formed cluster is not cached: a command or connection is still open on {machine}"
+            )),
+            Err(error @ (CheckpointError::Resume { .. } | CheckpointError::Reconnect { .. })) => {
+                return Err(Failure::from(error));
+            }
+            Err(error) => warn(run, "take", &error),
+        }
+        Ok(false)
+    }
+
+    /// Keeps later runs from finding the checkpoint for `inputs`. Pruning removes it.
+    pub(crate) fn forget(&self, inputs: &str) {
+        // There may be none.
+        let _ = fs::remove_file(self.label(inputs).pointer);
+    }
+
+    /// Reads what earlier runs have learnt about the script.
+    pub(crate) fn read_history<T: DeserializeOwned + Default>(&self) -> T {
+        read(&self.file(&self.key, "history"))
+    }
+
+    pub(crate) fn write_history(&self, history: &impl Serialize) {
+        write(&self.file(&self.key, "history"), history);
+    }
+
+    fn mark_used(&self, run: &Run, inputs: &str) {
+        let pointer = self.label(inputs).pointer;
+        // If this fails, the pointer is only removed too early.
+        let _ = File::open(&pointer).and_then(|file| file.set_modified(SystemTime::now()));
+        *lock(&run.formed.used) = Some((inputs.to_owned(), pointer));
+    }
+
+    fn label(&self, inputs: &str) -> Label {
+        Label {
+            name: "formed".to_owned(),
+            pointer: self.file(&self.key_of("pointer", inputs), "pointer"),
+            attachment: Value::Null,
+        }
+    }
+
+    /// The file that lists the checkpoints of all versions of the run's test.
+    fn list(&self, run: &Run, inputs: &str) -> PathBuf {
+        let key = ContentKey::of("test").text(&run.formed.test).text(inputs);
+        let key = key.number(self.script.is_some().into());
+        self.file(&key.finish(), "list")
+    }
+
+    fn key_of(&self, sort: &str, inputs: &str) -> ContentKey {
+        ContentKey::of(sort).key(&self.key).text(inputs).finish()
+    }
+
+    fn file(&self, key: &ContentKey, extension: &str) -> PathBuf {
+        let folder = self.cache.root().join(FOLDER);
+        folder.join(format!("{key}.{extension}"))
+    }
+}
+
+/// Returns why the cluster, as it is now, depends on something that no checkpoint or key covers.
+pub(crate) fn obstacle(run: &Run) -> Option<&'static str> {
+    let shared = fs::read_dir(run.folder.shared());
+    if run.nodes().any(|node| node.member().config.gateway) {
+        Some("a machine has a gateway to the host's network")
+    } else if !run.lab.faults().is_empty() {
+        Some("a fault is in force")
+    } else if shared.is_ok_and(|mut entries| entries.next().is_some()) {
+        Some("the shared folder is in use")
+    } else if run.control.as_ref().is_some_and(|it| it.was_attached()) {
+        Some("a terminal was attached to a machine")
+    } else {
+        None
+    }
+}
+
+async fn current_key(run: &Run, script: Option<PathBuf>) -> Result<ContentKey, FileError> {
+    let (common, topology) = (Arc::clone(&run.lab.common), run.lab.topology.clone());
+    blocking(move || cluster_key(&common, &topology, script.as_deref())).await
+}
+
+async fn take_when_idle(run: &Run, label: &Label) -> Result<ContentKey, CheckpointError> {
+    let began = Instant::now();
+    loop {
+        match run.lab.checkpoint_as(label).await {
+            Err(CheckpointError::Busy { .. }) if began.elapsed() < BUSY_ALLOWED => {
+                tokio::time::sleep(BUSY_INTERVAL).await;
+            }
+            taken => return taken,
+        }
+    }
+}
+
+/// Adds a checkpoint to a test's list, and removes the least recently used ones of the list. Blocks.
+fn prune(cache: &Cache, list: &Path, new: ContentKey) {
+    let listed: Vec<ContentKey> = read(list);
+    let entries = cache.entries(&[CHECKPOINTS]).into_iter().rev();
+    let older = entries.filter(|entry| listed.contains(&entry.key));
+    let mut kept = vec![new];
+    for entry in older {
+        // One that a run uses stays listed, for the next time.
+        if kept.len() < VERSIONS_MAX || !cache.remove(CHECKPOINTS, &entry.key) {
+            kept.push(entry.key);
+        }
+    }
+    write(list, &kept);
+    remove_unused_files(&cache.root().join(FOLDER));
+}
+
+/// Removes the small files that are older than unused checkpoints become. Failures only cost space.
+fn remove_unused_files(folder: &Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        let age = modified.ok().and_then(|modified| modified.elapsed().ok());
+        if age
+            .zip(CHECKPOINTS.unused_max)
+            .is_some_and(|(age, max)| age > max)
+        {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
+    serde_json::from_slice(&fs::read(file).unwrap_or_default()).unwrap_or_default()
+}
+
+fn write(file: &Path, value: &impl Serialize) {
+    let json = serde_json::to_vec(value).expect("lists and histories serialize");
+    if let Err(error) = files::replace(file, &json) {
+        tracing::warn!(%error, "could not write to the cache");
+    }
+}
+
+fn warn(run: &Run, verb: &str, error: &dyn std::error::Error) {
+    run.recorder.record(Event::Warning {
+        text: format!("could not {verb} the checkpoint of the formed cluster: {error}"),
+    });
+}
