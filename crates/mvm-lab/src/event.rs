@@ -407,6 +407,11 @@ impl Recorder {
         FaultId(self.last_fault.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
+    /// Returns the highest id of a fault so far, or 0.
+    pub(crate) fn last_fault_id(&self) -> FaultId {
+        FaultId(self.last_fault.load(Ordering::Relaxed))
+    }
+
     /// Keeps later faults from getting an id that a restored checkpoint uses.
     pub(crate) fn reserve(&self, id: FaultId) {
         self.last_fault.fetch_max(id.0, Ordering::Relaxed);

@@ -31,6 +31,10 @@ const FILES: &[(&str, &str)] = &[
         "network.py",
         include_str!("python/mvm_ci_driver/network.py"),
     ),
+    (
+        "preparation.py",
+        include_str!("python/mvm_ci_driver/preparation.py"),
+    ),
     ("repl.py", include_str!("python/mvm_ci_driver/repl.py")),
     ("script.py", include_str!("python/mvm_ci_driver/script.py")),
     (

@@ -204,6 +204,18 @@ impl Driven {
         lock(&self.failed).take().map(|failed| failed.error)
     }
 
+    /// Waits for a start that is under way, and returns whether one has failed without the script's knowing.
+    pub(super) async fn has_failed_to_start(&self) -> bool {
+        let _turn = self.turn().await;
+        lock(&self.failed).is_some()
+    }
+
+    /// Continues with a machine that was restored from a checkpoint, as if the script had started it.
+    pub(super) async fn adopt(&self, console_start: usize) {
+        self.console_start.store(console_start, Ordering::Relaxed);
+        *self.events.lock().await = self.node.monitor_events().await.ok();
+    }
+
     /// Tells of a start that nobody waited for, and keeps it for the next request to the machine.
     fn note_failure(&self, error: NodeError) {
         self.node.common.recorder.record(Event::Warning {

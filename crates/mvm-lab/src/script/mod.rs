@@ -10,6 +10,7 @@
 //! What can be asked is in `wire`; each area of it has a file: `machine`, `faults`, `commands`, `waits`, `files`, `network`.
 //! What a script's own firewalls leave open is watched by `firewall`, and what it shapes in vain by `shaping`; both read
 //! commands by `shell`.
+//! The requests before a workload are cached by `preparation`.
 //! How scripts are written is told by `docs/scripts.md`.
 
 mod commands;
@@ -20,6 +21,7 @@ mod firewall;
 mod machine;
 mod network;
 mod plain;
+mod preparation;
 mod python;
 mod session;
 mod shaping;
@@ -129,11 +131,10 @@ impl ScriptTest {
             topology: self.topology,
             prepare: None,
             run: Box::new(move |run| -> ScenarioFuture<'_> {
-                let task = Task::Script(self.script.clone());
-                let workload = workload.clone();
-                Box::pin(
-                    async move { python::run(run, task, Some(allowed), workload.as_deref()).await },
-                )
+                let (script, workload) = (self.script.clone(), workload.clone());
+                Box::pin(async move {
+                    python::run_script(run, &script, allowed, workload.as_deref()).await
+                })
             }),
         }
     }
@@ -179,7 +180,7 @@ impl Prompt {
                     script: self.script.clone(),
                     lines: lock(&lines).take().unwrap_or(closed),
                 };
-                Box::pin(python::run(run, task, None, None))
+                Box::pin(python::run(run, task, None, None, None))
             }),
         }
     }

@@ -10,6 +10,10 @@ use std::{
     path::{Path, PathBuf},
     pin::Pin,
     process::{Command, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -23,7 +27,12 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{Workload, driver, session::Session, wire::End};
+use super::{
+    Workload, driver,
+    preparation::{Attempt, Preparation},
+    session::Session,
+    wire::End,
+};
 use crate::{
     event::{Event, LogLevel, Recorder},
     interrupts::Interrupt,
@@ -132,17 +141,51 @@ pub(super) enum Task {
     },
 }
 
+/// Runs a script. If it has a workload, its preparation is restored from a checkpoint where that is possible.
+pub(super) async fn run_script(
+    run: &Run,
+    script: &Path,
+    allowed: Duration,
+    workload: Option<&dyn Workload>,
+) -> Outcome {
+    let task = || Task::Script(script.to_owned());
+    let preparation = match workload {
+        Some(_) => Preparation::open(run, script).await,
+        None => None,
+    };
+    let Some(mut preparation) = preparation else {
+        return self::run(run, task(), Some(allowed), workload, None).await;
+    };
+    loop {
+        let attempt = preparation.next_attempt().await;
+        let outcome = tokio::select! {
+            outcome = self::run(run, task(), Some(allowed), workload, Some(&attempt)) => Some(outcome),
+            () = attempt.abandoned() => None,
+        };
+        match (attempt.finish(), outcome) {
+            (_, Some(Err(failure))) if failure.verdict == Verdict::Interrupted => {
+                return Err(failure);
+            }
+            (Some(miss), _) => preparation.note_miss(miss),
+            (None, outcome) => return outcome.expect("only replays are abandoned"),
+        }
+    }
+}
+
 /// Has Python do something with the machines of a run.
 pub(super) async fn run(
     run: &Run,
     task: Task,
     allowed: Option<Duration>,
     workload: Option<&dyn Workload>,
+    attempt: Option<&Attempt<'_>>,
 ) -> Outcome {
+    // Only an attempt knows what the script has done to the machines.
     run.formed.end();
-    let started = Python::start(run, task).map_err(|error| Failure::trouble(&error))?;
+    let quiet = attempt.map(Attempt::quiet).unwrap_or_default();
+    let started = Python::start(run, task, &quiet).map_err(|error| Failure::trouble(&error))?;
     let allowed = allowed.unwrap_or(Duration::MAX);
-    let session = Session::new(run, workload);
+    let session = Session::new(run, workload, attempt);
     let outcome = match tokio::time::timeout(allowed, started.attend(&session)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Err(Failure::broken(format!(
@@ -178,7 +221,7 @@ struct Python {
 }
 
 impl Python {
-    fn start(run: &Run, task: Task) -> Result<Python, PythonError> {
+    fn start(run: &Run, task: Task, quiet: &Arc<AtomicBool>) -> Result<Python, PythonError> {
         let folder = scratch::folder()?;
         driver::write(folder.path())?;
         let (engine, theirs) = pair()?;
@@ -192,7 +235,7 @@ impl Python {
                 let (stdout, stderr) = (io::pipe()?, io::pipe()?);
                 python.stdout(stdout.1).stderr(stderr.1);
                 for reader in [stdout.0, stderr.0] {
-                    output.push(lines_told(reader, &run.recorder)?);
+                    output.push(lines_told(reader, &run.recorder, Arc::clone(quiet))?);
                 }
             }
             Task::Prompt { script, lines } => {
@@ -285,12 +328,19 @@ fn pair() -> io::Result<(UnixStream, OwnedFd)> {
 /// An output of Python's whose lines become the test's log; over when it is closed.
 type Lines = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-fn lines_told(reader: io::PipeReader, recorder: &Recorder) -> io::Result<Lines> {
+fn lines_told(
+    reader: io::PipeReader,
+    recorder: &Recorder,
+    quiet: Arc<AtomicBool>,
+) -> io::Result<Lines> {
     let reader = pipe::Receiver::from_owned_fd(reader.into())?;
     let recorder = recorder.clone();
     Ok(Box::pin(async move {
         let mut lines = BufReader::new(reader).split(b'\n');
         while let Ok(Some(line)) = lines.next_segment().await {
+            if quiet.load(Ordering::Relaxed) {
+                continue;
+            }
             recorder.record(Event::Log {
                 level: LogLevel::Info,
                 machine: None,

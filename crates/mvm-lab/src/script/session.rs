@@ -24,6 +24,7 @@ use super::{
     commands::Started,
     firewall::Firewalls,
     machine::Driven,
+    preparation::Attempt,
     wire::{Answer, Ask, Done, End, Line, MachineTold, Refusal, TestVerb, Told, World},
 };
 use crate::{
@@ -49,6 +50,8 @@ pub(super) struct Finished {
 pub(super) struct Session<'r> {
     pub(super) run: &'r Run,
     workload: Option<&'r dyn Workload>,
+    /// Absent if the script's preparation is never cached.
+    attempt: Option<&'r Attempt<'r>>,
     pub(super) machines: BTreeMap<String, Arc<Driven>>,
     /// Commands that run beside the script, by number.
     pub(super) started: StdMutex<HashMap<u64, Arc<Started>>>,
@@ -63,7 +66,11 @@ pub(super) struct Session<'r> {
 }
 
 impl<'r> Session<'r> {
-    pub(super) fn new(run: &'r Run, workload: Option<&'r dyn Workload>) -> Session<'r> {
+    pub(super) fn new(
+        run: &'r Run,
+        workload: Option<&'r dyn Workload>,
+        attempt: Option<&'r Attempt<'r>>,
+    ) -> Session<'r> {
         let machines = run.lab.nodes().map(|node| {
             (
                 node.name().to_owned(),
@@ -73,6 +80,7 @@ impl<'r> Session<'r> {
         Session {
             run,
             workload,
+            attempt,
             machines: machines.collect(),
             started: StdMutex::default(),
             numbers: AtomicU64::new(1),
@@ -149,7 +157,14 @@ impl<'r> Session<'r> {
     }
 
     async fn answer(&self, asked: Value) -> Done {
-        match Ask::read(asked)? {
+        match self.attempt {
+            Some(attempt) => attempt.answer(self, asked).await,
+            None => self.carry_out(Ask::read(asked)?).await,
+        }
+    }
+
+    pub(super) async fn carry_out(&self, ask: Ask) -> Done {
+        match ask {
             Ask::Machine(name, verb) => {
                 let machine = self.machine(&name)?;
                 let may_last = verb.may_last();
@@ -171,7 +186,13 @@ impl<'r> Session<'r> {
             Ask::Faults => Ok(self.faults()),
             Ask::Revert(id) => self.revert(id).await,
             Ask::Workload(arguments) => match self.workload {
-                Some(workload) => Ok(workload.run_for_script(self.run, arguments).await?),
+                Some(workload) => {
+                    let work = workload.run_for_script(self.run, arguments);
+                    Ok(match self.attempt {
+                        Some(attempt) => attempt.run_workload(self, work).await?,
+                        None => work.await?,
+                    })
+                }
                 None => Err(Refusal::value(
                     "there is no workload here: only `mvm-ci test` runs one, if the topology has a section [workload]",
                 )),
@@ -205,11 +226,9 @@ impl<'r> Session<'r> {
                 text,
             }),
             TestVerb::LogConsoles { on } => self.run.recorder.log_consoles(on),
-            TestVerb::SubtestBegan { name } => {
-                lock(&self.subtests).push((name.clone(), Instant::now()));
-                self.run.recorder.record(Event::StepStarted { step: name });
-            }
+            TestVerb::SubtestBegan { name } => self.subtest_began(name),
             TestVerb::SubtestEnded { name, error } => self.subtest_ended(name, error),
+            TestVerb::Sleep(_) | TestVerb::Uncacheable { .. } => {}
             TestVerb::Finished { verdict, message } => {
                 *lock(&self.finished) = Some(Finished {
                     end: verdict,
@@ -218,6 +237,17 @@ impl<'r> Session<'r> {
             }
         }
         Value::Null
+    }
+
+    pub(super) fn subtest_began(&self, name: String) {
+        lock(&self.subtests).push((name.clone(), Instant::now()));
+        self.run.recorder.record(Event::StepStarted { step: name });
+    }
+
+    /// Returns the subtests that have not ended, outermost first.
+    pub(super) fn open_subtests(&self) -> Vec<String> {
+        let subtests = lock(&self.subtests);
+        subtests.iter().map(|(name, _)| name.clone()).collect()
     }
 
     fn subtest_ended(&self, name: String, error: Option<String>) {
@@ -258,6 +288,7 @@ impl<'r> Session<'r> {
                 .collect(),
             segments,
             out_dir: folder,
+            preparation: self.attempt.and_then(Attempt::mode),
         }
     }
 }

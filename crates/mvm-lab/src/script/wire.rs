@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, time::Duration};
 use mvm_agent::client::AgentError;
 use mvm_fabric::ChangeError;
 use mvm_fault::{Directions, Fault, FaultId};
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{Error as _, IgnoredAny},
+};
 use serde_json::Value;
 use serde_path_to_error::Segment;
 
@@ -227,6 +230,12 @@ pub(super) enum TestVerb {
         name: String,
         error: Option<String>,
     },
+    /// The script sleeps during its preparation. The record compares the seconds.
+    Sleep(IgnoredAny),
+    /// The script is about to do something during its preparation that no checkpoint holds.
+    Uncacheable {
+        why: String,
+    },
     Finished {
         verdict: End,
         message: Option<String>,
@@ -298,14 +307,14 @@ pub(super) enum Told {
 }
 
 /// Why something asked for did not come to be.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Refusal {
     kind: Kind,
     message: String,
 }
 
 /// Which exception it is in the script.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
     /// What the script asked for does not hold.
@@ -410,6 +419,15 @@ pub(super) struct World {
     pub(super) machines: Vec<MachineTold>,
     pub(super) segments: Vec<u8>,
     pub(super) out_dir: String,
+    pub(super) preparation: Option<Mode>,
+}
+
+/// What happens to the requests of a script's preparation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Mode {
+    Record,
+    Replay,
 }
 
 #[derive(Debug, Serialize)]

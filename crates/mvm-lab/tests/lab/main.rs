@@ -10,6 +10,7 @@ mod debian;
 mod disks;
 mod faults;
 mod firewall;
+mod formed;
 mod forwards;
 mod kept_files;
 mod misfortunes;

@@ -7,7 +7,7 @@ import os
 import sys
 from typing import List
 
-from mvm_ci_driver import script
+from mvm_ci_driver import preparation, script
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.world import Driver
 
@@ -38,6 +38,7 @@ def main(arguments: List[str]) -> int:
         verdict, message = "passed", None
     else:
         verdict, message = script.run(path, names)
+    preparation.end()
     flush()
     engine.tell("test", {"finished": {"verdict": verdict, "message": message}})
     # The engine reads it to its end, but answers nobody any more.

@@ -6,6 +6,7 @@ import time
 from datetime import timedelta
 from typing import Any, Callable, List, Optional, Union
 
+from mvm_ci_driver import preparation
 from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 from mvm_ci_driver.errors import PollingConditionError, RequestedAssertionFailed
 
@@ -63,6 +64,7 @@ class PollingCondition:
         self._checking = False
 
     def __enter__(self) -> None:
+        preparation.refuse("uses a polling condition")
         self._entered += 1
         if self._entered == 1:
             self._active.append(self)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from mvm_ci_driver import preparation
 from mvm_ci_driver.duration import Duration, seconds
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import LivenessViolation, SafetyViolation
@@ -29,6 +30,7 @@ class Workload:
         """
         asked = {"kind": kind, "faults": faults, "seconds": seconds(time), "clients": clients}
         given = {name: value for name, value in asked.items() if value is not None}
+        preparation.end()
         told: dict[str, Any] = self._engine.wait("workload", given)
         if "violation" in told:
             raise VIOLATIONS[told["violation"]](told["message"])

@@ -8,6 +8,7 @@ import unittest
 from pathlib import Path
 from typing import Any, Callable, Dict, List, Optional
 
+from mvm_ci_driver import preparation
 from mvm_ci_driver.duration import DEFAULT, Duration
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import (
@@ -59,6 +60,7 @@ class Driver:
         conditions = PollingConditions()
         self.polling_condition = conditions.decorate
         engine.before_each = conditions.check
+        preparation.watch(engine, told["preparation"])
 
     def names(self) -> Dict[str, Any]:
         """The globals of a script."""
