@@ -16,7 +16,7 @@ const OK = 0, FAIL = 1, INFO = 2;
 const operations = (() => {
   const packed = run.operations, count = packed.after.length;
   const from = new Float64Array(count), to = new Float64Array(count), took = new Float64Array(count);
-  const end = new Uint8Array(count), offends = new Uint8Array(count);
+  const end = new Uint8Array(count);
   let at = 0;
   for (let i = 0; i < count; i++) {
     at += packed.after[i];
@@ -26,8 +26,7 @@ const operations = (() => {
     to[i] = packed.took[i] < 0 ? run.end : from[i] + took[i];
     end[i] = packed.ends.charCodeAt(i) - 48;
   }
-  for (const i of packed.offending) offends[i] = 1;
-  return { count, from, to, took, end, offends, offending: packed.offending };
+  return { count, from, to, took, end, culprits: packed.culprits, witnesses: packed.witnesses };
 })();
 
 const textOf = (column, i) => run.texts[run.operations[column][i]];

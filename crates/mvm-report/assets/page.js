@@ -43,14 +43,14 @@ const axis = (view, top) => {
   return top + 24;
 };
 
-const layout = view => [axis, drawFaults, drawSteps, drawMachines, drawOperations, drawLatency, drawRate, axis]
+const layout = view => [axis, drawFaults, drawSteps, drawMachines, drawOperations, drawMarks, drawLatency, drawRate, axis]
   .reduce((top, draw) => draw(view, top), 0);
 
 let height = 0, view = null;
 
 const draw = () => {
   const width = canvas.clientWidth, scale = window.devicePixelRatio || 1;
-  const left = width < 600 ? 64 : 96;
+  const left = width < 600 ? 80 : 96;
   const pen = canvas.getContext("2d");
   view = {
     canvas, pen, colours: colours(), left, right: width - 2, ...shown,
@@ -75,6 +75,8 @@ const draw = () => {
     pen.fillRect(Math.round(view.x(moment)), 20, 1, height - 40);
     pen.globalAlpha = 1;
   }
+  const span = shown.to - shown.from, last = Math.min(shown.to, run.end);
+  byId("range").textContent = span < whole.to ? `${seconds(shown.from, span)} to ${seconds(last, span)} of ${seconds(run.end, span)}` : "";
   canvas.dataset.drawn = "yes";
 };
 
@@ -112,7 +114,18 @@ const tellOperation = (there, i) => {
   const took = isNaN(operations.took[i]) ? "no end" : lasted(operations.took[i]);
   const node = textOf("node", i), error = textOf("error", i);
   const words = `process ${textOf("process", i)}${node && " on " + node}: ${wordsOf(i)}: ${end}${error && ", " + error} (${took})`;
-  add(there, "p", (operations.offends[i] ? "▼ offends: " : "") + words, operations.offends[i] ? "offends" : "");
+  if (operations.culprits.includes(i)) add(there, "p", "Impossible result: " + words, "wrong");
+  else if (operations.witnesses.includes(i)) add(there, "p", "Evidence: " + words, "proof");
+  else add(there, "p", words);
+};
+
+// The faults in force at the moment, and the last few that ended before it.
+const tellFaults = there => {
+  for (const [text, , from, to] of run.bands) {
+    if (from <= moment && moment <= (to ?? run.end)) add(there, "p", "Fault: " + text);
+  }
+  const ended = run.bands.filter(([, , , to]) => to !== null && to < moment).sort((one, other) => other[3] - one[3]);
+  for (const [text, , , to] of ended.slice(0, 3)) add(there, "p", `Ended ${lasted(moment - to)} earlier: ${text}`, "quiet");
 };
 
 // Tells what was the case at the moment, and what each log says around it.
@@ -121,17 +134,16 @@ const tell = row => {
   there.replaceChildren();
   said.replaceChildren();
   byId("when").textContent = "At " + (moment / 1000).toFixed(3) + " s";
-  for (const [text, , from, to] of run.bands) {
-    if (from <= moment && moment <= (to ?? run.end)) add(there, "p", "Fault: " + text);
-  }
   const near = (shown.to - shown.from) / 400;
   const found = [];
   for (let i = search(operations.from, moment + near) - 1, looked = 0; i >= 0 && looked < 20000 && found.length < 6; i--, looked++) {
     if (operations.to[i] >= moment - near && (row === undefined || processes.row[i] === row)) found.push(i);
   }
-  const also = operations.offending.filter(i =>
-    !found.includes(i) && operations.from[i] <= moment + near && operations.to[i] >= moment - near);
-  for (const i of [...also.slice(0, 6), ...found]) tellOperation(there, i);
+  const marked = [...operations.culprits, ...operations.witnesses]
+    .filter(i => operations.from[i] <= moment + near && operations.to[i] >= moment - near).slice(0, 6);
+  for (const i of marked) tellOperation(there, i);
+  tellFaults(there);
+  for (const i of found) if (!marked.includes(i)) tellOperation(there, i);
   for (const log of logs) {
     const now = search(log.times, moment + 0.5) - 1;
     add(said, "h4", log.name);
@@ -150,6 +162,13 @@ const point = event => {
   const row = operations.count ? Math.floor((y - view.operationsTop) / processHeight()) : -1;
   tell(row >= 0 && row < processes.rows.length ? row : undefined);
   redraw();
+};
+
+const showViolation = () => {
+  moment = operations.from[run.focus.row];
+  kept = true;
+  look(run.focus.from, run.focus.to);
+  tell();
 };
 
 let drag = null;
@@ -197,6 +216,7 @@ canvas.addEventListener("keydown", event => {
 byId("closer").addEventListener("click", () => zoom(0.5));
 byId("wider").addEventListener("click", () => zoom(2));
 byId("whole").addEventListener("click", () => look(whole.from, whole.to));
+byId("focus").addEventListener("click", showViolation);
 for (const button of document.querySelectorAll("button[data-row]")) {
   button.addEventListener("click", () => {
     const i = +button.dataset.row;
@@ -211,17 +231,19 @@ for (const button of document.querySelectorAll("button[data-row]")) {
 }
 
 byId("legend").hidden = !operations.count;
+byId("culprit-key").hidden = !operations.culprits.length;
+byId("witness-key").hidden = !operations.witnesses.length;
+byId("focus").hidden = !run.focus;
 new ResizeObserver(redraw).observe(canvas.parentElement);
 window.matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw);
 // Paper is white.
 window.addEventListener("beforeprint", () => { document.documentElement.dataset.paper = "yes"; draw(); });
 window.addEventListener("afterprint", () => { delete document.documentElement.dataset.paper; draw(); });
-if (operations.offending.length) {
-  kept = true;
-  moment = operations.from[operations.offending[0]];
+if (run.focus) {
+  showViolation();
 } else {
   const failed = run.steps.find(step => step[3]);
   moment = failed ? failed[2] ?? run.end : run.end;
+  tell();
 }
 draw();
-tell();

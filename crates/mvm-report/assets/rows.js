@@ -1,21 +1,8 @@
-// The upper part of the canvas: faults, steps, machines and operations, each in rows.
+// The upper part of the canvas: steps, machines and operations, each in rows.
 
 const STATE_COLOURS = {
   up: "up", booting: "booting", waiting: "booting", paused: "still", hanging: "still", crashed: "down", off: "off",
 };
-
-// Faults side by side where they overlap.
-const lanes = (() => {
-  const ends = [];
-  const laneOf = run.bands.map(([, , from, to]) => {
-    const gap = run.end * 0.004;
-    let lane = ends.findIndex(end => end <= from);
-    if (lane < 0) lane = ends.length < 8 ? ends.push(0) - 1 : ends.length - 1;
-    ends[lane] = (to ?? run.end) + gap;
-    return lane;
-  });
-  return { count: ends.length, laneOf };
-})();
 
 // Text within a box, or as much of it as there is room for.
 const label = (view, text, x, y, width) => {
@@ -23,6 +10,7 @@ const label = (view, text, x, y, width) => {
   if (width < 24) return;
   if (pen.measureText(text).width > width) {
     let kept = Math.floor(text.length * width / pen.measureText(text).width) - 1;
+    while (kept >= 2 && pen.measureText(text.slice(0, kept) + "…").width > width) kept--;
     if (kept < 2) return;
     text = text.slice(0, kept) + "…";
   }
@@ -50,43 +38,12 @@ const heading = (view, text, top) => {
   return top + 22;
 };
 
-const drawFaults = (view, top) => {
-  const { pen, colours } = view;
-  if (!lanes.count) return top;
-  top = heading(view, "Faults", top);
-  run.bands.forEach(([text, kind, from, to], i) => {
-    const span = spanInView(view, from, to ?? run.end);
-    if (!span) return;
-    const y = top + lanes.laneOf[i] * 20, [x, width] = span;
-    pen.fillStyle = colours[kind];
-    pen.globalAlpha = 0.25;
-    pen.fillRect(x, y, width, 17);
-    pen.globalAlpha = 1;
-    pen.fillRect(x, y, 2, 17);
-    pen.fillStyle = colours.text;
-    label(view, text, x + 6, y + 9, width - 8);
-  });
-  return top + lanes.count * 20 + 12;
-};
-
-// Behind everything else, so that each row shows what was disturbed.
-const shade = (view, top, bottom) => {
-  const { pen, colours } = view;
-  pen.globalAlpha = 0.08;
-  for (const [, kind, from, to] of run.bands) {
-    const span = spanInView(view, from, to ?? run.end);
-    if (!span) continue;
-    pen.fillStyle = colours[kind];
-    pen.fillRect(span[0], top, span[1], bottom - top);
-  }
-  pen.globalAlpha = 1;
-};
-
 const drawSteps = (view, top) => {
   const { pen, colours } = view;
   if (!run.steps.length) return top;
   top = heading(view, "Steps", top);
-  for (const [text, from, to, failed] of run.steps) {
+  // Failed steps come last, so that no step within or after them covers them.
+  for (const [text, from, to, failed] of [...run.steps].sort((one, other) => one[3] - other[3])) {
     const span = spanInView(view, from, to ?? run.end);
     if (!span) continue;
     pen.fillStyle = failed ? colours.down : colours.booting;
@@ -156,23 +113,6 @@ const drawOperations = (view, top) => {
       }
     }
   }
-  let marked = 0;
-  for (const i of operations.offending) {
-    const span = spanInView(view, operations.from[i], operations.to[i]);
-    if (!span) continue;
-    const y = top + processes.row[i] * height, [x, width] = span;
-    pen.strokeStyle = pen.fillStyle = colours.bad;
-    pen.lineWidth = 2;
-    pen.strokeRect(x - 1, y - 1, Math.max(width, 3) + 2, bar + 2);
-    // An arrow from above is seen where the box is too small.
-    pen.beginPath();
-    pen.moveTo(x + width / 2, y - 2);
-    pen.lineTo(x + width / 2 - 5, y - 10);
-    pen.lineTo(x + width / 2 + 5, y - 10);
-    pen.fill();
-    marked++;
-  }
-  view.canvas.dataset.marked = marked;
   view.operationsTop = top;
   return top + processes.rows.length * height + 14;
 };

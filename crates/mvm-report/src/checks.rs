@@ -39,6 +39,7 @@ pub fn render_checks(documents: &[Value]) -> String {
     let invalid = documents.partition_point(|document| Status::of(document) == Status::Invalid);
     let layout = Layout {
         rows: Rows::Always,
+        folds_repeats: false,
         pictures_max: PICTURES_MAX / invalid.max(1),
     };
     let (title, content) = match documents[..] {

@@ -7,6 +7,8 @@ use serde::Serialize;
 use crate::{
     bands::{Band, Kind},
     events::{Story, state_words},
+    findings::Role,
+    focus::Focus,
     history::{End, History},
     text::short,
 };
@@ -14,17 +16,20 @@ use crate::{
 /// More text than this in values and errors is left out.
 const TEXTS_BYTES_MAX: usize = 4 << 20;
 
+/// Name, kind, begin, end, row.
+type PackedBand = (String, &'static str, f64, Option<f64>, String);
+
 #[derive(Serialize)]
 struct Data {
     /// The last moment, in milliseconds.
     end: f64,
     machines: Vec<(String, Vec<(f64, String)>)>,
-    /// Name, kind, begin, end.
-    bands: Vec<(String, &'static str, f64, Option<f64>)>,
+    bands: Vec<PackedBand>,
     /// Name, begin, end, whether it failed.
     steps: Vec<(String, f64, Option<f64>, bool)>,
     texts: Vec<String>,
     operations: Columns,
+    focus: Option<Focus>,
 }
 
 /// A row of each column is an operation.
@@ -42,8 +47,10 @@ struct Columns {
     value: Vec<usize>,
     node: Vec<usize>,
     error: Vec<usize>,
-    /// Rows that offend.
-    offending: Vec<usize>,
+    /// The rows with an impossible result.
+    culprits: Vec<usize>,
+    /// The other rows of violations.
+    witnesses: Vec<usize>,
 }
 
 #[derive(Default)]
@@ -69,7 +76,7 @@ impl Texts {
 }
 
 /// Returns JSON that is safe within a script element.
-pub(crate) fn json(story: &Story, history: &History) -> String {
+pub(crate) fn json(story: &Story, history: &History, focus: Option<Focus>) -> String {
     let mut texts = Texts::default();
     let operations = columns(history, &mut texts);
     let ends = history
@@ -97,6 +104,7 @@ pub(crate) fn json(story: &Story, history: &History) -> String {
         steps: steps.collect(),
         texts: texts.all,
         operations,
+        focus,
     };
     let json = serde_json::to_string(&data).unwrap_or_else(|_| "null".to_owned());
     // Such a character is only within a text, where this is another way to write it.
@@ -105,14 +113,20 @@ pub(crate) fn json(story: &Story, history: &History) -> String {
         .replace('&', "\\u0026")
 }
 
-fn band(band: &Band) -> (String, &'static str, f64, Option<f64>) {
+fn band(band: &Band) -> PackedBand {
     let kind = match band.kind {
         Kind::Cut => "cut",
         Kind::Impaired => "impaired",
         Kind::Machine => "machine",
         Kind::Inside => "inside",
     };
-    (short(&band.name), kind, band.from_ms, band.to_ms)
+    (
+        short(&band.name),
+        kind,
+        band.from_ms,
+        band.to_ms,
+        short(&band.row),
+    )
 }
 
 fn columns(history: &History, texts: &mut Texts) -> Columns {
@@ -146,8 +160,10 @@ fn columns(history: &History, texts: &mut Texts) -> Columns {
         columns.value.push(texts.number(&operation.value));
         columns.node.push(texts.number(&operation.node));
         columns.error.push(texts.number(&operation.error));
-        if operation.offends {
-            columns.offending.push(row);
+        match operation.role {
+            Some(Role::Culprit) => columns.culprits.push(row),
+            Some(Role::Witness) => columns.witnesses.push(row),
+            Some(Role::Context) | None => {}
         }
     }
     columns

@@ -1,13 +1,17 @@
 //! Reads a run folder, and puts the page into it. Of large files only what the page has room for is read.
 
 use std::{
+    env,
     ffi::OsStr,
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom},
     path::{Path, PathBuf},
 };
 
-use crate::{Inputs, Log, render};
+use crate::{
+    Inputs, Log, page,
+    workload::{Folder, Workload},
+};
 
 /// The page's name in the run folder.
 pub const REPORT: &str = "report.html";
@@ -85,11 +89,31 @@ pub fn from_folder(folder: &Path) -> Result<Inputs, ReportError> {
 ///
 /// If the folder cannot be read or written.
 pub fn write(folder: &Path) -> Result<PathBuf, ReportError> {
-    let page = render(&from_folder(folder)?);
+    let inputs = from_folder(folder)?;
+    let workload = bounded(&folder.join("workload.json")).ok();
+    let workload = workload.and_then(|text| {
+        let current = env::current_dir().unwrap_or_default();
+        let whole = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+        Workload::read(&text, in_commands(&whole, &current))
+    });
+    let page = page::render_run(&inputs, workload.as_ref());
     let path = folder.join(REPORT);
     match fs::write(&path, page) {
         Ok(()) => Ok(path),
         Err(source) => Err(ReportError::Write { path, source }),
+    }
+}
+
+/// How commands that run in `current` name a folder, without the host's directories above `current`.
+fn in_commands(folder: &Path, current: &Path) -> Folder {
+    let below = folder.strip_prefix(current).ok().and_then(Path::to_str);
+    // A path from the root reveals as much as an absolute one.
+    match below.filter(|path| !path.is_empty() && current.parent().is_some()) {
+        Some(path) => Folder::Relative(path.to_owned()),
+        None => {
+            let name = folder.file_name().unwrap_or_default();
+            Folder::Name(name.to_string_lossy().into_owned())
+        }
     }
 }
 
@@ -147,6 +171,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let error = write(folder.path()).unwrap_err().to_string();
         assert!(error.contains("events.jsonl"), "{error}");
+    }
+
+    #[test]
+    fn commands_do_not_reveal_the_directories_of_the_host() {
+        let named = |current: &str| in_commands(Path::new("/a/b/runs/r"), Path::new(current));
+        assert_eq!(named("/a/b"), Folder::Relative("runs/r".to_owned()));
+        for current in ["/", "", "/a/c", "/a/b/runs/r"] {
+            assert_eq!(named(current), Folder::Name("r".to_owned()), "{current}");
+        }
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{queue, text::short};
+use crate::{findings::Role, queue, text::short};
 
-/// The page has room for so many operations; those that offend are always there.
+/// The page has room for so many operations; those of a violation are always there.
 const OPERATIONS_MAX: usize = 250_000;
 
 /// One line.
@@ -85,7 +85,8 @@ pub(crate) struct Operation {
     pub(crate) value: String,
     pub(crate) node: String,
     pub(crate) error: String,
-    pub(crate) offends: bool,
+    /// Its part in a violation.
+    pub(crate) role: Option<Role>,
 }
 
 impl Operation {
@@ -114,8 +115,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Reads a history whose time 0 is at `first_ms`. `offending` has numbers of lines.
-    pub(crate) fn read(text: &str, first_ms: f64, offending: &[u64]) -> History {
+    /// Reads a history whose time 0 is at `first_ms`. `roles` marks operations by the number of either of their lines.
+    pub(crate) fn read(text: &str, first_ms: f64, roles: &[(u64, Role)]) -> History {
         let mut operations: Vec<Operation> = Vec::new();
         let mut open: HashMap<String, usize> = HashMap::new();
         for (number, line) in text.lines().enumerate() {
@@ -145,12 +146,12 @@ impl History {
             }
         }
         operations.sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));
-        mark(&mut operations, offending);
+        mark(&mut operations, roles);
         let all = operations.len();
         let mut place = 0;
         operations.retain(|operation| {
             place += 1;
-            place <= OPERATIONS_MAX || operation.offends
+            place <= OPERATIONS_MAX || operation.role.is_some()
         });
         let cut = all - operations.len();
         History { operations, cut }
@@ -170,7 +171,7 @@ impl Operation {
             value: plain(&entry.value),
             node: plain(&entry.node),
             error: plain(&entry.error),
-            offends: false,
+            role: None,
         }
     }
 
@@ -191,11 +192,18 @@ impl Operation {
     }
 }
 
-fn mark(operations: &mut [Operation], offending: &[u64]) {
-    let offending: std::collections::HashSet<u64> = offending.iter().copied().collect();
+/// The culprit of one finding stays a culprit if it is a witness of another.
+fn mark(operations: &mut [Operation], roles: &[(u64, Role)]) {
+    let mut by_index: HashMap<u64, Role> = HashMap::new();
+    for (index, role) in roles {
+        let known = by_index.entry(*index).or_insert(*role);
+        *known = (*known).min(*role);
+    }
     for operation in operations {
-        let mut indexes = operation.indexes.iter().flatten();
-        operation.offends = indexes.any(|index| offending.contains(index));
+        let indexes = operation.indexes.iter().flatten();
+        operation.role = indexes
+            .filter_map(|index| by_index.get(index).copied())
+            .min();
     }
 }
 
@@ -222,7 +230,7 @@ mod tests {
 
     #[test]
     fn beginnings_find_their_ends() {
-        let history = History::read(TEXT, 10.0, &[3]);
+        let history = History::read(TEXT, 10.0, &[(3, Role::Culprit), (3, Role::Witness)]);
         let [read, write] = &history.operations[..] else {
             panic!("{history:?}");
         };
@@ -234,10 +242,10 @@ mod tests {
             (read.words().as_str(), read.node.as_str()),
             ("read k1 7", "n1")
         );
-        assert!(read.offends, "named by its end");
+        assert_eq!(read.role, Some(Role::Culprit), "named by its end");
         assert_eq!((write.to_ms, write.end), (None, End::Info));
         assert_eq!(write.words(), "write k1 [1,2]");
-        assert!(!write.offends);
+        assert_eq!(write.role, None);
     }
 
     #[test]

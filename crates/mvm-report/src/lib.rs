@@ -1,15 +1,18 @@
 //! `report.html`: one page that tells what happened in a run, and needs no network.
 //!
 //! [`render`] makes the page from the text of the run folder's files and does no I/O. [`write`] reads a run folder and puts
-//! the page into it. Every input may be missing, cut in mid-line or from a newer version: what cannot be read is left out.
+//! the page into it, with the coverage and the commands of a workload. Every input may be missing, cut in mid-line or from a
+//! newer version: what cannot be read is left out.
 //!
 //! The page of `mvm-ci check --html` is made here too, because both pages draw a checker's findings.
 
 mod bands;
 mod checks;
+mod coverage;
 mod data;
 mod events;
 mod findings;
+mod focus;
 mod folder;
 mod history;
 mod json;
@@ -17,6 +20,7 @@ mod outcome;
 mod page;
 mod queue;
 mod text;
+mod workload;
 
 #[doc(hidden)]
 pub use self::checks::render_checks;

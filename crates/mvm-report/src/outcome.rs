@@ -78,7 +78,8 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn of(file: Option<&str>, story: &Story) -> Outcome {
+    /// `lost` is the number of lost writes in `workload.json`.
+    pub(crate) fn of(file: Option<&str>, story: &Story, lost: Option<u64>) -> Outcome {
         // The findings are read apart, so that a flaw in them does not cost the verdict.
         let whole = file.and_then(|text| serde_json::from_str::<Value>(text).ok());
         let findings = whole.and_then(|mut whole| Some(whole.get_mut("findings")?.take()));
@@ -98,10 +99,13 @@ impl Outcome {
             _ => Verdict::Unknown,
         });
         let message = file.message.or_else(|| ended?.message.clone());
-        let told = file
-            .reason
-            .or(message)
-            .filter(|reason| !reason.trim().is_empty());
+        // The checker's reason does not explain a run that failed in another way, and it does not count the lost writes.
+        let is_explained = file.validity.as_deref() == Some("invalid") && lost.is_none();
+        let reasons = match verdict == Verdict::Passed || is_explained {
+            true => [file.reason, message],
+            false => [message, file.reason],
+        };
+        let told = (reasons.into_iter().flatten()).find(|reason| !reason.trim().is_empty());
         let reason = told.unwrap_or_else(|| {
             let reason = match (verdict, of_run) {
                 (Verdict::Passed, _) => "Every step held.",
@@ -190,8 +194,13 @@ mod tests {
                 Verdict::Interrupted,
                 "m",
             ),
+            (
+                Some(r#"{"verdict":"failed","validity":"valid","reason":"r","message":"m"}"#),
+                Verdict::Failed,
+                "m",
+            ),
         ] {
-            let outcome = Outcome::of(file, &story);
+            let outcome = Outcome::of(file, &story, None);
             assert_eq!(
                 (outcome.verdict, outcome.reason.as_str()),
                 (verdict, reason),

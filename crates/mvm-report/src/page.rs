@@ -3,19 +3,23 @@
 use std::{collections::HashSet, fmt::Write as _};
 
 use crate::{
-    Inputs, Log, data,
+    Inputs, Log, coverage, data,
     events::Story,
-    findings::{self, Finding, Layout, Rows},
+    findings::{self, Finding, Layout, Role, Rows},
+    focus::Focus,
     history::{End, History, Operation},
-    outcome::{Outcome, Verdict, shell_line},
-    text::{duration, escape, folded, link},
+    outcome::{Outcome, Verdict},
+    text::{counted, duration, escape, folded, grouped, link},
+    workload::{Workload, command},
 };
 
 const STYLE: &str = include_str!("../assets/report.css");
 /// In this order: each uses those before.
-const SCRIPTS: [&str; 4] = [
+const SCRIPTS: [&str; 6] = [
     include_str!("../assets/data.js"),
     include_str!("../assets/rows.js"),
+    include_str!("../assets/faults.js"),
+    include_str!("../assets/marks.js"),
     include_str!("../assets/plots.js"),
     include_str!("../assets/page.js"),
 ];
@@ -27,28 +31,43 @@ const OFFENDING_MAX: usize = 100;
 const PICTURES_MAX: usize = 20;
 
 /// Makes the page. It is complete in itself: nothing is loaded from elsewhere.
+///
+/// [`Inputs`] has no `workload.json`, so only the page of [`crate::write`] has a workload's coverage and commands.
 pub fn render(inputs: &Inputs) -> String {
+    render_run(inputs, None)
+}
+
+pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String {
     let story = Story::read(&inputs.events);
-    let outcome = Outcome::of(inputs.verdict.as_deref(), &story);
+    let lost = workload.and_then(Workload::lost);
+    let outcome = Outcome::of(inputs.verdict.as_deref(), &story, lost);
+    let findings = Finding::all(&outcome.findings);
     let history = inputs.history.as_deref().unwrap_or_default();
-    let history = History::read(history, story.first_ms, &outcome.offending);
+    let history = History::read(history, story.first_ms, &roles(&outcome, &findings));
+    let focus = Focus::of(&history, findings.first(), &story.bands);
     let scenario = outcome.scenario.as_ref().or(story.scenario.as_ref());
     let title = escape(scenario.unwrap_or(&inputs.name));
     let verdict = outcome.verdict;
-    let findings = Finding::all(&outcome.findings);
     let style = match findings.is_empty() {
         true => "",
         false => findings::STYLE,
     };
     let tab = format!("{} {title}: {}", verdict.sign(), verdict.word());
     let mut page = start(&tab, style, "'unsafe-inline'");
-    page += &head(&title, inputs, &story, &outcome);
+    page += &head(&title, &outcome, lost);
     page += &objections(&history, &outcome, &findings);
-    page += &steps(&story);
-    page += &time_line(&story, &history);
+    page += &commands(&outcome, workload);
+    page += &facts(inputs, &story, &outcome);
+    let coverage = workload.map(|workload| coverage::section(workload.coverage()));
+    let summary = coverage.unwrap_or_default() + &steps(&story);
+    // A violation is explained by its time line, and a pass by what was tested.
+    page.extend(match focus {
+        Some(_) => [time_line(&story, &history), summary],
+        None => [summary, time_line(&story, &history)],
+    });
     page += &logs(inputs, &story);
     page += "</main>\n<script type=\"application/json\" id=\"data\">";
-    page += &data::json(&story, &history);
+    page += &data::json(&story, &history, focus);
     page += "</script>\n<script>\n\"use strict\";\n{\n";
     page.extend(SCRIPTS);
     page += "}\n</script>\n</body>\n</html>\n";
@@ -67,8 +86,45 @@ pub(crate) fn start(title: &str, more_style: &str, scripts: &str) -> String {
     )
 }
 
-fn head(title: &str, inputs: &Inputs, story: &Story, outcome: &Outcome) -> String {
+/// The operations of violations. A run of an earlier release lists them without findings, and so without a culprit.
+fn roles(outcome: &Outcome, findings: &[Finding]) -> Vec<(u64, Role)> {
+    let listed = outcome.offending.iter();
+    let listed = listed.map(|index| (*index, Role::Witness));
+    listed
+        .chain(findings.iter().flat_map(Finding::roles))
+        .collect()
+}
+
+fn head(title: &str, outcome: &Outcome, lost: Option<u64>) -> String {
     let verdict = outcome.verdict;
+    // The reason begins with the count, unless a script caught the violation.
+    let first_word = outcome.reason.split(' ').next().unwrap_or_default();
+    let lost =
+        lost.filter(|count| first_word != grouped(*count) && first_word != count.to_string());
+    let lost = lost.map(|count| {
+        let writes = counted(count, "acknowledged write", "acknowledged writes");
+        format!("<p class=\"reason lost\">The final reads miss {writes}.</p>\n")
+    });
+    format!(
+        "<header class=\"{}\">\n<p class=\"verdict\" id=\"verdict\"><span aria-hidden=\"true\">{}</span> {}</p>\n\
+         <h1>{title}</h1>\n{}<p class=\"reason\">{}</p>\n</header>\n",
+        verdict.word().replace(' ', "-"),
+        verdict.sign(),
+        verdict.word(),
+        lost.unwrap_or_default(),
+        escape(&outcome.reason)
+    )
+}
+
+fn commands(outcome: &Outcome, workload: Option<&Workload>) -> String {
+    let mut commands = workload.map(Workload::commands).unwrap_or_default();
+    if !outcome.command.is_empty() {
+        commands += &command("again", "Run it again", &outcome.command);
+    }
+    format!("<div id=\"commands\">\n{commands}</div>\n")
+}
+
+fn facts(inputs: &Inputs, story: &Story, outcome: &Outcome) -> String {
     let mut facts = String::new();
     let mut fact = |name: &str, value: Option<String>| {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -79,27 +135,15 @@ fn head(title: &str, inputs: &Inputs, story: &Story, outcome: &Outcome) -> Strin
             );
         }
     };
+    let failed = story.steps.iter().find(|step| step.failure.is_some());
+    fact("Failed step", failed.map(|step| step.name.clone()));
     fact("Took", outcome.duration_ms.map(duration));
     fact("Seed", story.seed.clone());
     fact("Machines", machines(story));
     fact("Host", story.environment.clone());
     fact("mvm-ci", story.lab_version.clone());
     fact("Run folder", Some(inputs.name.clone()));
-    let again = match outcome.command.is_empty() {
-        true => String::new(),
-        false => format!(
-            "<p class=\"label\" id=\"again\">Run it again</p>\n<pre class=\"command\" tabindex=\"0\" aria-labelledby=\"again\">{}</pre>\n",
-            escape(&shell_line(&outcome.command))
-        ),
-    };
-    format!(
-        "<header class=\"{}\">\n<p class=\"verdict\" id=\"verdict\"><span aria-hidden=\"true\">{}</span> {}</p>\n\
-         <h1>{title}</h1>\n<p class=\"reason\">{}</p>\n{again}<dl>{facts}</dl>\n</header>\n",
-        verdict.word().replace(' ', "-"),
-        verdict.sign(),
-        verdict.word(),
-        escape(&outcome.reason)
-    )
+    format!("<dl>{facts}</dl>\n")
 }
 
 fn machines(story: &Story) -> Option<String> {
@@ -121,6 +165,8 @@ fn objections(history: &History, outcome: &Outcome, findings: &[Finding]) -> Str
     }
     let layout = Layout {
         rows: Rows::WithoutPicture,
+        // Each picture moves the time line further down.
+        folds_repeats: true,
         pictures_max: PICTURES_MAX,
     };
     let articles = findings::articles(findings, layout);
@@ -132,7 +178,7 @@ fn objections(history: &History, outcome: &Outcome, findings: &[Finding]) -> Str
         Verdict::Failed => "What is wrong",
         _ => "What the checker says",
     };
-    format!("<section>\n<h2>{title}</h2>\n{content}</section>\n")
+    format!("<section id=\"violation\">\n<h2>{title}</h2>\n{content}</section>\n")
 }
 
 /// The lines of the explanation that belong to no finding.
@@ -155,15 +201,21 @@ fn explanation(outcome: &Outcome, findings: &[Finding]) -> String {
 
 fn offending_table(history: &History) -> String {
     let rows = history.operations.iter().enumerate();
-    let offending: Vec<_> = rows.filter(|(_, operation)| operation.offends).collect();
+    let mut offending: Vec<_> = rows
+        .filter(|(_, operation)| operation.role.is_some())
+        .collect();
     if offending.is_empty() {
         return String::new();
     }
     let mut table = "<div class=\"wide\"><table id=\"offending\">\n<thead><tr><th>Operation</th><th>Process</th>\
-                     <th>Node</th><th class=\"number\">Began</th><th class=\"number\">Took</th><th>End</th><th></th></tr></thead>\n<tbody>\n"
+                     <th>Node</th><th class=\"number\">Began</th><th class=\"number\">Took</th><th>End</th><th>Role</th><th></th></tr></thead>\n<tbody>\n"
         .to_owned();
-    for (row, operation) in offending.iter().take(OFFENDING_MAX) {
-        table += &offending_row(*row, operation);
+    // Culprits are the last to be left out.
+    offending.sort_by_key(|(_, operation)| operation.role);
+    let mut listed = offending[..offending.len().min(OFFENDING_MAX)].to_vec();
+    listed.sort_by_key(|(row, _)| *row);
+    for (row, operation) in listed {
+        table += &offending_row(row, operation);
     }
     table += "</tbody></table></div>\n";
     if let Some(more @ 1..) = offending.len().checked_sub(OFFENDING_MAX) {
@@ -189,9 +241,10 @@ fn offending_row(row: usize, operation: &Operation) -> String {
     let index = operation
         .index()
         .map(|index| format!("<span class=\"quiet\">#{index}</span> "));
+    let (class, role) = operation.role.and_then(Role::sign).unwrap_or_default();
     format!(
         "<tr><td>{}<code>{}</code></td><td>{}</td><td>{}</td><td class=\"number\">{:.3} s</td><td class=\"number\">{}</td>\
-         <td>{}</td><td><button type=\"button\" data-row=\"{row}\">Show</button></td></tr>\n",
+         <td>{}</td><td><i class=\"swatch {class}\" aria-hidden=\"true\"></i>{role}</td><td><button type=\"button\" data-row=\"{row}\">Show</button></td></tr>\n",
         index.unwrap_or_default(),
         escape(&operation.words()),
         escape(&operation.process),

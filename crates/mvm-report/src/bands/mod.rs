@@ -4,7 +4,7 @@ pub(crate) mod version1;
 
 use std::collections::HashMap;
 
-use mvm_fault::{Fault, FaultId, FaultKind};
+use mvm_fault::{Fault, FaultId};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -13,6 +13,8 @@ use serde_json::Value;
 pub(crate) struct Band {
     pub(crate) name: String,
     pub(crate) kind: Kind,
+    /// The name of its row in the time line, as in `disk stall`.
+    pub(crate) row: String,
     pub(crate) from_ms: f64,
     /// `None` if it lasted until the end of the run.
     pub(crate) to_ms: Option<f64>,
@@ -32,14 +34,42 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    fn of(fault: &Fault) -> Kind {
-        match fault.kind() {
-            Some(FaultKind::Partition) => Kind::Cut,
-            Some(FaultKind::Pause | FaultKind::Crash | FaultKind::Power) => Kind::Machine,
-            None if fault.machines().is_empty() => Kind::Impaired,
-            Some(FaultKind::Clock) | None => Kind::Inside,
-        }
+    /// The row of a fault of which only the kind is known.
+    fn row(self) -> String {
+        let row = match self {
+            Kind::Cut => "partition",
+            Kind::Impaired => "network",
+            Kind::Machine => "machine",
+            Kind::Inside => "other",
+        };
+        row.to_owned()
     }
+}
+
+/// The kind and the row of a fault, from its name in JSON. So a new fault has a row of its own without a change here.
+fn classify(change: &Change<'_>) -> (Kind, String) {
+    let fault = change
+        .fault
+        .pointer("/network/fault")
+        .unwrap_or(change.fault);
+    let key = || Some(fault.as_object()?.keys().next()?.as_str());
+    let other = change.machine.map_or(Kind::Impaired, |_| Kind::Inside);
+    let Some(name) = fault.as_str().or_else(key) else {
+        return (other, other.row());
+    };
+    let (kind, row) = match name {
+        "cut" | "isolate" | "partition" | "halves" | "random_minority" => (Kind::Cut, "partition"),
+        "one_way" => (Kind::Cut, "one-way cut"),
+        "bridge" | "bridge_between" => (Kind::Cut, "bridge"),
+        "majorities_ring" => (Kind::Cut, "ring"),
+        "flap" | "unplug" => (Kind::Cut, name),
+        "crash" | "power_loss" | "pause" | "hang" => (Kind::Machine, name),
+        "clock_jump" | "clock_drift" | "clock_strobe" => (Kind::Inside, "clock"),
+        "cpu_limit" => (Kind::Inside, "CPU limit"),
+        "memory_pressure" => (Kind::Inside, "memory"),
+        _ => (other, name),
+    };
+    (kind, row.replace('_', " "))
 }
 
 /// The fields of an event that concern faults.
@@ -78,17 +108,19 @@ impl Bands {
         let Some(id) = change.id else {
             return;
         };
-        let (name, kind) = match (Fault::deserialize(change.fault), change.machine) {
-            (Ok(fault), _) => (fault.to_string(), Kind::of(&fault)),
-            (Err(_), Some(machine)) => (format!("{machine}: {}", change.words), Kind::Inside),
-            (Err(_), None) => (change.words.to_owned(), Kind::Impaired),
+        let name = match (Fault::deserialize(change.fault), change.machine) {
+            (Ok(fault), _) => fault.to_string(),
+            (Err(_), Some(machine)) => format!("{machine}: {}", change.words),
+            (Err(_), None) => change.words.to_owned(),
         };
+        let (kind, row) = classify(change);
         if !is_instant {
             self.open.insert(key(id), self.all.len());
         }
         self.all.push(Band {
             name,
             kind,
+            row,
             from_ms: change.at_ms,
             to_ms: is_instant.then_some(change.at_ms),
         });
@@ -126,15 +158,15 @@ mod tests {
         assert_eq!(story.seed.as_deref(), Some("18446744073709551615"));
         let bands = story.bands.iter().map(|band| {
             let (kind, from, to) = (band.kind, band.from_ms, band.to_ms);
-            format!("{from} {to:?} {kind:?} {}\n", band.name)
+            format!("{from} {to:?} {kind:?} [{}] {}\n", band.row, band.name)
         });
         expect![[r"
-            1 Some(5.0) Inside n1: memory pressure of 32 MiB
-            2 Some(2.0) Inside n1: restart service memory-cache
-            2.5 Some(7.0) Cut isolate n2
-            4 None Machine n1: power loss
-            4 Some(6.0) Machine n2: power loss
-            8 None Inside n2: flood
+            1 Some(5.0) Inside [memory] n1: memory pressure of 32 MiB
+            2 Some(2.0) Inside [restart service] n1: restart service memory-cache
+            2.5 Some(7.0) Cut [partition] isolate n2
+            4 None Machine [power loss] n1: power loss
+            4 Some(6.0) Machine [power loss] n2: power loss
+            8 None Inside [from a later release] n2: flood
         "]]
         .assert_eq(&bands.collect::<String>());
     }

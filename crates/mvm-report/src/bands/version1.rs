@@ -39,6 +39,7 @@ impl Bands {
         self.0.push(Band {
             name,
             kind,
+            row: kind.row(),
             from_ms: at_ms,
             to_ms: None,
         });

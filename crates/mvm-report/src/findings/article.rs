@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fmt::Write as _};
 
 use super::{
-    finding::{Arrow, Finding, Operation, Role},
+    finding::{Arrow, Finding, Operation},
     graph, time_line,
 };
 use crate::text::{counted, escape, folded};
@@ -17,6 +17,8 @@ const LINES_MAX: usize = 12;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     pub(crate) rows: Rows,
+    /// Whether a finding is folded if one of its kind is unfolded already.
+    pub(crate) folds_repeats: bool,
     /// Further findings have no picture, which bounds the page's size. Unfolded findings always have one.
     pub(crate) pictures_max: usize,
 }
@@ -32,7 +34,12 @@ pub(crate) enum Rows {
 /// Returns the first few findings, and the rest folded.
 pub(crate) fn articles(findings: &[Finding], layout: Layout) -> String {
     let findings = by_variety(findings);
-    let (first, rest) = findings.split_at(findings.len().min(UNFOLDED_MAX));
+    let kinds: HashSet<_> = findings.iter().map(|finding| finding.name).collect();
+    let unfolded = match layout.folds_repeats {
+        true => kinds.len(),
+        false => findings.len(),
+    };
+    let (first, rest) = findings.split_at(unfolded.min(UNFOLDED_MAX));
     let mut html = String::new();
     for finding in first {
         let _ = write!(
@@ -139,12 +146,10 @@ fn rows(operations: &[Operation]) -> String {
 }
 
 fn row(operation: &Operation) -> String {
-    let mark = match operation.role {
-        Role::Culprit => {
-            " <i class=\"swatch culprit\" role=\"img\" aria-label=\"impossible result\"></i>"
-        }
-        Role::Witness | Role::Context => "",
-    };
+    let mark = operation.role.sign().map(|(class, meaning)| {
+        format!(" <i class=\"swatch {class}\" role=\"img\" aria-label=\"{meaning}\"></i>")
+    });
+    let mark = mark.unwrap_or_default();
     let label = (operation.label).map(|label| format!("<b>{}</b> ", escape(label)));
     let time = operation.time();
     let sources = [operation.reference, operation.node, time.as_deref()]

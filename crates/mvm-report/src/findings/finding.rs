@@ -41,7 +41,7 @@ pub(super) struct Operation<'a> {
 
 /// An operation's part in a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// Its result is impossible.
     Culprit,
     Witness,
@@ -60,6 +60,8 @@ pub(super) enum Outcome {
 pub(super) struct Event {
     /// Its place in the history.
     pub(super) order: u64,
+    /// The `index` of its line.
+    index: Option<u64>,
     pub(super) seconds: Option<f64>,
 }
 
@@ -82,6 +84,12 @@ impl<'a> Finding<'a> {
     pub(crate) fn lines(&self) -> impl Iterator<Item = &'a str> {
         let body = self.sentences.iter().chain(&self.conclusion).copied();
         std::iter::once(self.heading).chain(body)
+    }
+
+    /// The roles of its operations, by the `index` of their invocations.
+    pub(crate) fn roles(&self) -> impl Iterator<Item = (u64, Role)> {
+        let operations = self.operations.iter();
+        operations.filter_map(|operation| Some((operation.invocation?.index?, operation.role)))
     }
 
     fn read(value: &'a Value) -> Option<Finding<'a>> {
@@ -184,12 +192,24 @@ impl<'a> Operation<'a> {
     }
 }
 
+impl Role {
+    /// The CSS class of its sign, and the sign's meaning.
+    pub(crate) fn sign(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Role::Culprit => Some(("culprit", "impossible result")),
+            Role::Witness => Some(("witness", "evidence")),
+            Role::Context => None,
+        }
+    }
+}
+
 impl Event {
     fn read(value: &Value) -> Option<Event> {
         // No 64-bit clock shows more, and such a number would have hundreds of digits.
         let nanoseconds = value["time"].as_f64().filter(|time| time.abs() < 2e19);
         Some(Event {
             order: value["order"].as_u64()?,
+            index: value["index"].as_u64(),
             seconds: nanoseconds.map(|time| time / 1e9),
         })
     }

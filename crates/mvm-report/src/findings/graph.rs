@@ -12,7 +12,8 @@
 use std::fmt::Write as _;
 
 use super::{
-    finding::{Arrow, Finding, Operation, Outcome, Role},
+    finding::{Arrow, Finding, Operation, Outcome},
+    legend,
     svg::{Area, BADGE_WIDTH, Font, Label, Svg},
 };
 
@@ -77,7 +78,7 @@ pub(super) fn figure(finding: &Finding) -> Option<String> {
     Some(format!(
         "<figure>\n{}<figcaption>{}</figcaption>\n</figure>\n",
         svg.finish(&title, width, height),
-        legend(&ring)
+        caption(finding, &ring)
     ))
 }
 
@@ -182,8 +183,8 @@ fn draw_arrow(svg: &mut Svg, arrow: &Arrow, ((x1, y1), (x2, y2)): (Point, Point)
     });
 }
 
-fn legend(ring: &[&Arrow]) -> String {
-    let mut legend = String::new();
+fn caption(finding: &Finding, ring: &[&Arrow]) -> String {
+    let mut legend = legend::roles(|role| finding.operations.iter().any(|one| one.role == role));
     for (label, meaning) in MEANINGS {
         if ring.iter().any(|arrow| arrow.label == label) {
             let _ = write!(legend, "<span><b>{label}</b> {meaning}</span> ");
@@ -238,11 +239,7 @@ impl<'a> Transaction<'a> {
             let (x, head) = (area.x + PADDING, area.y + HEAD_HEIGHT / 2);
             let rule = area.y + HEAD_HEIGHT;
             svg.path("rule", &format!("M{} {rule}h{}", area.x, area.width));
-            let mut name_x = x;
-            if operation.role == Role::Culprit {
-                svg.badge(x, head);
-                name_x += BADGE_WIDTH;
-            }
+            let name_x = x + svg.badge(operation.role, x, head);
             svg.label("strong", name_x, head, &self.name);
             let process_x = name_x + self.name.width + PADDING;
             svg.label("muted", process_x, head, &self.process);

@@ -5,12 +5,13 @@
 mod article;
 mod finding;
 mod graph;
+mod legend;
 mod svg;
 mod time_line;
 
 pub(crate) use self::{
     article::{Layout, Rows, articles},
-    finding::Finding,
+    finding::{Finding, Role},
 };
 
 /// The styles of findings. They use the colours of `report.css`.

@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 
+use super::finding::Role;
 use crate::text::{escape, visible};
 
 /// The room that [`Svg::badge`] takes before a label.
@@ -102,8 +103,18 @@ impl Svg {
         let _ = write!(self.elements, r#"<path class="{class}" d="{commands}"/>"#);
     }
 
-    /// Draws the culprit's mark, an exclamation mark in a disc, from `x` and centred on `y`.
-    pub(super) fn badge(&mut self, x: i32, y: i32) {
+    /// Draws the sign of a role from `x` and centred on `y`, and returns the room that it takes.
+    pub(super) fn badge(&mut self, role: Role, x: i32, y: i32) -> i32 {
+        match role {
+            Role::Culprit => self.disc(x, y),
+            Role::Witness => self.path("diamond", &format!("M{} {y}l6 -6l6 6l-6 6z", x + 1)),
+            Role::Context => return 0,
+        }
+        BADGE_WIDTH
+    }
+
+    /// An exclamation mark in a disc.
+    fn disc(&mut self, x: i32, y: i32) {
         let disc = Area {
             x,
             y: y - 7,

@@ -67,7 +67,7 @@ fn trouble(page: &str) -> &str {
 }
 
 #[track_caller]
-fn check_drawn(page: &str) {
+pub(crate) fn check_drawn(page: &str) {
     let trouble = trouble(page);
     assert!(
         trouble.contains("hidden") && trouble.ends_with('>'),
@@ -86,10 +86,10 @@ fn a_browser_draws_the_run_and_marks_what_offends() {
         check_drawn(&page);
         assert!(page.contains("</span> failed</p>"));
         let canvas = element(&page, "<canvas");
-        assert!(canvas.contains("data-marked=\"1\""), "{canvas}");
+        assert!(canvas.contains("data-witnesses=\"1\""), "{canvas}");
         let (_, there) = page.split_once("<div id=\"there\">").unwrap();
         assert!(
-            there.contains("<p class=\"offends\">▼ offends: process"),
+            there.contains("<p class=\"proof\">Evidence: process"),
             "the moment at first"
         );
         assert!(there.contains("of the console"), "what logs say then");

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The lines of text in some HTML, with `[picture]` for each picture.
-fn words(html: &str) -> String {
+pub(crate) fn words(html: &str) -> String {
     let mut html = html.replace("<wbr>", "");
     while let (Some(start), Some(end)) = (html.find("<svg"), html.find("</svg>")) {
         html.replace_range(start..end + "</svg>".len(), "[picture]");
@@ -44,13 +44,13 @@ fn each_file_has_a_section_and_the_worst_comes_first() {
         Model register Consistency linearizable Operations 18,970 Findings 1 stale read, 20 of 1,312 lost elements Violates serializable Strongest satisfied snapshot-isolation
         key "k93" is not linearizable stale read
         [picture]
-        impossible result ok failed outcome unknown other operation Events are in order, not to scale.
+        impossible result evidence ok failed outcome unknown other operation Events are in order, not to scale.
         process 4 wrote 9463 lines 37887-37893 redis2 41.20 s
         process 18 read null lines 37897-37903 redis1 41.27 s
         no order of the operations lets this read return null: an acknowledged write was lost
         G-single: a cycle of 2 transactions
         [picture]
-        wr write, then a read that saw it rw read, then a write that it missed
+        evidence wr write, then a read that saw it rw read, then a write that it missed
         T1 → T2 rw T1 read key 1 without 2, which T2 appended
         T2 → T1 wr T2 read key 0 without 2, which T1 appended
         T1 process 0 committed [append 0 2; read 1 [1]] lines 37877-37897 redis1 41.13 s
@@ -89,12 +89,12 @@ fn a_report_says_each_thing_once() {
     expect![[r#"
         key "k93" is not linearizable stale read
         [picture]
-        impossible result ok failed outcome unknown other operation Events are in order, not to scale.
+        impossible result evidence ok failed outcome unknown other operation Events are in order, not to scale.
         no order of the operations lets this read return null: an acknowledged write was lost
         note: 3 operations were skipped
         Find these operations in the run
-        Operation Process Node Began Took End
-        #100 write k0 3 0 n1 15.500 s 104 ms ok Show
+        Operation Process Node Began Took End Role
+        #100 write k0 3 0 n1 15.500 s 104 ms ok evidence Show
     "#]].assert_eq(&words(between(&page, "What is wrong", "</section>")));
 }
 
@@ -203,7 +203,7 @@ fn any_field_may_be_malformed() {
 }
 
 /// The JSON pointers of a value and of all its parts.
-fn pointers(value: &Value, pointer: &str) -> Vec<String> {
+pub(crate) fn pointers(value: &Value, pointer: &str) -> Vec<String> {
     let parts: Vec<(String, &Value)> = match value {
         Value::Array(values) => (0..).map(|n: u32| n.to_string()).zip(values).collect(),
         Value::Object(fields) => fields.keys().cloned().zip(fields.values()).collect(),

@@ -4,8 +4,10 @@
 #![allow(clippy::unwrap_used)]
 
 mod browser;
+mod busy;
 mod checks;
 mod documents;
 mod pictures;
 mod sample;
 mod text;
+mod workload;

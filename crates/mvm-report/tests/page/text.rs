@@ -19,16 +19,15 @@ pub(crate) fn between<'a>(page: &'a str, begin: &str, end: &str) -> &'a str {
 #[test]
 fn the_verdict_comes_first() {
     let page = render(&sample::run(100));
-    let head = between(&page, "<header", "<dl>");
+    let head = between(&page, "<header", "</header>");
     expect![[r#"
          class="failed">
         <p class="verdict" id="verdict"><span aria-hidden="true">✗</span> failed</p>
         <h1>register</h1>
         <p class="reason">A read of k1 returned 1 after a write of 3 had been acknowledged.</p>
-        <p class="label" id="again">Run it again</p>
-        <pre class="command" tabindex="0" aria-labelledby="again">env MVM_CI_SEED=7411 mvm-ci test scenarios/register</pre>
     "#]]
     .assert_eq(head);
+    assert!(page.contains(">env MVM_CI_SEED=7411 mvm-ci test scenarios/register</pre>"));
     let facts = between(&page, "<dl>", "</dl>");
     for fact in [
         "<dd>7411</dd>",

@@ -124,7 +124,7 @@ impl<'a> Bar<'a> {
     }
 
     fn width_min(&self) -> i32 {
-        let badge = i32::from(self.operation.role == Role::Culprit) * BADGE_WIDTH;
+        let badge = i32::from(self.operation.role != Role::Context) * BADGE_WIDTH;
         let cross = i32::from(self.operation.outcome == Outcome::Fail) * CROSS_WIDTH;
         let point = i32::from(self.end.is_none()) * POINT_WIDTH;
         (badge + cross + self.text.width).max(self.source.width) + point + 2 * PADDING

@@ -9,7 +9,8 @@ use std::fmt::Write as _;
 use self::layout::{Bar, CROSS_WIDTH, PADDING, POINT_WIDTH, Scale};
 use super::{
     finding::{Finding, Outcome, Role},
-    svg::{Area, BADGE_WIDTH, Font, Label, Svg},
+    legend,
+    svg::{Area, Font, Label, Svg},
 };
 
 const MARGIN: i32 = 14;
@@ -53,7 +54,7 @@ pub(super) fn figure(finding: &Finding) -> Option<String> {
     Some(format!(
         "<figure>\n{}<figcaption>{}</figcaption>\n</figure>\n",
         svg.finish(&title, width, height),
-        legend(finding, &bars)
+        caption(finding, &bars)
     ))
 }
 
@@ -169,10 +170,7 @@ fn draw_bar(svg: &mut Svg, bar: &Bar, area: Area) {
         let mut x = area.x + PADDING;
         svg.label("muted", x, area.bottom() - 12, &bar.source);
         let y = area.y + area.height.min(28) / 2;
-        if operation.role == Role::Culprit {
-            svg.badge(x, y);
-            x += BADGE_WIDTH;
-        }
+        x += svg.badge(operation.role, x, y);
         if operation.outcome == Outcome::Fail {
             svg.path("cross", &format!("M{x} {}l8 8m0 -8l-8 8", y - 4));
             x += CROSS_WIDTH;
@@ -189,22 +187,18 @@ fn open_shape(area: Area) -> String {
 }
 
 /// Explains the kinds of bars that the picture has, and counts the operations that it lacks.
-fn legend(finding: &Finding, bars: &[Bar]) -> String {
+fn caption(finding: &Finding, bars: &[Bar]) -> String {
     let has_role = |role| bars.iter().any(|bar| bar.operation.role == role);
     let has_outcome = |outcome| bars.iter().any(|bar| bar.operation.outcome == outcome);
     let entries = [
-        (has_role(Role::Culprit), "culprit", "impossible result"),
         (has_outcome(Outcome::Ok), "ok", "ok"),
         (has_outcome(Outcome::Fail), "fail", "failed"),
         (has_outcome(Outcome::Info), "info", "outcome unknown"),
         (has_role(Role::Context), "context", "other operation"),
     ];
-    let mut legend = String::new();
+    let mut legend = legend::roles(has_role);
     for (_, class, meaning) in entries.into_iter().filter(|(is_used, ..)| *is_used) {
-        let _ = write!(
-            legend,
-            "<span><i class=\"swatch {class}\" aria-hidden=\"true\"></i>{meaning}</span> "
-        );
+        legend += &legend::entry(class, meaning);
     }
     legend += "<span>Events are in order, not to scale.";
     let all = finding.operations.len() + finding.context.len();

@@ -1,0 +1,104 @@
+//! The part of the run that the time line shows at first: the violation and the faults just before it.
+
+use std::collections::HashSet;
+
+use serde::Serialize;
+
+use crate::{
+    bands::Band,
+    findings::{Finding, Role},
+    history::{History, Operation},
+};
+
+/// Faults that began up to this long before the violation are in view: enough for an election or a restart.
+const LEAD_MS: f64 = 10_000.0;
+/// The share of the span that is added on each side.
+const MARGIN: f64 = 0.08;
+
+/// Times are milliseconds on the run's clock.
+#[derive(Debug, PartialEq, Serialize)]
+pub(crate) struct Focus {
+    /// The row of the operation that shows the violation.
+    row: usize,
+    from: f64,
+    to: f64,
+}
+
+impl Focus {
+    /// Focuses on the first finding, or on all marked operations in a run without findings.
+    pub(crate) fn of(history: &History, first: Option<&Finding>, bands: &[Band]) -> Option<Focus> {
+        let operations = operations(history, first);
+        let culprit = first.and_then(|finding| {
+            let (index, _) = finding.roles().find(|(_, role)| *role == Role::Culprit)?;
+            (operations.iter()).position(|(_, operation)| operation.index() == Some(index))
+        });
+        // Without a culprit, the last operation completes the violation.
+        let place = culprit.or(operations.len().checked_sub(1))?;
+        let (row, operation) = operations[place];
+        // The first witness may be as old as the run, so the view goes back only to the last one that completed earlier.
+        let is_earlier =
+            |other: &Operation| other.to_ms.unwrap_or(other.from_ms) < operation.from_ms;
+        let witness = operations.iter().rfind(|(_, other)| is_earlier(other));
+        let from = witness.map_or(operation.from_ms, |(_, witness)| witness.from_ms);
+        let from = from.min(faults_from(bands, operation.from_ms));
+        let to = operation.to_ms.unwrap_or(operation.from_ms);
+        let margin = ((to - from) * MARGIN).max(1.0);
+        Some(Focus {
+            row,
+            from: from - margin,
+            to: to + margin,
+        })
+    }
+}
+
+/// The rows and operations of the finding, in the order of their invocations.
+fn operations<'a>(history: &'a History, finding: Option<&Finding>) -> Vec<(usize, &'a Operation)> {
+    let roles = finding.into_iter().flat_map(Finding::roles);
+    let indexes: HashSet<u64> = roles.map(|(index, _)| index).collect();
+    let belongs = |index: u64| indexes.is_empty() || indexes.contains(&index);
+    let rows = history.operations.iter().enumerate();
+    rows.filter(|(_, operation)| operation.role.is_some() && operation.index().is_some_and(belongs))
+        .collect()
+}
+
+/// The time from which the faults just before `at_ms` are in view: those that began recently, and the last one that ended.
+/// A system may serve nothing for long after a fault, so that one counts however old it is.
+fn faults_from(bands: &[Band], at_ms: f64) -> f64 {
+    let starts = bands.iter().map(|band| band.from_ms);
+    let recent = starts.filter(|from_ms| at_ms - from_ms <= LEAD_MS);
+    let spans = bands
+        .iter()
+        .filter_map(|band| Some((band.from_ms, band.to_ms?)));
+    let ended = spans.filter(|(_, to_ms)| *to_ms <= at_ms);
+    let last = ended.max_by(|one, other| one.1.total_cmp(&other.1));
+    let last = last.map(|(from_ms, to_ms)| from_ms.max(to_ms - LEAD_MS));
+    recent.chain(last).fold(at_ms, f64::min)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bands::Kind;
+
+    #[test]
+    fn the_faults_just_before_a_violation_are_in_view() {
+        let band = |&(from, to): &(f64, Option<f64>)| Band {
+            name: String::new(),
+            kind: Kind::Cut,
+            row: String::new(),
+            from_ms: from * 1000.0,
+            to_ms: to.map(|to| to * 1000.0),
+        };
+        for (seconds, expected) in [
+            (&[][..], 60.0),
+            (&[(61.0, None)], 60.0),
+            (&[(5.0, None), (52.0, Some(53.0)), (58.0, None)], 52.0),
+            (&[(5.0, Some(8.0)), (20.0, Some(23.0))], 20.0),
+            (&[(5.0, Some(40.0)), (20.0, Some(23.0))], 30.0),
+            (&[(20.0, Some(23.0)), (59.0, None)], 20.0),
+        ] {
+            let bands: Vec<Band> = seconds.iter().map(band).collect();
+            assert_eq!(faults_from(&bands, 60_000.0), expected * 1000.0);
+        }
+    }
+}

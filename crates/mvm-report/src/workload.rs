@@ -1,0 +1,71 @@
+//! What `workload.json` adds to the page, and the commands that repeat a run. [`crate::coverage`] draws the coverage tables.
+
+use std::fmt::Write as _;
+
+use serde_json::Value;
+
+use crate::{json::string, outcome::shell_line, text::escape};
+
+/// The `workload.json` of a run. Version 1 has neither `coverage` nor `lost`.
+#[derive(Debug)]
+pub(crate) struct Workload {
+    file: Value,
+    folder: Folder,
+}
+
+/// How commands name the run folder. Pages are passed on, so it is never an absolute path.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Folder {
+    /// Its path from the working directory.
+    Relative(String),
+    /// Only its name, because it is not below the working directory.
+    Name(String),
+}
+
+impl Workload {
+    /// Returns nothing unless the text is a JSON object.
+    pub(crate) fn read(text: &str, folder: Folder) -> Option<Workload> {
+        let file = serde_json::from_str(text).ok().filter(Value::is_object)?;
+        Some(Workload { file, folder })
+    }
+
+    pub(crate) fn coverage(&self) -> &Value {
+        &self.file["coverage"]
+    }
+
+    /// The number of acknowledged writes that the final reads miss, if there are any.
+    pub(crate) fn lost(&self) -> Option<u64> {
+        self.file["lost"].as_u64().filter(|count| *count > 0)
+    }
+
+    /// The HTML of the `replay` command, and of `shrink` if the run found a violation.
+    pub(crate) fn commands(&self) -> String {
+        let (Folder::Relative(path) | Folder::Name(path)) = &self.folder;
+        // A leading dash would make it a flag.
+        let prefix = if path.starts_with('-') { "./" } else { "" };
+        let words = |verb: &str| ["mvm-ci".into(), verb.into(), format!("{prefix}{path}")];
+        let mut html = command("replay", "Replay the same faults", &words("replay"));
+        if string(&self.file["broken"]).is_some() {
+            let label = "Find fewer and shorter faults that still cause the violation";
+            html += &command("shrink", label, &words("shrink"));
+        }
+        let advice = match self.folder {
+            Folder::Relative(_) => "",
+            Folder::Name(_) => ", with the run folder's path in place of its name",
+        };
+        let _ = writeln!(
+            html,
+            "<p class=\"quiet advice\">Run from the directory in which the test was started{advice}. \
+             If the test has moved, add <code>--test DIR</code>.</p>"
+        );
+        html
+    }
+}
+
+/// A labelled command line that one click selects.
+pub(crate) fn command(id: &str, label: &str, words: &[String]) -> String {
+    format!(
+        "<p class=\"label\" id=\"{id}\">{label}</p>\n<pre class=\"command\" tabindex=\"0\" aria-labelledby=\"{id}\">{}</pre>\n",
+        escape(&shell_line(words))
+    )
+}
