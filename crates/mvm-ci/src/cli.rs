@@ -45,7 +45,10 @@ pub use self::{
     value::When,
     workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
-pub(crate) use self::{check::CheckFlags, workload::FaultsConflict};
+pub(crate) use self::{
+    check::CheckFlags,
+    workload::{FaultsConflict, WorkloadFlags},
+};
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this
 /// crate again.
@@ -85,7 +88,7 @@ pub enum Command {
     Test(TestArgs),
     /// Writes the report of a run again, as a page for the browser
     Report(ReportArgs),
-    /// Repeats the run of a workload: the same faults at the same times
+    /// Repeats the run of a workload with the same faults
     Replay(ReplayRunArgs),
     /// Searches for a smaller schedule of faults with which the run of a workload still fails
     Shrink(ShrinkArgs),
@@ -235,11 +238,16 @@ pub struct TestArgs {
     /// Runs only scenarios whose name contains this; searches all if you name none
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// How many run at once, the longest first [default: half as many as there are processors]
+    /// How many runs or episodes at once, the longest first [default: half as many as there are processors]
     #[arg(long, value_name = "RUNS")]
     pub jobs: Option<NonZeroUsize>,
     /// How often each is run
-    #[arg(long, value_name = "TIMES", default_value = "1")]
+    #[arg(
+        long,
+        value_name = "TIMES",
+        default_value = "1",
+        conflicts_with = "hunt"
+    )]
     pub repeat: NonZeroUsize,
     /// Seed of all random choices, as a failed run prints it [default: drawn for each run]
     #[arg(long, value_name = "NUMBER")]
@@ -382,7 +390,7 @@ mod tests {
             .get_arguments()
             .filter(|flag| flag.get_help_heading() == Some("Workloads"));
         let names: Vec<&str> = listed.map(|flag| flag.get_id().as_str()).collect();
-        assert_eq!(names, ["workload", "faults", "time", "keep_going"]);
+        assert_eq!(names, ["workload", "faults", "time", "hunt", "keep_going"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The kinds of faults that topologies and flags name, and from which workloads draw.
+//! The five kinds of faults that the released interface names. `nemesis` has all kinds that workloads inject.
 
 use std::{fmt, str::FromStr};
 

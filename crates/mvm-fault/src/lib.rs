@@ -6,6 +6,7 @@
 
 mod fault;
 mod kind;
+mod nemesis;
 mod network;
 mod range;
 mod seconds;
@@ -16,6 +17,7 @@ mod words;
 pub use self::{
     fault::{Fault, FaultId, PowerLoss},
     kind::{FaultKind, UnknownFaultKind},
+    nemesis::{FaultChoice, NemesisKind, UnknownKind},
     network::{Directions, JitterShape, NetworkFault},
     range::{FLAP_PHASE_MIN, InvalidFault, MTU_BYTES},
 };

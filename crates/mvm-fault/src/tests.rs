@@ -202,15 +202,11 @@ fn the_manual_names_every_fault() {
 }
 
 #[test]
-fn topologies_flags_and_the_manual_have_the_same_kinds() {
+fn the_manual_describes_each_kind_of_the_workloads() {
     let page = include_str!("../../../docs/workloads.md");
-    let table = page.split("| kind | what happens |").nth(1).unwrap();
-    let rows = table.lines().skip(2).take_while(|line| !line.is_empty());
-    let listed = rows.map(|row| row.split('`').nth(1).unwrap().parse().unwrap());
-    assert_eq!(listed.collect::<Vec<FaultKind>>(), FaultKind::ALL);
-    let schema = Value::from(schemars::schema_for!(FaultKind));
-    let in_files = schema["oneOf"].as_array().unwrap().iter();
-    let in_files: Vec<&Value> = in_files.map(|kind| &kind["const"]).collect();
-    let names: Vec<&str> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
-    assert_eq!(in_files, names);
+    let tables = page.split("\n| kind | what happens |").skip(1);
+    let rows = tables.flat_map(|table| table.lines().skip(2).take_while(|line| !line.is_empty()));
+    let listed: Vec<&str> = rows.map(|row| row.split('`').nth(1).unwrap()).collect();
+    let names = crate::NemesisKind::ALL.iter().map(|kind| kind.name());
+    assert_eq!(listed, Vec::from_iter(names));
 }

@@ -14,7 +14,16 @@ pub struct Durations {
 impl Durations {
     /// Reads what is known; nothing where nothing is.
     pub fn load(cache: &Cache) -> Durations {
-        let path = cache.root().join("durations-by-test.json");
+        Durations::at(cache.root().join("durations-by-test.json"))
+    }
+
+    /// Reads how long the clusters of workloads took to form. A run that starts from a checkpoint cannot measure that.
+    #[doc(hidden)]
+    pub fn of_first_starts(cache: &Cache) -> Durations {
+        Durations::at(cache.root().join("first-starts-by-test.json"))
+    }
+
+    fn at(path: PathBuf) -> Durations {
         let known = std::fs::read(&path)
             .ok()
             .and_then(|text| serde_json::from_slice(&text).ok());

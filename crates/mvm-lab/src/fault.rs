@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 pub use mvm_fault::{
-    Directions, Fault, FaultId, FaultKind, InvalidFault, JitterShape, NetworkFault,
+    Directions, Fault, FaultChoice, FaultId, FaultKind, InvalidFault, JitterShape, NemesisKind,
+    NetworkFault,
 };
 use mvm_text::{listed, quoted};
 

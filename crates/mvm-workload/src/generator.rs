@@ -4,11 +4,14 @@
 //! A key is given up after so many operations, and sooner if the outcome of some is unknown: those may happen at any later time,
 //! which makes a key hard to judge.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use fastrand::Rng;
-use mvm_check::operations::{Function, Kind, Value};
-use mvm_lab::topology::WorkloadKind;
+use mvm_check::{
+    checkers::DataModel,
+    operations::{Function, Kind, Value},
+};
+use mvm_lab::topology::{WorkloadKind, WorkloadSection};
 
 /// What an account has at first.
 pub const BALANCE: i64 = 100;
@@ -17,6 +20,8 @@ const ACCOUNTS: usize = 5;
 const UNKNOWN_MAX: u32 = 8;
 /// With more elements in a queue, they are only taken out. In the end, one client must empty it soon.
 const QUEUED_MAX: u32 = 50;
+/// So many draws find every operation that a client supports, but for a chance of one in a billion.
+const DRAWS_MAX: usize = 200;
 
 /// An operation to be asked for.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,7 +52,31 @@ impl Asked {
 
     /// Whether it changes nothing, so that one without an answer was surely not done.
     pub fn is_read(&self) -> bool {
-        self.function == Function::Read
+        let reads = |part: &Value| {
+            part.as_list()
+                .and_then(<[Value]>::first)
+                .and_then(Value::as_text)
+                == Some("r")
+        };
+        match self.function {
+            Function::Txn => self.value.as_list().unwrap_or_default().iter().all(reads),
+            function => function == Function::Read,
+        }
+    }
+
+    /// Returns the operation that only reads `key`, if this kind has one.
+    pub(crate) fn read(kind: DataModel, key: Value) -> Option<Asked> {
+        Some(match kind {
+            DataModel::Register | DataModel::Set | DataModel::Counter => {
+                Asked::new(Function::Read, Some(key), Value::Nil)
+            }
+            DataModel::Append | DataModel::RwRegister => {
+                let read = Value::list([Value::text("r"), key, Value::Nil]);
+                Asked::new(Function::Txn, None, Value::list([read]))
+            }
+            DataModel::Bank => Asked::new(Function::Read, None, Value::Nil),
+            _ => return None,
+        })
     }
 }
 
@@ -61,7 +90,7 @@ struct Key {
 
 /// Chooses operations.
 pub struct Generator {
-    kind: WorkloadKind,
+    kind: DataModel,
     random: Rng,
     /// The first is used most.
     keys: Vec<Key>,
@@ -72,11 +101,16 @@ pub struct Generator {
     held: HashMap<usize, Value>,
     /// About how many elements are in the queue.
     queued: u32,
+    unsupported: Vec<Function>,
 }
 
 impl Generator {
     /// Operations of a kind; the same seed and the same answers make the same operations.
     pub fn new(kind: WorkloadKind, seed: u64) -> Generator {
+        Generator::of(WorkloadSection::model_of(kind), seed)
+    }
+
+    pub(crate) fn of(kind: DataModel, seed: u64) -> Generator {
         let mut generator = Generator {
             kind,
             random: Rng::with_seed(seed),
@@ -86,6 +120,7 @@ impl Generator {
             values: 0,
             held: HashMap::new(),
             queued: 0,
+            unsupported: Vec::new(),
         };
         for _ in 0..generator.keys_at_once() {
             let key = generator.new_key();
@@ -96,29 +131,45 @@ impl Generator {
 
     /// The accounts of a bank; none of other kinds.
     pub fn accounts(kind: WorkloadKind) -> Vec<String> {
+        Generator::accounts_of(WorkloadSection::model_of(kind))
+    }
+
+    pub(crate) fn accounts_of(kind: DataModel) -> Vec<String> {
         match kind {
-            WorkloadKind::Bank => (1..=ACCOUNTS).map(|number| format!("a{number}")).collect(),
+            DataModel::Bank => (1..=ACCOUNTS).map(|number| format!("a{number}")).collect(),
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns the operations that clients get before the final ones.
+    pub(crate) const fn functions(&self) -> &'static [Function] {
+        match self.kind {
+            DataModel::Register => &[Function::Read, Function::Write, Function::Cas],
+            DataModel::Set | DataModel::Counter => &[Function::Read, Function::Add],
+            DataModel::Bank => &[Function::Read, Function::Transfer],
+            DataModel::Queue => &[Function::Enqueue, Function::Dequeue],
+            DataModel::Lock => &[Function::Acquire, Function::Release],
+            _ => &[Function::Txn],
         }
     }
 
     const fn keys_at_once(&self) -> usize {
         match self.kind {
-            WorkloadKind::Register => 5,
-            WorkloadKind::Append => 4,
-            WorkloadKind::Lock => 3,
-            WorkloadKind::Set => 2,
-            WorkloadKind::Bank | WorkloadKind::Queue => 0,
+            DataModel::Register => 5,
+            DataModel::Append | DataModel::RwRegister => 4,
+            DataModel::Lock => 3,
+            DataModel::Set | DataModel::Counter => 2,
+            _ => 0,
         }
     }
 
     /// After how many operations a key is given up.
     const fn calls_max(&self) -> u32 {
         match self.kind {
-            WorkloadKind::Register => 200,
-            WorkloadKind::Append => 150,
-            WorkloadKind::Set => 600,
-            WorkloadKind::Lock | WorkloadKind::Bank | WorkloadKind::Queue => u32::MAX,
+            DataModel::Register | DataModel::Counter => 200,
+            DataModel::Append | DataModel::RwRegister => 150,
+            DataModel::Set => 600,
+            _ => u32::MAX,
         }
     }
 
@@ -146,31 +197,87 @@ impl Generator {
     /// What a client asks next.
     pub fn next(&mut self, client: usize) -> Asked {
         match self.kind {
-            WorkloadKind::Register => self.register(),
-            WorkloadKind::Set => {
+            DataModel::Register => self.register(),
+            DataModel::Set | DataModel::Counter => {
                 let key = Some(self.used());
-                match self.random.u32(0..10) {
-                    0 => Asked::new(Function::Read, key, Value::Nil),
-                    _ => Asked::new(Function::Add, key, self.new_value()),
+                match (self.random.u32(0..10), self.kind) {
+                    (0, _) => Asked::new(Function::Read, key, Value::Nil),
+                    (_, DataModel::Set) => Asked::new(Function::Add, key, self.new_value()),
+                    _ => Asked::new(Function::Add, key, Value::Int(self.random.i64(1..=5))),
                 }
             }
-            WorkloadKind::Append => {
-                let parts = self.random.usize(1..=4);
-                let parts: Vec<Value> = (0..parts).map(|_| self.part()).collect();
-                Asked::new(Function::Txn, None, Value::list(parts))
-            }
-            WorkloadKind::Bank => self.bank(),
-            WorkloadKind::Queue => match self.random.u32(0..100) {
+            DataModel::Bank => self.bank(),
+            DataModel::Queue => match self.random.u32(0..100) {
                 0..52 if self.queued < QUEUED_MAX => {
                     Asked::new(Function::Enqueue, None, self.new_value())
                 }
                 _ => Asked::new(Function::Dequeue, None, Value::Nil),
             },
-            WorkloadKind::Lock => match self.held.remove(&client) {
+            DataModel::Lock => match self.held.remove(&client) {
                 Some(key) => Asked::new(Function::Release, Some(key), Value::Nil),
                 None => Asked::new(Function::Acquire, Some(self.used()), Value::Nil),
             },
+            _ => {
+                let parts = self.random.usize(1..=4);
+                let parts: Vec<Value> = (0..parts).map(|_| self.part()).collect();
+                Asked::new(Function::Txn, None, Value::list(parts))
+            }
         }
+    }
+
+    /// Returns the next operation of a client that it supports, if there is one.
+    pub(crate) fn next_supported(&mut self, client: usize) -> Option<Asked> {
+        for _ in 0..DRAWS_MAX {
+            let asked = self.next(client);
+            if self.supports(asked.function) {
+                return Some(asked);
+            }
+        }
+        None
+    }
+
+    /// Returns the next operation of a client that only reads: mostly of keys in use or just given up, and sometimes of settled ones.
+    pub(crate) fn next_read(&mut self) -> Option<Asked> {
+        let (old, recent) = (self.given_up.len(), self.keys.len());
+        let key = match self.random.u32(0..8) {
+            _ if recent == 0 => Value::Nil,
+            0 if old > 0 => self.given_up[self.random.usize(..old)].clone(),
+            1..4 if old > 0 => {
+                self.given_up[self.random.usize(old.saturating_sub(recent)..old)].clone()
+            }
+            _ => {
+                let place = self.place();
+                self.keys[place].name.clone()
+            }
+        };
+        Asked::read(self.kind, key).filter(|read| self.supports(read.function))
+    }
+
+    /// Never asks for this operation again.
+    pub(crate) fn forbid(&mut self, function: Function) {
+        self.unsupported.push(function);
+    }
+
+    pub(crate) fn supports(&self, function: Function) -> bool {
+        !self.unsupported.contains(&function)
+    }
+
+    /// Stops writing to the keys in use. Otherwise the next write would hide that the last ones were lost.
+    pub(crate) fn seal(&mut self) {
+        for place in 0..self.keys.len() {
+            if self.keys[place].calls > 0 && self.calls_max() < u32::MAX {
+                self.give_up(place);
+            }
+        }
+    }
+
+    /// Returns how long a client works under the lock that it has just acquired: mostly briefly, and sometimes longer than a lease.
+    pub(crate) fn hold(&mut self, client: usize) -> Option<Duration> {
+        self.held.get(&client)?;
+        Some(Duration::from_millis(match self.random.u32(0..30) {
+            0 => self.random.u64(1000..6000),
+            _ => self.random.u64(20..300),
+        }))
     }
 
     /// Chooses a key and counts its use.
@@ -211,8 +318,13 @@ impl Generator {
 
     fn part(&mut self) -> Value {
         let key = self.used();
+        let write = if self.kind == DataModel::Append {
+            "append"
+        } else {
+            "w"
+        };
         match self.random.bool() {
-            true => Value::list([Value::text("append"), key, self.new_value()]),
+            true => Value::list([Value::text(write), key, self.new_value()]),
             false => Value::list([Value::text("r"), key, Value::Nil]),
         }
     }
@@ -234,8 +346,7 @@ impl Generator {
 
     /// Hears how an operation ended.
     pub fn told(&mut self, client: usize, asked: &Asked, end: Kind, answer: &Value) {
-        if self.kind == WorkloadKind::Lock && asked.function == Function::Acquire && end == Kind::Ok
-        {
+        if self.kind == DataModel::Lock && asked.function == Function::Acquire && end == Kind::Ok {
             let key = asked.key.clone().unwrap_or_default();
             self.held.insert(client, key);
         }
@@ -246,7 +357,7 @@ impl Generator {
             (Function::Dequeue, Kind::Ok) => self.queued = self.queued.saturating_sub(1),
             _ => {}
         }
-        if end == Kind::Info {
+        if end == Kind::Info && !asked.is_read() {
             self.unknown(asked);
         }
         let seen = match (asked.function, end) {
@@ -259,7 +370,7 @@ impl Generator {
             _ => return,
         };
         let mut keys = self.keys.iter_mut();
-        if self.kind == WorkloadKind::Register
+        if self.kind == DataModel::Register
             && let Some(key) = keys.find(|key| Some(&key.name) == asked.key.as_ref())
         {
             key.last = seen;
@@ -291,26 +402,19 @@ impl Generator {
     pub fn last(&self) -> Vec<Asked> {
         let names = self.given_up.iter();
         let names = names.chain(self.keys.iter().map(|key| &key.name)).cloned();
-        match self.kind {
-            WorkloadKind::Register | WorkloadKind::Set => names
-                .map(|name| Asked::new(Function::Read, Some(name), Value::Nil))
-                .collect(),
-            WorkloadKind::Append => names
-                .map(|name| {
-                    let read = Value::list([Value::text("r"), name, Value::Nil]);
-                    Asked::new(Function::Txn, None, Value::list([read]))
-                })
-                .collect(),
-            WorkloadKind::Bank => vec![Asked::new(Function::Read, None, Value::Nil)],
-            // Nobody knows what a drain without an answer took, so little is left to it.
-            WorkloadKind::Queue => {
+        let mut last: Vec<Asked> = match self.kind {
+            DataModel::Bank => Asked::read(self.kind, Value::Nil).into_iter().collect(),
+            // A drain without a response may have taken anything, so little is left to it.
+            DataModel::Queue => {
                 let left = (0..self.queued).map(|_| Function::Dequeue);
                 left.chain([Function::Drain])
                     .map(|function| Asked::new(function, None, Value::Nil))
                     .collect()
             }
-            WorkloadKind::Lock => Vec::new(),
-        }
+            kind => names.filter_map(|name| Asked::read(kind, name)).collect(),
+        };
+        last.retain(|asked| self.supports(asked.function));
+        last
     }
 }
 
@@ -418,10 +522,24 @@ mod tests {
     }
 
     #[test]
+    fn sealed_keys_are_read_and_never_written_again() {
+        let mut generator = Generator::new(WorkloadKind::Set, 1);
+        let keys = |generator: &mut Generator| {
+            HashSet::<_>::from_iter((0..100).map(|_| generator.next(0).key))
+        };
+        let before = keys(&mut generator);
+        generator.seal();
+        assert!(keys(&mut generator).is_disjoint(&before));
+        let read = HashSet::from_iter((0..100).map(|_| generator.next_read().unwrap().key));
+        assert!(read.is_superset(&before) && read.len() == 2 * before.len());
+    }
+
+    #[test]
     fn a_lock_that_is_held_is_given_back() {
         let mut generator = Generator::new(WorkloadKind::Lock, 1);
         let acquire = generator.next(2);
         generator.told(2, &acquire, Kind::Ok, &Value::Int(5));
+        assert!(generator.hold(2).is_some() && generator.hold(1).is_none());
         assert_eq!(generator.next(1).function, Function::Acquire);
         let release = generator.next(2);
         assert_eq!(

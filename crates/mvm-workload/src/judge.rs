@@ -9,7 +9,10 @@ use std::{
 };
 
 use mvm_check::{
-    checkers::{Analysis, Consistency, Limits, Model, Online, Options, Validity, Verdict, analyze},
+    checkers::{
+        Analysis, DataModel, Level, Limits, Model, Online, Options, Settings, Validity, Verdict,
+        analyze,
+    },
     operations::{
         Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
     },
@@ -17,6 +20,8 @@ use mvm_check::{
 use mvm_lab::topology::{FaultKind, WorkloadPlan};
 use mvm_text::counted;
 use serde::{Deserialize, Serialize};
+
+use crate::lost;
 
 /// How much each moment at which a key is at rest may cost; about a twentieth of a second.
 const WORK_MAX: u64 = 50_000;
@@ -34,7 +39,7 @@ pub fn options(plan: &WorkloadPlan) -> Options {
 
 /// Hears every event.
 pub struct Judge {
-    options: Options,
+    settings: Settings,
     /// For kinds that can be judged key by key.
     online: Option<Online>,
     /// The events up to the last round, which shares them: clients would wait while a long history is copied.
@@ -64,9 +69,18 @@ pub struct Judged {
 impl Judge {
     /// A judge that has heard nothing.
     pub fn new(options: Options) -> Judge {
+        Judge::with(options.into())
+    }
+
+    pub(crate) fn with(settings: Settings) -> Judge {
+        let by_key = match settings.model {
+            DataModel::Register => Some(Model::Register),
+            DataModel::Kv => Some(Model::Kv),
+            _ => None,
+        };
         Judge {
-            options,
-            online: Online::new(options.model, WORK_MAX).ok(),
+            settings,
+            online: by_key.and_then(|model| Online::new(model, WORK_MAX).ok()),
             heard: Vec::new(),
             new: Vec::new(),
             count: 0,
@@ -81,7 +95,7 @@ impl Judge {
     ///
     /// If a client answered what no such system answers, with its words.
     pub fn push(&mut self, event: Event) -> Result<(), String> {
-        if let Some(strange) = strange(self.options.model, &event) {
+        if let Some(strange) = strange(self.settings.model, &event) {
             let function = event.function;
             return Err(format!(
                 "a client answered {strange} to {function}, and only whole numbers were written"
@@ -126,6 +140,16 @@ impl Judge {
         self.convicted.is_some()
     }
 
+    /// Returns the first violation in one line.
+    pub(crate) fn violation(&self) -> Option<&str> {
+        self.convicted.as_ref().map(|judged| judged.reason.as_str())
+    }
+
+    /// Tells whether reads may be stale until the system has converged.
+    pub(crate) fn allows_late_reads(&self) -> bool {
+        allows_late_reads(&self.settings)
+    }
+
     /// What the next round judges, apart from this judge; nothing if it could find nothing new.
     pub fn round(&mut self) -> Option<Case> {
         if self.online.is_some() || self.has_convicted() || self.new.is_empty() {
@@ -143,8 +167,7 @@ impl Judge {
 
     /// What to judge when all was read once more, if an element may be missing only because it is late. Nothing if none may be.
     pub fn late_case(&mut self) -> Option<Case> {
-        let is_strict = self.options.consistency == Consistency::StrictSerializable;
-        if self.options.model != Model::Set || is_strict || self.has_convicted() {
+        if !self.allows_late_reads() || self.has_convicted() {
             return None;
         }
         Some(self.case(true))
@@ -166,11 +189,10 @@ impl Judge {
 
     fn case(&mut self, has_ended: bool) -> Case {
         self.heard.push(Arc::new(std::mem::take(&mut self.new)));
+        let mut settings = self.settings.clone();
+        settings.has_ended = has_ended;
         Case {
-            options: Options {
-                has_ended,
-                ..self.options
-            },
+            settings,
             events: self.heard.clone(),
             convicted: self.convicted.clone(),
         }
@@ -179,7 +201,7 @@ impl Judge {
 
 /// What an answer has that cannot be a value of the system, as all that is ever written are whole numbers: a text, for one, from a
 /// client that does not read numbers as such.
-fn strange(model: Model, event: &Event) -> Option<&Value> {
+fn strange(model: DataModel, event: &Event) -> Option<&Value> {
     fn is_strange(value: &&Value) -> bool {
         !matches!(value, Value::Nil | Value::Int(_))
     }
@@ -188,13 +210,18 @@ fn strange(model: Model, event: &Event) -> Option<&Value> {
     }
     let value = &event.value;
     match (model, event.function) {
-        (Model::Register, Function::Read) | (Model::Queue, Function::Dequeue) => {
-            Some(value).filter(is_strange)
-        }
-        (Model::Set, Function::Read) | (Model::Queue, Function::Drain) => {
+        (DataModel::Register | DataModel::Counter, Function::Read)
+        | (DataModel::Queue, Function::Dequeue) => Some(value).filter(is_strange),
+        (DataModel::Set, Function::Read) | (DataModel::Queue, Function::Drain) => {
             value.as_list()?.iter().find(is_strange)
         }
-        (Model::Append, Function::Txn) => {
+        (DataModel::RwRegister, Function::Txn) => {
+            let parts = value.as_list()?.iter();
+            parts
+                .filter_map(|part| part.as_list()?.get(2))
+                .find(is_strange)
+        }
+        (DataModel::Append, Function::Txn) => {
             let lists = value.as_list()?.iter();
             let mut lists = lists.filter_map(|part| part.as_list()?.get(2)?.as_list());
             lists.find_map(|list| list.iter().find(is_strange))
@@ -205,47 +232,77 @@ fn strange(model: Model, event: &Event) -> Option<&Value> {
 
 /// A history up to some moment.
 pub struct Case {
-    options: Options,
+    settings: Settings,
     events: Vec<Arc<Vec<Event>>>,
     convicted: Option<Judged>,
+}
+
+/// The result of checking a whole history.
+pub(crate) struct Checked {
+    pub(crate) judged: Judged,
+    /// As the report draws them.
+    pub(crate) findings: serde_json::Value,
+    /// Of an invalid history: the number of acknowledged writes that the final reads miss.
+    pub(crate) lost: u64,
+}
+
+impl From<Judged> for Checked {
+    fn from(judged: Judged) -> Checked {
+        let findings = serde_json::Value::Null;
+        Checked {
+            judged,
+            findings,
+            lost: 0,
+        }
+    }
 }
 
 impl Case {
     /// Judges it as a whole, within a time limit.
     pub fn judge(self, allowed: Duration) -> Judged {
-        self.judge_with_findings(allowed).0
+        self.check(allowed, u64::MAX).judged
     }
 
-    /// The same, with the findings as the report draws them.
-    pub(crate) fn judge_with_findings(self, allowed: Duration) -> (Judged, serde_json::Value) {
+    /// The same, with more details. The final reads begin at the event `finals_from`.
+    pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> Checked {
+        let is_marked = self.settings.has_ended && allows_late_reads(&self.settings);
+        let marked_from = if is_marked { finals_from } else { u64::MAX };
         let begun = Instant::now();
         let left = || allowed.saturating_sub(begun.elapsed());
-        let history = history(self.events).map_err(|error| error.to_string());
-        let analysis = history.and_then(|history| {
-            analyze(&history, &self.options.into(), &Limits::new(&left))
-                .map_err(|error| error.to_string())
+        let history = history(self.events, marked_from).map_err(|error| error.to_string());
+        let analysis = history.as_ref().map_err(String::clone).and_then(|history| {
+            analyze(history, &self.settings, &Limits::new(&left)).map_err(|error| error.to_string())
         });
-        let judged = match (analysis, self.convicted) {
+        let mut checked: Checked = match (analysis, self.convicted) {
             // A violation must be beyond doubt.
-            (Ok(analysis), Some(_)) if analysis.validity() == Validity::Valid => Judged::unknown(
-                "the history as a whole is valid, and a part of it is not: this is a bug in mvm-ci"
-                    .to_owned(),
-            ),
-            (Ok(analysis), _) if analysis.validity() == Validity::Invalid => {
-                return (Judged::of(&analysis), analysis.to_json()["findings"].take());
+            (Ok(analysis), Some(_)) if analysis.validity() == Validity::Valid => {
+                let why = "the history as a whole is valid, and a part of it is not: this is a bug in mvm-ci";
+                Judged::unknown(why.to_owned()).into()
             }
+            (Ok(analysis), _) if analysis.validity() == Validity::Invalid => Checked {
+                findings: analysis.to_json()["findings"].take(),
+                ..Judged::of(&analysis).into()
+            },
             // The history may have grown too large or too hard since.
-            (_, Some(earlier)) => earlier,
+            (_, Some(earlier)) => earlier.into(),
             (Err(error), None) => {
-                Judged::unknown(format!("the history cannot be checked: {error}"))
+                Judged::unknown(format!("the history cannot be checked: {error}")).into()
             }
-            (Ok(analysis), None) => Judged::of(&analysis),
+            (Ok(analysis), None) => Judged::of(&analysis).into(),
         };
-        (judged, serde_json::Value::Null)
+        if let (Ok(history), Validity::Invalid) = (&history, checked.judged.validity) {
+            checked.lost = lost::count(self.settings.model, history.operations(), finals_from);
+        }
+        checked
     }
 }
 
-fn history(events: Vec<Arc<Vec<Event>>>) -> Result<History, PairError> {
+fn allows_late_reads(settings: &Settings) -> bool {
+    matches!(settings.model, DataModel::Set | DataModel::Counter)
+        && settings.level != Level::Linearizable
+}
+
+fn history(events: Vec<Arc<Vec<Event>>>, finals_from: u64) -> Result<History, PairError> {
     let mut builder = Builder::new(HistoryLimits::default());
     for events in events {
         // Nobody shares those of the last case, so they are not copied.
@@ -253,6 +310,7 @@ fn history(events: Vec<Arc<Vec<Event>>>) -> Result<History, PairError> {
             builder.push(event)?;
         }
     }
+    builder.mark_final(finals_from);
     Ok(builder.finish())
 }
 
@@ -378,7 +436,7 @@ impl Exercised {
     /// Why the run proves nothing, if it does not. `asked` tells whether faults were asked for.
     pub fn lacks(&self, asked: bool) -> Option<&'static str> {
         if self.done == 0 {
-            return Some("no operation was done");
+            return Some("no operation succeeded");
         }
         match asked {
             true if self.faults == 0 => Some("none of the faults that were asked for happened"),
@@ -419,15 +477,15 @@ pub fn has_changes<'e>(events: impl IntoIterator<Item = &'e Event>) -> bool {
 
 /// Whether an event is about an operation that adds or changes something.
 pub(crate) fn is_change(event: &Event) -> bool {
-    let appends = |part: &Value| {
+    let writes = |part: &Value| {
         let function = part.as_list().and_then(<[Value]>::first);
-        function.and_then(Value::as_text) == Some("append")
+        matches!(function.and_then(Value::as_text), Some("append" | "w"))
     };
     match event.function {
         Function::Read | Function::Get | Function::Dequeue | Function::Drain => false,
         Function::Txn => {
             let parts = event.value.as_list().unwrap_or_default();
-            parts.iter().any(appends)
+            parts.iter().any(writes)
         }
         _ => true,
     }
@@ -516,7 +574,7 @@ mod tests {
             (None, Validity::Unknown),
         ] {
             let case = Case {
-                options: Options::new(Model::Set),
+                settings: Settings::new(DataModel::Set),
                 // Nothing was asked.
                 events: vec![Arc::new(vec![event(1, 1, Kind::Ok)])],
                 convicted: known,
@@ -618,7 +676,7 @@ mod tests {
     fn a_run_in_which_nothing_happened_proves_nothing() {
         let events = [event(10, 1, Kind::Invoke), event(30, 1, Kind::Ok)];
         let nothing = Exercised::of(&[], &[], 0);
-        assert_eq!(nothing.lacks(false), Some("no operation was done"));
+        assert_eq!(nothing.lacks(false), Some("no operation succeeded"));
         let quiet = Exercised::of(&events, &[], 0);
         assert_eq!(quiet.lacks(false), None);
         assert!(quiet.lacks(true).is_some());

@@ -1,16 +1,16 @@
-//! Workloads: clients use a cluster of virtual machines while faults happen, and what they saw is judged.
+//! Workloads: clients use a cluster of virtual machines while faults happen, and their history is checked.
 //!
 //! ```text
-//!  plan ──▶ run ──▶ set-up ──▶ faults ──▶ healed: all served again? ──▶ last reads ──▶ judge ──▶ Summary
-//!            │                   ▲
-//!            │            schedule::draw
+//!  spec ──▶ run: form or restore ──▶ faults ──▶ heal and recover ──▶ final reads ──▶ check ──▶ verdict, coverage, record
+//!            │                         ▲
+//!            │                  faults::Planner (one for all episodes of a hunt)
 //!            ├── crew: operations of `generator` ══ lines of JSON ══ client processes ── forwarded ports ── machines
 //!            └── nemesis: the schedule, on the lab
 //! ```
 //!
-//! The core decides and does no I/O: [`generator`] (what clients ask), [`schedule`] (what is done to machines), [`judge`] (what the
-//! clients' history proves) and [`shrink`] (the smallest schedule that still fails). The rim is in `run`, `crew`, `nemesis` and
-//! `process`.
+//! The core decides and does no I/O: [`generator`] (operations), `faults` (schedules), [`judge`] and `lost` (what a history shows),
+//! `coverage` (what happened), `hunt` (many runs) and [`shrink`] (the smallest schedule that still fails). The rim is in `run`, `crew`,
+//! `nemesis` and `process`. [`plan`], [`schedule`] and [`saved`] keep the released types, which cannot grow, and convert them.
 //!
 //! No database is known here but in [`clients`]: they are programs like those of users, behind one trait.
 //! `docs/workloads.md` has their protocol.
@@ -25,15 +25,29 @@ pub mod saved;
 pub mod schedule;
 pub mod shrink;
 
+#[doc(hidden)]
+pub mod coverage;
+#[doc(hidden)]
+pub mod faults;
+#[doc(hidden)]
+pub mod hunt;
+#[doc(hidden)]
+pub mod record;
+#[doc(hidden)]
+pub mod spec;
+
 mod crew;
+mod lost;
 mod nemesis;
+mod preflight;
 mod process;
 mod protocol;
 mod run;
+mod scripted;
 #[cfg(test)]
 mod simulated;
 
 pub use self::{
-    plan::{Order, Plan, PlanError},
-    run::{Scripted, run, scenario},
+    plan::{Order, Plan, PlanError, run, scenario},
+    scripted::Scripted,
 };

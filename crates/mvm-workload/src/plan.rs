@@ -1,13 +1,21 @@
-//! What is run: the topology's sections, and what a command line or a script says instead.
+//! The released way to run a workload from Rust. Its types cannot grow, so they convert to those of `spec`.
 
-use std::{ffi::OsString, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
-use mvm_lab::topology::{
-    ClientPlan, FaultKind, FaultPlan, MachineConfig, Reads, Topology, WorkloadKind, WorkloadPlan,
+use async_recursion::async_recursion as boxed;
+use mvm_lab::{
+    fault::FaultChoice,
+    scenario::{Failure, Outcome, Run, Scenario},
+    topology::{FaultKind, FaultPlan, Topology, WorkloadKind, WorkloadPlan, WorkloadSection},
 };
 use mvm_text::{listed, quoted};
+use serde_json::Value as Json;
 
-use crate::{clients, judge, schedule::Fault};
+use crate::{
+    clients,
+    schedule::Fault,
+    spec::{Request, Source, Spec, SpecError},
+};
 
 /// What is asked for beside the topology. What is not given is as the topology says.
 #[derive(Clone, Debug, Default)]
@@ -99,14 +107,12 @@ pub struct Plan {
     pub test: String,
     /// Whether the run goes on when a promise was broken.
     pub keep_going: bool,
-    /// The client's program and its arguments.
-    pub(crate) command: Vec<OsString>,
-    /// A machine without a disk, if there is one. When it is killed, it forgets everything, which no system can help.
-    pub(crate) forgetful: Option<String>,
+    topology: Topology,
+    program: PathBuf,
 }
 
 impl Plan {
-    /// Puts the topology and an order together.
+    /// Puts the topology and an order together. Fault kinds that the topology rules out are left out of the run, which notes them.
     ///
     /// # Errors
     ///
@@ -122,70 +128,98 @@ impl Plan {
         }
         if let Some(schedule) = &order.schedule {
             faults.kinds = schedule.iter().map(|fault| fault.act.kind()).collect();
-            let is_known = |name: &&String| topology.machines.iter().any(|one| one.name == **name);
-            let mut names = schedule.iter().flat_map(|fault| &fault.machines);
-            if let Some(name) = names.find(|name| !is_known(name)) {
-                let name = name.clone();
-                return Err(PlanError::Machine { name });
-            }
         }
-        if !(1..=100).contains(&workload.clients) {
-            return Err(PlanError::Clients(workload.clients));
-        }
-        let options = judge::options(&workload);
-        if options.consistency > options.model.weakest() {
-            return Err(PlanError::Consistency(workload.kind));
-        }
-        let has_reads = matches!(
-            workload.kind,
-            WorkloadKind::Register | WorkloadKind::Set | WorkloadKind::Bank
-        );
-        if workload.reads == Reads::Local && !has_reads {
-            return Err(PlanError::Reads(workload.kind));
-        }
-        let command = match &workload.client {
-            ClientPlan::Program(program) => program.iter().map(OsString::from).collect(),
-            ClientPlan::BuiltIn(name) => {
-                let known = clients::kinds(name).ok_or_else(|| PlanError::Client {
-                    name: name.clone(),
-                    known: clients::NAMES.to_vec(),
-                })?;
-                if !known.contains(&workload.kind) {
-                    return Err(PlanError::Kind {
-                        name: name.clone(),
-                        kind: workload.kind,
-                        known,
-                    });
-                }
-                workload.at_least_once |= clients::may_deliver_again(name);
-                vec![order.program.clone().into(), "client".into(), name.into()]
-            }
-        };
-        let mut machines = topology.machines.iter();
-        let forgetful = machines.find(|machine| !has_disk(machine, topology));
-        Ok(Plan {
+        let mut plan = Plan {
             workload,
             faults,
             schedule: order.schedule.clone(),
             test: order.test.clone(),
             keep_going: order.keep_going,
-            command,
-            forgetful: forgetful.map(|machine| machine.name.clone()),
-        })
+            topology: topology.clone(),
+            program: order.program.clone(),
+        };
+        plan.workload.at_least_once = plan.spec()?.section.at_least_once;
+        Ok(plan)
     }
 
-    /// The kinds that faults are drawn from: without those that are no fair test of these machines.
-    pub(crate) fn fair_kinds(&self) -> Vec<FaultKind> {
-        let kills = |kind: &FaultKind| matches!(kind, FaultKind::Crash | FaultKind::Power);
-        let mut kinds = self.faults.kinds.clone();
-        kinds.retain(|kind| self.forgetful.is_none() || !kills(kind));
-        kinds
+    fn spec(&self) -> Result<Spec, PlanError> {
+        let order = Order {
+            test: self.test.clone(),
+            program: self.program.clone(),
+            schedule: self.schedule.clone(),
+            keep_going: self.keep_going,
+            ..Order::default()
+        };
+        let section = WorkloadSection::from_released(&self.workload, &self.faults);
+        let kind = self.workload.kind;
+        Spec::new(&self.topology, &section, order.request(&self.topology)).map_err(|error| {
+            match error {
+                SpecError::Client(name) => PlanError::Client {
+                    name,
+                    known: clients::NAMES.to_vec(),
+                },
+                SpecError::Kind { name, .. } => {
+                    let known = clients::kinds(&name).unwrap_or_default();
+                    PlanError::Kind { name, kind, known }
+                }
+                SpecError::Consistency { .. } => PlanError::Consistency(kind),
+                SpecError::Reads(_) => PlanError::Reads(kind),
+                SpecError::Machine(name) => PlanError::Machine { name },
+                SpecError::Clients(clients) => PlanError::Clients(clients),
+                SpecError::Impossible(_) => unreachable!("a plan requires no fault kind"),
+            }
+        })
     }
 }
 
-fn has_disk(machine: &MachineConfig, topology: &Topology) -> bool {
-    let image = machine.image.unwrap_or(topology.image.kind);
-    image.has_root_disk() || machine.data_disk || !machine.disks_mib.is_empty()
+impl Order {
+    pub(crate) fn request(self, topology: &Topology) -> Request {
+        let any = topology
+            .machines
+            .first()
+            .map_or("", |machine| &machine.name);
+        let replay = |faults: Vec<Fault>| Source::Replay {
+            faults: faults.iter().map(|fault| fault.widened(any)).collect(),
+            leader_change: None,
+        };
+        let choice =
+            |kinds: Vec<FaultKind>| FaultChoice::if_possible(kinds.into_iter().map(Into::into));
+        Request {
+            test: self.test,
+            program: self.program,
+            kind: self.kind.map(WorkloadSection::model_of),
+            faults: self.faults.map(choice),
+            time: self.time,
+            clients: self.clients,
+            keep_going: self.keep_going,
+            source: self.schedule.map(replay).unwrap_or_default(),
+            ..Request::default()
+        }
+    }
+}
+
+/// Returns a topology's workload as a scenario without a script.
+///
+/// # Errors
+///
+/// If it cannot be run.
+pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scenario, PlanError> {
+    Ok(Plan::new(&topology, order)?
+        .spec()?
+        .scenario(name, topology))
+}
+
+/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder. Returns what was counted.
+///
+/// # Errors
+///
+/// If it found a violation, or proved nothing.
+#[boxed]
+pub async fn run(run: &Run, plan: &Plan) -> Outcome<Json> {
+    let mut spec = plan.spec().map_err(|error| Failure::trouble(&error))?;
+    // The caller may have prepared the machines in ways that no checkpoint's key knows of.
+    spec.request.is_prepared = true;
+    crate::run::run(run, &spec).await?.into_result()
 }
 
 #[cfg(test)]
@@ -215,7 +249,7 @@ mod tests {
         assert_eq!(plan.workload.kind, WorkloadKind::Append);
         assert_eq!(plan.workload.clients, 3);
         assert_eq!(plan.faults.kinds, [FaultKind::Crash]);
-        assert_eq!(plan.command, ["mvm-ci", "client", "etcd"]);
+        assert_eq!(plan.spec().unwrap().command, ["mvm-ci", "client", "etcd"]);
     }
 
     #[test]
@@ -225,12 +259,24 @@ mod tests {
             faults: Some(vec![FaultKind::Crash, FaultKind::Pause, FaultKind::Power]),
             ..Order::default()
         };
-        let without = plan(text, &order).unwrap();
-        assert_eq!(without.forgetful.as_deref(), Some("n1"));
-        assert_eq!(without.fair_kinds(), [FaultKind::Pause]);
+        let kinds = |text: &str| {
+            listed(
+                plan(text, &order)
+                    .unwrap()
+                    .spec()
+                    .unwrap()
+                    .section
+                    .faults
+                    .kinds,
+            )
+        };
+        assert_eq!(kinds(text), "pause");
         for disk in ["data_disk = true", "image = \"debian\""] {
-            let with = plan(&format!("{disk}\n{text}"), &order).unwrap();
-            assert_eq!(with.fair_kinds(), with.faults.kinds, "{disk}");
+            assert_eq!(
+                kinds(&format!("{disk}\n{text}")),
+                "crash, power, pause",
+                "{disk}"
+            );
         }
     }
 

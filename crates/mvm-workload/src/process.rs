@@ -1,7 +1,8 @@
-//! A client's process: asked by lines, with a time limit for each answer, and ended with the run.
+//! A client's process: requests and responses as lines, with a time limit for each. `preflight` diagnoses clients that do not work.
 
 use std::{
     ffi::OsString,
+    fmt,
     fs::File,
     io::{self, Read, Seek, SeekFrom},
     path::{Path, PathBuf},
@@ -9,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_machine::process::{Child, Keeper, ProcessError};
+use mvm_machine::process::{Child, Exit, Keeper, ProcessError};
 use mvm_text::{duration::show, quoted};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -19,16 +20,18 @@ use tokio::{
 
 use crate::protocol::Answer;
 
-/// Longer answers are none.
+/// The limit of a response.
 const LINE_BYTES_MAX: u64 = 64 << 20;
-/// How long a client that has closed its output may take to end.
+/// How long a client that has closed its output may take to exit.
 const END_ALLOWED: Duration = Duration::from_secs(1);
-/// What a message shows of a line or of a log.
+/// How many characters of a line a message shows.
 const SHOWN: usize = 300;
-/// The last line of a log is looked for in so much of it.
+/// How many lines of standard error a message shows: enough for a short Python traceback.
+const LOG_LINES_SHOWN: usize = 12;
+/// How much of the end of a log is searched for these lines.
 const LOG_BYTES_READ: u64 = 64 << 10;
 
-/// Why there is no client.
+/// Why a client could not be started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
     #[error(transparent)]
@@ -37,27 +40,78 @@ pub(crate) enum StartError {
     Io(#[from] io::Error),
 }
 
-/// Why there is no answer.
+/// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Lost {
-    #[error("it did not answer within {}", show(*.0))]
-    Silent(Duration),
-    #[error("it ended{0}")]
-    Ended(String),
-    #[error("it wrote {}, which is not an answer: {why}", quoted(.line))]
+    #[error("{0}")]
+    Silent(Silence),
+    #[error("{0}")]
+    Ended(Ending),
+    #[error("the client wrote {}, which is not a response: {why}", quoted(.line))]
     Nonsense { line: String, why: String },
 }
 
-/// A client that runs. Dropping it kills it, and whatever it started.
+/// A request that timed out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Silence {
+    allowed: Duration,
+    /// Whether the process responded to an earlier request.
+    has_responded: bool,
+}
+
+impl fmt::Display for Silence {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "the client did not respond within {}",
+            show(self.allowed)
+        )?;
+        match self.has_responded {
+            true => Ok(()),
+            false => formatter.write_str(
+                "; it has never responded, so check that it ends each response with a newline and flushes standard output",
+            ),
+        }
+    }
+}
+
+/// The end of a client's process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Ending {
+    /// `None` if the process has only closed its standard output.
+    exit: Option<Exit>,
+    /// The last lines that this process wrote to standard error.
+    last_lines: Vec<String>,
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.exit {
+            Some(exit) => write!(formatter, "the client ended with {exit}")?,
+            None => formatter.write_str("the client closed its standard output")?,
+        }
+        if !self.last_lines.is_empty() {
+            formatter.write_str("; its last lines on standard error:")?;
+        }
+        let mut lines = self.last_lines.iter();
+        lines.try_for_each(|line| write!(formatter, "\n    {line}"))
+    }
+}
+
+/// A running client. Dropping it kills the process, and all that it started.
 pub(crate) struct Program {
     child: Child,
-    input: pipe::Sender,
+    /// `None` once it is closed.
+    input: Option<pipe::Sender>,
     output: BufReader<pipe::Receiver>,
     log: PathBuf,
+    /// The length of the log when this process started. Earlier processes wrote that part.
+    log_start: u64,
+    has_responded: bool,
 }
 
 impl Program {
-    /// Starts a client in a folder; what it writes to standard error is added to `log`.
+    /// Starts a client in a folder, and appends its standard error to `log`.
     pub(crate) fn start(
         command: &[OsString],
         folder: &Path,
@@ -69,9 +123,12 @@ impl Program {
         let (theirs_in, ours_in) = io::pipe()?;
         let (ours_out, theirs_out) = io::pipe()?;
         let stderr = File::options().create(true).append(true).open(log)?;
+        let log_start = stderr.metadata()?.len();
         let mut command = Command::new(program);
         command
             .args(arguments)
+            // Python buffers its output to a pipe, and `flush=True` is easy to forget.
+            .env("PYTHONUNBUFFERED", "1")
             .stdin(theirs_in)
             .stdout(theirs_out)
             .stderr(stderr);
@@ -80,39 +137,41 @@ impl Program {
         }
         Ok(Program {
             child: Keeper::get()?.spawn(command, Vec::new())?,
-            input: pipe::Sender::from_owned_fd(ours_in.into())?,
+            input: Some(pipe::Sender::from_owned_fd(ours_in.into())?),
             output: BufReader::new(pipe::Receiver::from_owned_fd(ours_out.into())?),
             log: log.to_owned(),
+            log_start,
+            has_responded: false,
         })
     }
 
-    /// Asks one line. After an error nothing more can be asked.
+    /// Sends a request and waits for its response. After an error, the program must be dropped.
     pub(crate) async fn ask(&mut self, line: &str, allowed: Duration) -> Result<Answer, Lost> {
         let unasked = self.unasked();
-        if !unasked.is_empty() {
+        if !unasked.trim_ascii().is_empty() {
             return Err(Lost::Nonsense {
-                line: shortened(&unasked),
-                why: "nothing was asked".to_owned(),
+                line: shortened(unasked.trim_ascii()),
+                why: "there was no request".to_owned(),
             });
         }
-        let answered = timeout(allowed, self.exchange(line)).await;
-        let answer = match answered {
-            Err(_elapsed) => return Err(Lost::Silent(allowed)),
-            // It has closed its end.
-            Ok(Err(_)) => return Err(self.ended().await),
-            Ok(Ok(answer)) => answer,
+        let Ok(response) = timeout(allowed, self.exchange(line)).await else {
+            let has_responded = self.has_responded;
+            return Err(Lost::Silent(Silence {
+                allowed,
+                has_responded,
+            }));
         };
-        if !answer.ends_with(b"\n") && (answer.len() as u64) < LINE_BYTES_MAX {
-            return Err(self.ended().await);
-        }
-        serde_json::from_slice(&answer).map_err(|error| Lost::Nonsense {
-            line: shortened(&answer),
+        let Ok(response) = response else {
+            return Err(Lost::Ended(self.ending().await));
+        };
+        self.has_responded = true;
+        serde_json::from_slice(&response).map_err(|error| Lost::Nonsense {
+            line: shortened(&response),
             why: error.to_string(),
         })
     }
 
-    /// What the client wrote since its last answer. It would be taken for the next one, and all later answers for those to the
-    /// questions before.
+    /// Output since the last response. It would be taken for the next response, and shift all later ones.
     fn unasked(&self) -> Vec<u8> {
         let mut unasked = self.output.buffer().to_vec();
         let mut more = [0; SHOWN];
@@ -121,44 +180,73 @@ impl Program {
         unasked
     }
 
+    /// Returns the next line that is not blank. An error means that the client has closed a pipe.
     async fn exchange(&mut self, line: &str) -> io::Result<Vec<u8>> {
-        self.input.write_all(format!("{line}\n").as_bytes()).await?;
-        let mut answer = Vec::new();
-        let mut output = (&mut self.output).take(LINE_BYTES_MAX);
-        output.read_until(b'\n', &mut answer).await?;
-        Ok(answer)
+        self.send(line).await?;
+        loop {
+            let mut response = Vec::new();
+            let mut output = (&mut self.output).take(LINE_BYTES_MAX);
+            output.read_until(b'\n', &mut response).await?;
+            if !response.ends_with(b"\n") && output.limit() > 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if !response.trim_ascii().is_empty() {
+                return Ok(response);
+            }
+        }
     }
 
-    async fn ended(&self) -> Lost {
-        let how = match timeout(END_ALLOWED, self.child.wait()).await {
-            Ok(exit) => format!(" with {exit}"),
-            Err(_elapsed) => " its output".to_owned(),
-        };
-        let said = end_of(&self.log).unwrap_or_default();
-        let said = String::from_utf8_lossy(&said);
-        let last = said.trim_end().lines().next_back().unwrap_or_default();
-        Lost::Ended(match last {
-            "" => how,
-            last => format!(
-                "{how}, and last wrote {}",
-                quoted(shortened(last.as_bytes()))
-            ),
-        })
+    /// Sends a request without waiting for its response.
+    pub(crate) async fn send(&mut self, line: &str) -> io::Result<()> {
+        let input = self.input.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        input.write_all(format!("{line}\n").as_bytes()).await
+    }
+
+    /// Appends the next piece of output, and returns its length: 0 at the end. Cancel safe.
+    pub(crate) async fn receive(&mut self, output: &mut Vec<u8>) -> usize {
+        self.output.read_buf(output).await.unwrap_or(0)
+    }
+
+    /// How many bytes of requests the client has not read yet; `None` if that is unknown.
+    pub(crate) fn unread_bytes(&self) -> Option<u64> {
+        rustix::io::ioctl_fionread(self.input.as_ref()?).ok()
+    }
+
+    pub(crate) fn close_input(&mut self) {
+        self.input = None;
+    }
+
+    /// Describes the end of a client that has closed a pipe.
+    pub(crate) async fn ending(&self) -> Ending {
+        Ending {
+            exit: timeout(END_ALLOWED, self.child.wait()).await.ok(),
+            last_lines: last_lines(&self.log, self.log_start).unwrap_or_default(),
+        }
     }
 }
 
-fn end_of(log: &Path) -> io::Result<Vec<u8>> {
+/// The last lines of a log after the offset `start`, without blank ones.
+fn last_lines(log: &Path, start: u64) -> io::Result<Vec<String>> {
     let mut log = File::open(log)?;
     let length = log.metadata()?.len();
-    log.seek(SeekFrom::Start(length.saturating_sub(LOG_BYTES_READ)))?;
+    log.seek(SeekFrom::Start(
+        start.max(length.saturating_sub(LOG_BYTES_READ)),
+    ))?;
     let mut end = Vec::new();
     log.take(LOG_BYTES_READ).read_to_end(&mut end)?;
-    Ok(end)
+    let lines = end.rsplit(|byte| *byte == b'\n');
+    let lines = lines.filter(|line| !line.trim_ascii().is_empty());
+    // Escape sequences must not reach the terminal.
+    let printable = |line| shortened(line).replace(char::is_control, " ");
+    let mut lines: Vec<String> = lines.take(LOG_LINES_SHOWN).map(printable).collect();
+    lines.reverse();
+    Ok(lines)
 }
 
-fn shortened(text: &[u8]) -> String {
-    let text = String::from_utf8_lossy(text);
-    text.trim_end().chars().take(SHOWN).collect()
+/// The part of a line that a message shows.
+pub(crate) fn shortened(line: &[u8]) -> String {
+    let line = String::from_utf8_lossy(line);
+    line.trim_end().chars().take(SHOWN).collect()
 }
 
 #[cfg(test)]
@@ -185,21 +273,63 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_answer_is_told() {
+    async fn blank_lines_and_crlf_are_accepted() {
         let folder = tempfile::tempdir().unwrap();
-        let ask = async |script: &str, allowed| {
+        let script =
+            r#"while read -r line; do printf '\r\n{"type":"ok","value":%s}\r\n\n' $line; done"#;
+        let mut client = start(script, folder.path());
+        for number in 1..4 {
+            let answer = client.ask(&number.to_string(), ALLOWED).await.unwrap();
+            assert_eq!(answer, Answer::ok(number.into()));
+        }
+    }
+
+    #[tokio::test]
+    async fn python_needs_no_flush() {
+        let folder = tempfile::tempdir().unwrap();
+        let script = r#"exec python3 -c 'import sys
+for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
+        let mut client = start(script, folder.path());
+        client.ask("{}", ALLOWED).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_lost_client_is_described() {
+        let folder = tempfile::tempdir().unwrap();
+        let ask = async |script: &str| {
             let mut client = start(script, folder.path());
-            client.ask("{}", allowed).await.unwrap_err().to_string()
+            client.ask("{}", ALLOWED).await.unwrap_err().to_string()
         };
-        let nonsense = ask("echo hello; sleep 60", ALLOWED).await;
+        let nonsense = ask("echo hello; sleep 60").await;
         assert!(
-            nonsense.starts_with("it wrote \"hello\", which is not an answer"),
+            nonsense.starts_with("the client wrote \"hello\", which is not a response"),
             "{nonsense}"
         );
-        let dead = ask("echo oh no >&2; exit 3", ALLOWED).await;
-        assert_eq!(dead, "it ended with exit code 3, and last wrote \"oh no\"");
-        let silent = ask("sleep 60", Duration::from_millis(50)).await;
-        assert_eq!(silent, "it did not answer within 50ms");
+        assert_eq!(
+            ask(r"printf 'Traceback\n  line 1\n\nError\n' >&2; exit 3").await,
+            "the client ended with exit code 3; its last lines on standard error:\n    Traceback\n      line 1\n    Error"
+        );
+        // The log still has the lines of the process before.
+        assert_eq!(ask("exit 4").await, "the client ended with exit code 4");
+        let long = ask("seq 100 >&2").await;
+        assert_eq!(long.lines().count(), 1 + LOG_LINES_SHOWN);
+        assert!(long.ends_with("99\n    100"), "{long}");
+    }
+
+    #[tokio::test]
+    async fn flushing_is_mentioned_only_until_the_first_response() {
+        let folder = tempfile::tempdir().unwrap();
+        let briefly = Duration::from_millis(50);
+        let mut client = start("sleep 60", folder.path());
+        let never = client.ask("{}", briefly).await.unwrap_err().to_string();
+        assert!(never.contains("flushes"), "{never}");
+        let mut client = start(
+            r#"read -r line; echo '{"type":"ok"}'; sleep 60"#,
+            folder.path(),
+        );
+        client.ask("{}", ALLOWED).await.unwrap();
+        let later = client.ask("{}", briefly).await.unwrap_err().to_string();
+        assert_eq!(later, "the client did not respond within 50ms");
     }
 
     #[tokio::test]
@@ -209,7 +339,7 @@ mod tests {
         let mut client = start(script, folder.path());
         client.ask("{}", ALLOWED).await.unwrap();
         let told = client.ask("{}", ALLOWED).await.unwrap_err().to_string();
-        assert!(told.ends_with("nothing was asked"), "{told}");
+        assert!(told.ends_with("there was no request"), "{told}");
     }
 
     /// Keeps one value, and is asked by one connection after the other.

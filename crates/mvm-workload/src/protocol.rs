@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use mvm_check::operations::Value;
-use mvm_lab::topology::{Promise, Reads, WorkloadKind};
-use serde::{Deserialize, Serialize};
+use mvm_check::{checkers::DataModel, operations::Value};
+use mvm_lab::topology::{Promise, Reads};
+use mvm_text::quoted;
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value as Json;
 
 /// Asked first of every client, with a [`Place`].
@@ -42,8 +43,21 @@ pub(crate) struct Answer {
     pub(crate) end: End,
     #[serde(default)]
     pub(crate) value: Json,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "error"
+    )]
     pub(crate) error: Option<String>,
+}
+
+/// Accepts any JSON value as an error, since clients pass on the codes and objects of their libraries.
+fn error<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(match Json::deserialize(deserializer)? {
+        Json::Null => None,
+        Json::String(message) => Some(message),
+        other => Some(other.to_string()),
+    })
 }
 
 impl Answer {
@@ -113,11 +127,54 @@ pub(crate) struct Place {
     pub(crate) nodes: BTreeMap<String, String>,
     /// From the addresses that machines know of each other, with ports, to those that the host reaches.
     pub(crate) addresses: BTreeMap<String, String>,
-    pub(crate) kind: WorkloadKind,
+    #[serde(deserialize_with = "kind")]
+    pub(crate) kind: DataModel,
     pub(crate) consistency: Promise,
     pub(crate) reads: Reads,
     /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Of other kinds than a bank there are none.
     pub(crate) accounts: Vec<String>,
+}
+
+/// Parses the name of a workload kind.
+fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
+    const KINDS: [DataModel; 8] = [
+        DataModel::Register,
+        DataModel::Set,
+        DataModel::Append,
+        DataModel::Bank,
+        DataModel::Queue,
+        DataModel::Lock,
+        DataModel::Counter,
+        DataModel::RwRegister,
+    ];
+    let name = String::deserialize(deserializer)?;
+    let kind = KINDS.into_iter().find(|kind| kind.to_string() == name);
+    kind.ok_or_else(|| D::Error::custom(format!("unknown workload kind {}", quoted(&name))))
+}
+
+#[cfg(test)]
+impl Place {
+    /// The place of a client on `n1`, with machines `n1`, `n2` and so on at these addresses.
+    pub(crate) fn at(kind: DataModel, addresses: &[&str]) -> Place {
+        let names = (1..).map(|number| format!("n{number}"));
+        let accounts = ["a1", "a2"].map(str::to_owned);
+        Place {
+            client: 0,
+            node: "n1".to_owned(),
+            address: addresses[0].to_owned(),
+            nodes: names
+                .zip(addresses.iter().map(|&address| address.to_owned()))
+                .collect(),
+            addresses: BTreeMap::new(),
+            kind,
+            consistency: Promise::Linearizable,
+            reads: Reads::Primary,
+            accounts: accounts
+                .into_iter()
+                .filter(|_| kind == DataModel::Bank)
+                .collect(),
+        }
+    }
 }
 
 /// A value of a history from JSON.
@@ -137,5 +194,39 @@ pub(crate) fn value_of(json: &Json) -> Value {
                 .map(|(name, value)| (Value::text(name.as_str()), value_of(value)))
                 .collect(),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_any_json_value() {
+        for (error, expected) in [
+            (json!("busy"), Some("busy")),
+            (json!(503), Some("503")),
+            (json!({ "code": 14 }), Some(r#"{"code":14}"#)),
+            (json!(null), None),
+        ] {
+            let answer = Answer::deserialize(json!({ "type": "fail", "error": error })).unwrap();
+            assert_eq!(answer.error.as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn the_kinds_of_all_clients_survive_json() {
+        for name in crate::clients::NAMES {
+            for kind in crate::clients::models(name).unwrap() {
+                let place = Place::at(*kind, &["127.0.0.1:1"]);
+                assert_eq!(Place::deserialize(json!(place)).unwrap(), place);
+            }
+            for kind in crate::clients::kinds(name).unwrap() {
+                let models = crate::clients::models(name).unwrap();
+                assert!(models.iter().any(|model| json!(model) == json!(kind)));
+            }
+        }
     }
 }

@@ -1,14 +1,15 @@
-//! What a run leaves in its folder for people, for `mvm-ci replay` and for `mvm-ci shrink`.
+//! The files that a run leaves in its folder, and the released view of `workload.json`. `record` has all of that file.
 
 use std::{io, path::Path};
 
 use mvm_check::checkers::Validity;
-use mvm_lab::topology::WorkloadKind;
+use mvm_lab::topology::{WorkloadKind, WorkloadSection};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
     judge::{Exercised, Judged},
+    record::{self, Record},
     schedule::Fault,
 };
 
@@ -17,7 +18,6 @@ pub const SAVED: &str = "workload.json";
 /// The clients' history.
 pub const HISTORY: &str = "history.jsonl";
 const VERDICT: &str = "verdict.json";
-const VERSION: u32 = 1;
 
 /// How a run failed. A smaller schedule must fail in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub struct Saved {
     /// Whether the run was to go on when a promise was broken. Older files do not say so.
     #[serde(default)]
     pub keep_going: bool,
-    /// The faults that really happened.
+    /// The faults that happened, as far as [`Fault`] has their kinds.
     pub faults: Vec<Fault>,
     /// What was exercised, when the run was over.
     pub exercised: Option<Exercised>,
@@ -79,42 +79,31 @@ pub enum SavedError {
 
 impl Saved {
     /// The version of new files.
-    pub const VERSION: u32 = VERSION;
+    pub const VERSION: u32 = record::VERSION;
 
     /// Reads the file of a run folder.
     ///
     /// # Errors
     ///
-    /// If there is none, or one of another version.
+    /// If there is none, or one of a later version, or of a workload that [`WorkloadKind`] does not have.
     pub fn read(folder: &Path) -> Result<Saved, SavedError> {
-        let path = folder.join(SAVED);
-        let text = match std::fs::read(&path) {
-            Ok(text) => text,
-            Err(source) => return Err(SavedError::Read { path, source }),
-        };
-        let saved: Saved = match serde_json::from_slice(&text) {
-            Ok(saved) => saved,
-            Err(error) => {
-                let why = error.to_string();
-                return Err(SavedError::Form { path, why });
-            }
-        };
-        match saved.version {
-            VERSION => Ok(saved),
-            version => Err(SavedError::Form {
-                path,
-                why: format!("it has version {version}, and this program reads {VERSION}"),
-            }),
-        }
-    }
-
-    /// Writes the file into a run folder.
-    pub(crate) fn write(&self, folder: &Path) -> io::Result<()> {
-        let text = serde_json::to_vec_pretty(self).map_err(io::Error::other)?;
-        // A reader never finds half of it.
-        let part = folder.join(format!("{SAVED}.part"));
-        std::fs::write(&part, text)?;
-        std::fs::rename(part, folder.join(SAVED))
+        let record = Record::read(folder)?;
+        let kind = WorkloadSection::released_kind(record.kind).ok_or_else(|| SavedError::Form {
+            path: folder.join(SAVED),
+            why: format!("this interface does not have the workload {}", record.kind),
+        })?;
+        Ok(Saved {
+            version: record.version,
+            test: record.test,
+            seed: record.seed,
+            kind,
+            clients: record.clients,
+            time_ms: record.time_ms,
+            keep_going: record.keep_going,
+            faults: record.faults.iter().filter_map(Fault::narrowed).collect(),
+            exercised: record.exercised,
+            broken: record.broken,
+        })
     }
 }
 
@@ -159,39 +148,5 @@ mod tests {
             write_judged(folder.path(), &judged, &Value::Null).unwrap();
             assert_eq!(was_valid(folder.path()), expected);
         }
-    }
-
-    #[test]
-    fn a_run_is_read_as_it_was_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let error = Saved::read(folder.path()).unwrap_err().to_string();
-        assert!(error.contains("only runs of a workload"), "{error}");
-        let mut saved = Saved {
-            version: VERSION,
-            test: "tests/a".to_owned(),
-            seed: u64::MAX,
-            kind: WorkloadKind::Register,
-            clients: 3,
-            time_ms: 1000,
-            keep_going: true,
-            faults: Vec::new(),
-            exercised: None,
-            broken: Some(Broken::Liveness),
-        };
-        saved.write(folder.path()).unwrap();
-        assert_eq!(Saved::read(folder.path()).unwrap(), saved);
-        let path = folder.path().join(SAVED);
-        let text = std::fs::read_to_string(&path).unwrap();
-        let older = text.replace("  \"keep_going\": true,\n", "");
-        assert_ne!(older, text);
-        std::fs::write(&path, older).unwrap();
-        assert!(!Saved::read(folder.path()).unwrap().keep_going);
-        saved.version = 9;
-        saved.write(folder.path()).unwrap();
-        let error = Saved::read(folder.path()).unwrap_err().to_string();
-        assert!(
-            error.ends_with("it has version 9, and this program reads 1"),
-            "{error}"
-        );
     }
 }

@@ -1,10 +1,11 @@
 //! The search for a small schedule that still fails. It runs nothing: it says what to run next, and is told what came of it.
 //!
 //! Runs of real machines differ, so one run of a candidate decides nothing. Each is repeated until it is likely enough that it fails
-//! about as often as the smallest so far, or that it hardly fails at all (Wald's sequential test). Faults are removed first, many at
-//! once and then one by one, the others are made shorter, and in the end clients are removed.
+//! about as often as the original, or that it hardly fails at all (Wald's sequential test). Faults are removed first, many at once
+//! and then one by one; the others are moved forward and made shorter; and clients are removed. In the end, fresh runs measure how
+//! often the result fails: the runs that got it accepted were selected for failing.
 
-use crate::schedule::Fault;
+use crate::{faults::Planned, schedule::Fault};
 
 /// How often either answer may be wrong.
 const ERROR_MAX: f64 = 0.1;
@@ -16,14 +17,69 @@ const FIRST_RUNS_MAX: u32 = 10;
 const FIRST_FAILURES: u32 = 2;
 /// Faults are not made shorter than this.
 const SHORTEST_MS: u64 = 1000;
+/// Nor is the time without any fault.
+const GAP_MS: u64 = 500;
+/// How many fresh runs measure the result.
+#[doc(hidden)]
+pub const MEASURED_RUNS: u32 = 10;
+
+/// A fault of a schedule.
+#[doc(hidden)]
+pub trait Timed: Clone + PartialEq {
+    /// Returns when it begins and how long it lasts, in milliseconds.
+    fn times(&mut self) -> (&mut u64, &mut u64);
+}
+
+impl Timed for Fault {
+    fn times(&mut self) -> (&mut u64, &mut u64) {
+        (&mut self.at_ms, &mut self.lasts_ms)
+    }
+}
+
+impl Timed for Planned {
+    fn times(&mut self) -> (&mut u64, &mut u64) {
+        (&mut self.at_ms, &mut self.lasts_ms)
+    }
+}
 
 /// What is run.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Case {
-    /// The faults.
-    pub faults: Vec<Fault>,
+pub struct Case<F = Fault> {
+    /// The faults, in the order in which they begin.
+    pub faults: Vec<F>,
     /// How many clients there are.
     pub clients: u16,
+}
+
+impl<F: Timed> Case<F> {
+    /// Returns for how long no fault is in force before the one at `place`.
+    fn gap_ms(&mut self, place: usize) -> u64 {
+        let end = |fault: &mut F| {
+            let (at_ms, lasts_ms) = fault.times();
+            at_ms.saturating_add(*lasts_ms)
+        };
+        let last_end = self.faults[..place].iter_mut().map(end).max();
+        self.faults[place]
+            .times()
+            .0
+            .saturating_sub(last_end.unwrap_or(0))
+    }
+
+    /// Moves the faults from `place` on forward, so that the gap before them is `gap_ms` at most.
+    fn narrow_gap(&mut self, place: usize, gap_ms: u64) {
+        let by_ms = self.gap_ms(place).saturating_sub(gap_ms);
+        for fault in &mut self.faults[place..] {
+            let (at_ms, _) = fault.times();
+            *at_ms = at_ms.saturating_sub(by_ms);
+        }
+    }
+
+    fn without_gaps(mut self) -> Case<F> {
+        for place in 0..self.faults.len() {
+            self.narrow_gap(place, GAP_MS);
+        }
+        self
+    }
 }
 
 /// How often a case was run.
@@ -51,10 +107,19 @@ impl Tally {
 enum Step {
     /// The original, to see how often it fails.
     First,
-    /// Without `size` faults from `at`.
+    /// Without `size` faults from `at`, and without gaps, which makes the runs short.
     Remove {
         size: usize,
         at: usize,
+    },
+    /// Without the fault at `at`, but with the gap that it leaves: the bug may need that time.
+    Blank {
+        at: usize,
+    },
+    /// Without the gap before the fault at `at`, or with half of it.
+    Forward {
+        at: usize,
+        half: bool,
     },
     /// With the fault at `at` half as long.
     Shorten {
@@ -64,28 +129,35 @@ enum Step {
     Clients {
         half: bool,
     },
+    /// The result, to see how often it fails.
+    Measure,
     Done,
 }
 
 /// The search.
 #[derive(Debug)]
-pub struct Search {
-    best: Case,
+pub struct Search<F = Fault> {
+    best: Case<F>,
     best_tally: Tally,
-    candidate: Case,
+    /// How often the original failed. Candidates are held against this, lest the rate sink with each that is accepted.
+    original: Tally,
+    measured: Tally,
+    candidate: Case<F>,
     tally: Tally,
     /// The logarithm of how much likelier the candidate is to fail often than seldom.
     evidence: f64,
     step: Step,
 }
 
-impl Search {
+impl<F: Timed> Search<F> {
     /// Begins with a case that failed once.
-    pub fn new(case: Case) -> Search {
+    pub fn new(case: Case<F>) -> Search<F> {
         Search {
             candidate: case.clone(),
             best: case,
             best_tally: Tally::default(),
+            original: Tally::default(),
+            measured: Tally::default(),
             tally: Tally::default(),
             evidence: 0.0,
             step: Step::First,
@@ -93,20 +165,53 @@ impl Search {
     }
 
     /// What to run next; nothing when the search is over.
-    pub fn next(&self) -> Option<&Case> {
+    pub fn next(&self) -> Option<&Case<F>> {
         (self.step != Step::Done).then_some(&self.candidate)
     }
 
-    /// The smallest case so far, and how often it failed.
-    pub fn best(&self) -> (&Case, Tally) {
-        (&self.best, self.best_tally)
+    /// The smallest case so far, and how often it failed: in fresh runs, once the search is over.
+    pub fn best(&self) -> (&Case<F>, Tally) {
+        (&self.best, self.measured().unwrap_or(self.best_tally))
+    }
+
+    /// Returns how often the result failed in fresh runs, if it had any.
+    #[doc(hidden)]
+    pub fn measured(&self) -> Option<Tally> {
+        Some(self.measured).filter(|tally| tally.runs > 0)
+    }
+
+    /// Tells whether the original has failed again.
+    #[doc(hidden)]
+    pub const fn is_reproduced(&self) -> bool {
+        self.original.failed > 0
+    }
+
+    /// Tells whether smaller cases are left to be tried.
+    #[doc(hidden)]
+    pub const fn is_searching(&self) -> bool {
+        !matches!(self.step, Step::Measure | Step::Done)
+    }
+
+    /// Tries no more cases, and only measures the smallest so far.
+    #[doc(hidden)]
+    pub fn cut_short(&mut self) {
+        if self.is_searching() {
+            self.begin(Step::Measure);
+        }
     }
 
     /// Hears whether [`Search::next`] failed in the same way as the original. A run without a verdict is not told.
     pub fn told(&mut self, failed: bool) {
         self.tally.add(failed);
+        if self.step == Step::Measure {
+            self.measured = self.tally;
+            if self.tally.runs >= MEASURED_RUNS {
+                self.step = Step::Done;
+            }
+            return;
+        }
         if self.step == Step::First {
-            self.best_tally = self.tally;
+            (self.best_tally, self.original) = (self.tally, self.tally);
             if self.tally.failed >= FIRST_FAILURES {
                 let size = self.best.faults.len().div_ceil(2);
                 self.begin(Step::Remove { size, at: 0 });
@@ -115,7 +220,7 @@ impl Search {
             }
             return;
         }
-        let often = (self.best_tally.rate() * 0.75).clamp(0.05, 0.9);
+        let often = (self.original.rate() * 0.75).clamp(0.05, 0.9);
         let seldom = often / 4.0;
         self.evidence += match failed {
             true => (often / seldom).ln(),
@@ -139,11 +244,19 @@ impl Search {
                 size,
                 at: at + size,
             },
+            (Step::Blank { at }, true) => Step::Blank { at },
+            (Step::Blank { at }, false) => Step::Blank { at: at + 1 },
+            (Step::Forward { at, half: true }, false) => Step::Forward {
+                at: at + 1,
+                half: false,
+            },
+            (Step::Forward { at, .. }, _) => Step::Forward { at, half: true },
             (Step::Shorten { at }, true) => Step::Shorten { at },
             (Step::Shorten { at }, false) => Step::Shorten { at: at + 1 },
             (Step::Clients { half }, true) => Step::Clients { half },
             (Step::Clients { half: true }, false) => Step::Clients { half: false },
-            (Step::Clients { half: false }, false) | (Step::First | Step::Done, _) => Step::Done,
+            (Step::Clients { half: false }, false) => Step::Measure,
+            (Step::First | Step::Measure | Step::Done, _) => Step::Done,
         };
         self.begin(next);
     }
@@ -156,7 +269,7 @@ impl Search {
         let count = candidate.faults.len();
         loop {
             step = match step {
-                Step::Remove { size: 0, .. } => Step::Shorten { at: 0 },
+                Step::Remove { size: 0, .. } => Step::Blank { at: 0 },
                 Step::Remove { size, at } if at >= count => Step::Remove {
                     // After single faults there is nothing smaller.
                     size: if size == 1 { 0 } else { size.div_ceil(2) },
@@ -164,17 +277,40 @@ impl Search {
                 },
                 Step::Remove { size, at } => {
                     candidate.faults.drain(at..count.min(at + size));
+                    candidate = candidate.without_gaps();
                     break;
+                }
+                Step::Blank { at } if at >= count => Step::Forward { at: 0, half: false },
+                Step::Blank { at } => {
+                    candidate.faults.remove(at);
+                    if candidate != candidate.clone().without_gaps() {
+                        break;
+                    }
+                    candidate = self.best.clone();
+                    Step::Blank { at: at + 1 }
+                }
+                Step::Forward { at, .. } if at >= count => Step::Shorten { at: 0 },
+                Step::Forward { at, half } => {
+                    let gap_ms = candidate.gap_ms(at);
+                    if gap_ms > 2 * GAP_MS {
+                        candidate.narrow_gap(at, if half { gap_ms / 2 } else { GAP_MS });
+                        break;
+                    }
+                    Step::Forward {
+                        at: at + 1,
+                        half: false,
+                    }
                 }
                 Step::Shorten { at } if at >= count => Step::Clients { half: true },
-                Step::Shorten { at } if candidate.faults[at].lasts_ms / 2 < SHORTEST_MS => {
+                Step::Shorten { at } => {
+                    let (_, lasts_ms) = candidate.faults[at].times();
+                    if *lasts_ms / 2 >= SHORTEST_MS {
+                        *lasts_ms /= 2;
+                        break;
+                    }
                     Step::Shorten { at: at + 1 }
                 }
-                Step::Shorten { at } => {
-                    candidate.faults[at].lasts_ms /= 2;
-                    break;
-                }
-                Step::Clients { .. } if candidate.clients <= 1 => Step::Done,
+                Step::Clients { .. } if candidate.clients <= 1 => Step::Measure,
                 Step::Clients { half } => {
                     candidate.clients = match half {
                         true => candidate.clients / 2,
@@ -182,7 +318,7 @@ impl Search {
                     };
                     break;
                 }
-                Step::First | Step::Done => break,
+                Step::First | Step::Measure | Step::Done => break,
             };
         }
         self.step = step;
@@ -243,7 +379,8 @@ mod tests {
         assert!(best.faults.iter().all(|fault| fault.lasts_ms == 4000));
         assert_eq!(best.clients, 3);
         assert_eq!(tally.runs, tally.failed);
-        assert!(runs < 80, "{runs}");
+        assert!(runs < 100, "{runs}");
+        assert_eq!(best.faults[0].at_ms, GAP_MS);
     }
 
     #[test]
@@ -253,6 +390,30 @@ mod tests {
             let has = |name: &str| best.faults.iter().any(|fault| fault.machines[0] == name);
             assert!(has("n3") && has("n7"), "{seed}: {best:?}");
         }
+    }
+
+    #[test]
+    fn the_final_rate_is_the_true_one() {
+        let tallies = Vec::from_iter((0..200).map(|seed| search(0.33, seed).1));
+        let finished = tallies
+            .iter()
+            .filter(|tally| tally.runs == MEASURED_RUNS && tally.failed > 0);
+        let rates =
+            Vec::from_iter(finished.map(|tally| f64::from(tally.failed) / f64::from(tally.runs)));
+        let mean = rates.iter().sum::<f64>() / rates.len() as f64;
+        assert!(rates.len() > 150 && (0.28..0.38).contains(&mean), "{mean}");
+    }
+
+    #[test]
+    fn a_fault_moves_forward_as_far_as_the_bug_allows() {
+        let mut search = Search::new(case(9));
+        while let Some(case) = search.next() {
+            let is_settled = |fault: &Fault| fault.machines[0] == "n8" && fault.at_ms >= 9000;
+            let failed = case.faults.iter().any(is_settled);
+            search.told(failed);
+        }
+        let faults = &search.best().0.faults;
+        assert!(faults.len() == 1 && faults[0].at_ms < 18_000, "{faults:?}");
     }
 
     #[test]

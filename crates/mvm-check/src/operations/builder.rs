@@ -97,6 +97,14 @@ impl Builder {
         }
     }
 
+    /// Marks the operations that were invoked at this event or later as final reads, as `final?` does in a file.
+    #[doc(hidden)]
+    pub fn mark_final(&mut self, from: u64) {
+        for (operation, source) in self.operations.iter().zip(&mut self.sources) {
+            source.is_final |= u64::from(operation.called) >= from;
+        }
+    }
+
     /// Adds the next event. The pairs of its maps are sorted, so that maps are compared by content.
     pub fn push(&mut self, event: Event) -> Result<(), PairError> {
         let node = event.node.map(|node| self.nodes.share(node.as_bytes()).1);

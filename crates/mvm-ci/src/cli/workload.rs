@@ -1,39 +1,172 @@
-//! Words of workloads: flags of `mvm-ci test`, and `mvm-ci replay`, `shrink` and `client`.
+//! The flags of workloads in `mvm-ci test`, and of `mvm-ci replay`, `shrink` and `client`.
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Args, ValueEnum};
-use mvm_lab::topology::{FaultKind, WorkloadKind, WorkloadPlan};
-use mvm_text::duration::{self, DurationError};
+use clap::{
+    ArgMatches, Args, Command, FromArgMatches, ValueEnum, builder::PossibleValue, error::ErrorKind,
+};
+use mvm_check::checkers::DataModel;
+use mvm_lab::{
+    fault::{FaultChoice, NemesisKind},
+    topology::{FaultKind, WorkloadKind, WorkloadPlan, WorkloadSection},
+};
+use mvm_text::{
+    duration::{self, DurationError},
+    listed, quoted,
+};
 
 use super::{RunArgs, value::Choice};
 use crate::exit_codes::SHRINK_EXIT_CODES;
 
-/// What is said instead of the sections `workload` and `faults` of a topology.
+const NO_FAULTS: &str = "none";
+
+/// Overrides the sections `workload` and `faults` of a topology.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Workloads")]
+pub(crate) struct WorkloadFlags {
+    /// Workload to run; overrides the topology
+    #[arg(long, value_parser = kinds(), value_name = "KIND")]
+    pub(crate) workload: Option<DataModel>,
+    /// Fault kinds to inject, separated by commas; each of them happens in the run
+    #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1)]
+    pub(crate) faults: Vec<String>,
+    /// Duration of the fault phase, 1s to 1d; waiting for the system does not count
+    #[arg(long, value_name = "DURATION", value_parser = time)]
+    pub(crate) time: Option<Duration>,
+    /// Runs short episodes with different seeds for this long, or until one fails
+    #[arg(long = "for", value_name = "DURATION", value_parser = super::lifetime)]
+    pub(crate) hunt: Option<Duration>,
+    /// Continues the faults after the first violation
+    #[arg(long)]
+    pub(crate) keep_going: bool,
+}
+
+impl WorkloadFlags {
+    /// Parses the flags, and removes those from `matches` that [`WorkloadArgs`] may be unable to hold.
+    pub(crate) fn take(matches: &mut ArgMatches) -> Result<WorkloadFlags, clap::Error> {
+        let flags = WorkloadFlags::from_arg_matches(matches)?;
+        matches.remove_one::<DataModel>("workload");
+        matches.remove_many::<String>("faults");
+        matches.remove_one::<Duration>("hunt");
+        Ok(flags)
+    }
+
+    /// Tells whether any flag was given.
+    pub(crate) fn is_used(&self) -> bool {
+        !self.words().is_empty() || self.hunt.is_some()
+    }
+
+    /// Returns the faults that were asked for, if any word was given. Refuses what clap cannot, which parses each word alone.
+    pub(crate) fn choice(&self) -> Result<Option<FaultChoice>, FaultsConflict> {
+        let kinds = Vec::from_iter(self.faults.iter().filter(|word| *word != NO_FAULTS));
+        match kinds.first() {
+            Some(kind) if kinds.len() < self.faults.len() => Err(FaultsConflict((*kind).clone())),
+            _ => Ok(FaultChoice::parse(&kinds)
+                .ok()
+                .filter(|_| !self.faults.is_empty())),
+        }
+    }
+
+    /// Returns the flags again, for a command that repeats one run.
+    pub(crate) fn words(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        if let Some(kind) = self.workload {
+            words.extend(["--workload".to_owned(), kind.to_string()]);
+        }
+        if !self.faults.is_empty() {
+            words.extend(["--faults".to_owned(), self.faults.join(",")]);
+        }
+        if let Some(time) = self.time {
+            words.extend(["--time".to_owned(), duration::show(time).to_string()]);
+        }
+        if self.keep_going {
+            words.push("--keep-going".to_owned());
+        }
+        words
+    }
+
+    fn released(self) -> Option<WorkloadArgs> {
+        let workload = match self.workload {
+            Some(model) => Some(WorkloadSection::released_kind(model)?),
+            None => None,
+        };
+        let faults = self
+            .faults
+            .iter()
+            .map(|word| FaultArg::from_str(word, false).ok());
+        self.hunt.is_none().then_some(WorkloadArgs {
+            workload,
+            faults: faults.collect::<Option<_>>()?,
+            time: self.time,
+            keep_going: self.keep_going,
+        })
+    }
+}
+
+fn kinds() -> Choice<DataModel> {
+    let models = WorkloadSection::KIND_NAMES
+        .iter()
+        .filter_map(|name| WorkloadSection::kind_named(name));
+    Choice {
+        values: models
+            .filter_map(|model| model.to_possible_value())
+            .collect(),
+        parse: |name| {
+            let unknown = || {
+                format!(
+                    "{} is not a workload; they are {}",
+                    quoted(name),
+                    listed(WorkloadSection::KIND_NAMES)
+                )
+            };
+            WorkloadSection::kind_named(name).ok_or_else(unknown)
+        },
+    }
+}
+
+fn faults() -> Choice<String> {
+    let kinds = NemesisKind::ALL
+        .iter()
+        .map(|kind| (kind.name(), kind.about()));
+    let groups = [
+        (
+            "default",
+            "The kinds that every crash-tolerant system must survive",
+        ),
+        ("all", "Every kind that the topology allows"),
+        (NO_FAULTS, "No faults"),
+    ];
+    Choice {
+        values: kinds
+            .chain(groups)
+            .map(|(name, about)| PossibleValue::new(name).help(about))
+            .collect(),
+        parse: |word| match FaultChoice::parse(&[word]) {
+            Err(error) if word.trim() != NO_FAULTS => Err(format!("{error}; or write {NO_FAULTS}")),
+            _ => Ok(word.trim().to_owned()),
+        },
+    }
+}
+
+/// `--faults` has `none` and a fault kind.
+#[derive(Debug, thiserror::Error)]
+#[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
+pub(crate) struct FaultsConflict(String);
+
+/// The flags of workloads that release a8cd51e had. Parsing fails if the command line has others.
+#[derive(Clone, Debug, Default)]
 pub struct WorkloadArgs {
     /// Workload to run; overrides the topology
-    #[arg(long, value_enum, value_name = "KIND")]
     pub workload: Option<WorkloadKind>,
-    /// Fault kinds to inject, separated by commas; or none
-    #[arg(
-        long,
-        value_parser = faults(),
-        value_name = "KINDS",
-        value_delimiter = ',',
-        num_args = 1
-    )]
+    /// Fault kinds to inject
     pub faults: Vec<FaultArg>,
-    /// Duration of the fault phase, 1s to 1d
-    #[arg(long, value_name = "DURATION", value_parser = time)]
+    /// Duration of the fault phase
     pub time: Option<Duration>,
     /// Continues after the first violation
-    #[arg(long)]
     pub keep_going: bool,
 }
 
-/// A value of `--faults`: a [`FaultKind`], or `none`. It only carries the parsed value; the names come from [`FaultKind`].
+/// A value of [`WorkloadArgs::faults`]: a [`FaultKind`], or `none`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FaultArg {
     /// Machines are cut off
@@ -71,33 +204,6 @@ impl FaultArg {
     }
 }
 
-const NO_FAULTS: &str = "none";
-
-fn faults() -> Choice<FaultArg> {
-    let values = FaultKind::ALL.iter().copied().map(FaultArg::of);
-    let values = values.chain([FaultArg::None]);
-    Choice {
-        values: values
-            .filter_map(|value| value.to_possible_value())
-            .collect(),
-        parse: fault,
-    }
-}
-
-/// Parses one value of `--faults`, which may have spaces around it.
-fn fault(text: &str) -> Result<FaultArg, String> {
-    match text.parse() {
-        Ok(kind) => Ok(FaultArg::of(kind)),
-        Err(_) if text.trim() == NO_FAULTS => Ok(FaultArg::None),
-        Err(error) => Err(format!("{error}; or write {NO_FAULTS}")),
-    }
-}
-
-/// `--faults` has `none` and a fault kind.
-#[derive(Debug, thiserror::Error)]
-#[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
-pub(crate) struct FaultsConflict(&'static str);
-
 impl WorkloadArgs {
     /// The kind that was asked for.
     pub fn kind(&self) -> Option<WorkloadKind> {
@@ -110,33 +216,48 @@ impl WorkloadArgs {
         (!self.faults.is_empty()).then(|| kinds.collect())
     }
 
-    /// Refuses what clap cannot, because it parses each value of a list alone.
-    pub(crate) fn check(&self) -> Result<(), FaultsConflict> {
-        match self.faults.iter().find(|fault| **fault != FaultArg::None) {
-            Some(fault) if self.faults.contains(&FaultArg::None) => {
-                Err(FaultsConflict(fault.name()))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// The flags again, for a command that repeats the run.
     pub fn words(&self) -> Vec<String> {
-        let mut words = Vec::new();
-        if let Some(kind) = self.workload {
-            words.extend(["--workload".to_owned(), kind.to_string()]);
+        WorkloadFlags::from(self).words()
+    }
+}
+
+impl From<&WorkloadArgs> for WorkloadFlags {
+    fn from(arguments: &WorkloadArgs) -> WorkloadFlags {
+        WorkloadFlags {
+            workload: arguments.workload.map(WorkloadSection::model_of),
+            faults: arguments
+                .faults
+                .iter()
+                .map(|fault| fault.name().to_owned())
+                .collect(),
+            time: arguments.time,
+            hunt: None,
+            keep_going: arguments.keep_going,
         }
-        if !self.faults.is_empty() {
-            let faults: Vec<&str> = self.faults.iter().map(|fault| fault.name()).collect();
-            words.extend(["--faults".to_owned(), faults.join(",")]);
-        }
-        if let Some(time) = self.time {
-            words.extend(["--time".to_owned(), duration::show(time).to_string()]);
-        }
-        if self.keep_going {
-            words.push("--keep-going".to_owned());
-        }
-        words
+    }
+}
+
+impl Args for WorkloadArgs {
+    fn augment_args(command: Command) -> Command {
+        WorkloadFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        WorkloadFlags::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for WorkloadArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<WorkloadArgs, clap::Error> {
+        let message = "WorkloadArgs cannot hold these arguments; use mvm_ci::commands::main";
+        let released = WorkloadFlags::from_arg_matches(matches)?.released();
+        released.ok_or_else(|| clap::Error::raw(ErrorKind::InvalidValue, message))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = WorkloadArgs::from_arg_matches(matches)?;
+        Ok(())
     }
 }
 
@@ -236,21 +357,30 @@ mod tests {
 
     #[test]
     fn a_list_of_faults_may_have_spaces_but_none_stands_alone() {
-        let of = |list| Line::parse_from(["x", "--faults", list]).workload;
-        let spaced = of("power, partition ");
+        let of = |list| {
+            WorkloadFlags::from(&Line::parse_from(["x", "--faults", list]).workload).choice()
+        };
         assert_eq!(
-            spaced.fault_kinds().unwrap(),
-            [FaultKind::Power, FaultKind::Partition]
+            listed(of("power, partition ").unwrap().unwrap().named),
+            "partition, power"
         );
-        assert!(spaced.check().is_ok() && of("none").check().is_ok());
-        let error = of("none, power").check().unwrap_err().to_string();
+        assert_eq!(of("none").unwrap().unwrap().kinds, []);
+        let error = of("none, power").unwrap_err().to_string();
         assert_eq!(
             error,
             "could not use --faults: none cannot be combined with power"
         );
-        // The help lists the names that are accepted.
-        for value in faults().values {
-            assert_eq!(fault(value.get_name()).unwrap().name(), value.get_name());
+        // The help lists the words that are accepted.
+        let Choice { values, parse } = faults();
+        assert_eq!(values.len(), FaultChoice::WORDS.len() + 1);
+        assert!(values.iter().all(|value| parse(value.get_name()).is_ok()));
+    }
+
+    #[test]
+    fn the_released_type_refuses_what_it_cannot_hold() {
+        for flag in ["--faults=kill", "--workload=counter", "--for=1m"] {
+            let error = Line::try_parse_from(["x", flag]).unwrap_err().to_string();
+            assert!(error.contains("cannot hold"), "{error}");
         }
     }
 

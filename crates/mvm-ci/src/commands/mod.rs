@@ -14,10 +14,12 @@ mod journal;
 mod live;
 mod output;
 mod repl;
+mod replay;
 mod report;
 mod run;
 mod schedule;
 mod serve;
+mod shrink;
 mod test;
 mod token;
 mod up;
@@ -42,19 +44,24 @@ use mvm_lab::{
 use mvm_machine::cache::CacheError;
 use mvm_node::{ServeError, config::ConfigError};
 use mvm_report::ReportError;
-use mvm_workload::{PlanError, saved::SavedError};
+use mvm_workload::{PlanError, saved::SavedError, spec::SpecError};
 use tracing_subscriber::EnvFilter;
 
 use self::{
     attach::AttachError,
     connect::InputError,
     journal::Prefixed,
+    replay::NoTest,
     schedule::UnknownSchedule,
+    shrink::NotFailed,
     test::{JunitError, NothingLeft, UnknownScenario},
-    workload::{NoTest, NotFailed},
+    workload::BadClient,
 };
 use crate::{
-    cli::{CheckFlags, Cli, Command, FaultsConflict, FlowArgs, FlowCommand, LogArgs, LogFormat},
+    cli::{
+        CheckFlags, Cli, Command, FaultsConflict, FlowArgs, FlowCommand, LogArgs, LogFormat,
+        TestArgs, WorkloadFlags,
+    },
     exit_codes::{self, USAGE},
 };
 
@@ -71,6 +78,14 @@ pub fn main() -> ExitCode {
             tell_unknown_variables(false);
             check::check(&flags).unwrap_or_else(|error| failed(&error))
         }),
+        // Nor can `Command::Test`.
+        Some(("test", flags)) => {
+            let mut flags = flags.clone();
+            WorkloadFlags::take(&mut flags).and_then(|workload| {
+                let command = Command::Test(TestArgs::from_arg_matches(&flags)?);
+                Ok(run_with(Cli { command }, Some(workload)))
+            })
+        }
         _ => Cli::from_arg_matches(&matches).map(run),
     };
     done.unwrap_or_else(|error| error.format(&mut program).exit())
@@ -78,6 +93,10 @@ pub fn main() -> ExitCode {
 
 /// Does what the command line says; errors are printed with their causes.
 pub fn run(cli: Cli) -> ExitCode {
+    run_with(cli, None)
+}
+
+fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
     match &cli.command {
         Command::Serve(arguments) => serve_log(&arguments.log),
         Command::Flow(FlowArgs {
@@ -127,10 +146,13 @@ pub fn run(cli: Cli) -> ExitCode {
             Command::Cluster(arguments) => cluster::cluster(arguments).await,
             Command::Flow(arguments) => flow::flow(arguments).await,
             Command::Demo(arguments) => demo::demo(arguments).await,
-            Command::Test(arguments) => test::test(arguments).await,
+            Command::Test(arguments) => {
+                let workload = workload.unwrap_or_else(|| (&arguments.workload).into());
+                test::test(&arguments, &workload).await
+            }
             Command::Report(arguments) => report::report(&arguments),
-            Command::Replay(arguments) => workload::replay(arguments).await,
-            Command::Shrink(arguments) => workload::shrink(arguments).await,
+            Command::Replay(arguments) => replay::replay(arguments).await,
+            Command::Shrink(arguments) => shrink::shrink(arguments).await,
             Command::Client(arguments) => workload::client(arguments).await,
             Command::Check(arguments) => check::check(&arguments.into()),
             Command::Repl(arguments) => repl::repl(arguments).await,
@@ -270,6 +292,7 @@ fn code(error: &anyhow::Error) -> u8 {
         || error.is::<InputError>()
         || error.is::<check::PageError>()
         || error.is::<PlanError>()
+        || error.is::<SpecError>()
         || error.is::<SavedError>()
         || error.is::<NotFailed>()
         || error.is::<NoTest>()
@@ -291,6 +314,9 @@ fn code(error: &anyhow::Error) -> u8 {
             RunError::Seed(_) => USAGE,
             _ => Verdict::Unknown.exit_code(),
         };
+    }
+    if error.is::<BadClient>() {
+        return Verdict::Unknown.exit_code();
     }
     if error.is::<UnfitError>() || error.is::<CacheError>() {
         return Verdict::Unfit.exit_code();

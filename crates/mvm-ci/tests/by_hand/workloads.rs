@@ -15,7 +15,7 @@ services.web.command = ["httpd", "-f"]
 
 /// One client with registers of its own. `BUG` may change what it has and what it answers.
 const CLIENT: &str = r#"
-import json, sys
+import json, os, sys, time
 
 values, count = {}, 0
 for line in sys.stdin:
@@ -34,6 +34,15 @@ for line in sys.stdin:
         BUG
     print(json.dumps(answer), flush=True)
 "#;
+
+/// Keeps the registers of [`CLIENT`] in a file.
+const SHARED: &str =
+    "import dbm.dumb, shelve; values, count = shelve.Shelf(dbm.dumb.open('values')), 0";
+
+fn two_machines() -> String {
+    let second = TOPOLOGY.split_once("[machines.one]").unwrap().1;
+    format!("{TOPOLOGY}[machines.two]{second}")
+}
 
 struct Test(TempDir);
 
@@ -72,13 +81,28 @@ impl Test {
         fs::read_to_string(self.0.path().join(run).join(file)).unwrap()
     }
 
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.0.path().join(file), text).unwrap();
+    }
+
+    /// Returns the events of a run whose names begin so.
+    fn events(&self, run: &str, name: &str) -> Vec<Value> {
+        let text = self.read(run, "events.jsonl");
+        let events = text
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(line).unwrap());
+        events
+            .filter(|event| event["event"].as_str().unwrap().starts_with(name))
+            .collect()
+    }
+
     fn saved(&self, run: &str) -> Value {
         serde_json::from_str(&self.read(run, "workload.json")).unwrap()
     }
 }
 
 #[test]
-fn a_system_that_forgets_is_convicted_at_once_and_the_run_is_repeated_and_shrunk() {
+fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
     let test = Test::new(TOPOLOGY, "values.clear()");
     let said = test.expect("test . --time 1h --seed 1", 1, "process 0 ");
     let run = test.run_of(&said);
@@ -87,13 +111,21 @@ fn a_system_that_forgets_is_convicted_at_once_and_the_run_is_repeated_and_shrunk
     let check = format!("check {run}/history.jsonl --model register");
     test.expect(&check, 1, "invalid");
     test.expect(&format!("replay {run}"), 1, "process 0 ");
-    let smallest = "the smallest: 0 faults of 0.0 s in all, 1 client; it failed in 2 of 2 runs";
+    let smallest = "the search finished\nthe smallest: 0 faults of 0.0 s in all, 1 client; it failed in 10 of 10 fresh runs";
     test.expect(&format!("shrink {run}"), 0, smallest);
-    test.expect(&format!("shrink {run} --for 1ms"), 3, "0 of 0 runs");
+    test.expect(
+        &format!("shrink {run} --for 1ms"),
+        3,
+        "the search ran out of time",
+    );
 
-    const LAST_READS: &str = "all is read once more";
-    assert!(!said.contains(LAST_READS), "{said}");
-    test.expect("test . --keep-going --time 3s --seed 1", 1, LAST_READS);
+    let steps = test.events(&run, "step_ended");
+    let outcome =
+        |step: &str| &steps.iter().find(|event| event["step"] == step).unwrap()["outcome"];
+    assert_eq!(
+        (outcome("inject faults"), outcome("final reads")),
+        (&"failed".into(), &"passed".into())
+    );
 }
 
 #[test]
@@ -101,8 +133,167 @@ fn a_system_that_serves_no_more_has_not_recovered() {
     let bug = r#"answer = answer if count == 1 else {"type": "fail", "error": "it is down"}"#;
     let test = Test::new(&TOPOLOGY.replace("2m", "1s"), bug);
     let said = test.expect("test .", 1, "the system did not recover");
-    assert!(said.contains("it is down"), "{said}");
-    assert_eq!(test.saved(&test.run_of(&said))["broken"], "liveness");
+    assert!(said.contains("one did not serve (it is down)"), "{said}");
+    let run = test.run_of(&said);
+    assert_eq!(test.saved(&run)["broken"], "liveness");
+    assert!(
+        test.read(&run, "verdict.json")
+            .contains(r#""validity": "unknown""#)
+    );
+}
+
+#[test]
+fn lost_data_is_reported_first_also_if_the_system_does_not_recover() {
+    let topology = TOPOLOGY
+        .replace("2m", "1s")
+        .replace("\"register\"", "\"set\", consistency = \"serializable\"");
+    let test = Test::new(&topology, "pass");
+    let client = r#"
+import json, sys
+adds = 0
+for line in sys.stdin:
+    f = json.loads(line)["f"]
+    adds += f == "add"
+    print(json.dumps({"type": "fail", "error": "read-only"} if f == "add" and adds > 61 else {"type": "ok", "value": []}))
+"#;
+    test.write("client.py", client);
+    let said = test.expect("test .", 1, "61 acknowledged writes were lost; ");
+    assert!(
+        said.contains("; also, the system did not recover"),
+        "{said}"
+    );
+    assert_eq!(test.saved(&test.run_of(&said))["lost"], 61);
+}
+
+#[test]
+fn a_failed_recovery_on_a_starved_host_is_unknown() {
+    // The client takes the processor from the program that runs it.
+    let bug = r#"if count > 1: os.kill(os.getppid(), 19); time.sleep(0.5); os.kill(os.getppid(), 18); answer = {"type": "fail", "error": "slow"}"#;
+    let test = Test::new(&TOPOLOGY.replace("2m", "1s"), bug);
+    test.expect("test .", 3, "waited for a processor of the host");
+}
+
+#[test]
+fn a_client_that_dies_or_never_succeeds_makes_the_verdict_unknown() {
+    for (bug, words) in [
+        ("f == 'cas' and value['new']", "TypeError: list indices"),
+        (
+            r#"if f == 'cas': values[key] = value[0]; answer = {"type": "fail", "error": "typo"}"#,
+            "no cas succeeded (last error: typo)",
+        ),
+    ] {
+        let test = Test::new(TOPOLOGY, bug);
+        // Its registers must outlast it.
+        let client = test
+            .read(".", "client.py")
+            .replace("values, count = {}, 0", SHARED);
+        test.write("client.py", &client);
+        test.expect("test .", 3, words);
+    }
+    let test = Test::new(TOPOLOGY, "pass");
+    test.write(
+        "client.py",
+        &test.read(".", "client.py").replace(
+            "    if f == \"leader\":",
+            "    assert f != 'setup', 'no tables'\n    if f == 'leader':",
+        ),
+    );
+    test.expect("test .", 3, "AssertionError: no tables");
+}
+
+#[test]
+fn mistakes_are_refused_before_anything_boots() {
+    let test = Test::new(TOPOLOGY, "pass");
+    test.expect(
+        "test . --faults power",
+        2,
+        "could not inject the fault power: one has no disk",
+    );
+    test.write("client.py", "print('starting')\ninput()\ninput()");
+    test.expect("test .", 3, "standard output");
+    assert!(!test.0.path().join("mvm-ci-runs").exists());
+}
+
+#[test]
+fn every_kind_happens_however_short_the_time() {
+    let machine = |name| {
+        format!(
+            "[machines.{name}]\nmemory_mib = 128\ndata_disk = true\nservices.web.command = ['sh', '-c', 'exec 3>>/data/log; date >&3; exec httpd -f']\n"
+        )
+    };
+    let topology = TOPOLOGY.split_once("[machines.one]").unwrap().0.to_owned()
+        + &machine("one")
+        + &machine("two")
+        + &machine("three");
+    let test = Test::new(&topology, "pass");
+    let said = test.expect("test . --faults all --seed 1", 0, "disk-lie");
+    let run = test.run_of(&said);
+    let faults = test
+        .events(&run, "")
+        .into_iter()
+        .filter(|event| event["fault"].is_object());
+    let faults = String::from_iter(faults.map(|event| event["fault"].to_string()));
+    let names = "partition bridge_between majorities_ring one_way delay loss rate kill stop_process crash power_loss pause hang cpu_limit \
+                 disk_slow disk_stall disk_errors disk_full disk_lie";
+    for name in names.split(' ') {
+        assert!(
+            faults.contains(&format!("\"{name}\"")),
+            "no {name} in {faults}"
+        );
+    }
+    assert!(
+        faults.contains("clock_") && faults.contains("_files"),
+        "{faults}"
+    );
+}
+
+#[test]
+fn a_replay_of_the_first_format_hits_the_current_leader() {
+    let test = Test::new(&two_machines(), "pass");
+    let leads = r#"{"type": "ok", "value": "two"}"#;
+    test.write(
+        "client.py",
+        &test
+            .read(".", "client.py")
+            .replace(r#"{"type": "fail", "error": "unsupported"}"#, leads),
+    );
+    let saved = r#"{"version": 1, "test": ".", "seed": 1, "kind": "register", "clients": 1, "time_ms": 1000, "exercised": null, "broken": null,
+        "faults": [{"at_ms": 100, "lasts_ms": 500, "fault": "hang", "target": "leader", "machines": ["one"]}]}"#;
+    test.write("workload.json", saved);
+    let said = test.expect("replay .", 0, "hang");
+    assert_eq!(
+        test.saved(&test.run_of(&said))["faults"][0]["machines"],
+        serde_json::json!(["two"])
+    );
+}
+
+#[test]
+fn a_hunt_runs_episodes_from_one_checkpoint_until_one_fails() {
+    // The third episode is the first with a bug.
+    let test = Test::new(TOPOLOGY, "len(runs) > 2 and values.clear()");
+    test.write(
+        "client.py",
+        &format!(
+            "import glob\nruns = glob.glob('mvm-ci-runs/.*')\n{}",
+            test.read(".", "client.py")
+        ),
+    );
+    let said = test.expect(
+        "test . --for 10m --jobs 1 --faults hang",
+        1,
+        "2 of 3 episodes passed",
+    );
+    let run = test.run_of(&said);
+    let ways = test
+        .events(&run, "came_up")
+        .into_iter()
+        .map(|event| event["way"].clone());
+    assert_eq!(Vec::from_iter(ways), ["restored"]);
+    let cold = test.expect("test . --cold", 1, "process 0 ");
+    assert_eq!(
+        test.events(&test.run_of(&cold), "came_up")[0]["way"],
+        "cold"
+    );
 }
 
 #[test]
@@ -146,16 +337,15 @@ fn a_port_on_which_nothing_listens_is_named() {
 
 #[test]
 fn a_script_runs_the_workload_and_finds_all_healed() {
-    let second = TOPOLOGY.split_once("[machines.one]").unwrap().1;
-    let test = Test::new(&format!("{TOPOLOGY}[machines.two]{second}"), "pass");
+    let test = Test::new(&two_machines(), "pass");
     let script = r#"
 counted = workload.run(faults=["partition", "pause", "clock"], time=6)
 assert counted["exercised"]["during_faults"] > 0, counted
 one.wait_until_succeeds("ping -c 1 two", timeout=60)
-assert all(abs(node.clock.offset()) < 5 for node in machines)
+assert all(abs(node.clock.offset()) < 0.4 for node in machines)
 "#;
     fs::write(test.0.path().join("test.py"), script).unwrap();
-    let said = test.expect("test . --seed 1", 0, "all is healed");
+    let said = test.expect("test . --seed 1", 0, "heal and recover");
     let run = test.run_of(&said);
     assert!(test.read(&run, "report.html").contains("passed"));
     assert_ne!(test.saved(&run)["faults"], serde_json::json!([]));

@@ -292,7 +292,7 @@ fn help_tells_every_flag() {
     check(
         &["replay", "-h"],
         expect![[r#"
-            Repeats the run of a workload: the same faults at the same times
+            Repeats the run of a workload with the same faults
 
             Usage: mvm-ci replay [OPTIONS] <RUN>
 

@@ -72,7 +72,6 @@ async fn replace_all(
     let going = try_join_all(going).await?;
     // All disks are based on it alone now.
     *lock(&lab.based_on) = vec![Arc::clone(checkpoint)];
-    lab.common.network.switch().release()?;
     try_join_all(
         going
             .into_iter()
@@ -97,6 +96,8 @@ async fn replace_all(
             }),
     )
     .await?;
+    // Only now, or machines would hear from each other while their clocks differ by the age of the checkpoint.
+    lab.common.network.switch().release()?;
     lab.common.recorder.record(Event::Restored {
         checkpoint: checkpoint.name.clone(),
         taken_unix_ms: checkpoint.content.taken_unix_ms,

@@ -6,8 +6,8 @@
 //!   agents:   conversations end in order          switch:   made anew, held, with the frames it held
 //!   switch:   holds back what is for machines     machines: load, stand still
 //!   machines: read what they were given, stop     machines: go on, all at once
-//!   switch:   reads what they had sent            switch:   delivers
-//!   machines: disk sealed, state and memory kept  agents:   new conversations, fresh randomness, the time
+//!   switch:   reads what they had sent            agents:   new conversations, fresh randomness, the time
+//!   machines: disk sealed, state and memory kept  switch:   delivers
 //! ```
 //!
 //! Connections between machines live on, since neither side saw a moment pass. Guests' monotonic clocks go on where

@@ -39,7 +39,8 @@ impl Network {
     }
 
     /// Ends a fault, if it is one of the network and has not ended.
-    pub(crate) fn revert(&self, id: FaultId) -> Result<(), NetworkError> {
+    #[doc(hidden)]
+    pub fn revert(&self, id: FaultId) -> Result<(), NetworkError> {
         self.shared.revert(id)
     }
 

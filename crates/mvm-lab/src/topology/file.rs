@@ -26,7 +26,7 @@ pub use self::place::FilePlace;
 use super::{
     ImageContents, LinkPlan, MemoryPlan, Region, Regions, SegmentConfig, Topology, TopologyError,
     error::nearest,
-    workload::{FaultTable, KnownWorkload, WorkloadTable},
+    workload::{FaultTable, KnownWorkload, WorkloadSection, WorkloadTable},
 };
 
 /// Why a file is no topology.
@@ -92,11 +92,19 @@ impl Topology {
     ///
     /// If there is no such file, or it is no topology: with the line and the key where that can be told.
     pub fn read(path: &Path) -> Result<Topology, FileError> {
+        Ok(Topology::read_with_workload(path)?.0)
+    }
+
+    /// [`Topology::read`], with all that the file says about its workload.
+    #[doc(hidden)]
+    pub fn read_with_workload(
+        path: &Path,
+    ) -> Result<(Topology, Option<WorkloadSection>), FileError> {
         let text = mvm_text::read(path).map_err(|source| FileError::Read {
             path: path.to_owned(),
             source,
         })?;
-        Topology::parse(&text, path)
+        Topology::parse_with_workload(&text, path)
     }
 
     /// Reads a topology from TOML; `path` is what errors say of where it comes from.
@@ -105,9 +113,18 @@ impl Topology {
     ///
     /// If it is no topology: with the line and the key where that can be told.
     pub fn parse(text: &str, path: &Path) -> Result<Topology, FileError> {
+        Ok(Topology::parse_with_workload(text, path)?.0)
+    }
+
+    /// [`Topology::parse`], with all that the text says about its workload.
+    #[doc(hidden)]
+    pub fn parse_with_workload(
+        text: &str,
+        path: &Path,
+    ) -> Result<(Topology, Option<WorkloadSection>), FileError> {
         let deserializer = toml::Deserializer::parse(text)
             .map_err(|error| form_error(text, path, String::new(), &error))?;
-        let file: TopologyFile =
+        let mut file: TopologyFile =
             serde_path_to_error::deserialize(deserializer).map_err(|error| {
                 let key = match error.path().to_string() {
                     root if root == "." => String::new(),
@@ -115,12 +132,12 @@ impl Topology {
                 };
                 form_error(text, path, key, error.inner())
             })?;
-        let mut topology = Topology::from(file);
         let folder = path.parent().unwrap_or(Path::new(""));
+        let workload = file.workload.take();
+        let workload = workload.map(|known| known.with(&file.faults, folder.to_owned()));
+        let mut topology = Topology::from(file);
         topology.find_host_files(folder);
-        if let Some(workload) = &mut topology.workload {
-            workload.folder = folder.to_owned();
-        }
+        topology.workload = workload.as_ref().and_then(WorkloadSection::released);
         if let Err(source) = topology.members() {
             return Err(FileError::Topology {
                 place: FilePlace::of(text, path, &source.places()),
@@ -129,7 +146,7 @@ impl Topology {
             });
         }
         host_files::check(&topology, text, path)?;
-        Ok(topology)
+        Ok((topology, workload))
     }
 }
 
@@ -338,8 +355,7 @@ impl From<TopologyFile> for Topology {
             MemoryWord::Own => MemoryPlan::Own,
         };
         topology.boot_timeout = file.boot_timeout.unwrap_or(topology.boot_timeout);
-        topology.workload = file.workload.map(|known| known.0);
-        topology.faults = file.faults.into();
+        topology.faults = (&file.faults).into();
         topology.script.path = file.script.path;
         topology.script.timeout = file.script.timeout.unwrap_or(topology.script.timeout);
         topology

@@ -34,7 +34,10 @@ pub use self::{
     plan::{LinkPlan, PlanError, Region, Regions},
     provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},
     route::{Route, RouteError},
-    workload::{ClientPlan, FaultKind, FaultPlan, Promise, Reads, WorkloadKind, WorkloadPlan},
+    workload::{
+        ClientPlan, FaultKind, FaultPlan, Promise, Reads, WorkloadKind, WorkloadPlan,
+        WorkloadSection,
+    },
 };
 use crate::service::ServiceSpec;
 
@@ -140,7 +143,7 @@ pub struct Topology {
     pub boot_timeout: Duration,
     /// The test script that belongs to it, where one is run.
     pub script: ScriptPlan,
-    /// What clients ask of it, where they do.
+    /// The workload, if there is one of a kind that [`WorkloadKind`] has.
     pub workload: Option<WorkloadPlan>,
     /// What is done to it while clients ask.
     pub faults: FaultPlan,

@@ -1,17 +1,23 @@
 //! What clients ask of a topology's machines, and what is done to the machines meanwhile: the sections `workload` and `faults` of the
 //! file. Who asks and who does it is not decided here.
 
+mod section;
+
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
+use mvm_check::checkers::DataModel;
 pub use mvm_check::checkers::{ConsistencyLevel as Promise, WorkloadKind};
 pub use mvm_fault::FaultKind;
+use mvm_fault::{FaultChoice, NemesisKind, UnknownKind};
 use mvm_text::duration::within;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
+pub use self::section::WorkloadSection;
 use super::file::duration;
 
 const CLIENTS: RangeInclusive<u16> = 1..=100;
+const CLIENTS_DEFAULT: u16 = 10;
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
 const SETUP_DEFAULT: Duration = Duration::from_secs(300);
 const EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
@@ -96,23 +102,39 @@ impl Default for FaultPlan {
 #[serde(deny_unknown_fields, default)]
 #[serde(expecting = "a table such as { kinds = [\"partition\"], every = \"5s\" }")]
 pub(super) struct FaultTable {
-    /// From which each run draws its own; [] for none.
-    kinds: Option<Vec<FaultKind>>,
-    /// How far faults are apart on average; 5s.
+    /// The fault kinds to inject; [] for none; ["default"].
+    #[serde(deserialize_with = "kinds")]
+    #[schemars(with = "Option<Vec<KindWord>>")]
+    kinds: Option<FaultChoice>,
+    /// The average time from one fault to the next; 5s.
     #[serde(deserialize_with = "every")]
     #[schemars(with = "Option<String>")]
     every: Option<Duration>,
-    /// How soon all clients must be served again when all faults are over; 2m.
+    /// How soon the system must serve all clients again after the faults; 2m, and at least twice its first start.
     #[serde(deserialize_with = "time")]
     #[schemars(with = "Option<String>")]
     recovery: Option<Duration>,
 }
 
-impl From<FaultTable> for FaultPlan {
-    fn from(table: FaultTable) -> FaultPlan {
+/// A fault kind, or a group of them.
+#[derive(JsonSchema)]
+#[schemars(untagged)]
+#[expect(dead_code, reason = "it only describes the schema")]
+enum KindWord {
+    Kind(NemesisKind),
+    Group(#[schemars(extend("enum" = ["default", "all"]))] String),
+}
+
+/// Leaves out the kinds that [`FaultKind`] does not have.
+impl From<&FaultTable> for FaultPlan {
+    fn from(table: &FaultTable) -> FaultPlan {
         let usual = FaultPlan::default();
+        let released = |choice: &FaultChoice| {
+            let kinds = choice.kinds.iter();
+            kinds.filter_map(|kind| kind.released()).collect()
+        };
         FaultPlan {
-            kinds: table.kinds.unwrap_or(usual.kinds),
+            kinds: table.kinds.as_ref().map_or(usual.kinds, released),
             every: table.every.unwrap_or(usual.every),
             recovery: table.recovery.unwrap_or(usual.recovery),
         }
@@ -124,8 +146,10 @@ impl From<FaultTable> for FaultPlan {
 #[serde(deny_unknown_fields)]
 #[serde(expecting = "a table such as { kind = \"register\", client = \"etcd\", port = 2379 }")]
 pub(super) struct WorkloadTable {
-    /// What the system is used as.
-    kind: WorkloadKind,
+    /// The workload to run.
+    #[serde(deserialize_with = "kind")]
+    #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES))]
+    kind: DataModel,
     /// A client that comes with mvm-ci: etcd, redis, postgres or queue.
     client: Option<String>,
     /// A client of your own: a program and its arguments, started in the folder of this file.
@@ -145,11 +169,11 @@ pub(super) struct WorkloadTable {
     /// Whether a queue may deliver an element more than once.
     #[serde(default)]
     at_least_once: bool,
-    /// How many clients there are in all, from 1 to 100; 10.
-    #[serde(default = "clients_default", deserialize_with = "clients")]
+    /// The number of clients, from 1 to 100; 10, and at least two for each machine.
+    #[serde(default, deserialize_with = "clients")]
     #[schemars(range(min = 1, max = 100))]
-    clients: u16,
-    /// For how long faults are made; 60s.
+    clients: Option<u16>,
+    /// The duration of the fault phase; 60s.
     #[serde(default, deserialize_with = "time")]
     #[schemars(with = "Option<String>")]
     time: Option<Duration>,
@@ -162,7 +186,20 @@ pub(super) struct WorkloadTable {
 /// A workload with one kind of client.
 #[derive(Deserialize)]
 #[serde(try_from = "WorkloadTable")]
-pub(super) struct KnownWorkload(pub(super) WorkloadPlan);
+pub(super) struct KnownWorkload(WorkloadSection);
+
+impl KnownWorkload {
+    /// Adds what the file says elsewhere.
+    pub(super) fn with(self, faults: &FaultTable, folder: PathBuf) -> WorkloadSection {
+        WorkloadSection {
+            faults: faults.kinds.clone().unwrap_or_default(),
+            every: faults.every.unwrap_or(self.0.every),
+            recovery: faults.recovery.unwrap_or(self.0.recovery),
+            folder,
+            ..self.0
+        }
+    }
+}
 
 impl TryFrom<WorkloadTable> for KnownWorkload {
     type Error = String;
@@ -182,7 +219,8 @@ impl TryFrom<WorkloadTable> for KnownWorkload {
         if table.port == 0 || table.ports.contains(&0) {
             return Err("0 is not a port: it must be 1 to 65535".to_owned());
         }
-        Ok(KnownWorkload(WorkloadPlan {
+        let usual = FaultPlan::default();
+        Ok(KnownWorkload(WorkloadSection {
             kind: table.kind,
             client,
             port: table.port,
@@ -194,18 +232,29 @@ impl TryFrom<WorkloadTable> for KnownWorkload {
             time: table.time.unwrap_or(TIME_DEFAULT),
             setup: table.setup.unwrap_or(SETUP_DEFAULT),
             folder: PathBuf::new(),
+            faults: FaultChoice::default(),
+            every: usual.every,
+            recovery: usual.recovery,
         }))
     }
 }
 
-const fn clients_default() -> u16 {
-    10
+fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
+    WorkloadSection::kind_named(&name).ok_or_else(unknown)
 }
 
-fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> {
+fn kinds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<FaultChoice>, D::Error> {
+    let choice = FaultChoice::parse(&Vec::<String>::deserialize(deserializer)?);
+    let unknown = |UnknownKind(word)| D::Error::unknown_variant(&word, FaultChoice::WORDS);
+    choice.map(Some).map_err(unknown)
+}
+
+fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {
     let clients = u16::deserialize(deserializer)?;
     match CLIENTS.contains(&clients) {
-        true => Ok(clients),
+        true => Ok(Some(clients)),
         false => Err(D::Error::custom(format!(
             "the workload has {clients} clients; it must have {} to {}",
             CLIENTS.start(),

@@ -2,28 +2,38 @@
 //!
 //! Transactions read all their keys at one moment, and write if none of them was written meanwhile.
 
+#[cfg(test)]
+mod tests;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use mvm_lab::topology::{Reads, WorkloadKind};
+use mvm_check::checkers::DataModel;
+use mvm_lab::topology::Reads;
 use serde_json::{Map, Value, json};
 
-use super::{Client, Trouble, http::Http, text};
+use super::{
+    Client, Trouble,
+    deadline::Deadline,
+    http::Http,
+    or_initial,
+    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+    text,
+};
 use crate::{
     generator::BALANCE,
     protocol::{self, Answer, Call, Place},
 };
 
-pub(super) const KINDS: &[WorkloadKind] = &[
-    WorkloadKind::Register,
-    WorkloadKind::Set,
-    WorkloadKind::Append,
-    WorkloadKind::Bank,
-    WorkloadKind::Lock,
-];
+/// A server responds to this without asking the others.
+const GREETING: &str = "/version";
 /// A lock whose holder is gone is free after this.
 const LOCK_SECONDS: u32 = 10;
 
 pub(super) struct Etcd {
+    /// The server of the client's machine, which passes requests on to the leader.
     http: Http,
+    survey: Survey<Status>,
+    /// The deadline of the current operation.
+    deadline: Deadline,
     place: Place,
     /// The revision at which a lock was taken, by which it is given back.
     held: Option<String>,
@@ -46,22 +56,27 @@ fn decoded(value: &Value) -> Vec<u8> {
 }
 
 impl Client for Etcd {
-    async fn open(place: Place) -> Result<Etcd, Trouble> {
-        let mut http = Http::new(&place.address);
-        status(&mut http).await?;
-        Ok(Etcd {
-            http,
+    fn new(place: Place) -> Etcd {
+        Etcd {
+            http: Http::new(&place.address, GREETING),
+            survey: Survey::new(&place),
+            deadline: Deadline::after(PROBE_ALLOWED),
             place,
             held: None,
-        })
+        }
     }
 
-    async fn call(&mut self, call: &Call) -> Result<Answer, Trouble> {
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+        self.deadline = deadline;
         let key = text(&call.key);
         match call.f.as_str() {
+            protocol::OPEN => {
+                status(&mut self.http, deadline).await?;
+                Ok(Answer::ok(Value::Null))
+            }
             protocol::SETUP => self.set_up().await,
-            protocol::LEADER => Ok(Answer::ok(self.leader().await)),
-            "read" => self.read(key).await.map_err(Trouble::of_read),
+            protocol::LEADER => Ok(Answer::ok(json!(self.survey.leader().await))),
+            "read" => self.read(key).await,
             "write" => {
                 let body =
                     json!({ "key": encoded(key), "value": encoded(&call.value.to_string()) });
@@ -76,6 +91,7 @@ impl Client for Etcd {
                 let put = put(key, new);
                 self.commit(vec![compare], vec![put]).await
             }
+            "add" if self.place.kind == DataModel::Counter => self.increase(key, &call.value).await,
             "add" => {
                 let element = format!("{key}/{}", call.value);
                 let body = json!({ "key": encoded(&element), "value": encoded("") });
@@ -85,24 +101,34 @@ impl Client for Etcd {
             "txn" => self.transaction(&call.value).await,
             "transfer" => self.transfer(&call.value).await,
             "acquire" => self.acquire(key).await,
-            "release" => {
-                let Some(revision) = self.held.take() else {
-                    return Ok(Answer::no());
-                };
-                let compare = json!({
-                    "key": encoded(key), "target": "CREATE", "createRevision": revision,
-                });
-                let delete = json!({ "requestDeleteRange": { "key": encoded(key) } });
-                self.commit(vec![compare], vec![delete]).await
-            }
+            "release" => self.release(key).await,
             _ => Ok(Answer::fail(protocol::UNSUPPORTED)),
         }
     }
 }
 
-async fn status(http: &mut Http) -> Result<Value, Trouble> {
+/// A connection for the status of a server.
+struct Status(Http);
+
+impl Probe for Status {
+    async fn connect(address: &str) -> Result<Status, Trouble> {
+        Ok(Status(Http::new(address, GREETING)))
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        let status = status(&mut self.0, Deadline::after(PROBE_ALLOWED)).await?;
+        let leader = status["leader"].as_str().filter(|id| *id != "0");
+        Ok(View {
+            id: status["header"]["member_id"].as_str().map(str::to_owned),
+            leader: leader.map(|id| Leader::Id(id.to_owned())),
+            term: text(&status["raftTerm"]).parse().unwrap_or(0),
+        })
+    }
+}
+
+async fn status(http: &mut Http, deadline: Deadline) -> Result<Value, Trouble> {
     match http
-        .send("/v3/maintenance/status", Some(&json!({})))
+        .send("/v3/maintenance/status", Some(&json!({})), deadline)
         .await?
     {
         (200, body) => Ok(body),
@@ -120,7 +146,7 @@ fn put(key: &str, value: &Value) -> Value {
 
 impl Etcd {
     async fn ask(&mut self, path: &str, body: &Value) -> Result<Value, Trouble> {
-        match self.http.send(path, Some(body)).await? {
+        match self.http.send(path, Some(body), self.deadline).await? {
             (200, body) => Ok(body),
             // It may have proposed the change before it lost its leader, or its patience.
             (status, body) => {
@@ -143,31 +169,17 @@ impl Etcd {
         Ok(Answer::ok(Value::Null))
     }
 
-    /// The server that calls itself the leader.
-    async fn leader(&mut self) -> Value {
-        for (name, address) in &self.place.nodes {
-            let asked = async {
-                let body = status(&mut Http::new(address)).await.ok()?;
-                let leader = body["leader"].as_str()?;
-                (leader == body["header"]["member_id"].as_str()?).then_some(())
-            };
-            if let Ok(Some(())) = tokio::time::timeout(super::CONNECT_ALLOWED / 4, asked).await {
-                return json!(name);
-            }
-        }
-        Value::Null
-    }
-
     async fn read(&mut self, key: &str) -> Result<Answer, Trouble> {
         // etcd's word for a read that asks no other server.
         let serializable = self.place.reads == Reads::Local;
         let prefix = match self.place.kind {
-            WorkloadKind::Set => format!("{key}/"),
-            WorkloadKind::Bank => "accounts/".to_owned(),
+            DataModel::Set => format!("{key}/"),
+            DataModel::Bank => "accounts/".to_owned(),
             _ => {
                 let body = json!({ "key": encoded(key), "serializable": serializable });
                 let body = self.ask("/v3/kv/range", &body).await?;
-                return Ok(Answer::ok(parsed(&decoded(&body["kvs"][0]["value"]))));
+                let value = parsed(&decoded(&body["kvs"][0]["value"]));
+                return Ok(Answer::ok(or_initial(value, self.place.kind)));
             }
         };
         // All keys with the prefix: up to the character after the slash.
@@ -180,7 +192,7 @@ impl Etcd {
             (name, pair)
         });
         Ok(Answer::ok(match self.place.kind {
-            WorkloadKind::Bank => {
+            DataModel::Bank => {
                 let accounts = found.map(|(name, pair)| (name, parsed(&decoded(&pair["value"]))));
                 Value::Object(accounts.collect::<Map<_, _>>())
             }
@@ -243,15 +255,19 @@ impl Etcd {
             let Some(found) = found.iter_mut().find(|found| found.key == key) else {
                 continue;
             };
-            if found.value.is_null() {
+            if found.value.is_null() && self.place.kind == DataModel::Append {
                 found.value = json!([]);
             }
-            if part[0] == "r" {
-                part[2] = found.value.clone();
-            } else if let Some(list) = found.value.as_array_mut() {
-                list.push(part[2].clone());
-                written.push(key);
+            match (text(&part[0]), &mut found.value) {
+                ("r", value) => {
+                    part[2] = value.clone();
+                    continue;
+                }
+                ("w", value) => *value = part[2].clone(),
+                ("append", Value::Array(list)) => list.push(part[2].clone()),
+                _ => return Ok(Answer::fail(format!("cannot apply {part}"))),
             }
+            written.push(key);
         }
         if !written.is_empty() {
             let changed = found.iter().filter(|found| written.contains(&found.key));
@@ -262,6 +278,21 @@ impl Etcd {
             }
         }
         Ok(Answer::ok(parts.into()))
+    }
+
+    /// Adds to a counter. etcd has no increment, so this is a transaction, and may be in conflict.
+    async fn increase(&mut self, key: &str, amount: &Value) -> Result<Answer, Trouble> {
+        let found = self
+            .find(&[key.to_owned()])
+            .await
+            .map_err(Trouble::of_read)?;
+        let [old, amount] = [&found[0].value, amount].map(|number| number.as_i64().unwrap_or(0));
+        let change = put(key, &json!(old.saturating_add(amount)));
+        let answer = self.commit_unless_written(&found, vec![change]).await?;
+        Ok(Answer {
+            value: Value::Null,
+            ..answer
+        })
     }
 
     async fn transfer(&mut self, transfer: &Value) -> Result<Answer, Trouble> {
@@ -297,37 +328,22 @@ impl Etcd {
         self.held = Some(revision);
         Ok(Answer::ok(token))
     }
+
+    async fn release(&mut self, key: &str) -> Result<Answer, Trouble> {
+        let Some(revision) = &self.held else {
+            return Ok(Answer::no());
+        };
+        let compare =
+            json!({ "key": encoded(key), "target": "CREATE", "createRevision": revision });
+        let delete = json!({ "requestDeleteRange": { "key": encoded(key) } });
+        // After an error, the lock may still be held.
+        let answer = self.commit(vec![compare], vec![delete]).await?;
+        self.held = None;
+        Ok(answer)
+    }
 }
 
 /// A value as it was written; nothing if there is none.
 fn parsed(text: &[u8]) -> Value {
     serde_json::from_slice(text).unwrap_or(Value::Null)
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::net::TcpListener;
-
-    use super::{
-        super::{http::tests::answer, nowhere},
-        *,
-    };
-
-    #[tokio::test]
-    async fn accounts_are_filled_only_if_there_are_none() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut etcd = Etcd {
-            http: Http::new(listener.local_addr().unwrap().to_string()),
-            place: nowhere(WorkloadKind::Bank),
-            held: None,
-        };
-        // etcd leaves `succeeded` out if it is false.
-        let there_already = answer(&listener, r#"{"header":{"revision":"7"}}"#);
-        let (asked, told) = tokio::join!(there_already, etcd.set_up());
-        assert_eq!(told, Ok(Answer::ok(Value::Null)));
-        let compared = asked["compare"].as_array().unwrap();
-        assert_eq!(compared.len(), etcd.place.accounts.len());
-        assert_eq!(asked["success"].as_array().unwrap().len(), compared.len());
-        assert!(compared.iter().all(|one| one["createRevision"] == "0"));
-    }
 }

@@ -1,38 +1,51 @@
 //! The clients that come with mvm-ci. Each is a program by the protocol of `docs/workloads.md`, as those of users are:
 //! `mvm-ci client NAME` runs one on standard input and output.
 //!
-//! None repeats an operation. An error after something was sent means that nobody knows, unless the system says that it did nothing.
+//! None repeats an operation. After an error, the outcome of a change that was sent is unknown, unless the system reports that it did
+//! nothing. A client then drops its connection, and connects again at its next operation.
 
+mod deadline;
 mod etcd;
 mod http;
+#[cfg(test)]
+mod mock;
 mod postgres;
 mod queue;
 mod redis;
-
-use std::time::Duration;
+mod survey;
 
 use async_recursion::async_recursion as boxed;
+use mvm_check::checkers::DataModel;
 use mvm_lab::topology::{Reads, WorkloadKind};
 use mvm_text::quoted;
-use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
-    time::timeout,
-};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
+use self::deadline::Deadline;
 use crate::protocol::{self, Answer, Call, Place};
 
 /// The names of all clients.
 pub const NAMES: &[&str] = &["etcd", "redis", "postgres", "queue"];
-/// How long it may take to find a server that answers. Each may take a quarter of it, as guests may be slow.
-const CONNECT_ALLOWED: Duration = Duration::from_secs(8);
 
-/// What a client knows; nothing if there is none of this name.
+/// The workloads of a client that [`WorkloadKind`] can name; `None` if there is no such client.
 pub fn kinds(name: &str) -> Option<&'static [WorkloadKind]> {
+    use WorkloadKind::{Append, Bank, Lock, Queue, Register, Set};
     Some(match name {
-        "etcd" => etcd::KINDS,
-        "redis" => redis::KINDS,
-        "postgres" => postgres::KINDS,
-        "queue" => queue::KINDS,
+        "etcd" => &[Register, Set, Append, Bank, Lock],
+        "redis" => &[Register, Set, Queue],
+        "postgres" => &[Register, Set, Append, Bank],
+        "queue" => &[Queue],
+        _ => return None,
+    })
+}
+
+/// All workloads of a client; `None` if there is no such client.
+pub(crate) fn models(name: &str) -> Option<&'static [DataModel]> {
+    use DataModel::{Append, Bank, Counter, Lock, Queue, Register, RwRegister, Set};
+    Some(match name {
+        "etcd" => &[Register, Set, Append, Bank, Lock, Counter, RwRegister],
+        "redis" => &[Register, Set, Queue, Counter],
+        "postgres" => &[Register, Set, Append, Bank, Counter, RwRegister],
+        "queue" => &[Queue],
         _ => return None,
     })
 }
@@ -43,13 +56,16 @@ pub(crate) fn may_deliver_again(name: &str) -> bool {
 }
 
 /// Why an operation has no result.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum Trouble {
     /// It was surely not done.
+    #[error("{0}")]
     NotDone(String),
     /// It was not done because the server chose another transaction, as a healthy one does.
+    #[error("{0}")]
     Conflict(String),
-    /// Nobody knows.
+    /// The outcome is unknown.
+    #[error("{0}")]
     Unknown(String),
 }
 
@@ -63,6 +79,10 @@ impl From<Trouble> for Answer {
 }
 
 impl Trouble {
+    fn unknown(error: impl ToString) -> Trouble {
+        Trouble::Unknown(error.to_string())
+    }
+
     /// The same for an operation that changes nothing.
     fn of_read(self) -> Trouble {
         match self {
@@ -77,13 +97,19 @@ fn is_local(place: &Place, call: &Call) -> bool {
     place.reads == Reads::Local && call.f == "read"
 }
 
-/// A database as its clients use it.
-trait Client: Sized {
-    /// Connects, and returns only if the system answers.
-    async fn open(place: Place) -> Result<Self, Trouble>;
+/// Whether a call changes nothing.
+fn is_read(call: &Call) -> bool {
+    let mut parts = call.value.as_array().into_iter().flatten();
+    call.f == "read" || call.f == "txn" && parts.all(|part| part[0] == "r")
+}
 
-    /// Carries out one operation.
-    async fn call(&mut self, call: &Call) -> Result<Answer, Trouble>;
+/// A database as its clients use it.
+trait Client {
+    /// Creates a client without connecting.
+    fn new(place: Place) -> Self;
+
+    /// Carries out one operation, and connects first if needed. `open` only checks that the system responds.
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble>;
 }
 
 /// Is a client until standard input ends.
@@ -112,20 +138,12 @@ async fn answer<C: Client>() -> std::io::Result<()> {
     let mut client: Option<C> = None;
     while let Some(line) = lines.next_line().await? {
         let call: Call = serde_json::from_str(&line)?;
-        let answer = if call.f == protocol::OPEN {
-            let place: Place = serde_json::from_value(call.value)?;
-            match timeout(CONNECT_ALLOWED, C::open(place)).await {
-                Ok(Ok(opened)) => {
-                    client = Some(opened);
-                    Answer::ok(serde_json::Value::Null)
-                }
-                Ok(Err(trouble)) => Answer::from(trouble.of_read()),
-                Err(_elapsed) => Answer::fail("the server does not answer"),
-            }
-        } else if let Some(client) = &mut client {
-            client.call(&call).await.unwrap_or_else(Answer::from)
-        } else {
-            Answer::fail("the client was not opened")
+        if call.f == protocol::OPEN {
+            client = Some(C::new(serde_json::from_value(call.value.clone())?));
+        }
+        let answer = match &mut client {
+            Some(client) => respond(client, &call, Deadline::of(&call)).await,
+            None => Answer::fail("the client was not opened"),
         };
         let mut line = serde_json::to_vec(&answer)?;
         line.push(b'\n');
@@ -135,23 +153,23 @@ async fn answer<C: Client>() -> std::io::Result<()> {
     Ok(())
 }
 
-/// A text of a call, or of a part of it.
+async fn respond(client: &mut impl Client, call: &Call, deadline: Deadline) -> Answer {
+    match client.call(call, deadline).await {
+        Ok(answer) => answer,
+        Err(trouble) if is_read(call) || call.f == protocol::OPEN => trouble.of_read().into(),
+        Err(trouble) => trouble.into(),
+    }
+}
+
+/// A string in a call; empty if the value is not a string.
 fn text(value: &serde_json::Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// A place without machines.
-#[cfg(test)]
-fn nowhere(kind: WorkloadKind) -> Place {
-    Place {
-        client: 0,
-        node: "n1".to_owned(),
-        address: String::new(),
-        nodes: std::collections::BTreeMap::new(),
-        addresses: std::collections::BTreeMap::new(),
-        kind,
-        consistency: mvm_lab::topology::Promise::Linearizable,
-        reads: Reads::Primary,
-        accounts: crate::generator::Generator::accounts(kind),
+/// The result of a read of one key: a counter without a value is 0.
+fn or_initial(value: serde_json::Value, kind: DataModel) -> serde_json::Value {
+    match value.is_null() && kind == DataModel::Counter {
+        true => 0.into(),
+        false => value,
     }
 }

@@ -2,36 +2,47 @@
 //!
 //! The isolation level is the one that the verdict is against.
 
-use std::fmt::Write as _;
+#[cfg(test)]
+mod tests;
 
-use mvm_lab::topology::{Promise, WorkloadKind};
+use std::{
+    fmt::Write as _,
+    future::poll_fn,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use mvm_check::checkers::DataModel;
+use mvm_lab::topology::Promise;
 use serde_json::{Map, Value, json};
-use tokio::time::timeout;
-use tokio_postgres::{Client as Connection, Error, NoTls, SimpleQueryMessage};
+use tokio::task::JoinSet;
+use tokio_postgres::{AsyncMessage, Error, NoTls, SimpleQueryMessage, error::Severity};
 
-use super::{CONNECT_ALLOWED, Client, Trouble, is_local, text};
+use super::{
+    Client, Trouble,
+    deadline::Deadline,
+    is_local, or_initial,
+    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+    text,
+};
 use crate::{
     generator::BALANCE,
     protocol::{self, Answer, Call, Place},
 };
 
-pub(super) const KINDS: &[WorkloadKind] = &[
-    WorkloadKind::Register,
-    WorkloadKind::Set,
-    WorkloadKind::Append,
-    WorkloadKind::Bank,
-];
 const TABLES: &str = "
     create table if not exists registers (key text primary key, value bigint);
     create table if not exists elements (key text, element bigint, primary key (key, element));
     create table if not exists lists (key text primary key, elements text);
     create table if not exists accounts (name text primary key, balance bigint);";
+/// The name of a WAL file begins with the timeline, which each promotion increases.
+const TIMELINE: &str = "select left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 pub(super) struct Postgres {
     /// The primary, until it is in trouble.
     connection: Option<Connection>,
     /// The server of the client's machine, for local reads.
     local: Option<Connection>,
+    survey: Survey<Connection>,
     place: Place,
 }
 
@@ -63,46 +74,95 @@ fn was_rolled_back(code: &str) -> bool {
     code != UNKNOWN && classes.iter().any(|class| code.starts_with(*class))
 }
 
-/// Connects, and tells whether the server is the primary.
-async fn connect(address: &str) -> Result<(Connection, bool), Trouble> {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
-    let settings = format!("host={host} port={port} user=postgres dbname=postgres");
-    let connected = timeout(CONNECT_ALLOWED / 4, async {
-        let (client, connection) = tokio_postgres::connect(&settings, NoTls).await?;
-        tokio::spawn(connection);
-        let rows = rows(&client, "select pg_is_in_recovery()").await?;
-        Ok((client, rows == [[Some("f".to_owned())]]))
-    });
-    match connected.await {
-        Ok(connected) => connected.map_err(Trouble::of_read),
-        Err(_elapsed) => Err(Trouble::NotDone("the server does not answer".to_owned())),
+type Rows = Vec<Vec<Option<String>>>;
+
+struct Connection {
+    client: tokio_postgres::Client,
+    /// The server's last warning.
+    warning: Arc<Mutex<Option<String>>>,
+    /// The deadline of the current operation.
+    deadline: Deadline,
+    /// Dropping this closes the socket, also while a query is running.
+    _driver: JoinSet<()>,
+}
+
+impl Probe for Connection {
+    async fn connect(address: &str) -> Result<Connection, Trouble> {
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
+        let settings = format!("host={host} port={port} user=postgres dbname=postgres");
+        let (client, mut socket) = tokio_postgres::connect(&settings, NoTls).await?;
+        let warning = Arc::new(Mutex::new(None));
+        let last = Arc::clone(&warning);
+        // A warning is stored before the rest of its response is passed on.
+        let driver = async move {
+            while let Some(Ok(message)) = poll_fn(|context| socket.poll_message(context)).await {
+                if let AsyncMessage::Notice(notice) = message
+                    && notice.parsed_severity() == Some(Severity::Warning)
+                {
+                    *last.lock().unwrap_or_else(PoisonError::into_inner) =
+                        Some(notice.message().to_owned());
+                }
+            }
+        };
+        Ok(Connection {
+            client,
+            warning,
+            deadline: Deadline::after(PROBE_ALLOWED),
+            _driver: JoinSet::from_iter([driver]),
+        })
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        self.deadline = Deadline::after(PROBE_ALLOWED);
+        let is_primary = first(&self.rows("select pg_is_in_recovery()").await?) == Some("f");
+        let timeline = match is_primary {
+            // Other systems that speak this protocol have no timelines.
+            true => self.rows(TIMELINE).await.unwrap_or_default(),
+            false => Rows::new(),
+        };
+        let term = first(&timeline).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        Ok(View {
+            id: None,
+            leader: is_primary.then_some(Leader::Itself),
+            term: term.unwrap_or(0),
+        })
     }
 }
 
-/// The primary, and the machine that it is on.
-async fn find(place: &Place) -> Result<(String, Connection), Trouble> {
-    let mut last = Trouble::NotDone("there is no machine".to_owned());
-    let own = std::iter::once((&place.node, &place.address));
-    let others = place.nodes.iter().filter(|(name, _)| **name != place.node);
-    for (name, address) in own.chain(others) {
-        match connect(address).await {
-            Ok((connection, true)) => return Ok((name.clone(), connection)),
-            Ok((_, false)) => last = Trouble::NotDone("the server is a standby".to_owned()),
-            Err(trouble) => last = trouble,
-        }
+impl Connection {
+    /// Returns all rows of all results, as strings.
+    async fn rows(&self, query: &str) -> Result<Rows, Trouble> {
+        let messages = self
+            .deadline
+            .request(self.client.simple_query(query))
+            .await?;
+        let rows = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(row),
+            _ => None,
+        });
+        let rows =
+            rows.map(|row| (0..row.len()).map(move |place| row.get(place).map(str::to_owned)));
+        Ok(rows.map(Iterator::collect).collect())
     }
-    Err(last)
+
+    /// Runs a query that commits. If its wait for the standby is cancelled, the server reports success, and warns that the commit
+    /// may not be replicated. That warning has no code of its own, and may be translated, so any warning makes the outcome unknown.
+    async fn commit(&self, query: &str) -> Result<Rows, Trouble> {
+        let take_warning = || {
+            self.warning
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .take()
+        };
+        take_warning();
+        let rows = self.rows(query).await;
+        take_warning().map_or(rows, |warning| Err(Trouble::Unknown(warning)))
+    }
 }
 
-/// All rows of all results, as text.
-async fn rows(connection: &Connection, query: &str) -> Result<Vec<Vec<Option<String>>>, Trouble> {
-    let answered = connection.simple_query(query).await?;
-    let rows = answered.iter().filter_map(|message| match message {
-        SimpleQueryMessage::Row(row) => Some(row),
-        _ => None,
-    });
-    let texts = rows.map(|row| (0..row.len()).map(move |place| row.get(place).map(str::to_owned)));
-    Ok(texts.map(Iterator::collect).collect())
+/// The first column of the first row.
+fn first(rows: &Rows) -> Option<&str> {
+    rows.first()?.first()?.as_deref()
 }
 
 fn quoted(text: &str) -> String {
@@ -115,51 +175,63 @@ fn number(text: Option<&String>) -> Value {
 }
 
 impl Client for Postgres {
-    async fn open(place: Place) -> Result<Postgres, Trouble> {
-        let (_, connection) = find(&place).await?;
-        Ok(Postgres {
-            connection: Some(connection),
+    fn new(place: Place) -> Postgres {
+        Postgres {
+            connection: None,
             local: None,
+            survey: Survey::new(&place),
             place,
-        })
+        }
     }
 
-    async fn call(&mut self, call: &Call) -> Result<Answer, Trouble> {
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
         if call.f == protocol::LEADER {
-            let found = find(&self.place).await;
-            return Ok(Answer::ok(json!(found.ok().map(|(name, _)| name))));
+            return Ok(Answer::ok(json!(self.survey.leader().await)));
         }
-        if is_local(&self.place, call) {
-            let connection = match self.local.take() {
-                Some(connection) if !connection.is_closed() => connection,
-                _ => connect(&self.place.address).await?.0,
-            };
-            let answer = self.carry_out(&connection, call).await?;
-            self.local = Some(connection);
-            return Ok(answer);
-        }
-        let connection = match self.connection.take() {
-            Some(connection) if !connection.is_closed() => connection,
-            _ => find(&self.place).await?.1,
+        let is_local = is_local(&self.place, call);
+        let mut connection = match self.kept(is_local).take() {
+            Some(connection) if !connection.client.is_closed() => connection,
+            _ if is_local => {
+                deadline
+                    .connect(Connection::connect(&self.place.address))
+                    .await?
+            }
+            _ => deadline.connect(self.survey.connect_to_leader()).await?,
         };
-        // After an error, the primary is looked for again. A connection with an open transaction is of no use.
+        connection.deadline = deadline;
+        // An error drops the connection, which rolls back an open transaction.
         let answer = match self.carry_out(&connection, call).await {
             Err(Trouble::Conflict(_)) if ["txn", "transfer"].contains(&&*call.f) => {
-                let ended = rows(&connection, "rollback").await;
+                let ended = connection.rows("rollback").await;
                 ended.map(|_| Answer::no()).map_err(Trouble::of_read)?
             }
             ended => ended?,
         };
-        self.connection = Some(connection);
+        *self.kept(is_local) = Some(connection);
         Ok(answer)
     }
 }
 
+/// The statement that sets a register.
+fn write(key: &str, value: &Value) -> String {
+    format!(
+        "insert into registers values ({key}, {value}) on conflict (key) do update set value = {value}"
+    )
+}
+
 impl Postgres {
+    fn kept(&mut self, is_local: bool) -> &mut Option<Connection> {
+        match is_local {
+            true => &mut self.local,
+            false => &mut self.connection,
+        }
+    }
+
     async fn carry_out(&self, connection: &Connection, call: &Call) -> Result<Answer, Trouble> {
         let (key, value) = (quoted(text(&call.key)), &call.value);
         let null = Value::Null;
         Ok(match call.f.as_str() {
+            protocol::OPEN => Answer::ok(null),
             protocol::SETUP => {
                 let mut tables = TABLES.to_owned();
                 for account in &self.place.accounts {
@@ -169,18 +241,12 @@ impl Postgres {
                         "insert into accounts values ({account}, {BALANCE}) on conflict do nothing;"
                     );
                 }
-                rows(connection, &tables).await?;
+                connection.commit(&tables).await?;
                 Answer::ok(null)
             }
-            "read" => self
-                .read(connection, &key)
-                .await
-                .map_err(Trouble::of_read)?,
+            "read" => self.read(connection, &key).await?,
             "write" => {
-                let query = format!(
-                    "insert into registers values ({key}, {value}) on conflict (key) do update set value = {value}"
-                );
-                rows(connection, &query).await?;
+                connection.commit(&write(&key, value)).await?;
                 Answer::ok(null)
             }
             "cas" => {
@@ -188,14 +254,19 @@ impl Postgres {
                 let query = format!(
                     "update registers set value = {new} where key = {key} and value = {old} returning value"
                 );
-                match rows(connection, &query).await?.is_empty() {
+                match connection.commit(&query).await?.is_empty() {
                     true => Answer::no(),
                     false => Answer::ok(null),
                 }
             }
             "add" => {
-                let query = format!("insert into elements values ({key}, {value})");
-                rows(connection, &query).await?;
+                let query = match self.place.kind {
+                    DataModel::Counter => format!(
+                        "insert into registers values ({key}, {value}) on conflict (key) do update set value = registers.value + {value}"
+                    ),
+                    _ => format!("insert into elements values ({key}, {value})"),
+                };
+                connection.commit(&query).await?;
                 Answer::ok(null)
             }
             "txn" => self.transaction(connection, value).await?,
@@ -206,27 +277,25 @@ impl Postgres {
 
     async fn read(&self, connection: &Connection, key: &str) -> Result<Answer, Trouble> {
         let (table, columns) = match self.place.kind {
-            WorkloadKind::Bank => ("accounts", "name, balance"),
-            WorkloadKind::Set => ("elements", "element"),
+            DataModel::Bank => ("accounts", "name, balance"),
+            DataModel::Set => ("elements", "element"),
             _ => ("registers", "value"),
         };
         let of_key = match self.place.kind {
-            WorkloadKind::Bank => String::new(),
+            DataModel::Bank => String::new(),
             _ => format!(" where key = {key}"),
         };
-        let rows = rows(
-            connection,
-            &format!("select {columns} from {table}{of_key}"),
-        )
-        .await?;
+        let rows = connection
+            .rows(&format!("select {columns} from {table}{of_key}"))
+            .await?;
         let mut numbers = rows.iter().map(|row| number(row[row.len() - 1].as_ref()));
         Ok(Answer::ok(match self.place.kind {
-            WorkloadKind::Bank => {
+            DataModel::Bank => {
                 let names = rows.iter().map(|row| row[0].clone().unwrap_or_default());
                 Value::Object(names.zip(numbers).collect::<Map<_, _>>())
             }
-            WorkloadKind::Set => numbers.collect(),
-            _ => numbers.next().unwrap_or(Value::Null),
+            DataModel::Set => numbers.collect(),
+            kind => or_initial(numbers.next().unwrap_or_default(), kind),
         }))
     }
 
@@ -236,7 +305,9 @@ impl Postgres {
             Promise::SnapshotIsolation => "repeatable read",
             Promise::ReadCommitted => "read committed",
         };
-        let begun = rows(connection, &format!("begin isolation level {level}")).await;
+        let begun = connection
+            .rows(&format!("begin isolation level {level}"))
+            .await;
         begun.map(drop).map_err(Trouble::of_read)
     }
 
@@ -245,25 +316,29 @@ impl Postgres {
         let mut parts = parts.as_array().cloned().unwrap_or_default();
         for part in &mut parts {
             let key = quoted(text(&part[1]));
-            let query = match part[0] == "r" {
-                true => format!("select elements from lists where key = {key}"),
-                false => {
-                    let element = &part[2];
-                    format!(
-                        "insert into lists values ({key}, '{element}') on conflict (key) \
-                         do update set elements = lists.elements || ',{element}'"
-                    )
-                }
+            let (is_list, value) = (self.place.kind == DataModel::Append, &part[2]);
+            let query = match text(&part[0]) {
+                "r" if is_list => format!("select elements from lists where key = {key}"),
+                "r" => format!("select value from registers where key = {key}"),
+                "w" => write(&key, value),
+                _ => format!(
+                    "insert into lists values ({key}, '{value}') on conflict (key) \
+                     do update set elements = lists.elements || ',{value}'"
+                ),
             };
             // Before the commit, nothing is done.
-            let found = rows(connection, &query).await.map_err(Trouble::of_read)?;
+            let found = connection.rows(&query).await.map_err(Trouble::of_read)?;
             if part[0] == "r" {
-                let list = found.first().and_then(|row| row[0].clone());
-                let list = list.unwrap_or_default();
-                part[2] = serde_json::from_str(&format!("[{list}]")).unwrap_or(Value::Null);
+                let found = first(&found).unwrap_or_default();
+                let json = if is_list {
+                    &format!("[{found}]")
+                } else {
+                    found
+                };
+                part[2] = serde_json::from_str(json).unwrap_or(Value::Null);
             }
         }
-        rows(connection, "commit").await?;
+        connection.commit("commit").await?;
         Ok(Answer::ok(parts.into()))
     }
 
@@ -274,41 +349,14 @@ impl Postgres {
         let take = format!(
             "update accounts set balance = balance - {amount} where name = {from} and balance >= {amount} returning balance"
         );
-        let taken = rows(connection, &take).await.map_err(Trouble::of_read)?;
+        let taken = connection.rows(&take).await.map_err(Trouble::of_read)?;
         if taken.is_empty() {
-            let ended = rows(connection, "rollback").await;
+            let ended = connection.rows("rollback").await;
             return ended.map(|_| Answer::no()).map_err(Trouble::of_read);
         }
         let give = format!("update accounts set balance = balance + {amount} where name = {to}");
-        rows(connection, &give).await.map_err(Trouble::of_read)?;
-        rows(connection, "commit").await?;
+        connection.rows(&give).await.map_err(Trouble::of_read)?;
+        connection.commit("commit").await?;
         Ok(Answer::ok(Value::Null))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_conflict_is_known_by_its_code_also_in_a_read() {
-        for (code, expected) in [("40001", true), ("40003", false), ("23505", false)] {
-            let trouble = trouble_of(code, "no").of_read();
-            assert_eq!(matches!(trouble, Trouble::Conflict(_)), expected, "{code}");
-        }
-    }
-
-    #[test]
-    fn only_what_was_rolled_back_was_surely_not_done() {
-        for (code, expected) in [
-            ("40001", true),
-            ("40P01", true),
-            ("23505", true),
-            ("40003", false),
-            ("57P01", false),
-            ("53100", false),
-        ] {
-            assert_eq!(was_rolled_back(code), expected, "{code}");
-        }
     }
 }

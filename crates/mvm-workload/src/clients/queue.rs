@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
-use mvm_lab::topology::WorkloadKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Client, Trouble, http::Http};
+use super::{
+    Client, Trouble,
+    deadline::Deadline,
+    http::Http,
+    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+};
 use crate::protocol::{self, Answer, Call, Place};
 
-pub(super) const KINDS: &[WorkloadKind] = &[WorkloadKind::Queue];
+/// A node responds to this without asking the others.
+const GREETING: &str = "/health";
 const ELEMENT: &str = "element";
 /// Jobs of workers that are gone are given out again after their lease.
 const LEASE_LOOK: Duration = Duration::from_millis(500);
@@ -18,20 +23,52 @@ const LOSSES_MAX: u32 = 100;
 
 pub(super) struct Queue {
     http: Http,
+    survey: Survey<Cluster>,
+    /// The deadline of the current operation.
+    deadline: Deadline,
     place: Place,
 }
 
+/// A connection for a node's view of its cluster.
+struct Cluster(Http);
+
+impl Probe for Cluster {
+    async fn connect(address: &str) -> Result<Cluster, Trouble> {
+        Ok(Cluster(Http::new(address, GREETING)))
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        let (_, view) = self
+            .0
+            .send("/cluster", None, Deadline::after(PROBE_ALLOWED))
+            .await?;
+        let id = |field: &str| view[field].as_u64().map(|id| id.to_string());
+        Ok(View {
+            id: id("node"),
+            leader: id("leader").map(Leader::Id),
+            term: view["term"].as_u64().unwrap_or(0),
+        })
+    }
+}
+
 impl Client for Queue {
-    async fn open(place: Place) -> Result<Queue, Trouble> {
-        let mut http = Http::new(&place.address);
-        match http.send("/ready", None).await? {
-            (200, _) => Ok(Queue { http, place }),
-            (status, _) => Err(Trouble::NotDone(format!("the node is not ready: {status}"))),
+    fn new(place: Place) -> Queue {
+        Queue {
+            http: Http::new(&place.address, GREETING),
+            survey: Survey::new(&place),
+            deadline: Deadline::after(PROBE_ALLOWED),
+            place,
         }
     }
 
-    async fn call(&mut self, call: &Call) -> Result<Answer, Trouble> {
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+        self.deadline = deadline;
         match call.f.as_str() {
+            // A queue has no keys. The engine reads one to see whether the node serves.
+            protocol::OPEN | "read" => match self.http.send("/ready", None, deadline).await? {
+                (200, _) => Ok(Answer::ok(Value::Null)),
+                (status, _) => Err(Trouble::NotDone(format!("the node is not ready: {status}"))),
+            },
             "enqueue" => {
                 let job =
                     json!({ "kind": ELEMENT, "payload": call.value, "losses_max": LOSSES_MAX });
@@ -39,19 +76,8 @@ impl Client for Queue {
                 Ok(Answer::ok(Value::Null))
             }
             "dequeue" => Ok(Answer::ok(self.take().await?.unwrap_or_default())),
-            "drain" => {
-                let mut all = Vec::new();
-                loop {
-                    match self.take_or_wait().await {
-                        Ok(Some(element)) => all.extend(element),
-                        Ok(None) => return Ok(Answer::ok(all.into())),
-                        Err(trouble) if all.is_empty() => return Err(trouble),
-                        // Only this answer has the elements so far. Jobs of a claim without an answer are given out again.
-                        Err(_) => sleep(LEASE_LOOK).await,
-                    }
-                }
-            }
-            protocol::LEADER => Ok(Answer::ok(self.leader().await)),
+            "drain" => Ok(Answer::ok(self.drain().await?)),
+            protocol::LEADER => Ok(Answer::ok(json!(self.survey.leader().await))),
             _ => Ok(Answer::fail(protocol::UNSUPPORTED)),
         }
     }
@@ -59,7 +85,7 @@ impl Client for Queue {
 
 impl Queue {
     async fn ask(&mut self, path: &str, body: Option<&Value>) -> Result<Value, Trouble> {
-        let (status, body) = self.http.send(path, body).await?;
+        let (status, body) = self.http.send(path, body, self.deadline).await?;
         let why = || {
             format!(
                 "{status}: {}",
@@ -111,56 +137,59 @@ impl Queue {
         }
     }
 
-    /// The address of the node that leads, as its cluster knows it.
-    async fn leader(&mut self) -> Value {
-        let Ok(view) = self.ask("/cluster", None).await else {
-            return Value::Null;
-        };
-        let members = view["members"].as_array().into_iter().flatten();
-        let mut leading = members.filter(|member| member["id"] == view["leader"]);
-        leading
-            .next()
-            .map_or(Value::Null, |member| member["http"].clone())
+    async fn drain(&mut self) -> Result<Value, Trouble> {
+        let mut all = Vec::new();
+        while !self.deadline.has_passed() {
+            match self.take_or_wait().await {
+                Ok(Some(element)) => all.extend(element),
+                Ok(None) => return Ok(all.into()),
+                Err(trouble) if all.is_empty() => return Err(trouble),
+                // Only this response has the elements so far. Jobs of a claim without a response are given out again.
+                Err(_) => sleep(LEASE_LOOK).await,
+            }
+        }
+        Err(Trouble::unknown("the queue was not empty in time"))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use mvm_check::checkers::DataModel;
 
     use super::{
-        super::{http::tests::answer, nowhere},
+        super::mock::{Mock, Reply, run},
         *,
     };
 
     #[tokio::test]
-    async fn a_drain_goes_on_if_an_answer_is_lost() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut queue = Queue {
-            http: Http::new(listener.local_addr().unwrap().to_string()),
-            place: nowhere(WorkloadKind::Queue),
-        };
-        let element = r#"{"claims":[{"id":"1","token":1,"payload":7}]}"#;
-        let empty = r#"{"counts":{"pending":0,"claimed":0,"in_progress":0}}"#;
-        let serving = async {
-            answer(&listener, element).await;
-            answer(&listener, "{}").await;
-            // The next claim is not answered.
-            drop(listener.accept().await.unwrap());
-            answer(&listener, r#"{"claims":[]}"#).await;
-            answer(&listener, empty).await;
-            std::future::pending::<()>().await;
-        };
-        let call = Call {
-            f: "drain".to_owned(),
-            key: Value::Null,
-            value: Value::Null,
-        };
-        let told = tokio::select! {
-            told = queue.call(&call) => told,
-            () = serving => panic!("the server ended"),
-        };
-        assert_eq!(told, Ok(Answer::ok(json!([7]))));
+    async fn a_drain_continues_if_a_response_is_lost() {
+        let element = Reply::with(r#"{"claims":[{"id":"1","token":1,"payload":7}]}"#);
+        let mut claims = [element, Reply::Close, Reply::with(r#"{"claims":[]}"#)].into_iter();
+        let server = Mock::http(move |path, _| match path {
+            "/api/v1/claims" => claims.next().unwrap(),
+            _ => Reply::with(r#"{"counts":{"pending":0,"claimed":0,"in_progress":0}}"#),
+        })
+        .await;
+        let mut queue = Queue::new(Place::at(DataModel::Queue, &[&server.address]));
+        assert_eq!(
+            run(&mut queue, "drain", Value::Null).await,
+            Answer::ok(json!([7]))
+        );
+    }
+
+    #[tokio::test]
+    async fn the_leader_is_found_while_the_own_node_is_paused() {
+        let paused = Mock::http(|_, _| Reply::Silence).await;
+        let second = Mock::http(|_, _| Reply::with(r#"{"node":2,"leader":3,"term":2}"#)).await;
+        let third = Mock::http(|_, _| Reply::with(r#"{"node":3,"leader":3,"term":2}"#)).await;
+        let mut queue = Queue::new(Place::at(
+            DataModel::Queue,
+            &[&paused.address, &second.address, &third.address],
+        ));
+        assert_eq!(
+            run(&mut queue, "leader", Value::Null).await,
+            Answer::ok(json!("n3"))
+        );
     }
 
     #[test]

@@ -3,371 +3,271 @@
 //! A history must not have commands that a library repeats. A plain connection of the `redis` crate sends each once, and once lost it stays
 //! lost.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
-use mvm_lab::topology::WorkloadKind;
+use mvm_check::checkers::DataModel;
 use redis::{
     AsyncConnectionConfig, Cmd, FromRedisValue, IntoConnectionInfo, RedisConnectionInfo,
-    RedisError, RedisResult, ServerError, aio::MultiplexedConnection,
+    RedisError, ServerError, aio::MultiplexedConnection,
 };
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use super::{CONNECT_ALLOWED, Client, Trouble, is_local, text};
+use super::{
+    Client, Trouble,
+    deadline::Deadline,
+    is_local, or_initial,
+    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+    text,
+};
 use crate::protocol::{self, Answer, Call, Place};
 
-pub(super) const KINDS: &[WorkloadKind] = &[
-    WorkloadKind::Register,
-    WorkloadKind::Set,
-    WorkloadKind::Queue,
-];
 const SENTINEL_PORT: u16 = 26379;
 const QUEUE: &str = "queue";
+/// It has one write, and nothing after that can fail.
 const CAS: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
                    redis.call('set', KEYS[1], ARGV[2]) return 1";
+/// The errors with which a server refuses a command before it runs. Proxies and replicated variants of Redis send others, such as
+/// `TIMEOUT` or a plain `ERR`, for commands that may still take effect.
+const REFUSALS: &[&str] = &[
+    "BUSY",
+    "LOADING",
+    "MASTERDOWN",
+    "MISCONF",
+    "NOAUTH",
+    "NOPERM",
+    "NOREPLICAS",
+    "OOM",
+    "READONLY",
+    "WRONGTYPE",
+];
 
 pub(super) struct Redis {
-    /// The master, until it is in trouble.
-    server: Option<MultiplexedConnection>,
+    /// The master, until an error. A master that is cut off keeps its clients.
+    master: Option<Server>,
     /// The server of the client's machine, for local reads.
-    local: Option<MultiplexedConnection>,
+    local: Option<Server>,
+    sentinels: Survey<Sentinel>,
+    servers: Survey<Server>,
     place: Place,
 }
 
 impl From<RedisError> for Trouble {
     fn from(error: RedisError) -> Trouble {
-        match ServerError::try_from(error) {
-            // The server refuses a command before it does anything. `CAS` has one write, and nothing after it can fail.
-            Ok(said) => {
-                let details = said.details().unwrap_or_default();
-                Trouble::NotDone(format!("{} {details}", said.code()))
-            }
-            Err(error) => Trouble::Unknown(error.to_string()),
+        let error = match ServerError::try_from(error) {
+            Ok(error) => error,
+            Err(error) => return Trouble::unknown(error),
+        };
+        let why = format!("{} {}", error.code(), error.details().unwrap_or_default());
+        match REFUSALS.contains(&error.code()) {
+            true => Trouble::NotDone(why),
+            false => Trouble::Unknown(why),
         }
     }
 }
 
-/// Connects, and sends nothing yet.
-async fn connect(address: &str) -> RedisResult<MultiplexedConnection> {
-    let silent = RedisConnectionInfo::default().set_skip_set_lib_name();
-    let server = format!("redis://{address}").into_connection_info()?;
-    // The caller has a limit. The crate's own would be half a second for an answer, and guests may be slow.
-    let patient = AsyncConnectionConfig::new()
-        .set_connection_timeout(None)
-        .set_response_timeout(None);
-    redis::Client::open(server.set_redis_settings(silent))?
-        .get_multiplexed_async_connection_with_config(&patient)
-        .await
+impl Client for Redis {
+    fn new(place: Place) -> Redis {
+        let sentinel = |machine: &str| place.addresses.get(&format!("{machine}:{SENTINEL_PORT}"));
+        Redis {
+            master: None,
+            local: None,
+            sentinels: Survey::of(&place, sentinel),
+            servers: Survey::new(&place),
+            place,
+        }
+    }
+
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+        if call.f == protocol::LEADER {
+            return Ok(match self.sentinels.is_empty() {
+                true => Answer::fail(protocol::UNSUPPORTED),
+                false => Answer::ok(json!(self.sentinels.leader().await)),
+            });
+        }
+        let is_local = is_local(&self.place, call);
+        let mut server = match self.kept(is_local).take() {
+            Some(server) => server,
+            None if is_local => {
+                deadline
+                    .connect(Server::connect(&self.place.address))
+                    .await?
+            }
+            None => deadline.connect(self.find_master()).await?,
+        };
+        server.deadline = deadline;
+        // An error drops the connection.
+        let answer = server.carry_out(call, self.place.kind).await?;
+        if call.f == "read" && !is_local {
+            // A master that becomes a replica refuses writes, but a client that only reads would never notice.
+            server.expect_master().await?;
+        }
+        *self.kept(is_local) = Some(server);
+        Ok(answer)
+    }
 }
 
-async fn ask<T: FromRedisValue>(
-    server: &mut MultiplexedConnection,
-    words: &[&str],
-) -> Result<T, Trouble> {
-    Ok(Cmd::new().arg(words).query_async(server).await?)
+impl Redis {
+    fn kept(&mut self, is_local: bool) -> &mut Option<Server> {
+        match is_local {
+            true => &mut self.local,
+            false => &mut self.master,
+        }
+    }
+
+    /// Connects to the master that sentinels name, or else to a server that claims the role.
+    async fn find_master(&mut self) -> Result<Server, Trouble> {
+        let Some(master) = self.sentinels.leader_soon().await else {
+            return self.servers.connect_to_leader().await;
+        };
+        let address = self.place.addresses.get(&master).ok_or_else(|| {
+            Trouble::NotDone(format!("{master} is not a machine of the topology"))
+        })?;
+        let mut server = Server::connect(address).await?;
+        server.expect_master().await?;
+        Ok(server)
+    }
+}
+
+struct Server {
+    connection: MultiplexedConnection,
+    /// The deadline of the current operation.
+    deadline: Deadline,
+}
+
+impl Probe for Server {
+    async fn connect(address: &str) -> Result<Server, Trouble> {
+        let silent = RedisConnectionInfo::default().set_skip_set_lib_name();
+        let server = format!("redis://{address}").into_connection_info()?;
+        // The crate's own limit would be half a second for a response, and guests may be slow.
+        let patient = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(None);
+        let client = redis::Client::open(server.set_redis_settings(silent))?;
+        Ok(Server {
+            connection: client
+                .get_multiplexed_async_connection_with_config(&patient)
+                .await?,
+            deadline: Deadline::after(PROBE_ALLOWED),
+        })
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        self.deadline = Deadline::after(PROBE_ALLOWED);
+        Ok(View {
+            id: None,
+            leader: self.is_master().await?.then_some(Leader::Itself),
+            term: 0,
+        })
+    }
+}
+
+impl Server {
+    async fn ask<T: FromRedisValue>(&mut self, words: &[&str]) -> Result<T, Trouble> {
+        self.deadline
+            .request(Cmd::new().arg(words).query_async(&mut self.connection))
+            .await
+    }
+
+    async fn is_master(&mut self) -> Result<bool, Trouble> {
+        let role: Vec<redis::Value> = self.ask(&["ROLE"]).await?;
+        Ok(matches!(role.first(), Some(redis::Value::BulkString(role)) if role == b"master"))
+    }
+
+    async fn expect_master(&mut self) -> Result<(), Trouble> {
+        match self.is_master().await? {
+            true => Ok(()),
+            false => Err(Trouble::NotDone("the server is not a master".to_owned())),
+        }
+    }
+
+    async fn carry_out(&mut self, call: &Call, kind: DataModel) -> Result<Answer, Trouble> {
+        let (key, value) = (text(&call.key), call.value.to_string());
+        match call.f.as_str() {
+            protocol::OPEN => Ok(Answer::ok(Value::Null)),
+            "read" => Ok(Answer::ok(self.read(key, kind).await?)),
+            "write" => self.change(&["SET", key, &value]).await,
+            "cas" => {
+                let (old, new) = (call.value[0].to_string(), call.value[1].to_string());
+                Ok(
+                    match self.ask(&["EVAL", CAS, "1", key, &old, &new]).await? {
+                        true => Answer::ok(Value::Null),
+                        false => Answer::no(),
+                    },
+                )
+            }
+            "add" if kind == DataModel::Counter => self.change(&["INCRBY", key, &value]).await,
+            "add" => self.change(&["SADD", key, &value]).await,
+            "enqueue" => self.change(&["RPUSH", QUEUE, &value]).await,
+            "dequeue" => Ok(Answer::ok(written(self.ask(&["LPOP", QUEUE]).await?))),
+            "drain" => Ok(Answer::ok(self.drain().await?)),
+            _ => Ok(Answer::fail(protocol::UNSUPPORTED)),
+        }
+    }
+
+    async fn change(&mut self, words: &[&str]) -> Result<Answer, Trouble> {
+        self.ask::<()>(words).await?;
+        Ok(Answer::ok(Value::Null))
+    }
+
+    async fn read(&mut self, key: &str, kind: DataModel) -> Result<Value, Trouble> {
+        if kind == DataModel::Set {
+            let elements: Vec<Option<String>> = self.ask(&["SMEMBERS", key]).await?;
+            return Ok(elements.into_iter().map(written).collect());
+        }
+        Ok(or_initial(written(self.ask(&["GET", key]).await?), kind))
+    }
+
+    async fn drain(&mut self) -> Result<Value, Trouble> {
+        let mut all = Vec::new();
+        // If this fails, nothing was taken yet, and the drain can be repeated.
+        let length = self.ask::<u64>(&["LLEN", QUEUE]).await;
+        if length.map_err(Trouble::of_read)? == 0 {
+            return Ok(all.into());
+        }
+        loop {
+            match self.ask::<Option<String>>(&["LPOP", QUEUE]).await {
+                Ok(None) => return Ok(all.into()),
+                Ok(taken) => all.push(written(taken)),
+                Err(trouble) if all.is_empty() => return Err(trouble),
+                // The elements that were taken so far are gone.
+                Err(trouble) => return Err(Trouble::unknown(trouble)),
+            }
+        }
+    }
+}
+
+struct Sentinel(Server);
+
+impl Probe for Sentinel {
+    async fn connect(address: &str) -> Result<Sentinel, Trouble> {
+        Server::connect(address).await.map(Sentinel)
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        self.0.deadline = Deadline::after(PROBE_ALLOWED);
+        let masters: Vec<BTreeMap<String, String>> = self.0.ask(&["SENTINEL", "masters"]).await?;
+        let field = |name| {
+            masters
+                .first()
+                .and_then(|master| master.get(name))
+                .map_or("", String::as_str)
+        };
+        // The list of the sentinel that leads a failover has the new epoch with the old address until the failover ends.
+        let request = ["SENTINEL", "get-master-addr-by-name", field("name")];
+        let address: Option<Vec<String>> = self.0.ask(&request).await?;
+        Ok(View {
+            id: None,
+            leader: address.map(|address| Leader::Address(address.join(":"))),
+            term: field("config-epoch").parse().unwrap_or(0),
+        })
+    }
 }
 
 /// The value that was written, if there is one.
 fn written(text: Option<String>) -> Value {
     let value = text.and_then(|text| serde_json::from_str(&text).ok());
     value.unwrap_or(Value::Null)
-}
-
-/// Connects to a server that says that it is the master.
-async fn master_at(address: &str) -> Result<MultiplexedConnection, Trouble> {
-    let connected = timeout(CONNECT_ALLOWED / 4, async {
-        let mut server = connect(address).await?;
-        let role: Vec<redis::Value> = ask(&mut server, &["ROLE"]).await?;
-        match role.first() {
-            Some(redis::Value::BulkString(role)) if role == b"master" => Ok(server),
-            _ => Err(Trouble::NotDone("the server is not a master".to_owned())),
-        }
-    });
-    match connected.await {
-        Ok(connected) => connected.map_err(Trouble::of_read),
-        Err(_elapsed) => Err(Trouble::NotDone("the server does not answer".to_owned())),
-    }
-}
-
-/// Where a sentinel says that the master is, as machines know it.
-async fn told_by(sentinel: &str) -> Option<String> {
-    let asked = timeout(CONNECT_ALLOWED / 4, async {
-        let mut server = connect(sentinel).await.ok()?;
-        let masters = ask(&mut server, &["SENTINEL", "masters"]).await;
-        let masters: Vec<BTreeMap<String, String>> = masters.ok()?;
-        let master = masters.first()?;
-        Some(format!("{}:{}", master.get("ip")?, master.get("port")?))
-    });
-    asked.await.ok()?
-}
-
-/// The master by the first sentinel that answers, that of the client's own machine before all others.
-async fn master_of(place: &Place) -> Option<String> {
-    let own = std::iter::once(&place.node);
-    let others = place.nodes.keys().filter(|name| **name != place.node);
-    for name in own.chain(others) {
-        let sentinel = place.addresses.get(&format!("{name}:{SENTINEL_PORT}"))?;
-        if let Some(master) = told_by(sentinel).await {
-            return Some(master);
-        }
-    }
-    None
-}
-
-async fn find(place: &Place) -> Result<MultiplexedConnection, Trouble> {
-    if let Some(master) = master_of(place).await {
-        let known = place.addresses.get(&master);
-        let address = known.ok_or_else(|| {
-            Trouble::NotDone(format!("{master} is not a machine of the topology"))
-        })?;
-        return master_at(address).await;
-    }
-    // Without sentinels, or if none answers, a master is who says so.
-    let mut last = master_at(&place.address).await;
-    for address in place.nodes.values() {
-        if last.is_ok() {
-            break;
-        }
-        last = master_at(address).await;
-    }
-    last
-}
-
-impl Client for Redis {
-    async fn open(place: Place) -> Result<Redis, Trouble> {
-        let server = Some(find(&place).await?);
-        Ok(Redis {
-            server,
-            local: None,
-            place,
-        })
-    }
-
-    async fn call(&mut self, call: &Call) -> Result<Answer, Trouble> {
-        if call.f == protocol::LEADER {
-            let sentinel = format!(":{SENTINEL_PORT}");
-            let mut known = self.place.addresses.keys();
-            if !known.any(|address| address.ends_with(&sentinel)) {
-                return Ok(Answer::fail(protocol::UNSUPPORTED));
-            }
-            return Ok(Answer::ok(json!(master_of(&self.place).await)));
-        }
-        let is_local = is_local(&self.place, call);
-        let kept = match is_local {
-            true => &mut self.local,
-            false => &mut self.server,
-        };
-        let mut server = match kept.take() {
-            Some(server) => server,
-            None if is_local => {
-                let connected = connect(&self.place.address).await;
-                connected.map_err(|error| Trouble::from(error).of_read())?
-            }
-            None => find(&self.place).await?,
-        };
-        // After an error, the master is looked for again.
-        let answer = carry_out(&mut server, call, self.place.kind).await?;
-        *kept = Some(server);
-        Ok(answer)
-    }
-}
-
-async fn carry_out(
-    server: &mut MultiplexedConnection,
-    call: &Call,
-    kind: WorkloadKind,
-) -> Result<Answer, Trouble> {
-    let (key, value) = (text(&call.key), call.value.to_string());
-    let null = Value::Null;
-    Ok(match call.f.as_str() {
-        "read" => {
-            let read = read(server, key, kind).await;
-            Answer::ok(read.map_err(Trouble::of_read)?)
-        }
-        "write" => {
-            ask::<()>(server, &["SET", key, &value]).await?;
-            Answer::ok(null)
-        }
-        "cas" => {
-            let (old, new) = (call.value[0].to_string(), call.value[1].to_string());
-            let swapped: bool = ask(server, &["EVAL", CAS, "1", key, &old, &new]).await?;
-            match swapped {
-                true => Answer::ok(null),
-                false => Answer::no(),
-            }
-        }
-        "add" => {
-            ask::<()>(server, &["SADD", key, &value]).await?;
-            Answer::ok(null)
-        }
-        "enqueue" => {
-            ask::<()>(server, &["RPUSH", QUEUE, &value]).await?;
-            Answer::ok(null)
-        }
-        "dequeue" => Answer::ok(written(ask(server, &["LPOP", QUEUE]).await?)),
-        "drain" => Answer::ok(drain(server).await?),
-        _ => Answer::fail(protocol::UNSUPPORTED),
-    })
-}
-
-async fn read(
-    server: &mut MultiplexedConnection,
-    key: &str,
-    kind: WorkloadKind,
-) -> Result<Value, Trouble> {
-    Ok(match kind {
-        WorkloadKind::Set => {
-            let elements: Vec<Option<String>> = ask(server, &["SMEMBERS", key]).await?;
-            elements.into_iter().map(written).collect()
-        }
-        _ => written(ask(server, &["GET", key]).await?),
-    })
-}
-
-async fn drain(server: &mut MultiplexedConnection) -> Result<Value, Trouble> {
-    let mut all = Vec::new();
-    // If this is not answered, nothing was taken yet, and the drain can be asked again.
-    let length = ask::<u64>(server, &["LLEN", QUEUE]).await;
-    if length.map_err(Trouble::of_read)? == 0 {
-        return Ok(all.into());
-    }
-    loop {
-        match ask::<Option<String>>(server, &["LPOP", QUEUE]).await {
-            Ok(None) => return Ok(all.into()),
-            Ok(taken) => all.push(written(taken)),
-            Err(trouble) if all.is_empty() => return Err(trouble),
-            // What was taken so far is gone.
-            Err(Trouble::NotDone(why) | Trouble::Conflict(why) | Trouble::Unknown(why)) => {
-                return Err(Trouble::Unknown(why));
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::{
-        io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
-        net::TcpListener,
-    };
-
-    use super::{super::nowhere, *};
-    use crate::protocol::End;
-
-    #[tokio::test]
-    async fn nobody_knows_the_leader_without_sentinels() {
-        let place = nowhere(WorkloadKind::Register);
-        let mut redis = Redis {
-            server: None,
-            local: None,
-            place,
-        };
-        let call = Call {
-            f: protocol::LEADER.to_owned(),
-            key: Value::Null,
-            value: Value::Null,
-        };
-        let told = redis.call(&call).await;
-        assert_eq!(told, Ok(Answer::fail(protocol::UNSUPPORTED)));
-    }
-
-    #[tokio::test]
-    async fn a_drain_that_is_cut_off_at_once_took_nothing() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let mut server = connect(&address).await.unwrap();
-        // The connection is lost.
-        drop(listener.accept().await.unwrap());
-        let told = drain(&mut server).await;
-        assert!(matches!(told, Err(Trouble::NotDone(_))), "{told:?}");
-    }
-
-    #[tokio::test]
-    async fn a_local_read_goes_to_the_own_machine_whatever_its_role() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let place = Place {
-            address: listener.local_addr().unwrap().to_string(),
-            reads: mvm_lab::topology::Reads::Local,
-            ..nowhere(WorkloadKind::Register)
-        };
-        let mut redis = Redis {
-            server: None,
-            local: None,
-            place,
-        };
-        let replica = async {
-            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
-            while let Some(line) = lines.next_line().await.unwrap() {
-                let answer = match line.as_str() {
-                    "ROLE" => "*1\r\n$5\r\nslave\r\n",
-                    "k1" => "$1\r\n7\r\n",
-                    _ => continue,
-                };
-                lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
-            }
-        };
-        let call = Call {
-            f: "read".to_owned(),
-            key: json!("k1"),
-            value: Value::Null,
-        };
-        tokio::select! {
-            told = redis.call(&call) => assert_eq!(told, Ok(Answer::ok(json!(7)))),
-            () = replica => panic!("the client left the replica"),
-        }
-    }
-
-    /// Says that it is the master, answers the write of 7, and closes the connection. Then it is there for the next one.
-    async fn serve(listener: TcpListener, answer: &str, writes: &mut u32) {
-        while let Ok((stream, _)) = listener.accept().await {
-            let mut lines = BufReader::new(stream).lines();
-            while let Ok(Some(line)) = lines.next_line().await {
-                let answer = match line.as_str() {
-                    "ROLE" => "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n",
-                    "7" => answer,
-                    _ => continue,
-                };
-                lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
-                if line == "7" {
-                    *writes += 1;
-                    break;
-                }
-            }
-        }
-    }
-
-    async fn write_7(address: String) -> Answer {
-        let place = Place {
-            address,
-            ..nowhere(WorkloadKind::Register)
-        };
-        let mut redis = Redis::open(place).await.unwrap();
-        let call = Call {
-            f: "write".to_owned(),
-            key: json!("k1"),
-            value: json!(7),
-        };
-        redis.call(&call).await.unwrap_or_else(Answer::from)
-    }
-
-    #[tokio::test]
-    async fn a_write_is_sent_once_and_only_a_refused_one_was_surely_not_done() {
-        for (answer, expected) in [
-            ("+OK\r\n", End::Ok),
-            ("-READONLY a replica\r\n", End::Fail),
-            ("-NOREPLICAS too few\r\n", End::Fail),
-            // The connection closes in the middle of an answer, or before one.
-            ("$6\r\nhal", End::Info),
-            ("", End::Info),
-        ] {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap().to_string();
-            let mut writes = 0;
-            let told = tokio::select! {
-                told = write_7(address) => told,
-                () = serve(listener, answer, &mut writes) => panic!("the server ended"),
-            };
-            assert_eq!((told.end, writes), (expected, 1), "{answer:?}: {told:?}");
-        }
-    }
 }

@@ -1,10 +1,11 @@
 //! Real client processes, and no machines: a register in a file, right and with a planted bug, and clients that are none.
 
-use futures_util::future::{join, join_all};
-use mvm_lab::topology::Topology;
+use std::path::Path;
+
+use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::plan::Order;
+use crate::spec::{Request, Spec, tests::spec_in};
 
 const ALLOWED: Duration = Duration::from_secs(60);
 
@@ -69,189 +70,293 @@ for line in sys.stdin:
     print(json.dumps(answer), flush=True)
 "#;
 
-/// Three clients that are `client.py` in a folder. A promise may follow the kind.
-fn plan(kind: &str, folder: &Path) -> Plan {
-    let (kind, promise) = kind.split_once(", ").unwrap_or((kind, "linearizable"));
+/// Three clients of one machine that are `client.py` in a folder. A consistency level may follow the kind.
+fn spec(kind: &str, folder: &Path) -> Spec {
+    let (kind, level) = kind.split_once(", ").unwrap_or((kind, "linearizable"));
     let text = format!(
-        "[machines.n1]\n[workload]\nkind = \"{kind}\"\nconsistency = \"{promise}\"\nport = 1\nclients = 3\n\
-         program = [\"python3\", \"client.py\"]\n"
+        "[machines.n1]\n[workload]\nkind = '{kind}'\nconsistency = '{level}'\nport = 1\nclients = 3\nprogram = ['python3', 'client.py']\n"
     );
-    let topology = Topology::parse(&text, &folder.join("topology.toml")).unwrap();
-    Plan::new(&topology, &Order::default()).unwrap()
+    spec_in(folder, &text, Request::default()).unwrap()
 }
 
-/// Has three clients work until something is true, and then ask what is to be asked last unless the run is over. Returns why it
-/// broke, if it did, and what the judge says.
-async fn work(kind: &str, client: &str, until: fn(&State) -> bool) -> (Option<String>, Validity) {
+fn launcher<'s>(spec: &'s Spec, folder: &Path) -> Launcher<'s> {
+    let addresses = Addresses {
+        machines: vec![("n1".to_owned(), "127.0.0.1:1".to_owned())],
+        ..Addresses::default()
+    };
+    Launcher::new(spec, addresses, folder)
+}
+
+/// Has three clients work until something is true, and then run the final reads. Returns their state and the verdict.
+async fn work(kind: &str, client: &str, until: fn(&State) -> bool) -> (State, Validity) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("client.py"), client).unwrap();
-    let plan = plan(kind, folder.path());
-    let port = Port {
-        machine: "n1".to_owned(),
-        address: "127.0.0.1:1".to_owned(),
-    };
-    let (began, ports) = (Instant::now(), vec![port]);
-    let crew = Crew::new(&plan, 1, folder.path(), began, ports, BTreeMap::new()).unwrap();
-    let clients = join_all((0..3).map(|client| crew.client(client)));
+    let (spec, began) = (spec(kind, folder.path()), Instant::now());
+    let observer = launcher(&spec, folder.path())
+        .set_up(ALLOWED)
+        .await
+        .unwrap();
+    let crew = Crew::new(launcher(&spec, folder.path()), 1, began).unwrap();
     let phases = async {
+        crew.begin();
         crew.until(until).await;
-        let has_ended = |state: &State| state.broken.is_some() || state.judge.has_convicted();
-        if !has_ended(&crew.state()) {
-            crew.read_all(ALLOWED, ALLOWED).await.unwrap();
+        if crew.state().broken.is_none() {
+            assert!(crew.read_until_converged(began, ALLOWED, ALLOWED).await);
         }
     };
     tokio::select! {
         ended = timeout(ALLOWED, phases) => ended.unwrap(),
-        _ = join(clients, join(crew.observe(), crew.judge_in_rounds())) => {}
+        never = crew.run(observer) => match never {},
     }
-    let again = Crew::new(&plan, 1, folder.path(), began, Vec::new(), BTreeMap::new());
-    let refused = again.err().unwrap().to_string();
+    let refused = Crew::new(launcher(&spec, folder.path()), 1, began)
+        .err()
+        .unwrap()
+        .to_string();
     assert!(refused.ends_with("one workload at most"), "{refused}");
-    let mut state = crew.state();
-    let judged = state.last_case().judge(ALLOWED);
+    let mut state = crew.state.into_inner().unwrap();
+    let judged = state
+        .judge
+        .last_case()
+        .check(ALLOWED, state.finals_from())
+        .judged;
+    state.mark_final_reads().unwrap();
     let history = std::fs::read_to_string(folder.path().join(HISTORY)).unwrap();
     assert_eq!(history.lines().count() as u64, state.judge.count());
-    (state.broken.clone(), judged.validity)
+    let marked = history
+        .lines()
+        .filter(|line| serde_json::from_str::<Json>(line).unwrap()["final?"] == true);
+    assert_eq!(
+        marked.count() as u64,
+        state.judge.count().saturating_sub(state.finals_from())
+    );
+    (state, judged.validity)
+}
+
+fn has_worked(state: &State) -> bool {
+    state.judge.count() > 300
 }
 
 #[tokio::test]
-async fn a_right_register_passes() {
-    let worked = work("register", REGISTER, |state| state.judge.count() > 300).await;
-    assert_eq!(worked, (None, Validity::Valid));
+async fn a_correct_register_passes() {
+    let (state, validity) = work("register", REGISTER, has_worked).await;
+    assert_eq!(
+        (state.broken, state.died, validity),
+        (None, None, Validity::Valid)
+    );
 }
 
 #[tokio::test]
-async fn a_register_that_forgets_is_convicted() {
-    let client = REGISTER.replace("FORGETS = False", "FORGETS = True");
-    let worked = work("register", &client, |state| state.judge.has_convicted()).await;
-    assert_eq!(worked, (None, Validity::Invalid));
-}
-
-#[tokio::test]
-async fn sets_that_forget_are_convicted_while_clients_work() {
-    let client = forgetful_sets();
-    let worked = work("set", &client, |state| state.judge.has_convicted()).await;
-    assert_eq!(worked, (None, Validity::Invalid));
+async fn lost_writes_are_found_while_clients_work() {
+    let register = REGISTER.replace("FORGETS = False", "FORGETS = True");
+    for (kind, client) in [("register", register), ("set", forgetful_sets())] {
+        let (_, validity) = work(kind, &client, |state| state.judge.has_convicted()).await;
+        assert_eq!(validity, Validity::Invalid, "{kind}");
+    }
 }
 
 #[tokio::test]
 async fn elements_that_are_late_are_not_lost() {
-    let kind = "set, serializable";
-    let worked = work(kind, LATE_SETS, |state| state.judge.count() > 300).await;
-    assert_eq!(worked, (None, Validity::Valid));
-}
-
-#[tokio::test]
-async fn a_leader_can_be_known_while_nobody_leads() {
-    let client = REGISTER.replace(
-        r#"{"type": "fail", "error": "unsupported"}"#,
-        r#"{"type": "ok"}"#,
+    assert_eq!(
+        work("set, serializable", LATE_SETS, has_worked).await.1,
+        Validity::Valid
     );
-    let worked = work("register", &client, State::knows_leader).await;
-    assert_eq!(worked, (None, Validity::Valid));
 }
 
 #[tokio::test]
-async fn clients_that_are_none_are_named() {
-    for (client, why) in [
-        (
-            "import sys\nsys.exit('no server')",
-            "it ended with exit code 1, and last wrote \"no server\"",
-        ),
-        (
-            "input()\nprint('hello', flush=True)\ninput()",
-            "it wrote \"hello\", which is not an answer",
-        ),
-    ] {
-        let (broken, validity) = work("register", client, |state| state.broken.is_some()).await;
-        let broken = broken.unwrap();
-        assert!(
-            broken.starts_with("client ") && broken.contains(why),
-            "{broken}"
+async fn stale_reads_of_a_counter_are_not_final() {
+    let client = LATE_SETS
+        .replace("= [value for", "= sum(value for")
+        .replace("at < shown]", "at < shown)");
+    let has_retired_keys = |state: &State| state.judge.count() > 2000;
+    assert_eq!(
+        work("counter, serializable", &client, has_retired_keys)
+            .await
+            .1,
+        Validity::Valid
+    );
+}
+
+#[test]
+fn each_machine_gets_the_final_reads_if_it_may_be_stale() {
+    for (level, expected) in [("serializable", 4), ("linearizable", 2)] {
+        let workload = format!(
+            "kind = 'set', consistency = '{level}', client = 'etcd', port = 1, clients = 2"
         );
-        assert_eq!(validity, Validity::Valid, "of nothing");
+        let text = format!("machines = {{ a = {{}}, b = {{}} }}\nworkload = {{ {workload} }}");
+        let (spec, began) = (
+            spec_in(Path::new(""), &text, Request::default()).unwrap(),
+            Instant::now(),
+        );
+        let mut state = State::new(&spec, 1, tempfile::tempfile().unwrap(), began);
+        state.phase = Phase::Work;
+        for client in 0..2 {
+            let open = state.invoke(client).unwrap();
+            state.complete(client, &open, &Answer::ok(json!([])));
+        }
+        state.begin_final_reads(began);
+        let first = std::iter::from_fn(|| state.invoke(0)).count();
+        assert_eq!(
+            (
+                first,
+                first + std::iter::from_fn(|| state.invoke(1)).count()
+            ),
+            (2, expected),
+            "{level}"
+        );
     }
 }
 
-/// Clients at work, whose operations the test itself invokes and completes.
-fn working<'p>(plan: &'p Plan, folder: &'p Path) -> Crew<'p> {
-    let port = Port {
-        machine: "n1".to_owned(),
-        address: "127.0.0.1:1".to_owned(),
+#[tokio::test]
+async fn the_leader_is_known_by_its_address() {
+    let client = REGISTER.replace(
+        r#"{"type": "fail", "error": "unsupported"}"#,
+        r#"{"type": "ok", "value": "127.0.0.1:1"}"#,
+    );
+    let (state, _) = work("register", &client, |state| {
+        has_worked(state) && state.leader.is_some()
+    })
+    .await;
+    assert_eq!(state.leader.unwrap(), "n1");
+}
+
+#[tokio::test]
+async fn an_unsupported_operation_is_not_asked_again() {
+    let client = REGISTER.replace(r#"== "leader""#, r#"in ("leader", "cas")"#);
+    let (state, validity) = work("register", &client, has_worked).await;
+    let coverage = serde_json::to_value(&state.coverage).unwrap();
+    // Both clients that write may have been in the middle of one.
+    assert!(
+        (1..=2).contains(&coverage["operations"][2]["fail"].as_u64().unwrap()),
+        "{coverage}"
+    );
+    assert_eq!(
+        (state.coverage.missing_operations().len(), validity),
+        (0, Validity::Valid)
+    );
+}
+
+#[tokio::test]
+async fn a_client_that_dies_or_babbles_is_named() {
+    let at_cas = |line: &str| {
+        REGISTER.replace(
+            "        count += 1\n",
+            &format!("        if call['f'] == 'cas': {line}\n"),
+        )
     };
-    let (began, ports) = (Instant::now(), vec![port]);
-    let crew = Crew::new(plan, 1, folder, began, ports, BTreeMap::new()).unwrap();
-    crew.change(|state| state.phase = Phase::Work);
-    crew
+    let (state, validity) = work("register", &at_cas("value['new']"), |state| {
+        state.died.is_some()
+    })
+    .await;
+    let died = state.died.unwrap();
+    assert!(
+        died.contains("failed at cas") && died.contains("TypeError"),
+        "{died}"
+    );
+    assert_eq!(validity, Validity::Valid);
+    let (state, _) = work("register", &at_cas("print('hello')"), |state| {
+        state.broken.is_some()
+    })
+    .await;
+    assert!(state.broken.unwrap().contains("\"hello\""));
+}
+
+/// Clients at work, whose operations the test itself invokes and completes.
+fn working(kind: &str) -> State {
+    let spec = spec(kind, Path::new(""));
+    let mut state = State::new(&spec, 1, tempfile::tempfile().unwrap(), Instant::now());
+    state.phase = Phase::Work;
+    state
+}
+
+#[test]
+fn each_machine_has_a_client_that_only_reads() {
+    let machines = "machines = { a = {}, b = {}, c = {} }";
+    for (kind, clients, expected) in [
+        ("set", 10, "bca"),
+        ("append", 4, "a"),
+        ("set", 3, ""),
+        ("lock", 10, ""),
+    ] {
+        let text = format!(
+            "{machines}\nworkload = {{ kind = '{kind}', client = 'etcd', port = 1, clients = {clients} }}"
+        );
+        let spec = spec_in(Path::new(""), &text, Request::default()).unwrap();
+        let mut state = State::new(&spec, 1, tempfile::tempfile().unwrap(), Instant::now());
+        state.phase = Phase::Work;
+        let mut only_reads = |client: usize| {
+            let reads = (0..50)
+                .filter(|_| state.invoke(client).unwrap().asked.is_read())
+                .count();
+            (reads == 50).then(|| state.seats[client].machine.clone())
+        };
+        assert_eq!(
+            String::from_iter((0..clients).filter_map(&mut only_reads)),
+            expected,
+            "{kind}"
+        );
+    }
 }
 
 #[test]
 fn elements_that_may_be_late_are_not_lost_in_a_run_that_is_cut_short() {
-    let folder = tempfile::tempdir().unwrap();
-    let plan = plan("set, serializable", folder.path());
-    let crew = working(&plan, folder.path());
-    for _ in 0..100 {
-        let (asked, is_last) = crew.ask(0, 0).unwrap();
-        crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
+    let (mut state, began) = (working("set, serializable"), Instant::now());
+    for round in 0..=100 {
+        // The final read of the first key is empty, and the run ends before that of the second.
+        if round == 100 {
+            state.begin_final_reads(began);
+        }
+        let open = state.invoke(0).unwrap();
+        state.complete(0, &open, &Answer::ok(json!([])));
     }
-    // The final read of the first key is empty, and the run ends before that of the second.
-    crew.ask_last();
-    let (asked, is_last) = crew.ask(0, 0).unwrap();
-    crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
-    let mut state = crew.state();
-    let with_last_reads = state.judge.late_case().unwrap();
-    assert_eq!(with_last_reads.judge(ALLOWED).validity, Validity::Invalid);
-    assert_ne!(state.last_case().judge(ALLOWED).validity, Validity::Invalid);
+    assert_eq!(
+        state.judge.late_case().unwrap().judge(ALLOWED).validity,
+        Validity::Invalid
+    );
+    assert_ne!(
+        state.judge.cut_short().judge(ALLOWED).validity,
+        Validity::Invalid
+    );
 }
 
 #[test]
-fn final_reads_wait_for_the_operations_before_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let plan = plan("set", folder.path());
-    let crew = working(&plan, folder.path());
-    let (asked, is_last) = crew.ask(0, 0).unwrap();
-    crew.ask_last();
-    assert_eq!(crew.ask(1, 1), None);
-    crew.told(0, 0, (&asked, is_last), Ok(Answer::ok(json!([]))));
-    assert!(crew.ask(1, 1).is_some_and(|(_, is_last)| is_last));
+fn final_reads_wait_for_open_operations_and_prefer_clients_that_are_served() {
+    let (mut state, began) = (working("set"), Instant::now());
+    let open = state.invoke(0).unwrap();
+    state.begin_final_reads(began);
+    assert!(state.invoke(1).is_none());
+    state.complete(0, &open, &Answer::ok(json!([])));
+    assert!(state.invoke(1).is_none() && state.invoke(0).is_some());
 }
 
 #[test]
-fn a_system_is_blamed_only_by_clients_that_can_speak() {
-    let folder = tempfile::tempdir().unwrap();
-    let plan = plan("register", folder.path());
-    let began = Instant::now();
-    let crew = Crew::new(&plan, 1, folder.path(), began, Vec::new(), BTreeMap::new()).unwrap();
-    let mut state = crew.state();
-    state.served = vec![true, false, false];
-    for (lost, expected) in [([false, true, true], true), ([true, true, false], false)] {
-        state.lost = lost.into();
-        assert_eq!(state.lost_clients_alone(), expected, "{lost:?}");
-    }
+fn a_system_is_blamed_only_by_clients_that_respond() {
+    let (mut state, began) = (working("register"), Instant::now());
+    let open = state.invoke(0).unwrap();
+    state.complete(0, &open, &Answer::ok(Json::Null));
+    state.seats[1].is_silent = true;
+    assert!(!state.lacks_only_silent_clients(began, &[]));
+    state.seats[2].is_silent = true;
+    assert!(state.lacks_only_silent_clients(began, &[]));
 }
 
 #[test]
-fn a_system_that_serves_only_reads_has_not_recovered() {
-    let folder = tempfile::tempdir().unwrap();
-    let plan = plan("register", folder.path());
-    let crew = working(&plan, folder.path());
-    let are_served = |takes_changes: bool| {
+fn a_system_that_serves_only_reads_makes_no_progress() {
+    let mut state = working("register");
+    let mut makes_progress = |takes_changes: bool| {
+        let since = Instant::now();
         for client in (0..3).cycle().take(60) {
-            let process = client as u64;
-            let (asked, is_last) = crew.ask(client, process).unwrap();
-            let answer = match takes_changes || asked.is_read() {
+            let open = state.invoke(client).unwrap();
+            let answer = match takes_changes || open.asked.is_read() {
                 true => Answer::ok(Json::Null),
                 false => Answer::fail("it is read-only"),
             };
-            crew.told(client, process, (&asked, is_last), Ok(answer));
+            state.complete(client, &open, &answer);
         }
-        let state = crew.state();
-        (state.are_all_served(), state.lost_clients_alone())
+        state.serves_all(since, &[]) && state.makes_progress(since, &[])
     };
-    crew.forget();
-    assert!(are_served(false).0, "there never was a change");
-    assert!(are_served(true).0);
-    crew.forget();
-    assert_eq!(are_served(false), (false, false));
-    assert!(are_served(true).0);
+    // At first there never was a change.
+    assert_eq!(
+        [false, true, false, true].map(&mut makes_progress),
+        [true, true, false, true]
+    );
 }

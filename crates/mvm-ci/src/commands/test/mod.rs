@@ -1,7 +1,8 @@
 //! `mvm-ci test`: chooses what to run, and tells what became of it.
 //!
-//! Running several is `suite`'s.
+//! `suite` runs several, and `hunt` the episodes of `--for`.
 
+mod hunt;
 mod junit_file;
 mod suite;
 
@@ -9,18 +10,25 @@ use std::{io::Write, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::Context;
 use mvm_lab::{
-    interrupts::Interrupts, report::Junit, scenario::Scenario, script::TOPOLOGY_FILE,
-    verdict::Verdict, warm,
+    interrupts::Interrupts, report::Junit, runner::RunError, scenario::Scenario,
+    script::TOPOLOGY_FILE, seed::Seed, verdict::Verdict, warm,
 };
 use mvm_text::quoted;
+use mvm_workload::{PlanError, hunt::Hunt, spec::Source};
 
 pub(super) use self::junit_file::JunitError;
 use self::{
     junit_file::JunitFile,
     suite::{Done, Suite},
 };
-use super::{code, failed, run, with_causes, workload};
-use crate::{cli::TestArgs, scenarios};
+use super::{
+    code, failed, run, with_causes,
+    workload::{self, Test},
+};
+use crate::{
+    cli::{TestArgs, WorkloadFlags},
+    scenarios,
+};
 
 /// Nothing can be run under this name.
 #[derive(Debug, thiserror::Error)]
@@ -41,9 +49,9 @@ pub(super) struct NothingLeft {
     filter: String,
 }
 
-pub(super) async fn test(arguments: TestArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn test(arguments: &TestArgs, flags: &WorkloadFlags) -> anyhow::Result<ExitCode> {
     if arguments.list {
-        return list(&chosen(&arguments)?);
+        return list(&chosen(arguments, flags)?);
     }
     // Before the runs, which may take long, so that a path that cannot be written is refused at once.
     let file = arguments
@@ -52,7 +60,7 @@ pub(super) async fn test(arguments: TestArgs) -> anyhow::Result<ExitCode> {
         .map(JunitFile::create)
         .transpose()?;
     let junit = file.as_ref().map(|_| Junit::default());
-    let ran = run_all(&arguments, junit.clone()).await;
+    let ran = run_all(arguments, flags, junit.clone()).await;
     if let (Some(file), Some(junit)) = (file, junit) {
         if let Err(error) = &ran {
             junit.add_unbegun(junit_file::COMMAND, &with_causes(error));
@@ -61,7 +69,7 @@ pub(super) async fn test(arguments: TestArgs) -> anyhow::Result<ExitCode> {
     }
     let (done, planned) = ran?;
     if planned > 1 {
-        summarize(&arguments, &done, planned)?;
+        summarize(arguments, &done, planned)?;
     } else if let [Done { report, .. }] = &done[..]
         && let Err(error) = report
     {
@@ -76,9 +84,13 @@ pub(super) async fn test(arguments: TestArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns the runs that are over, and how many were planned.
-async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(Vec<Done>, usize)> {
+async fn run_all(
+    arguments: &TestArgs,
+    flags: &WorkloadFlags,
+    junit: Option<Junit>,
+) -> anyhow::Result<(Vec<Done>, usize)> {
     let interrupts = Interrupts::listen().context("could not listen for signals")?;
-    let chosen = chosen(arguments)?;
+    let chosen = chosen(arguments, flags)?;
     let planned = chosen.len() * arguments.repeat.get();
     let pool = match arguments.warm {
         0 => None,
@@ -86,6 +98,7 @@ async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(
     };
     let suite = Suite {
         arguments,
+        flags,
         pool: pool.clone(),
         junit,
     };
@@ -102,24 +115,37 @@ async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(
 type Unbegun = Arc<anyhow::Error>;
 
 /// What is to be run, by the name it has on the command line; or why it cannot be.
-type Chosen = (String, Result<Scenario, Unbegun>);
+type Chosen = (String, Result<Runnable, Unbegun>);
+
+/// A test, and what its episodes share if it is run with `--for`.
+struct Runnable {
+    test: Test,
+    hunt: Option<(Arc<Hunt>, Seed)>,
+}
+
+impl From<Scenario> for Runnable {
+    fn from(scenario: Scenario) -> Runnable {
+        let test = scenario.into();
+        Runnable { test, hunt: None }
+    }
+}
 
 /// What the command line names; every scenario where it names none. One that cannot be read hides no other.
-fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
+fn chosen(arguments: &TestArgs, flags: &WorkloadFlags) -> anyhow::Result<Vec<Chosen>> {
     let program = &std::env::current_exe().context("could not find this program's own file")?;
-    arguments.workload.check()?;
+    flags.choice()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {
-        match choose(program, name, arguments) {
+        match choose(program, name, arguments, flags) {
             Err(error) if error.is::<UnknownScenario>() => return Err(error),
             scenario => chosen.push((name.clone(), scenario.map_err(Arc::new))),
         }
     }
     if chosen.is_empty() {
-        workload::refuse_flags(&arguments.workload)?;
+        anyhow::ensure!(!flags.is_used(), PlanError::NoWorkload);
         let all = scenarios::all(program).into_iter();
         chosen = all
-            .map(|scenario| (scenario.name.to_string(), Ok(scenario)))
+            .map(|scenario| (scenario.name.to_string(), Ok(scenario.into())))
             .collect();
     }
     if let Some(filter) = &arguments.filter {
@@ -133,17 +159,34 @@ fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
 }
 
 /// Finds a scenario by its name, or a test by its path. A folder with a test comes first: `*` means those that are there.
-fn choose(program: &Path, name: &str, arguments: &TestArgs) -> anyhow::Result<Scenario> {
+fn choose(
+    program: &Path,
+    name: &str,
+    arguments: &TestArgs,
+    flags: &WorkloadFlags,
+) -> anyhow::Result<Runnable> {
     let path = Path::new(name);
     let mut known = scenarios::all(program);
     if let Some(position) = known.iter().position(|scenario| scenario.name == name)
         && !path.join(TOPOLOGY_FILE).is_file()
     {
-        workload::refuse_flags(&arguments.workload)?;
-        return Ok(known.swap_remove(position));
+        // Built-in scenarios have no workload, and flags for one must not pass unnoticed.
+        anyhow::ensure!(!flags.is_used(), PlanError::NoWorkload);
+        return Ok(known.swap_remove(position).into());
     }
     if path.exists() || path.with_extension("toml").is_file() {
-        return workload::load(program, path, workload::order(&arguments.workload));
+        let mut request = workload::request(flags)?;
+        let mut hunt = None;
+        if flags.hunt.is_some() {
+            let seed = arguments
+                .seed
+                .map_or_else(Seed::of_environment, |seed| Ok(Seed(seed)));
+            let seed = seed.map_err(RunError::Seed)?;
+            let shared = Arc::new(Hunt::new(seed.0));
+            (request.source, hunt) = (Source::Hunt(Arc::clone(&shared)), Some((shared, seed)));
+        }
+        let test = Test::load(path, request, flags.is_used())?;
+        return Ok(Runnable { test, hunt });
     }
     let known = known.iter().map(|scenario| scenario.name.to_string());
     Err(UnknownScenario {
@@ -159,7 +202,9 @@ fn list(chosen: &[Chosen]) -> anyhow::Result<ExitCode> {
     let width = chosen.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, scenario) in chosen {
         match scenario {
-            Ok(scenario) => writeln!(output, "{name:<width$} {}", scenario.about)?,
+            Ok(Runnable { test, .. }) => {
+                writeln!(output, "{name:<width$} {}", test.scenario.about)?
+            }
             Err(error) => {
                 exit_code = code(error);
                 writeln!(

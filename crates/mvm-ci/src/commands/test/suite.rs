@@ -24,9 +24,10 @@ use mvm_machine::{cache::Cache, pool::Pool};
 
 use super::{
     super::{code, run, with_causes},
-    Chosen, Unbegun,
+    Chosen, Runnable, Unbegun,
+    hunt::Episodes,
 };
-use crate::cli::TestArgs;
+use crate::cli::{TestArgs, WorkloadFlags};
 
 /// A cluster keeps about two processors busy.
 const PROCESSORS_PER_RUN: usize = 2;
@@ -34,6 +35,7 @@ const PROCESSORS_PER_RUN: usize = 2;
 /// What the runs of one command share.
 pub(super) struct Suite<'a> {
     pub(super) arguments: &'a TestArgs,
+    pub(super) flags: &'a WorkloadFlags,
     pub(super) pool: Option<Arc<Pool>>,
     pub(super) junit: Option<Junit>,
 }
@@ -65,7 +67,13 @@ impl Suite<'_> {
     /// signal nothing more is begun, even if it came too late to change the verdict of a run.
     pub(super) async fn run(&self, chosen: Vec<Chosen>, mut interrupts: Interrupts) -> Vec<Done> {
         let repeat = self.arguments.repeat.get();
-        let jobs = self.jobs().min(chosen.len() * repeat);
+        // Hunts follow each other, and each runs its episodes side by side.
+        let most = if self.flags.hunt.is_some() {
+            1
+        } else {
+            chosen.len() * repeat
+        };
+        let jobs = self.jobs().min(most);
         let mut durations = Cache::for_user().ok().map(|cache| Durations::load(&cache));
         let order: Vec<usize> = (0..chosen.len()).collect();
         let mut waiting: VecDeque<usize> = order.repeat(repeat).into();
@@ -90,7 +98,10 @@ impl Suite<'_> {
             let Some(ended) = running.next().await else {
                 break;
             };
-            if let Some(durations) = durations.as_mut().filter(|_| ended.report.is_ok()) {
+            if let Some(durations) = durations
+                .as_mut()
+                .filter(|_| ended.report.is_ok() && self.flags.hunt.is_none())
+            {
                 durations.observe(&ended.name, ended.took);
             }
             done.push(ended);
@@ -107,7 +118,7 @@ impl Suite<'_> {
     }
 
     /// One at a time where machines may stay to be looked at: the Ctrl-C that lets them go is for nobody else.
-    fn jobs(&self) -> usize {
+    pub(super) fn jobs(&self) -> usize {
         if self.arguments.pause_on_failure {
             return 1;
         }
@@ -120,9 +131,9 @@ impl Suite<'_> {
         let began = Instant::now();
         let (name, scenario) = &chosen[at];
         let report = match scenario {
-            Ok(scenario) => {
-                let told_as = told_as(chosen, name, scenario);
-                let begun = self.begin(name, scenario, told_as, jobs).await;
+            Ok(runnable) => {
+                let told_as = told_as(chosen, name, &runnable.test.scenario);
+                let begun = self.begin(name, runnable, told_as, jobs).await;
                 begun.map_err(Unbegun::new)
             }
             Err(error) => Err(Unbegun::clone(error)),
@@ -140,23 +151,41 @@ impl Suite<'_> {
     async fn begin(
         &self,
         name: &str,
-        scenario: &Scenario,
+        Runnable { test, hunt }: &Runnable,
         told_as: &str,
         jobs: usize,
     ) -> anyhow::Result<Report> {
-        let report = runner::run(scenario, self.options(name, told_as, jobs)).await?;
+        test.try_client().await?;
+        if let (Some((hunt, seed)), Some(allowed)) = (hunt, self.flags.hunt) {
+            let episodes = Episodes {
+                suite: self,
+                name: told_as,
+                test,
+                hunt,
+                seed: *seed,
+            };
+            return episodes.run(allowed).await;
+        }
+        let mut command = vec!["test".to_owned(), name.to_owned()];
+        if self.arguments.warm > 0 {
+            command.extend(["--warm".to_owned(), self.arguments.warm.to_string()]);
+        }
+        command.extend(self.flags.words());
+        let options = self.options(command, told_as, self.listener(told_as, jobs));
+        let report = runner::run(&test.scenario, options).await?;
         run::tell_folder(self.arguments.json, &report)?;
         Ok(report)
     }
 
-    fn options(&self, name: &str, told_as: &str, jobs: usize) -> RunOptions {
+    /// Returns the options of a run that `command` repeats.
+    pub(super) fn options(
+        &self,
+        command: Vec<String>,
+        told_as: &str,
+        listener: Listener,
+    ) -> RunOptions {
         let arguments = self.arguments;
-        let mut command = vec!["test".to_owned(), name.to_owned()];
-        if arguments.warm > 0 {
-            command.extend(["--warm".to_owned(), arguments.warm.to_string()]);
-        }
-        command.extend(arguments.workload.words());
-        let mut options = run::options(&arguments.run, command, self.listener(told_as, jobs));
+        let mut options = run::options(&arguments.run, command, listener);
         options.environment.warm = self.pool.clone();
         options.seed = arguments.seed.map(Seed);
         if arguments.pause_on_failure {
@@ -188,7 +217,7 @@ impl Suite<'_> {
 fn told_as<'n>(chosen: &'n [Chosen], name: &'n str, scenario: &'n Scenario) -> &'n str {
     let of_this_name = |(_, other): &&Chosen| {
         let other = other.as_ref();
-        other.is_ok_and(|other| other.name == scenario.name)
+        other.is_ok_and(|other| other.test.scenario.name == scenario.name)
     };
     match chosen.iter().filter(of_this_name).count() {
         1 => &scenario.name,
@@ -213,6 +242,7 @@ mod tests {
         };
         let suite = Suite {
             arguments: &arguments,
+            flags: &WorkloadFlags::default(),
             pool: None,
             junit: None,
         };

@@ -1,0 +1,73 @@
+//! The time limits of operations. They are below the engine's, so that a client gives up before it is killed.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::Trouble;
+use crate::protocol::{self, Call};
+
+/// The engine allows 5 s.
+const OPERATION_ALLOWED: Duration = Duration::from_secs(4);
+/// The engine allows 10 s.
+const SETUP_ALLOWED: Duration = Duration::from_secs(8);
+/// The engine allows 90 s.
+const DRAIN_ALLOWED: Duration = Duration::from_secs(85);
+/// A change that is sent in its last moment would end as `info` needlessly.
+const CONNECT_ALLOWED: Duration = Duration::from_secs(3);
+
+/// The time by which an operation ends.
+#[derive(Clone, Copy)]
+pub(super) struct Deadline {
+    end: Instant,
+    /// The limit of a single request.
+    step: Duration,
+}
+
+impl Deadline {
+    pub(super) fn after(allowed: Duration) -> Deadline {
+        Deadline {
+            end: Instant::now() + allowed,
+            step: allowed,
+        }
+    }
+
+    /// The deadline of an operation that begins now.
+    pub(super) fn of(call: &Call) -> Deadline {
+        match call.f.as_str() {
+            protocol::OPEN | protocol::SETUP => Deadline::after(SETUP_ALLOWED),
+            "drain" => Deadline {
+                step: SETUP_ALLOWED,
+                ..Deadline::after(DRAIN_ALLOWED)
+            },
+            _ => Deadline::after(OPERATION_ALLOWED),
+        }
+    }
+
+    pub(super) fn has_passed(self) -> bool {
+        Instant::now() >= self.end
+    }
+
+    /// Waits for a request. After a timeout its outcome is unknown, and the caller must drop the connection.
+    pub(super) async fn request<T, E: Into<Trouble>>(
+        self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Trouble> {
+        match timeout_at(self.end.min(Instant::now() + self.step), request).await {
+            Ok(response) => response.map_err(Into::into),
+            Err(_elapsed) => Err(Trouble::Unknown(
+                "the server did not respond in time".to_owned(),
+            )),
+        }
+    }
+
+    /// Waits for a connection. Any error is definite, since the operation has not been sent.
+    pub(super) async fn connect<T>(
+        self,
+        connection: impl Future<Output = Result<T, Trouble>>,
+    ) -> Result<T, Trouble> {
+        let step = CONNECT_ALLOWED.max(self.step / 2);
+        let connected = Deadline { step, ..self }.request(connection).await;
+        connected.map_err(|trouble| Trouble::NotDone(format!("could not connect: {trouble}")))
+    }
+}

@@ -1,0 +1,128 @@
+//! The client that asks which machine leads.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::{
+    Crew, OPERATION_ALLOWED,
+    launcher::{Setback, is_unsupported, plain},
+};
+use crate::{
+    process::Program,
+    protocol::{self, End},
+};
+
+/// While the leader is disturbed, a fault may be waiting for its successor.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Otherwise only the count of changes needs it, and each question costs slow machines as much as several operations.
+const GLANCE_EVERY: Duration = Duration::from_secs(2);
+
+impl Crew<'_> {
+    /// Returns the leader as the observer finds it now, or else the last one that it named.
+    pub(crate) async fn leader(&self, allowed: Duration) -> Option<String> {
+        let now = Instant::now();
+        self.look.notify_one();
+        self.within(allowed, |state| {
+            state.is_leader_unsupported || state.leader_asked >= Some(now)
+        })
+        .await;
+        self.state().leader.clone()
+    }
+
+    /// Asks until the run ends, or until the client turns out not to support it.
+    pub(super) async fn observe(&self, mut program: Program) {
+        let client = self.launcher.observer();
+        let mut machine = self.launcher.machine_of(client);
+        loop {
+            let began = Instant::now();
+            // A machine that is cut off or paused does not learn of its successor.
+            let must_move = |state: &super::State| self.undisturbed(state, machine) != machine;
+            let line = plain(protocol::LEADER);
+            let answer = tokio::select! {
+                biased;
+                () = self.until(must_move) => None,
+                answer = program.ask(&line, OPERATION_ALLOWED) => Some(answer),
+            };
+            match answer {
+                Some(Ok(answer)) if is_unsupported(&answer) => {
+                    return self.change(|state| state.is_leader_unsupported = true);
+                }
+                // Its connection may be broken for good.
+                Some(Ok(answer)) if answer.end != End::Ok => {
+                    self.learn(None, began);
+                    sleep(LOOK_EVERY).await;
+                }
+                Some(Ok(answer)) => {
+                    self.learn(answer.value.as_str(), began);
+                    let is_open = |state: &super::State| {
+                        state
+                            .leader
+                            .as_ref()
+                            .is_none_or(|leader| state.disturbed.contains(leader))
+                    };
+                    let is_due = async {
+                        sleep(LOOK_EVERY).await;
+                        self.within(GLANCE_EVERY, is_open).await
+                    };
+                    tokio::select! {
+                        _ = is_due => {}
+                        () = self.look.notified() => {}
+                    }
+                    continue;
+                }
+                Some(Err(lost)) => {
+                    self.change(|state| {
+                        state.set_back(client, Setback::of(client, protocol::LEADER, &lost))
+                    });
+                    sleep(LOOK_EVERY).await;
+                }
+                None => {}
+            }
+            drop(program);
+            (program, machine) = self.move_on(machine).await;
+        }
+    }
+
+    /// Opens the observer at the next machine that lets it.
+    async fn move_on(&self, mut machine: usize) -> (Program, usize) {
+        let client = self.launcher.observer();
+        loop {
+            machine = self.undisturbed(
+                &self.state(),
+                (machine + 1) % self.launcher.addresses.machines.len(),
+            );
+            match self.launcher.open(client, machine).await {
+                Ok(program) => return (program, machine),
+                Err(setback) => self.change(|state| state.set_back(client, setback)),
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns the first machine from `machine` on that no fault disturbs, or else that one.
+    fn undisturbed(&self, state: &super::State, machine: usize) -> usize {
+        let count = self.launcher.addresses.machines.len();
+        let is_free = |machine: &usize| {
+            !state
+                .disturbed
+                .iter()
+                .any(|name| name == self.launcher.name(*machine))
+        };
+        (0..count)
+            .map(|step| (machine + step) % count)
+            .find(is_free)
+            .unwrap_or(machine)
+    }
+
+    fn learn(&self, address: Option<&str>, asked: Instant) {
+        let found = address.and_then(|address| self.launcher.addresses.machine_at(address));
+        self.change(|state| {
+            state.leader_asked = Some(asked);
+            if let Some(found) = found {
+                let old = state.leader.replace(found.to_owned());
+                state.leader_changes += u64::from(old.is_some_and(|old| old != found));
+            }
+        });
+    }
+}

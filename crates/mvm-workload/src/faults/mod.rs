@@ -1,0 +1,20 @@
+//! Schedules of faults as data, and the planner that draws them from a seed. `nemesis` injects them.
+//!
+//! Times are on the schedule's own clock, which stops whenever the run waits for the system: for a restart, a failover, or the
+//! first successful change after a fault. So a schedule means the same on a quick and on a slow host.
+
+mod action;
+mod burst;
+mod planned;
+mod planner;
+mod roles;
+#[cfg(test)]
+mod tests;
+mod windows;
+
+pub use self::{action::Action, planned::Planned};
+pub(crate) use self::{
+    action::{Layer, Victim},
+    planner::{Planner, Shape},
+    roles::Roles,
+};

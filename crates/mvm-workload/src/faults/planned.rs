@@ -1,0 +1,76 @@
+//! One fault of a schedule, as the planner draws it and as `workload.json` keeps it.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Action, Layer};
+use crate::schedule::Target;
+
+/// One fault of a schedule.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Planned {
+    /// When it begins, on the schedule's clock.
+    pub at_ms: u64,
+    pub lasts_ms: u64,
+    #[serde(flatten)]
+    pub action: Action,
+    pub target: Target,
+    pub machines: Vec<String>,
+    /// The machine that leads when the fault begins. If another one does, the two change places in `machines`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+    /// Whether the schedule's clock stops until other machines have taken over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub until_failover: bool,
+    /// Whether the schedule's clock stops at its end until its servers are back, so that other faults last through their recovery.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub until_restarted: bool,
+    /// Repeats the fault during the recovery from it, each time after this share of a measured restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub again: Vec<f64>,
+}
+
+impl Planned {
+    pub const fn end_ms(&self) -> u64 {
+        self.at_ms.saturating_add(self.lasts_ms)
+    }
+
+    /// Tells whether this fault cannot be injected while `active` is in force.
+    pub(crate) fn collides_with(&self, active: &Planned) -> bool {
+        let shares_machine = || {
+            self.machines
+                .iter()
+                .any(|name| active.machines.contains(name))
+        };
+        match active.action.layer() {
+            Layer::Cut => self.action.layer() == Layer::Cut,
+            Layer::Degradation => false,
+            // The guest of a stopped process still works.
+            Layer::Outage if active.action == Action::Stop => {
+                self.action.layer() == Layer::Outage && shares_machine()
+            }
+            Layer::Outage => self.action.needs_guest() && shares_machine(),
+        }
+    }
+}
+
+/// `n1 (leader): partition until failover, and then for 2.0 s`
+impl fmt::Display for Planned {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |name: &String| match self.leader.as_ref() == Some(name) {
+            true => format!("{name} (leader)"),
+            false => name.clone(),
+        };
+        let names = Vec::from_iter(self.machines.iter().map(name)).join(", ");
+        write!(out, "{names}: {}", self.action)?;
+        if self.until_failover {
+            write!(out, " until failover, and then")?;
+        }
+        write!(out, " for {:.1} s", self.lasts_ms as f64 / 1000.0)?;
+        match self.again.is_empty() {
+            true => Ok(()),
+            false => write!(out, ", and again during recovery"),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Which machine plays each part of a schedule: a fault that was meant for the leader hits the current one.
+
+use std::collections::BTreeMap;
+
+use super::{Layer, Planned};
+use crate::schedule::Target;
+
+/// A permutation of the machines, from their names in a schedule to those in this run. It changes as little as it can, so that two
+/// faults for the same machine stay together.
+#[derive(Debug, Default)]
+pub(crate) struct Roles(BTreeMap<String, String>);
+
+impl Roles {
+    /// Returns `fault` with the machines that it hits now, while `leader` leads and `active` faults are in force.
+    pub(crate) fn cast(
+        &mut self,
+        fault: &Planned,
+        leader: Option<&str>,
+        active: &[&Planned],
+    ) -> Planned {
+        let mut cast = Planned {
+            leader: leader.map(str::to_owned),
+            ..fault.clone()
+        };
+        // Damage adds up, so it must stay on one machine.
+        if !fault.action.damages() {
+            if let (Some(part), Some(leader)) = (&fault.leader, leader) {
+                self.assign(part, leader, active);
+            }
+            cast.machines = fault
+                .machines
+                .iter()
+                .map(|part| self.player(part))
+                .collect();
+            cast.machines.sort();
+        }
+        if let (Target::One | Target::Leader, [machine]) = (cast.target, &cast.machines[..]) {
+            let leads = Some(machine.as_str()) == leader;
+            cast.target = if leads { Target::Leader } else { Target::One };
+        }
+        cast
+    }
+
+    fn player(&self, part: &str) -> String {
+        self.0.get(part).map_or(part, String::as_str).to_owned()
+    }
+
+    /// Gives `part` to `machine`, unless that takes a part from a machine in the middle of its fault.
+    fn assign(&mut self, part: &str, machine: &str, active: &[&Planned]) {
+        let before = self.player(part);
+        let severe = active
+            .iter()
+            .filter(|fault| fault.action.layer() != Layer::Degradation);
+        let mut held = severe.flat_map(|fault| &fault.machines);
+        if held.any(|name| *name == before || name == machine) {
+            return;
+        }
+        let other = self.0.iter().find(|(_, player)| *player == machine);
+        let other = other.map_or(machine, |(part, _)| part).to_owned();
+        self.0.insert(other, before);
+        self.0.insert(part.to_owned(), machine.to_owned());
+    }
+}

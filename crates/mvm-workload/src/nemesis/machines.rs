@@ -1,0 +1,399 @@
+//! Does the faults of a schedule to the lab, starts servers again after them, and always ends with everything healed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::join_all;
+use mvm_lab::{
+    fault::{Fault, FaultChoice, FaultId, NemesisKind},
+    node::{Guard, Node, NodeError, Server},
+    scenario::{Outcome, Run},
+};
+use tokio::{runtime::Handle, time::sleep};
+
+use crate::{
+    coverage::LeftOut,
+    faults::{Action, Planned, Victim},
+};
+
+/// A server that takes longer to listen, and longer than twice any before it, may be waiting for its peers.
+const LISTEN_ALLOWED: Duration = Duration::from_secs(30);
+/// Between a fault that is repeated and the next start.
+const DOWN: Duration = Duration::from_millis(50);
+
+/// The machines of a run under faults.
+pub(crate) struct Machines<'r> {
+    run: &'r Run,
+    port: u16,
+    boots_slowly: bool,
+    /// The server of each machine, or why it was not found.
+    servers: BTreeMap<String, Result<Server, String>>,
+    /// The faults that a script had injected before.
+    earlier: Vec<FaultId>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// There are none while all is healed.
+    guards: Vec<Guard>,
+    /// Machines whose start has not ended. If it was cut short, they are on and lack files and services.
+    starting: BTreeSet<String>,
+    /// Machines whose clock is behind after a pause.
+    paused: BTreeSet<String>,
+    damaged: BTreeSet<String>,
+    /// How long the last servers took to listen again, after a kill and after a boot.
+    restarts: [Option<Duration>; 2],
+    longest_restart: Duration,
+}
+
+impl<'r> Machines<'r> {
+    /// Finds the server that listens on `port` in each machine.
+    #[boxed]
+    pub(crate) async fn new(run: &'r Run, port: u16, boots_slowly: bool) -> Machines<'r> {
+        let servers = run.nodes().map(|node| async move {
+            let server = node.server(port).await.map_err(|error| error.to_string());
+            (node.name().to_owned(), server)
+        });
+        Machines {
+            run,
+            port,
+            boots_slowly,
+            servers: join_all(servers).await.into_iter().collect(),
+            earlier: run.lab.faults().iter().map(|fault| fault.id).collect(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Returns those of the chosen kinds that these servers rule out.
+    pub(crate) fn ruled_out(&self, choice: &FaultChoice, has_script: bool) -> Vec<LeftOut> {
+        use NemesisKind::{Corrupt, Crash, DiskErrors, DiskFull, DiskLie, Kill, Power, Stop};
+        let why_not = |kind, name: &str, server: &Result<Server, String>| {
+            let server = match (kind, server) {
+                (Kill | Stop | Corrupt, Err(why)) => {
+                    return Some(format!("the server of {name} was not found: {why}"));
+                }
+                (_, server) => server.as_ref().ok()?,
+            };
+            // A daemon that has left its service comes back with its machine, unless it was the script that started it.
+            let may_stay_down = has_script && !choice.named.contains(&kind);
+            let why = match (kind, server.service.is_some()) {
+                (Kill | DiskFull, false) => "does not run in the foreground of a service or unit",
+                (Crash | Power | Corrupt | DiskErrors | DiskLie, false) if may_stay_down => {
+                    "is not a service or unit; name these kinds if it starts with its machine"
+                }
+                (Corrupt, _) if server.files.is_empty() => "has no data file open",
+                _ => return None,
+            };
+            Some(format!("the server of {name} {why}"))
+        };
+        let left_out = choice.kinds.iter().filter_map(|&kind| {
+            let reason = self
+                .servers
+                .iter()
+                .find_map(|(name, server)| why_not(kind, name, server))?;
+            Some(LeftOut { kind, reason })
+        });
+        left_out.collect()
+    }
+
+    /// Tells whether the lab can start the server of a machine.
+    pub(crate) fn can_start(&self, machine: &str) -> bool {
+        self.server(machine)
+            .is_some_and(|server| server.service.is_some())
+    }
+
+    /// Returns the machines whose data was damaged. A correct server may refuse to run there.
+    pub(crate) fn damaged(&self) -> Vec<String> {
+        self.state().damaged.iter().cloned().collect()
+    }
+
+    pub(crate) fn longest_restart(&self) -> Duration {
+        self.state().longest_restart
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Injects a fault. If that fails on some machines, it is in force on the others; it is an error if it fails on all.
+    pub(super) async fn inject(&self, fault: &Planned) -> Result<Vec<FaultId>, String> {
+        self.before(fault);
+        if let Action::Corrupt { .. } = fault.action {
+            return self.corrupt(fault).await;
+        }
+        let victims = self.victims(fault);
+        let Some((prelude, lasts)) = fault.action.prelude(&victims) else {
+            return self.strike(fault).await;
+        };
+        let prelude = self.inject_each(prelude).await?;
+        sleep(lasts).await;
+        let struck = self.strike(fault).await;
+        self.revert(&prelude)
+            .await
+            .map_err(|failure| failure.message)?;
+        struck
+    }
+
+    fn before(&self, fault: &Planned) {
+        let mut state = self.state();
+        if state.guards.is_empty() {
+            state.guards = self.run.nodes().map(|node| node.guard()).collect();
+        }
+        if fault.action.damages() {
+            state.damaged.extend(fault.machines.iter().cloned());
+        }
+        if fault.action == Action::Pause {
+            state.paused.extend(fault.machines.iter().cloned());
+        }
+    }
+
+    async fn strike(&self, fault: &Planned) -> Result<Vec<FaultId>, String> {
+        let others = self
+            .servers
+            .keys()
+            .filter(|name| !fault.machines.contains(name));
+        let faults = fault
+            .action
+            .faults(&self.victims(fault), &Vec::from_iter(others.cloned()));
+        self.inject_each(faults).await
+    }
+
+    /// Damages a file that the server has open now, and crashes its machine, so that it must read the file again.
+    async fn corrupt(&self, fault: &Planned) -> Result<Vec<FaultId>, String> {
+        let mut damage = Vec::new();
+        for mut victim in self.victims(fault) {
+            if let Ok(server) = self.run.node(&victim.name).server(self.port).await {
+                victim.files = server.files;
+            }
+            damage.extend(fault.action.damage(&victim));
+        }
+        self.inject_each(damage).await?;
+        self.strike(fault).await
+    }
+
+    async fn inject_each(&self, faults: Vec<Fault>) -> Result<Vec<FaultId>, String> {
+        let injected = join_all(faults.into_iter().map(|fault| self.run.lab.inject(fault))).await;
+        let ids = Vec::from_iter(injected.iter().flatten().copied());
+        match (ids.is_empty(), injected.into_iter().find_map(Result::err)) {
+            (false, _) => Ok(ids),
+            (true, Some(error)) => Err(error.to_string()),
+            (true, None) => Err("it has nothing to act on".to_owned()),
+        }
+    }
+
+    fn victims(&self, fault: &Planned) -> Vec<Victim> {
+        let victim = |name: &String| {
+            let server = self.server(name);
+            Victim {
+                name: name.clone(),
+                disks: self.run.node(name).disk_names(),
+                process: server
+                    .map(|server| server.process.clone())
+                    .unwrap_or_default(),
+                files: server
+                    .map(|server| server.files.clone())
+                    .unwrap_or_default(),
+            }
+        };
+        fault.machines.iter().map(victim).collect()
+    }
+
+    fn server(&self, machine: &str) -> Option<&Server> {
+        self.servers.get(machine)?.as_ref().ok()
+    }
+
+    async fn revert(&self, ids: &[FaultId]) -> Outcome {
+        // One that fails must not keep the others from it.
+        let reverted = join_all(ids.iter().map(|id| self.run.lab.revert(*id))).await;
+        Ok(reverted.into_iter().collect::<Result<(), _>>()?)
+    }
+
+    /// Ends a fault, and starts what it had ended.
+    pub(super) async fn end(&self, fault: &Planned, ids: &[FaultId]) -> Outcome {
+        let nodes = || fault.machines.iter().map(|name| self.run.node(name));
+        if fault.action.reboots() {
+            self.state().starting.extend(fault.machines.iter().cloned());
+        }
+        if let Action::DiskErrors { .. } = fault.action {
+            join_all(nodes().map(|node| node.crash())).await;
+        }
+        self.revert(ids).await?;
+        if fault.action.ends_server() || fault.action == Action::Pause {
+            let revived =
+                join_all(nodes().map(|node| self.revive(node, fault.action.ends_server()))).await;
+            revived
+                .into_iter()
+                .collect::<Result<Vec<bool>, NodeError>>()?;
+        }
+        Ok(())
+    }
+
+    /// Starts a machine that is off and sets its clock after a pause. With `and_server`, starts its server, and tells whether it had to.
+    async fn revive(&self, node: &Node, and_server: bool) -> Result<bool, NodeError> {
+        if !node.is_on().await {
+            self.state().starting.insert(node.name().to_owned());
+            node.start().await?;
+        }
+        self.state().starting.remove(node.name());
+        if self.state().paused.contains(node.name()) {
+            node.resync_clock().await?;
+            self.state().paused.remove(node.name());
+        }
+        match self.server(node.name()) {
+            Some(server) if and_server && server.service.is_some() => {
+                node.start_server(server).await
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Waits until the server of a machine listens again after `fault`, and measures how long that took.
+    pub(super) async fn await_server(&self, fault: &Planned, machine: &str) {
+        if !fault.action.ends_server() {
+            return;
+        }
+        let (began, node) = (Instant::now(), self.run.node(machine));
+        let longest = self.longest_restart();
+        let is_damaged = self.damaged().iter().any(|name| name == machine);
+        let allowed = (2 * longest).max(if is_damaged { DOWN } else { LISTEN_ALLOWED });
+        while !node.is_listening(self.port).await.unwrap_or(false) {
+            if began.elapsed() > allowed {
+                // It takes this long at least. Not more than the first wait, or waits for a server that is gone would keep doubling.
+                let mut state = self.state();
+                state.longest_restart = state
+                    .longest_restart
+                    .max(allowed.min(LISTEN_ALLOWED) * u32::from(!is_damaged));
+                return;
+            }
+            sleep(
+                (began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(400)),
+            )
+            .await;
+        }
+        let mut state = self.state();
+        state.restarts[usize::from(fault.action.reboots())] = Some(began.elapsed());
+        state.longest_restart = state.longest_restart.max(began.elapsed());
+    }
+
+    /// Lets the machines of a fault begin to recover, and hits them again, as often as the fault says. Returns what is in force then.
+    pub(super) async fn repeat(
+        &self,
+        fault: &Planned,
+        mut ids: Vec<FaultId>,
+    ) -> Outcome<Vec<FaultId>> {
+        let reboots = fault.action.reboots();
+        // Data and other faults change the time of a restart, so it is measured now if that is cheap.
+        if !(reboots && self.boots_slowly) {
+            self.end(fault, &ids).await?;
+            join_all(
+                fault
+                    .machines
+                    .iter()
+                    .map(|name| self.await_server(fault, name)),
+            )
+            .await;
+            ids = self.strike(fault).await.unwrap_or_default();
+        }
+        let Some(restart) = self.state().restarts[usize::from(reboots)] else {
+            return Ok(ids);
+        };
+        for share in &fault.again {
+            sleep(DOWN).await;
+            self.end(fault, &ids).await?;
+            sleep(Duration::try_from_secs_f64(restart.as_secs_f64() * share).unwrap_or_default())
+                .await;
+            // A kill finds nothing if it comes too early.
+            ids = self.strike(fault).await.unwrap_or_default();
+        }
+        Ok(ids)
+    }
+
+    fn own_faults(&self) -> Vec<FaultId> {
+        let ids = self.run.lab.faults().into_iter().map(|fault| fault.id);
+        let ids = BTreeSet::from_iter(ids.filter(|id| !self.earlier.contains(id)));
+        ids.into_iter().collect()
+    }
+
+    /// Ends all faults of the workload, and starts the machines and servers that do not run.
+    pub(crate) async fn heal(&self) -> Outcome {
+        if self.state().guards.is_empty() {
+            return Ok(());
+        }
+        let half_started = self.state().starting.clone();
+        join_all(half_started.iter().map(|name| self.run.node(name).crash())).await;
+        // A machine cannot start on a disk that stalls.
+        let guards = std::mem::take(&mut self.state().guards);
+        let mut results = join_all(guards.into_iter().map(Guard::put_back)).await;
+        self.state().guards = self.run.nodes().map(|node| node.guard()).collect();
+        let reverted = self.revert(&self.own_faults()).await;
+        results.push(self.start_servers().await);
+        reverted?;
+        results.into_iter().collect::<Result<(), NodeError>>()?;
+        std::mem::take(&mut self.state().guards)
+            .into_iter()
+            .for_each(Guard::keep);
+        Ok(())
+    }
+
+    /// Starts the machines and servers that have ended by themselves, as a supervisor would.
+    pub(crate) async fn start_servers(&self) -> Result<(), NodeError> {
+        let started = self.run.nodes().map(|node| async move {
+            let listens = node.is_listening(self.port).await.unwrap_or(false);
+            if self.revive(node, !listens).await? {
+                self.run.note(format!(
+                    "{}: the server was not running, and is started again",
+                    node.name()
+                ));
+            }
+            Ok(())
+        });
+        join_all(started).await.into_iter().collect()
+    }
+}
+
+/// For a workload that is cancelled. Its script may continue, and must find the machines as they were.
+impl Drop for Machines<'_> {
+    fn drop(&mut self) {
+        let state = std::mem::take(&mut *self.state());
+        if state.guards.is_empty() || Handle::try_current().is_err() {
+            return;
+        }
+        for id in self.own_faults() {
+            // Without its lab, there is no network to heal.
+            let _ = self.run.network().revert(id);
+        }
+        let nodes = self
+            .run
+            .nodes()
+            .map(|node| (Arc::clone(node), self.server(node.name()).cloned()));
+        let nodes = Vec::from_iter(nodes);
+        // If the run ends, too, so does this, and the machines with it.
+        self.run.beside(async move {
+            join_all(state.guards.into_iter().map(Guard::put_back)).await;
+            let restored = nodes
+                .iter()
+                .map(|(node, server)| restore(node, server.as_ref(), &state.starting));
+            join_all(restored).await;
+        });
+    }
+}
+
+/// A script that misses the machine learns from its next command why it does not start.
+async fn restore(node: &Node, server: Option<&Server>, half_started: &BTreeSet<String>) {
+    if half_started.contains(node.name()) {
+        node.crash().await;
+    }
+    let _ = if node.is_on().await {
+        node.resync_clock().await
+    } else {
+        node.start().await
+    };
+    if let Some(server) = server {
+        let _ = node.start_server(server).await;
+    }
+}
