@@ -88,6 +88,43 @@ pub(crate) struct BenchOptions {
     /// `queue` only: up to a million jobs in the queue, which takes a quarter of an hour more each time
     #[arg(long)]
     pub(crate) large: bool,
+    /// `hunt` and `workload` only: run this mvm-ci instead of building one
+    #[arg(long, value_name = "PATH")]
+    pub(crate) program: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) hunt: HuntOptions,
+    #[command(flatten)]
+    pub(crate) workload: WorkloadOptions,
+}
+
+/// Options of `bench hunt`.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of `hunt`")]
+pub(crate) struct HuntOptions {
+    /// Run only these bugs, separated by commas; `none` is the version without bugs
+    #[arg(long = "bug", value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) bugs: Vec<String>,
+    /// Time limit for each bug
+    #[arg(long = "for", default_value = "5m", value_name = "DURATION")]
+    pub(crate) duration: String,
+    /// Duration of the run without bugs
+    #[arg(long, default_value = "30m", value_name = "DURATION")]
+    pub(crate) correct_for: String,
+    /// Run two busy threads per processor meanwhile
+    #[arg(long)]
+    pub(crate) saturate: bool,
+}
+
+/// Options of `bench workload`.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of `workload`")]
+pub(crate) struct WorkloadOptions {
+    /// Also measure this mvm-ci, and compare with it
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
+    /// Test to run instead of scenarios/etcd-workload
+    #[arg(long, value_name = "DIR")]
+    pub(crate) test: Option<PathBuf>,
 }
 
 /// What can be measured.
@@ -107,11 +144,15 @@ pub(crate) enum Subject {
     /// Workflows on one engine and on three nodes, beside Restate, which is installed from npm for this; replays, and workflows
     /// that sleep
     Flow,
+    /// Time to detection for each bug of `mvm-yardstick`, and a long run without bugs; each runs once, in up to 70 minutes together
+    Hunt,
     /// The queue of three nodes, under load and with many jobs waiting, beside PostgreSQL, which is installed for this;
     /// and what a claim costs the database alone
     Queue,
     /// Test scripts, on minimal machines and on Debian's: starts, calls, a whole test, and what is kept in the cache
     Scripts,
+    /// The etcd workload with a warm cache: time to the first fault, time with a fault in force, faults and operations per minute
+    Workload,
 }
 
 /// Options of `soak`.

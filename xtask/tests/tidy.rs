@@ -20,7 +20,7 @@ const GUESTS: &str = "guests";
 const FUZZ: &str = "fuzz";
 
 /// The arrows between the crates: who may depend on whom. Anything not named here may not.
-const ARROWS: [(&str, &[&str]); 18] = [
+const ARROWS: [(&str, &[&str]); 19] = [
     (
         "mvm-ci",
         &[
@@ -72,6 +72,7 @@ const ARROWS: [(&str, &[&str]); 18] = [
         "mvm-workload",
         &["mvm-lab", "mvm-check", "mvm-machine", "mvm-text"],
     ),
+    ("mvm-yardstick", &[]),
     // Only its tests: see below.
     ("xtask", &["mvm-machine"]),
 ];

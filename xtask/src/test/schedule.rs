@@ -34,7 +34,7 @@ impl Load {
             ("mvm-ci", "machines") if !name.starts_with("simple_network") => Self::Cluster,
             // Their nodes are processes.
             ("mvm-ci", "commands" | "workflows") | (_, "lib") => Self::Light,
-            ("mvm-ci" | "mvm-lab" | "mvm-machine", _) => Self::Machines,
+            ("mvm-ci" | "mvm-lab" | "mvm-machine", _) | ("mvm-yardstick", "hunt") => Self::Machines,
             _ => Self::Light,
         }
     }

@@ -2,6 +2,12 @@
 //!
 //! What is measured, and the goals, are known by the measuring program: a bench target without cargo's harness,
 //! which prints one line of JSON per measurement on stdout ([`Sample`]) and measures each thing once per run.
+//! `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
+
+mod faults;
+mod hunt;
+mod run;
+mod workload;
 
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
@@ -149,6 +155,7 @@ impl Program {
                 target: "scripts",
                 profile: "bench",
             }],
+            Subject::Hunt | Subject::Workload => &[],
         }
     }
 
@@ -173,6 +180,11 @@ impl Program {
 pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow::Result<()> {
     let mut peer = None;
     match options.subject {
+        Subject::Hunt => return hunt::hunt(runner, &options).await,
+        Subject::Workload => {
+            let samples = workload::samples(runner, &options).await?;
+            return report("workload", samples, options.json.as_deref());
+        }
         Subject::Boot | Subject::Cluster | Subject::Scripts => {
             setup::ready(runner, &[]).await?;
         }
@@ -205,16 +217,17 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
             samples.extend(measure(runner, &phase, program, options.large, peer.as_deref()).await?);
         }
     }
+    report(programs[0].target, samples, options.json.as_deref())
+}
+
+fn report(bench: &'static str, samples: Vec<Sample>, json: Option<&Path>) -> anyhow::Result<()> {
     let report = Report {
         version: VERSION,
-        bench: programs[0].target,
+        bench,
         measurements: gather(samples),
     };
     talk::data(&render(&report))?;
-    options
-        .json
-        .as_deref()
-        .map_or(Ok(()), |file| write_json(&report, file))
+    json.map_or(Ok(()), |file| write_json(&report, file))
 }
 
 async fn measure(

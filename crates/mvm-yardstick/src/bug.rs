@@ -1,0 +1,68 @@
+//! The bugs that a server can run with. Search for a variant to find the lines that it changes.
+
+use std::str::FromStr;
+
+/// A mistake of a kind that real systems have shipped. None shows without faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    /// The journal is synced once a second, in the background. A power loss of a majority loses acknowledged writes.
+    AckBeforeFsync,
+    /// Each write starts a sync at once, but the acknowledgement does not wait for it. A power loss of a majority loses acknowledged
+    /// writes if it comes before the sync ends, which is likely only while disks are slow or stalled.
+    FsyncRace,
+    /// The term and the vote are kept only in memory. If the others restart while a deposed leader is cut off, they obey it
+    /// again, or use old terms again and elect the server that lacks their writes.
+    VoteNotPersisted,
+    /// A leader serves reads without asking a majority. They are stale if it is cut off or paused until another leader accepts writes.
+    DeposedLeaderReads,
+    /// A leader serves reads under a lease, which it measures on the wall clock. They are stale if its clock jumps back and it is cut
+    /// off, or if it is paused together with its clocks.
+    WallClockLease,
+    /// A leader does not wait for a follower that is alive but has stopped acknowledging. If the leader can receive but not send, it
+    /// commits alone, and the next leader lacks these writes.
+    OneWayCommit,
+    /// Recovery takes a torn tail for corruption, and the server refuses to start. This needs a power loss during a sync.
+    TornTail,
+    /// Recovery rewrites the journal in place. A kill or a power loss at that time empties it; acknowledged writes are lost if that
+    /// happens to a majority, or to one server while another lags.
+    RecoveryInPlace,
+}
+
+impl Bug {
+    pub(crate) const ALL: [Bug; 8] = [
+        Bug::AckBeforeFsync,
+        Bug::FsyncRace,
+        Bug::VoteNotPersisted,
+        Bug::DeposedLeaderReads,
+        Bug::WallClockLease,
+        Bug::OneWayCommit,
+        Bug::TornTail,
+        Bug::RecoveryInPlace,
+    ];
+
+    /// The name on the command line.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Bug::AckBeforeFsync => "ack-before-fsync",
+            Bug::FsyncRace => "fsync-race",
+            Bug::VoteNotPersisted => "vote-not-persisted",
+            Bug::DeposedLeaderReads => "deposed-leader-reads",
+            Bug::WallClockLease => "wall-clock-lease",
+            Bug::OneWayCommit => "one-way-commit",
+            Bug::TornTail => "torn-tail",
+            Bug::RecoveryInPlace => "recovery-in-place",
+        }
+    }
+}
+
+impl FromStr for Bug {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Bug, String> {
+        let found = Bug::ALL.into_iter().find(|bug| bug.name() == name);
+        found.ok_or_else(|| {
+            let names = Bug::ALL.map(Bug::name).join(", ");
+            format!("unknown bug {name}; the bugs are {names}")
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! A follower's handling of the leader's entries.
+
+use super::{Raft, Role};
+use crate::journal::Record;
+use crate::message::{BATCH_MAX, Body, Entry, NodeId, Position};
+
+impl Raft {
+    pub(super) fn follow(&mut self, leader: NodeId) {
+        self.role = Role::Follower {
+            leader: Some(leader),
+        };
+        self.contact_at = self.now.monotonic;
+        self.leaderless_terms = 0;
+        self.postpone_election();
+    }
+
+    /// Returns the response.
+    pub(super) fn on_append(
+        &mut self,
+        round: u64,
+        commit: u64,
+        previous: Position,
+        entries: &[Entry],
+    ) -> Body {
+        let last = self.last().index;
+        if previous.index > last || self.position(previous.index) != previous {
+            // Only uncommitted entries can differ, and they are few.
+            let retry = match previous.index > last {
+                true => last,
+                false => previous.index.saturating_sub(BATCH_MAX as u64),
+            };
+            return Body::Rejected {
+                round,
+                previous: previous.index,
+                retry,
+            };
+        }
+        for (index, &entry) in (previous.index + 1..).zip(entries) {
+            if index > self.last().index || self.position(index).term != entry.term {
+                self.record(Record::Entry { index, entry });
+                // Only a bug replaces committed entries. An assertion would hide the consequences from clients.
+                self.commit = self.commit.min(index - 1);
+            }
+        }
+        let matched = previous.index + entries.len() as u64;
+        while self.commit < commit.min(matched) {
+            self.commit_next();
+        }
+        Body::Appended { round, matched }
+    }
+}

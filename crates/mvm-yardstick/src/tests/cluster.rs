@@ -1,0 +1,179 @@
+//! Three simulated machines, the network between them, and a reading and a writing client on each. One seed decides everything.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::history::{Call, History};
+use super::machine::{MEMBERS, Machine, TICK};
+use crate::bug::Bug;
+use crate::frame;
+use crate::message::{Message, NodeId, RequestId};
+use crate::raft::Input;
+
+pub(super) const ALL: [NodeId; MEMBERS] = [0, 1, 2];
+
+pub(super) struct Cluster {
+    pub(super) random: Rng,
+    pub(super) machines: [Machine; MEMBERS],
+    /// By source, then by target.
+    pub(super) is_cut: [[bool; MEMBERS]; MEMBERS],
+    /// The probability that a message is lost, and also that it is duplicated.
+    pub(super) loss: f64,
+    pub(super) jitter: Duration,
+    pub(super) history: History,
+    bug: Option<Bug>,
+    time: Duration,
+    /// Time of arrival, target, and datagram.
+    in_flight: Vec<(Duration, NodeId, Vec<u8>)>,
+    /// The open calls of each machine's reader and writer.
+    calls: [[Option<(RequestId, Call)>; 2]; MEMBERS],
+    requests: RequestId,
+}
+
+impl Cluster {
+    /// Returns a cluster that has been serving its clients for a while.
+    pub(super) fn new(bug: Option<Bug>, seed: u64) -> Cluster {
+        let mut cluster = Cluster {
+            random: Rng::with_seed(seed),
+            machines: ALL.map(|_| Machine::new()),
+            is_cut: Default::default(),
+            loss: 0.0,
+            jitter: TICK,
+            history: History::default(),
+            bug,
+            time: Duration::ZERO,
+            in_flight: Vec::new(),
+            calls: Default::default(),
+            requests: 0,
+        };
+        cluster.start(&ALL);
+        while cluster.history.acknowledged_writes < 10 {
+            assert!(
+                cluster.time < Duration::from_secs(60),
+                "seed {seed}: the cluster did not form"
+            );
+            cluster.run(100);
+        }
+        cluster
+    }
+
+    /// The leader of the latest term.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        let claim =
+            |id: NodeId| Some((self.machines[id].process.as_ref()?.raft.leading_term()?, id));
+        ALL.into_iter().filter_map(claim).max().map(|(_, id)| id)
+    }
+
+    /// Starts those that are not running.
+    pub(super) fn start(&mut self, ids: &[NodeId]) {
+        for &id in ids {
+            if self.machines[id].process.is_none() {
+                self.calls[id] = [None; 2];
+                if let Err(error) = self.machines[id].start(id, self.bug, self.random.u64(..)) {
+                    self.history.violation.get_or_insert(error);
+                }
+            }
+        }
+    }
+
+    pub(super) fn kill(&mut self, ids: &[NodeId]) {
+        self.change(ids, |machine| machine.process = None);
+    }
+
+    pub(super) fn lose_power(&mut self, ids: &[NodeId]) {
+        for &id in ids {
+            self.machines[id].lose_power(&mut self.random);
+        }
+    }
+
+    pub(super) fn change(&mut self, ids: &[NodeId], change: impl Fn(&mut Machine)) {
+        ids.iter().for_each(|id| change(&mut self.machines[*id]));
+    }
+
+    pub(super) fn isolate(&mut self, id: NodeId) {
+        for other in ALL {
+            (self.is_cut[id][other], self.is_cut[other][id]) = (true, true);
+        }
+    }
+
+    pub(super) fn heal(&mut self) {
+        (self.is_cut, self.loss, self.jitter) = (Default::default(), 0.0, TICK);
+        self.change(&ALL, |machine| {
+            (machine.is_paused, machine.sync_time) = (false, TICK)
+        });
+        self.start(&ALL);
+    }
+
+    pub(super) fn run(&mut self, milliseconds: u64) {
+        let end = self.time + Duration::from_millis(milliseconds);
+        while self.time < end {
+            self.time += TICK;
+            self.deliver();
+            for id in ALL {
+                self.invoke(id);
+                self.tick(id);
+            }
+        }
+    }
+
+    fn deliver(&mut self) {
+        for (_, to, bytes) in self.in_flight.extract_if(.., |(at, ..)| *at <= self.time) {
+            let machine = &mut self.machines[to];
+            if let Some(process) = machine.process.as_mut().filter(|_| !machine.is_paused) {
+                let words = frame::read(&mut &bytes[..]).unwrap();
+                process
+                    .inbox
+                    .push(Input::Message(Message::from_words(&words).unwrap()));
+            }
+        }
+    }
+
+    fn invoke(&mut self, id: NodeId) {
+        let Some(process) = &mut self.machines[id].process else {
+            return;
+        };
+        for (client, open) in self.calls[id].iter_mut().enumerate() {
+            // The first write must not time out waiting for a leader.
+            let may_write = self.history.has_read();
+            if open.is_none() && self.random.bool() && (client == 0 || may_write) {
+                let call = if client == 0 {
+                    self.history.read()
+                } else {
+                    self.history.write()
+                };
+                self.requests += 1;
+                process
+                    .inbox
+                    .push(Input::Request(self.requests, call.operation));
+                *open = Some((self.requests, call));
+            }
+        }
+    }
+
+    fn tick(&mut self, id: NodeId) {
+        let Some(output) = self.machines[id].tick() else {
+            return;
+        };
+        for (request, outcome) in output.responses {
+            let mut open = self.calls[id].iter_mut();
+            let (_, call) = open
+                .find_map(|open| open.take_if(|(id, _)| *id == request))
+                .unwrap();
+            self.history.complete(call, outcome);
+        }
+        for (to, message) in output.messages {
+            let is_lost = self.is_cut[id][to] || self.random.f64() < self.loss;
+            let copies = if is_lost {
+                0
+            } else {
+                1 + usize::from(self.random.f64() < self.loss)
+            };
+            for _ in 0..copies {
+                let at = self.time + self.jitter.mul_f64(self.random.f64());
+                self.in_flight
+                    .push((at, to, frame::encode(&message.words())));
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Simulated clusters: random faults for the correct server, and a schedule that exposes each bug.
+
+mod cluster;
+mod folder;
+mod history;
+mod machine;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use self::cluster::{ALL, Cluster};
+use crate::bug::Bug;
+
+/// Injects the faults that expose a bug. The caller heals them.
+fn expose(bug: Bug, cluster: &mut Cluster) {
+    let leader = cluster.leader().unwrap();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    match bug {
+        Bug::AckBeforeFsync => {
+            cluster.run(500);
+            cluster.lose_power(&ALL);
+        }
+        Bug::FsyncRace | Bug::TornTail => {
+            cluster.change(&ALL, |machine| machine.sync_time = Duration::MAX);
+            cluster.run(500);
+            cluster.lose_power(&ALL);
+        }
+        Bug::VoteNotPersisted => {
+            cluster.isolate(leader);
+            cluster.run(4000);
+            cluster.kill(&followers);
+        }
+        Bug::DeposedLeaderReads => {
+            cluster.isolate(leader);
+            cluster.run(2500);
+        }
+        Bug::WallClockLease => {
+            cluster.isolate(leader);
+            cluster.machines[leader].now.wall -= Duration::from_secs(10);
+            cluster.run(2500);
+        }
+        Bug::OneWayCommit => {
+            cluster.is_cut[leader] = [true; 3];
+            cluster.run(2500);
+        }
+        Bug::RecoveryInPlace => {
+            cluster.kill(&ALL);
+            cluster.change(&ALL, |machine| {
+                machine.sync_time = Duration::from_millis(200)
+            });
+            cluster.start(&ALL);
+            cluster.run(300);
+            cluster.lose_power(&ALL);
+        }
+    }
+}
+
+/// The violations that a schedule finds in servers with a bug, in a fixed range of seeds.
+fn violations(bug: Option<Bug>, schedule: impl Fn(&mut Cluster)) -> impl Iterator<Item = String> {
+    (0..16).filter_map(move |seed| {
+        let mut cluster = Cluster::new(bug, seed);
+        schedule(&mut cluster);
+        cluster.heal();
+        cluster.run(3000);
+        Some(format!("seed {seed}: {}", cluster.history.violation?))
+    })
+}
+
+#[test]
+fn each_bug_shows_under_its_schedule() {
+    for bug in Bug::ALL {
+        let found = violations(Some(bug), |cluster| expose(bug, cluster)).next();
+        let found = found.unwrap_or_else(|| panic!("{} did not show", bug.name()));
+        assert_eq!(
+            found.contains("the journal is corrupt"),
+            bug == Bug::TornTail,
+            "{}: {found}",
+            bug.name()
+        );
+    }
+}
+
+#[test]
+fn the_correct_server_survives_these_schedules() {
+    for bug in Bug::ALL {
+        let found = violations(None, |cluster| expose(bug, cluster)).next();
+        assert_eq!(found, None, "under the schedule for {}", bug.name());
+    }
+}
+
+#[test]
+fn no_bug_shows_without_faults() {
+    for bug in Bug::ALL {
+        assert_eq!(violations(Some(bug), |_| {}).next(), None, "{}", bug.name());
+    }
+}
+
+#[test]
+fn a_complete_cut_does_not_expose_the_bugs_that_need_more() {
+    for bug in [Bug::WallClockLease, Bug::OneWayCommit] {
+        let found = violations(Some(bug), |cluster| {
+            expose(Bug::DeposedLeaderReads, cluster)
+        })
+        .next();
+        assert_eq!(found, None, "{}", bug.name());
+    }
+}
+
+#[test]
+fn a_leader_that_can_send_but_not_receive_is_replaced() {
+    let mut cluster = Cluster::new(None, 0);
+    let leader = cluster.leader().unwrap();
+    for id in ALL {
+        cluster.is_cut[id][leader] = true;
+    }
+    cluster.run(7000);
+    let before = cluster.history.acknowledged_writes;
+    cluster.run(1000);
+    assert!(cluster.history.acknowledged_writes > before);
+}
+
+fn inject_random_fault(cluster: &mut Cluster) {
+    let one = cluster.random.usize(..3);
+    let leader = cluster.leader().unwrap_or(one);
+    let targets = [&[one][..], &[leader], &[one, (one + 1) % 3], &ALL];
+    let ids = targets[cluster.random.usize(..targets.len())];
+    let time = Duration::from_millis(cluster.random.u64(..800));
+    match cluster.random.u32(..16) {
+        0 => cluster.kill(ids),
+        1 | 2 => cluster.lose_power(ids),
+        3 => cluster.isolate(ids[0]),
+        4 => cluster.is_cut[ids[0]] = [true; 3],
+        5 => cluster.is_cut[one][(one + cluster.random.usize(1..3)) % 3] = true,
+        6 => (cluster.loss, cluster.jitter) = (0.2, time),
+        7 => cluster.change(ids, |machine| machine.is_paused = true),
+        8 => cluster.change(ids, |machine| machine.now.monotonic += time * 5),
+        9 => cluster.change(ids, |machine| machine.now.wall -= time * 100),
+        10 => cluster.change(ids, |machine| machine.sync_time = time),
+        11 | 12 => cluster.start(&ALL),
+        _ => cluster.heal(),
+    }
+}
+
+fn check_random_faults(seeds: Range<u64>) {
+    for seed in seeds {
+        let mut cluster = Cluster::new(None, seed);
+        for _ in 0..40 {
+            inject_random_fault(&mut cluster);
+            let limit = [50, 500, 3000][cluster.random.usize(..3)];
+            let milliseconds = cluster.random.u64(..limit);
+            cluster.run(milliseconds);
+        }
+        cluster.heal();
+        cluster.run(10_000);
+        let before = cluster.history.acknowledged_writes;
+        cluster.run(1000);
+        assert_eq!(cluster.history.violation, None, "seed {seed}");
+        assert!(
+            cluster.history.acknowledged_writes > before,
+            "seed {seed}: the cluster did not recover"
+        );
+    }
+}
+
+#[test]
+fn the_correct_server_survives_random_faults() {
+    check_random_faults(0..20);
+}
+
+#[test]
+#[ignore = "takes minutes; run it after a change to the core"]
+fn the_correct_server_survives_many_random_faults() {
+    check_random_faults(20..2000);
+}
+
+#[test]
+fn the_topology_gives_the_bug_to_every_server() {
+    let text = crate::topology(Some(Bug::TornTail));
+    assert_eq!(text.matches(r#", "--bug", "torn-tail"]"#).count(), 3);
+    assert_eq!(text.matches(r#"["bin/mvm-yardstick""#).count(), 2);
+}

@@ -1,0 +1,233 @@
+//! `cargo xtask bench hunt`: how soon the plain `mvm-ci test` finds each bug of `mvm-yardstick`, and whether it passes the correct version.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{hint, thread};
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+use super::run::{self, Run};
+use crate::cargo::cargo;
+use crate::cli::BenchOptions;
+use crate::runner::Runner;
+use crate::{program, talk};
+
+const YARDSTICK: &str = "mvm-yardstick";
+/// The name of the version without bugs.
+const CORRECT: &str = "none";
+/// The goal, for a run with all bugs.
+const FOUND_MIN: usize = 7;
+const MESSAGE_CHARACTERS_MAX: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Verdict {
+    Passed,
+    Failed,
+    Unknown,
+}
+
+struct Row {
+    bug: String,
+    verdict: Verdict,
+    elapsed: Duration,
+    message: String,
+}
+
+pub(super) async fn hunt(runner: &mut Runner, options: &BenchOptions) -> anyhow::Result<()> {
+    ensure!(
+        options.json.is_none(),
+        "`bench hunt` does not support --json"
+    );
+    runner
+        .run("build", cargo(["build", "--package", YARDSTICK]))
+        .await?;
+    let known = yardstick(&["bugs"])?;
+    let bugs = choose(&known, &options.hunt.bugs)?;
+    let program = run::program(runner, options.program.as_deref()).await?;
+    if options.hunt.saturate {
+        saturate()?;
+    }
+    let (mut rows, mut correct) = (Vec::new(), Ok(()));
+    for bug in bugs {
+        let duration = match bug {
+            CORRECT => &options.hunt.correct_for,
+            _ => &options.hunt.duration,
+        };
+        let run = test(runner, &program, bug, duration).await?;
+        let row = Row::of(bug, &run)?;
+        if bug == CORRECT && row.verdict != Verdict::Passed {
+            correct = Err(run.error("the version without bugs must pass"));
+        }
+        talk::say(row.render().trim_end());
+        rows.push(row);
+    }
+    talk::data(&render(&rows, known.lines().count()))?;
+    correct
+}
+
+/// Returns the chosen names among the `known` lines and [`CORRECT`]; all of them if none is chosen.
+fn choose<'a>(known: &'a str, chosen: &[String]) -> anyhow::Result<Vec<&'a str>> {
+    let mut names: Vec<&str> = known.lines().chain([CORRECT]).collect();
+    for name in chosen {
+        ensure!(
+            names.contains(&name.as_str()),
+            "unknown bug {name}; choose from {}",
+            names.join(", ")
+        );
+    }
+    names.retain(|name| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name));
+    Ok(names)
+}
+
+/// Returns what the yardstick prints.
+fn yardstick(arguments: &[&str]) -> anyhow::Result<String> {
+    let path = program::path()?.with_file_name(YARDSTICK);
+    let output = Command::new(&path).args(arguments).output();
+    let output = output.with_context(|| format!("could not start {}", path.display()))?;
+    ensure!(
+        output.status.success(),
+        "{YARDSTICK} failed: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Starts two busy threads per processor. They end with this process.
+fn saturate() -> anyhow::Result<()> {
+    for _ in 0..2 * thread::available_parallelism()?.get() {
+        thread::spawn(|| {
+            loop {
+                hint::black_box(());
+            }
+        });
+    }
+    Ok(())
+}
+
+async fn test(
+    runner: &mut Runner,
+    program: &Path,
+    bug: &str,
+    duration: &str,
+) -> anyhow::Result<Run> {
+    let folder = run::empty_folder("hunt", bug)?;
+    // Apart from the run folders, which are not inputs of the test.
+    let test = folder.join(bug);
+    let init = [
+        "init",
+        test.to_str()
+            .context("the target folder's path is not UTF-8")?,
+        "--bug",
+        bug,
+    ];
+    yardstick(if bug == CORRECT { &init[..2] } else { &init })?;
+    let mut command = Command::new(program);
+    command.arg("test").arg(test).args(["--for", duration]);
+    Run::of(runner, &format!("hunt {bug}"), command, folder).await
+}
+
+impl Row {
+    fn of(bug: &str, run: &Run) -> anyhow::Result<Row> {
+        let verdict = match run.status.code() {
+            Some(0) => Verdict::Passed,
+            Some(1) => Verdict::Failed,
+            Some(3) => Verdict::Unknown,
+            _ => return Err(run.error("expected a verdict")),
+        };
+        let message = run.files("verdict.json").iter().find_map(|file| {
+            let file: Value = serde_json::from_str(&run::read(file).ok()?).ok()?;
+            let message = file["message"].as_str().map(shorten);
+            message.filter(|_| file["exit_code"].as_i64() == run.status.code().map(i64::from))
+        });
+        Ok(Row {
+            bug: bug.to_owned(),
+            verdict,
+            elapsed: run.elapsed,
+            message: message.unwrap_or_default(),
+        })
+    }
+
+    fn render(&self) -> String {
+        let Row { bug, message, .. } = self;
+        let seconds = self.elapsed.as_secs();
+        let time = match (self.verdict, bug == CORRECT) {
+            (Verdict::Failed, false) => format!("{seconds} s"),
+            (Verdict::Failed, true) => format!("**false alarm** after {seconds} s"),
+            (Verdict::Passed, false) => format!("not found in {seconds} s"),
+            (Verdict::Passed, true) => format!("passed for {seconds} s"),
+            (Verdict::Unknown, _) => format!("unknown after {seconds} s"),
+        };
+        format!("| `{bug}` | {time} | {message} |\n")
+    }
+}
+
+/// Fits the start of a message into a table cell.
+fn shorten(message: &str) -> String {
+    let mut line = message.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Some((end, _)) = line.char_indices().nth(MESSAGE_CHARACTERS_MAX) {
+        line.replace_range(end.., "...");
+    }
+    line.replace('|', "\\|")
+}
+
+fn render(rows: &[Row], known: usize) -> String {
+    let table: String = rows.iter().map(Row::render).collect();
+    let bugs = rows.iter().filter(|row| row.bug != CORRECT);
+    let tried = bugs.clone().count();
+    let found = bugs.filter(|row| row.verdict == Verdict::Failed).count();
+    let summary = match tried {
+        0 => String::new(),
+        _ if tried < known => format!("\nFound {found} of {tried}.\n"),
+        _ => format!("\nFound {found} of {tried}; the goal is {FOUND_MIN}.\n"),
+    };
+    format!("| bug | time to detection | message |\n|---|---|---|\n{table}{summary}")
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+
+    #[test]
+    fn only_a_failed_run_with_a_bug_is_a_detection() {
+        let row = |bug: &str, verdict, message| Row {
+            bug: bug.to_owned(),
+            verdict,
+            elapsed: Duration::from_secs(42),
+            message: shorten(message),
+        };
+        let rows = [
+            row("a", Verdict::Failed, "not linearizable:\n  read 1 | 2"),
+            row("b", Verdict::Passed, ""),
+            row("c", Verdict::Unknown, "a client died"),
+            row(CORRECT, Verdict::Failed, "did not recover"),
+        ];
+        expect![[r"
+            | bug | time to detection | message |
+            |---|---|---|
+            | `a` | 42 s | not linearizable: read 1 \| 2 |
+            | `b` | not found in 42 s |  |
+            | `c` | unknown after 42 s | a client died |
+            | `none` | **false alarm** after 42 s | did not recover |
+
+            Found 1 of 3; the goal is 7.
+        "]]
+        .assert_eq(&render(&rows, 3));
+    }
+
+    #[test]
+    fn a_long_message_is_cut_between_characters() {
+        assert_eq!(shorten(&"é".repeat(101)), "é".repeat(100) + "...");
+    }
+
+    #[test]
+    fn bugs_are_chosen_by_name() {
+        assert_eq!(choose("a\nb\n", &[]).unwrap(), ["a", "b", "none"]);
+        assert_eq!(choose("a\nb\n", &["b".into()]).unwrap(), ["b"]);
+        let error = choose("a\nb\n", &["c".into()]).unwrap_err();
+        assert_eq!(error.to_string(), "unknown bug c; choose from a, b, none");
+    }
+}
