@@ -225,11 +225,11 @@ impl Generator {
         }
     }
 
-    /// Returns the next operation of a client that it supports, if there is one.
-    pub(crate) fn next_supported(&mut self, client: usize) -> Option<Asked> {
-        for _ in 0..DRAWS_MAX {
+    /// Returns the next operation of a client that it supports, if there is one. A read is drawn again up to `redraws` times.
+    pub(crate) fn next_supported(&mut self, client: usize, redraws: usize) -> Option<Asked> {
+        for draw in 0..DRAWS_MAX {
             let asked = self.next(client);
-            if self.supports(asked.function) {
+            if self.supports(asked.function) && (draw >= redraws || !asked.is_read()) {
                 return Some(asked);
             }
         }

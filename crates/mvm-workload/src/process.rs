@@ -47,7 +47,7 @@ pub(crate) enum Lost {
     Silent(Silence),
     #[error("{0}")]
     Ended(Ending),
-    #[error("the client wrote {}, which is not a response: {why}", quoted(.line))]
+    #[error("the client wrote {}, which is not a response ({why}); write logs to standard error", quoted(.line))]
     Nonsense { line: String, why: String },
 }
 
@@ -339,7 +339,7 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
         let mut client = start(script, folder.path());
         client.ask("{}", ALLOWED).await.unwrap();
         let told = client.ask("{}", ALLOWED).await.unwrap_err().to_string();
-        assert!(told.ends_with("there was no request"), "{told}");
+        assert!(told.contains("there was no request"), "{told}");
     }
 
     /// Keeps one value, and is asked by one connection after the other.

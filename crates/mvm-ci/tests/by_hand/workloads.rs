@@ -202,6 +202,17 @@ fn a_client_that_dies_or_never_succeeds_makes_the_verdict_unknown() {
 }
 
 #[test]
+fn an_interrupted_run_reports_what_it_has_seen() {
+    let test = Test::new(TOPOLOGY, "count == 50 and os.kill(os.getppid(), 15)");
+    let said = test.expect(
+        "test . --time 1h",
+        130,
+        "to check its history so far: mvm-ci check ",
+    );
+    assert!(said.contains("operation           ok"), "{said}");
+}
+
+#[test]
 fn mistakes_are_refused_before_anything_boots() {
     let test = Test::new(TOPOLOGY, "pass");
     test.expect(

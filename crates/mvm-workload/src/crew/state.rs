@@ -156,13 +156,23 @@ impl State {
     }
 
     fn next_work(&mut self, client: usize) -> Option<Asked> {
-        let seat = &mut self.seats[client];
+        let seat = &self.seats[client];
+        // Where another client reads, one that waits for a read could have had a write in flight instead.
+        let has_reader = self
+            .seats
+            .iter()
+            .any(|other| other.reads_only && other.machine == seat.machine);
+        let redraws = match (has_reader, self.disturbed.contains(&seat.machine)) {
+            (false, _) => 0,
+            (true, false) => 1,
+            (true, true) => 8,
+        };
         let asked = match (seat.is_idle, seat.reads_only) {
             (true, _) => None,
             (false, true) => self.generator.next_read(),
-            (false, false) => self.generator.next_supported(client),
+            (false, false) => self.generator.next_supported(client, redraws),
         };
-        seat.is_idle = asked.is_none();
+        self.seats[client].is_idle = asked.is_none();
         asked
     }
 

@@ -36,6 +36,26 @@ impl Planned {
         self.at_ms.saturating_add(self.lasts_ms)
     }
 
+    /// Leaves out machines that it did not hit, in a topology with `count` machines, so that it counts as what it was.
+    pub(crate) fn narrow(&mut self, missed: &[String], count: usize) {
+        let hit = Vec::from_iter(
+            self.machines
+                .iter()
+                .filter(|name| !missed.contains(name))
+                .cloned(),
+        );
+        self.target = match hit.len() {
+            // Only some disks or links of a machine were missed.
+            0 => return,
+            size if size == self.machines.len() => return,
+            1 if hit.first() == self.leader.as_ref() => Target::Leader,
+            1 => Target::One,
+            size if 2 * size > count => Target::Majority,
+            _ => Target::Minority,
+        };
+        self.machines = hit;
+    }
+
     /// Tells whether this fault cannot be injected while `active` is in force.
     pub(crate) fn collides_with(&self, active: &Planned) -> bool {
         let shares_machine = || {

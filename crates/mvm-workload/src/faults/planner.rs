@@ -154,7 +154,7 @@ impl Planner {
         let possible = Window::ALL
             .into_iter()
             .filter(|window| window.is_possible(&self.shape));
-        let aims = self.random.u32(0..3) > 0;
+        let aims = self.random.u32(0..4) > 0;
         match aims
             .then(|| {
                 self.windows

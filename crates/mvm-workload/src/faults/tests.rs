@@ -197,6 +197,19 @@ fn a_fault_that_hit_the_leader_hits_the_current_one() {
 }
 
 #[test]
+fn a_fault_counts_only_for_the_machines_that_it_hit() {
+    let mut stop = Planned {
+        machines: names(3),
+        target: Target::All,
+        ..fault(Action::Stop, "n1", "n3")
+    };
+    for (missed, expected) in [("n1", Target::Majority), ("n2", Target::Leader)] {
+        stop.narrow(&[missed.to_owned()], 3);
+        assert!(stop.target == expected && !stop.machines.iter().any(|name| name == missed));
+    }
+}
+
+#[test]
 fn a_machine_keeps_its_part_during_its_fault() {
     let mut roles = Roles::default();
     let cut = roles.cast(&fault(Action::Partition, "n1", "n1"), Some("n2"), &[]);

@@ -25,6 +25,15 @@ const LISTEN_ALLOWED: Duration = Duration::from_secs(30);
 /// Between a fault that is repeated and the next start.
 const DOWN: Duration = Duration::from_millis(50);
 
+/// The faults of the lab that one of a schedule has put in force.
+#[derive(Default)]
+pub(super) struct Injection {
+    pub(super) ids: Vec<FaultId>,
+    /// The machines that it could not hit, and the first reason.
+    pub(super) missed: Vec<String>,
+    pub(super) error: Option<String>,
+}
+
 /// The machines of a run under faults.
 pub(crate) struct Machines<'r> {
     run: &'r Run,
@@ -121,7 +130,7 @@ impl<'r> Machines<'r> {
     }
 
     /// Injects a fault. If that fails on some machines, it is in force on the others; it is an error if it fails on all.
-    pub(super) async fn inject(&self, fault: &Planned) -> Result<Vec<FaultId>, String> {
+    pub(super) async fn inject(&self, fault: &Planned) -> Result<Injection, String> {
         self.before(fault);
         if let Action::Corrupt { .. } = fault.action {
             return self.corrupt(fault).await;
@@ -133,7 +142,7 @@ impl<'r> Machines<'r> {
         let prelude = self.inject_each(prelude).await?;
         sleep(lasts).await;
         let struck = self.strike(fault).await;
-        self.revert(&prelude)
+        self.revert(&prelude.ids)
             .await
             .map_err(|failure| failure.message)?;
         struck
@@ -152,7 +161,7 @@ impl<'r> Machines<'r> {
         }
     }
 
-    async fn strike(&self, fault: &Planned) -> Result<Vec<FaultId>, String> {
+    async fn strike(&self, fault: &Planned) -> Result<Injection, String> {
         let others = self
             .servers
             .keys()
@@ -164,7 +173,7 @@ impl<'r> Machines<'r> {
     }
 
     /// Damages a file that the server has open now, and crashes its machine, so that it must read the file again.
-    async fn corrupt(&self, fault: &Planned) -> Result<Vec<FaultId>, String> {
+    async fn corrupt(&self, fault: &Planned) -> Result<Injection, String> {
         let mut damage = Vec::new();
         for mut victim in self.victims(fault) {
             if let Ok(server) = self.run.node(&victim.name).server(self.port).await {
@@ -176,13 +185,28 @@ impl<'r> Machines<'r> {
         self.strike(fault).await
     }
 
-    async fn inject_each(&self, faults: Vec<Fault>) -> Result<Vec<FaultId>, String> {
-        let injected = join_all(faults.into_iter().map(|fault| self.run.lab.inject(fault))).await;
-        let ids = Vec::from_iter(injected.iter().flatten().copied());
-        match (ids.is_empty(), injected.into_iter().find_map(Result::err)) {
-            (false, _) => Ok(ids),
-            (true, Some(error)) => Err(error.to_string()),
-            (true, None) => Err("it has nothing to act on".to_owned()),
+    async fn inject_each(&self, faults: Vec<Fault>) -> Result<Injection, String> {
+        let results = join_all(
+            faults
+                .iter()
+                .map(|fault| self.run.lab.inject(fault.clone())),
+        )
+        .await;
+        let mut injection = Injection::default();
+        for (fault, result) in faults.iter().zip(results) {
+            match result {
+                Ok(id) => injection.ids.push(id),
+                Err(error) => {
+                    injection.missed.extend_from_slice(fault.machines());
+                    injection.error.get_or_insert(error.to_string());
+                }
+            }
+        }
+        match injection.ids.is_empty() {
+            true => Err(injection
+                .error
+                .unwrap_or_else(|| "it has nothing to act on".to_owned())),
+            false => Ok(injection),
         }
     }
 
@@ -297,7 +321,7 @@ impl<'r> Machines<'r> {
                     .map(|name| self.await_server(fault, name)),
             )
             .await;
-            ids = self.strike(fault).await.unwrap_or_default();
+            ids = self.strike(fault).await.unwrap_or_default().ids;
         }
         let Some(restart) = self.state().restarts[usize::from(reboots)] else {
             return Ok(ids);
@@ -308,7 +332,7 @@ impl<'r> Machines<'r> {
             sleep(Duration::try_from_secs_f64(restart.as_secs_f64() * share).unwrap_or_default())
                 .await;
             // A kill finds nothing if it comes too early.
-            ids = self.strike(fault).await.unwrap_or_default();
+            ids = self.strike(fault).await.unwrap_or_default().ids;
         }
         Ok(ids)
     }

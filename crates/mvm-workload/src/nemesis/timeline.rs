@@ -25,7 +25,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Failovers, Machines};
+use super::{Failovers, Machines, machines::Injection};
 use crate::{
     crew::{Crew, State},
     faults::{Action, Layer, Planned, Roles},
@@ -252,7 +252,12 @@ impl<'a> Nemesis<'a> {
         fault.at_ms = self.now_ms;
         let from = self.history_time();
         match self.machines.inject(&fault).await {
-            Ok(ids) => {
+            Ok(Injection { ids, missed, error }) => {
+                if let Some(error) = error {
+                    self.run
+                        .note(format!("could inject only a part of {fault}: {error}"));
+                    fault.narrow(&missed, self.run.nodes().count());
+                }
                 if fault.until_failover {
                     *deposed = Some(fault.machines.clone());
                 }
@@ -407,7 +412,7 @@ impl<'a> Nemesis<'a> {
             until_restarted: false,
             again: Vec::new(),
         };
-        let Ok(ids) = self.machines.inject(&fault).await else {
+        let Ok(Injection { ids, .. }) = self.machines.inject(&fault).await else {
             return Ok(());
         };
         self.record.leader_change = Some(kind);

@@ -19,7 +19,7 @@ use mvm_lab::{
 };
 use mvm_machine::cache::Cache;
 
-use super::{inputs, not_set_up, unknown, without_blame};
+use super::{inputs, not_set_up, unknown, waiting::explained, without_blame};
 use crate::{
     crew::{Addresses, Launcher},
     spec::Spec,
@@ -115,22 +115,32 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
         Instant::now()
     };
     let (port, allowed) = (spec.section.port, spec.section.setup);
-    try_join_all(run.nodes().map(|node| start(node, port, allowed))).await?;
+    try_join_all(run.nodes().map(|node| start(run, node, port, allowed))).await?;
     let (addresses, _forwards) = forward(run, spec).await?;
     let launcher = Launcher::new(spec, addresses, run.folder.path());
     let formed = async {
         drop(launcher.set_up(allowed).await?);
         launcher.probe(allowed).await
     };
-    formed.await.map_err(|setback| not_set_up(spec, setback))?;
+    let what = || "the client's setup, and for a read on each machine".to_owned();
+    explained(run, allowed, what, formed)
+        .await
+        .map_err(|setback| not_set_up(spec, setback))?;
     Ok(began.elapsed())
 }
 
-async fn start(node: &Arc<Node>, port: u16, allowed: Duration) -> Outcome {
+async fn start(run: &Run, node: &Arc<Node>, port: u16, allowed: Duration) -> Outcome {
     if !node.is_on().await {
         node.start().await?;
     }
-    let waited = node.wait_for_open_port(port, allowed).await;
+    let what = || {
+        format!(
+            "port {port} of {}; its logs are in {}",
+            node.name(),
+            run.folder.path().display()
+        )
+    };
+    let waited = explained(run, allowed, what, node.wait_for_open_port(port, allowed)).await;
     waited.map_err(|error| {
         let name = node.name();
         unknown(format!(

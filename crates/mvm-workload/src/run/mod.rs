@@ -6,6 +6,7 @@ mod phases;
 mod recovery;
 mod starvation;
 mod verdict;
+mod waiting;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join;
@@ -16,7 +17,7 @@ use mvm_lab::{
 use mvm_text::duration::show;
 use serde_json::Value as Json;
 
-use self::{cluster::Cluster, phases::Phases};
+use self::{cluster::Cluster, phases::Phases, waiting::Unfinished};
 use crate::{
     crew::{Crew, Launcher, Setback},
     nemesis::Machines,
@@ -57,6 +58,10 @@ pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
     let crew = Crew::new(launcher, run.network().seed().0, run.began());
     let crew = crew.map_err(|error| Failure::trouble(&error))?;
     let mut phases = Phases::new(run, spec, &cluster, &crew, &machines)?;
+    let mut unfinished = Unfinished {
+        run,
+        crew: Some(&crew),
+    };
     let ended = tokio::select! {
         biased;
         () = crew.until(|state| state.broken.is_some()) => Ok(()),
@@ -65,6 +70,7 @@ pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
     };
     let healed = machines.heal().await;
     let ended = ended.and(healed.map_err(Into::into));
+    unfinished.crew = None;
     verdict::conclude(run, spec, &crew, phases.into_nemesis(), ended).await
 }
 

@@ -12,7 +12,9 @@ use mvm_text::duration::show;
 use super::{
     cluster::Cluster,
     recovery::{Recovery, Stopped, describe},
-    unknown, without_blame,
+    unknown,
+    waiting::explained,
+    without_blame,
 };
 use crate::{
     coverage::LeftOut,
@@ -132,7 +134,13 @@ impl<'a> Phases<'a> {
         let is_over = |state: &State| {
             state.serves_all(began, &[]) || state.died.is_some() || state.judge.has_convicted()
         };
-        if self.crew.within(allowed, is_over).await {
+        let what = || {
+            format!(
+                "all clients; so far, {}",
+                describe(&self.crew.state().unserved(began, &[]))
+            )
+        };
+        if explained(self.run, allowed, what, self.crew.within(allowed, is_over)).await {
             return self.nemesis.save(self.run.folder.path());
         }
         let unserved = describe(&self.crew.state().unserved(began, &[]));

@@ -10,7 +10,7 @@ use mvm_lab::scenario::{Failure, Run};
 use mvm_text::duration::show;
 use tokio::time::sleep;
 
-use super::{phases::is_decided, starvation::Meter, unknown, without_blame};
+use super::{phases::is_decided, starvation::Meter, unknown, waiting::explained, without_blame};
 use crate::{
     crew::{Crew, State},
     nemesis::{Failovers, Machines},
@@ -94,9 +94,15 @@ impl<'a> Recovery<'a> {
             self.crew.until(is_decided).await;
             sleep(BRIEF.max(restart)).await;
         };
+        let what = || {
+            format!(
+                "the recovery; so far, {}",
+                lacks(&self.crew.state(), healed, &excused)
+            )
+        };
         let mut meter = Meter::start(self.run).await;
         let has_recovered = tokio::select! {
-            has_recovered = self.crew.within(allowed, is_back) => has_recovered,
+            has_recovered = explained(self.run, allowed, what, self.crew.within(allowed, is_back)) => has_recovered,
             () = is_moot => return Ok(()),
             never = self.supervise() => match never {},
             never = meter.watch() => match never {},
@@ -116,10 +122,7 @@ impl<'a> Recovery<'a> {
             .share(|machine| !works || down.contains_key(machine))
             .await;
         let state = self.crew.state();
-        let why = match state.unserved(healed, &excused) {
-            unserved if unserved.is_empty() => "no change succeeded".to_owned(),
-            unserved => describe(&unserved),
-        };
+        let why = lacks(&state, healed, &excused);
         let why = format!(
             "did not recover within {} after the faults: {why}",
             show(round(allowed))
@@ -160,6 +163,14 @@ impl<'a> Recovery<'a> {
             // If it fails, the machine is reported as not serving.
             let _ = self.machines.start_servers().await;
         }
+    }
+}
+
+/// Returns what is missing of a recovery.
+fn lacks(state: &State, healed: Instant, excused: &[String]) -> String {
+    match state.unserved(healed, excused) {
+        unserved if unserved.is_empty() => "no change succeeded".to_owned(),
+        unserved => describe(&unserved),
     }
 }
 

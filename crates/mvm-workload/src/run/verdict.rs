@@ -54,6 +54,8 @@ pub(super) async fn conclude(
         if spec.section.reads == Reads::Local && !crew.state().judge.allows_late_reads() {
             checked.lost = 0;
         }
+        let doubt =
+            (checked.judged.validity == Validity::Unknown).then(|| checked.judged.reason.clone());
         let decided = decide(&crew.state(), &mut checked, ended, &exercised);
         record.lost = Some(checked.lost).filter(|lost| *lost > 0 && decided.is_ok());
         record.broken = decided.as_ref().ok().copied().flatten();
@@ -68,16 +70,16 @@ pub(super) async fn conclude(
             ..
         } = checked.judged;
         end = decided.and_then(|broken| match broken {
-            Some(broken) => Ok(End::Violation(broken, reason.clone())),
+            Some(broken) => Ok(End::Violation(broken, reason)),
             None => {
                 written.map_err(|error| Failure::trouble(&error))?;
                 Ok(End::Passed(json!({ "validity": validity.to_string(), "exercised": exercised, "coverage": coverage })))
             }
         });
-        match validity {
-            Validity::Valid => Ok(()),
-            Validity::Invalid => Err(Failure::broken(excerpt(&explanation))),
-            Validity::Unknown => Err(unknown(reason)),
+        match (validity, doubt) {
+            (Validity::Invalid, _) => Err(Failure::broken(excerpt(&explanation))),
+            (_, Some(doubt)) => Err(unknown(doubt)),
+            (_, None) => Ok(()),
         }
     };
     let _ = run.step("check the history", step).await;
