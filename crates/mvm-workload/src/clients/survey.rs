@@ -15,8 +15,9 @@ use crate::protocol::Place;
 
 /// The limit of a round.
 const ROUND_ALLOWED: Duration = Duration::from_millis(1500);
-/// After this, a request is given up with its connection.
-pub(super) const PROBE_ALLOWED: Duration = Duration::from_secs(7);
+/// After this, a request is given up with its connection. A server that is slow to accept connections gets slower with each new one,
+/// and the connections of a machine that ends are reset, so this is long.
+pub(super) const PROBE_ALLOWED: Duration = Duration::from_secs(90);
 /// A server that has not responded for this long is probably paused.
 const OVERDUE: Duration = Duration::from_secs(1);
 /// How long a round waits for servers that probably add nothing.

@@ -10,6 +10,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_check::operations::Value;
+use mvm_lab::topology::ClientPlan;
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
 
@@ -141,8 +142,10 @@ impl<'s> Launcher<'s> {
             .map_err(|error| Setback::Died(format!("could not start client {client}: {error}")))?;
         let line =
             json!({ "f": protocol::OPEN, "key": null, "value": self.place(client, machine) });
+        // A new process would give up the connections that a slow server is still accepting.
+        let connects_later = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
         match program.ask(&line.to_string(), OPEN_ALLOWED).await {
-            Ok(answer) if answer.end == End::Ok => Ok(program),
+            Ok(answer) if answer.end == End::Ok || connects_later => Ok(program),
             Ok(answer) => Err(Setback::Refused(answer.why())),
             Err(lost) => Err(Setback::of(client, protocol::OPEN, &lost)),
         }

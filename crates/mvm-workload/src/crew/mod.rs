@@ -1,5 +1,6 @@
 //! The clients of a run. Each invokes one operation after the other; one more, the observer, asks who leads.
 
+mod backoff;
 mod launcher;
 mod observer;
 mod state;
@@ -10,6 +11,7 @@ use std::{
     convert::Infallible,
     fs::File,
     io,
+    ops::ControlFlow,
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -24,6 +26,7 @@ use tokio::{
 };
 
 use self::{
+    backoff::Backoff,
     launcher::is_unsupported,
     state::{Open, Phase},
 };
@@ -43,10 +46,8 @@ const OPERATION_ALLOWED: Duration = Duration::from_secs(5);
 const DRAIN_ALLOWED: Duration = Duration::from_secs(90);
 /// Between two operations of a client; more of them would only take longer to check.
 const PACE: Duration = Duration::from_millis(5);
-/// The pause doubles with each error in a row, up to this. A longer one would miss the moments after a recovery.
-const BACKOFF_MAX: Duration = Duration::from_millis(320);
-/// After so many errors in a row while no fault is in force, a client is started again: `open` has more time than a reconnection, and
-/// a program may not reconnect at all. Programs that write are exempt, since they are started again after each unknown outcome.
+/// A program that only reads is started again after so many errors in a row while no fault is in force. It may not reconnect by
+/// itself, and never has the unknown outcome after which the others are started again.
 const ERRORS_MAX: u32 = 10;
 /// How long clients work before each round that checks what cannot be checked key by key, and how long a round may take.
 const ROUND: Duration = Duration::from_secs(1);
@@ -187,66 +188,72 @@ impl<'s> Crew<'s> {
 
     /// Is one client until the run ends.
     async fn client(&self, client: usize) -> Infallible {
-        let machine = self.launcher.machine_of(client);
-        // The number of operations in a row that were not served.
-        let mut errors = 0;
+        let mut backoff = Backoff::new(client);
         loop {
-            let mut program = self.open(client, || machine).await;
-            while let Some(pause) = self.operate(client, &mut program, &mut errors).await {
-                sleep(pause).await;
-            }
+            let mut program = self.open(client, &mut backoff).await;
+            let pause = loop {
+                match self.operate(client, &mut program, &mut backoff).await {
+                    ControlFlow::Continue(pause) => sleep(pause).await,
+                    ControlFlow::Break(pause) => break pause,
+                }
+            };
             // Its process ends before the next begins.
             drop(program);
-            sleep(backoff(errors)).await;
+            sleep(pause).await;
         }
     }
 
     /// Opens a client, and repeats that until it works.
-    async fn open(&self, client: usize, machine: impl Fn() -> usize) -> Program {
-        let mut errors = 2;
+    async fn open(&self, client: usize, backoff: &mut Backoff) -> Program {
         loop {
-            let opened = self.launcher.open(client, machine()).await;
-            if let Some(seat) = self.state().seats.get_mut(client) {
-                seat.is_silent = matches!(opened, Err(Setback::Silent(_)));
-            }
+            let began = Instant::now();
+            let opened = self
+                .launcher
+                .open(client, self.launcher.machine_of(client))
+                .await;
+            self.state().seats[client].is_silent = matches!(opened, Err(Setback::Silent(_)));
             match opened {
                 Ok(program) => return program,
                 Err(setback) => self.change(|state| state.set_back(client, setback)),
             }
-            errors += 1;
+            let is_under_fault = !self.state().disturbed.is_empty();
             // Each attempt starts a process.
-            sleep(2 * backoff(errors)).await;
+            sleep(backoff.after(began.elapsed(), is_under_fault) + 20 * PACE).await;
         }
     }
 
-    /// Runs one operation, if it is the client's turn. Returns the pause until the next, or nothing if the client must start again.
+    /// Runs one operation, if it is the client's turn. Returns the pause until the next, and breaks if the client must start again.
     async fn operate(
         &self,
         client: usize,
         program: &mut Program,
-        errors: &mut u32,
-    ) -> Option<Duration> {
+        backoff: &mut Backoff,
+    ) -> ControlFlow<Duration, Duration> {
         let Some(open) = self.change(|state| state.invoke(client)) else {
-            return Some(2 * PACE);
+            return ControlFlow::Continue(2 * PACE);
         };
+        let began = Instant::now();
         let (answer, is_lost) = self.ask(client, program, &open).await;
         self.change(|state| state.complete(client, &open, &answer));
         let mut state = self.state();
         if answer.is_served() || is_unsupported(&answer) {
-            *errors = 0;
+            backoff.reset();
             // A large result stands for many operations in the history.
             let elements = answer.value.as_array().map_or(0, Vec::len);
             let pace = PACE * u32::try_from(1 + elements / 25).unwrap_or(1).min(20);
-            return Some(state.generator.hold(client).unwrap_or(pace));
+            return ControlFlow::Continue(state.generator.hold(client).unwrap_or(pace));
         }
-        *errors += 1;
+        let is_under_fault = !state.disturbed.is_empty();
+        let pause = backoff.after(began.elapsed(), is_under_fault);
         // Programs may rely on a new start after an unknown outcome, to drop a connection whose response is still to come.
         let is_program = matches!(self.launcher.spec.section.client, ClientPlan::Program(_));
-        let is_stuck = errors.is_multiple_of(ERRORS_MAX)
-            && state.disturbed.is_empty()
-            && (state.seats[client].reads_only || !is_program);
-        let starts_again = is_lost || is_stuck || is_program && answer.end == End::Info;
-        (!starts_again).then(|| backoff(*errors))
+        let is_stuck = state.seats[client].reads_only
+            && backoff.errors().is_multiple_of(ERRORS_MAX)
+            && !is_under_fault;
+        match is_lost || is_program && (is_stuck || answer.end == End::Info) {
+            true => ControlFlow::Break(pause),
+            false => ControlFlow::Continue(pause),
+        }
     }
 
     /// Returns the outcome of an operation, and whether the client gave no response.
@@ -285,8 +292,4 @@ impl<'s> Crew<'s> {
             }
         }
     }
-}
-
-fn backoff(errors: u32) -> Duration {
-    (PACE * 2_u32.pow(errors.min(10))).min(BACKOFF_MAX)
 }

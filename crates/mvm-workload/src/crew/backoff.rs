@@ -1,0 +1,71 @@
+//! How long a client waits after an attempt that was not served.
+
+use std::time::Duration;
+
+const FIRST: Duration = Duration::from_millis(10);
+/// A longer pause after a quick error would miss the moments after a recovery.
+const QUICK_MAX: Duration = Duration::from_millis(320);
+/// An attempt that fails after this time has probably timed out.
+const SLOW: Duration = Duration::from_secs(2);
+/// Clients that time out and reconnect at once can keep a slow server from ever recovering, which is not what a run tests.
+const SLOW_MAX: Duration = Duration::from_secs(20);
+
+/// The errors of one client since it was last served.
+pub(super) struct Backoff {
+    errors: u32,
+    timeouts: u32,
+    random: fastrand::Rng,
+}
+
+impl Backoff {
+    pub(super) fn new(client: usize) -> Backoff {
+        let random = fastrand::Rng::with_seed(client as u64);
+        Backoff {
+            errors: 0,
+            timeouts: 0,
+            random,
+        }
+    }
+
+    pub(super) const fn errors(&self) -> u32 {
+        self.errors
+    }
+
+    pub(super) const fn reset(&mut self) {
+        (self.errors, self.timeouts) = (0, 0);
+    }
+
+    /// Counts an attempt that failed after `took`, and returns the pause. Under a fault, a timeout is no sign of overload.
+    pub(super) fn after(&mut self, took: Duration, is_under_fault: bool) -> Duration {
+        let doubled = |first: Duration, times: u32| first * 2_u32.pow(times.min(12));
+        let quick = doubled(FIRST, self.errors).min(QUICK_MAX);
+        self.errors = self.errors.saturating_add(1);
+        if took < SLOW || is_under_fault {
+            return quick;
+        }
+        let slow = doubled(QUICK_MAX, self.timeouts).min(SLOW_MAX);
+        self.timeouts = self.timeouts.saturating_add(1);
+        slow.mul_f64(self.random.f64()).max(quick)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_timeouts_without_a_fault_make_a_client_wait_for_long() {
+        let longest = |took, is_under_fault| {
+            let mut backoff = Backoff::new(1);
+            (0..30)
+                .map(|_| backoff.after(took, is_under_fault))
+                .max()
+                .unwrap()
+        };
+        assert_eq!(
+            (longest(FIRST, false), longest(SLOW, true)),
+            (QUICK_MAX, QUICK_MAX)
+        );
+        assert!((SLOW_MAX / 2..=SLOW_MAX).contains(&longest(SLOW, false)));
+    }
+}
