@@ -1,6 +1,5 @@
 //! The TCP sockets that listen in the guest, as `/proc/net/tcp` and `/proc/net/tcp6` list them (proc(5)).
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -33,16 +32,28 @@ impl Listener {
 
 /// Lists the sockets that listen on a port, those on the loopback first.
 pub(super) fn on_port(port: u16) -> Vec<Listener> {
-    let mut found = Vec::from_iter(all().filter(|listener| listener.address.port() == port));
-    found.sort_by_key(|listener| (!listener.target().ip().is_loopback(), listener.target()));
-    found
+    let found = all().filter(|listener| listener.address.port() == port);
+    sorted(found, |listener| {
+        (!listener.target().ip().is_loopback(), listener.target())
+    })
+}
+
+/// Sorts a few items. Each use of the standard sort adds about 10 KiB to the agent, which is in every initramfs.
+fn sorted<T, K: Ord>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut sorted = Vec::new();
+    for item in items {
+        let place = sorted.partition_point(|earlier| key(earlier) <= key(&item));
+        sorted.insert(place, item);
+    }
+    sorted
 }
 
 /// Says which ports listen, for an error about one that does not.
 pub(super) fn summary() -> String {
-    let addresses = all().map(|listener| (listener.address.port(), listener.address));
-    let addresses = BTreeSet::from_iter(addresses).into_iter();
-    let addresses = Vec::from_iter(addresses.map(|(_, address)| address.to_string()));
+    let addresses = all().map(|listener| listener.address);
+    let mut addresses = sorted(addresses, |address| (address.port(), *address));
+    addresses.dedup();
+    let addresses = Vec::from_iter(addresses.iter().map(SocketAddr::to_string));
     match addresses.as_slice() {
         [] => "the machine listens on no TCP port".to_owned(),
         addresses => format!("the machine listens on {}", addresses.join(", ")),

@@ -41,11 +41,15 @@ pub(super) fn of(processes: &[&Process]) -> Vec<String> {
 
 /// Lists all that is in the folders of these files.
 fn beside(files: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
-    let folders = BTreeSet::from_iter(files.iter().filter_map(|file| file.parent()));
+    let (mut folders, mut paths) = (BTreeSet::new(), BTreeSet::new());
+    folders.extend(
+        files
+            .iter()
+            .filter_map(|file| Some(file.parent()?.to_owned())),
+    );
     let entries = folders.into_iter().flat_map(fs::read_dir).flatten();
-    let mut paths = Vec::from_iter(entries.flatten().map(|entry| entry.path()));
-    paths.sort();
-    paths
+    paths.extend(entries.flatten().map(|entry| entry.path()));
+    Vec::from_iter(paths)
 }
 
 /// Whether a path names a regular file on a disk, in a folder that may hold data.
