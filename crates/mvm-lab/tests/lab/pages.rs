@@ -34,6 +34,8 @@ fn the_examples_in_python_pass() {
     // These machines have no etcd.
     let script = script.concat().concat().replace("etcdctl", "echo");
     let script = script.replace("/var/lib/etcd/**/*.wal", "/etc/machine-id");
+    // Nor a workload.
+    let script = script.replace("workload.run()", "pass");
     let report = run_texts("pages", &topology, &script).report;
     assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
 }
