@@ -42,7 +42,7 @@ impl Run {
         let client = r#"while read -r line; do echo '{"type": "ok"}'; done; exec sleep 600"#;
         fs::write(folder.join("topology.toml"), topology).unwrap();
         fs::write(folder.join("client.sh"), client).unwrap();
-        Run::until(folder.to_str().unwrap(), "ok    the set-up is complete")
+        Run::until(folder.to_str().unwrap(), "ok    start the clients")
     }
 
     fn until(test: &str, words: &str) -> Run {

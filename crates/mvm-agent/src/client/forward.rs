@@ -32,7 +32,7 @@ pub struct Forward {
 impl Forward {
     /// Listens on the host at `local` (port 0: any free one) and forwards every connection to `guest`, dialled from
     /// within the guest by the agent that `agent` returns then, until the returned guard is dropped. A connection that
-    /// cannot be made, because there is no agent or the guest refuses, is reset at once. For 127.0.0.1 it is dialled as
+    /// cannot be made, because there is no agent or the guest refuses, is ended at once. For 127.0.0.1 it is dialled as
     /// [`Agent::dial_loopback`] does, and for 0.0.0.0 as [`Agent::dial`] does.
     ///
     /// # Errors
@@ -96,11 +96,9 @@ async fn serve(
 ) {
     // The second part of a response would otherwise wait for the client's delayed acknowledgement of the first.
     let _ = connection.set_nodelay(true);
-    let relayed = match agent {
-        Some(agent) => relay(&mut connection, &agent, guest, &crowded).await,
-        None => Err(io::Error::other("the machine is off")),
-    };
-    if let Err(error) = relayed {
+    // An orderly close: a reset this early could make the client's `connect` fail, which released programs do not expect.
+    let Some(agent) = agent else { return };
+    if let Err(error) = relay(&mut connection, &agent, guest, &crowded).await {
         tracing::debug!(%guest, %error, "a forwarded connection failed");
         // A reset: an orderly close would pass a response that was cut off for a whole one.
         let _ = connection.set_zero_linger();

@@ -35,11 +35,12 @@ async fn ensure_says(port: SocketAddr, expected: &str) -> Outcome {
     Ok(says.await?)
 }
 
-/// Checks that a connection, which may have been opened, is reset.
-async fn ensure_reset(opened: std::io::Result<TcpStream>) -> Outcome {
+/// Checks that a connection, which may have been opened, is closed or reset.
+async fn ensure_ended(opened: std::io::Result<TcpStream>) -> Outcome {
     let read = async { opened?.read(&mut [0]).await };
     let read = read.await.map_err(|error| error.kind());
-    ensure!(read == Err(ErrorKind::ConnectionReset), "{read:?}");
+    let has_ended = matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset));
+    ensure!(has_ended, "{read:?}");
     Ok(())
 }
 
@@ -49,7 +50,7 @@ async fn a_port_stays_forwarded(run: &Run) -> Outcome {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let forwards = [n1.forward(any, 70).await?, n2.forward(any, 70).await?];
     let [one, other] = forwards.each_ref().map(|forward| forward.local_addr());
-    ensure_reset(TcpStream::connect(one).await).await?;
+    ensure_ended(TcpStream::connect(one).await).await?;
 
     lab.start_all().await?;
     lab.network().isolate("n1")?;
@@ -70,8 +71,8 @@ async fn a_port_stays_forwarded(run: &Run) -> Outcome {
     n1.pause().await?;
     let waiting = TcpStream::connect(one).await;
     n1.crash().await;
-    ensure_reset(waiting).await?;
-    ensure_reset(TcpStream::connect(one).await).await?;
+    ensure_ended(waiting).await?;
+    ensure_ended(TcpStream::connect(one).await).await?;
     n1.start().await?;
     ensure_says(one, "n1").await?;
     lab.checkpoint("forwarded").await?;
