@@ -189,7 +189,8 @@ fn variable<T>(
         Some(value) => Ok(Some(value)),
         None => {
             // A secret never gets here: any text is one.
-            let problem = format!("{value:?} is not a valid value for {key}");
+            let value = mvm_text::quoted(value.display());
+            let problem = format!("{value} is not a valid value for {key}");
             Err(ConfigError::Environment { variable, problem })
         }
     }

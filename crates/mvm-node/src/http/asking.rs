@@ -198,10 +198,11 @@ pub(super) fn barrier(consistency: Option<&str>) -> Result<Barrier, Problem> {
     match consistency {
         None | Some("linearizable") => Ok(Barrier::Linearizable),
         Some("local") => Ok(Barrier::Local),
-        Some(word) => Err(
-            Problem::bad_request(format!("unknown consistency {word:?}"))
-                .hint("use linearizable (the default) or local"),
-        ),
+        Some(word) => Err(Problem::bad_request(format!(
+            "unknown consistency {}",
+            mvm_text::quoted(word)
+        ))
+        .hint("use linearizable (the default) or local")),
     }
 }
 
