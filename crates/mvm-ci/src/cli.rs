@@ -51,7 +51,7 @@ pub(crate) use self::{
     check::CheckFlags,
     groups::with_grouped_help,
     init::{InitArgs, Template},
-    workload::{FaultsConflict, WorkloadFlags},
+    workload::{FaultsConflict, LATEST, WorkloadFlags},
 };
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this

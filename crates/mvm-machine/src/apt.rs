@@ -195,6 +195,7 @@ impl Apt {
             package,
             "downloading a package of the host's distribution with apt-get"
         );
+        let _status = crate::status::Status::new(format_args!("downloading {package} with apt"));
         let into = self.directory.join("packages").join(package);
         files::create_dir_all(&into)?;
         self.run("apt-get", &["download", "-q", package], &into)?;

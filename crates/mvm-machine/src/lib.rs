@@ -20,6 +20,8 @@ pub mod kept_disk;
 pub mod kernel;
 #[doc(hidden)]
 pub mod path_variable;
+#[doc(hidden)]
+pub mod status;
 
 mod codec;
 mod initramfs;

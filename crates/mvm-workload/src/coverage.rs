@@ -110,6 +110,10 @@ impl Coverage {
         }
     }
 
+    pub(crate) fn succeeded(&self) -> u64 {
+        self.operations.iter().map(|count| count.ok).sum()
+    }
+
     /// Returns the kinds that were asked for and never happened.
     pub(crate) fn missing_faults(&self) -> Vec<NemesisKind> {
         let missing = self.faults.iter().filter(|count| count.targets.is_empty());

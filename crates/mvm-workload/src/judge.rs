@@ -447,20 +447,25 @@ impl Exercised {
 
     /// One line for people.
     pub fn words(&self) -> String {
+        let changed = match self.leader_changes {
+            1 => "once".to_owned(),
+            changes => format!("{changes} times"),
+        };
+        format!("{}; the leader changed {changed}", self.counts())
+    }
+
+    /// The same for a system without a known leader.
+    pub(crate) fn counts(&self) -> String {
         let Exercised {
             done,
             unknown,
             faults,
             during_faults,
             reads_in_partitions,
-            leader_changes,
+            leader_changes: _,
         } = self;
-        let leader_changed = match leader_changes {
-            1 => "once".to_owned(),
-            _ => format!("{leader_changes} times"),
-        };
         format!(
-            "{} succeeded, {unknown} unknown; {}, {} during faults, {} during a partition; the leader changed {leader_changed}",
+            "{} succeeded, {unknown} unknown; {}, {} during faults, {} during a partition",
             counted(*done, "operation", "operations"),
             counted(*faults, "fault", "faults"),
             counted(*during_faults, "operation", "operations"),

@@ -180,6 +180,12 @@ impl<F: Timed> Search<F> {
         Some(self.measured).filter(|tally| tally.runs > 0)
     }
 
+    /// Returns the failures of [`Search::next`] so far.
+    #[doc(hidden)]
+    pub const fn tally(&self) -> Tally {
+        self.tally
+    }
+
     /// Returns whether the original has failed again.
     #[doc(hidden)]
     pub const fn is_reproduced(&self) -> bool {

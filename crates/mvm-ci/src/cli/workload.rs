@@ -265,11 +265,14 @@ fn time(text: &str) -> Result<Duration, DurationError> {
     duration::within(duration::parse(text)?, WorkloadPlan::TIME)
 }
 
+/// In place of a run folder: the latest run that failed.
+pub(crate) const LATEST: &str = "latest";
+
 /// Flags of `mvm-ci replay`.
 #[derive(Debug, Args)]
 pub struct ReplayRunArgs {
-    /// The run folder of a workload
-    #[arg(value_name = "RUN")]
+    /// The run folder of a workload; `latest` is the latest failed run in --runs, and a folder of runs means its latest failed run
+    #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// Path of the test, if the run was on another host [default: the recorded path]
     #[arg(long, value_name = "DIR")]
@@ -286,8 +289,8 @@ pub struct ReplayRunArgs {
 #[derive(Debug, Args)]
 #[command(after_help = super::codes(SHRINK_EXIT_CODES))]
 pub struct ShrinkArgs {
-    /// The run folder of a workload that failed
-    #[arg(value_name = "RUN")]
+    /// The run folder of a workload that failed; `latest` is the latest failed run in --runs, and a folder of runs means its latest failed run
+    #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// Path of the test, if the run was on another host [default: the recorded path]
     #[arg(long, value_name = "DIR")]

@@ -1,8 +1,11 @@
-//! The terminal on which a run shows its spinners. What they show is decided by [`mvm_lab::report::terminal`].
+//! The terminal on which a run shows its spinners. What they show is decided by [`mvm_lab::report::terminal`] and `progress`.
 
 use std::{
-    io::{self, IsTerminal},
-    sync::atomic::{AtomicBool, Ordering},
+    io::{self, IsTerminal, Write},
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use console::Term;
@@ -11,8 +14,8 @@ use indicatif::{MultiProgress, ProgressDrawTarget, TermLike};
 /// Redraws per second, as indicatif has it by default.
 const REFRESH_RATE: u8 = 20;
 
-/// Returns the spinners of a run, if a terminal has all of its output.
-pub(super) fn live() -> Option<MultiProgress> {
+/// All spinners of this process share the bottom of the terminal.
+static LIVE: LazyLock<Option<MultiProgress>> = LazyLock::new(|| {
     let on_terminal = io::stdout().is_terminal() && !ProgressDrawTarget::stderr().is_hidden();
     on_terminal.then(|| {
         let terminal = Box::new(Closable {
@@ -24,6 +27,29 @@ pub(super) fn live() -> Option<MultiProgress> {
             REFRESH_RATE,
         ))
     })
+});
+
+/// Returns the spinners, if a terminal has all output.
+pub(super) fn live() -> Option<MultiProgress> {
+    LIVE.clone()
+}
+
+/// Writes above the spinners. Each write must be of whole lines, and must not be within [`MultiProgress::suspend`].
+pub(super) struct Above<W>(pub(super) W);
+
+impl<W: Write> Write for Above<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut write = || self.0.write_all(bytes).and_then(|()| self.0.flush());
+        match &*LIVE {
+            Some(live) => live.suspend(write),
+            None => write(),
+        }?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A terminal that may hang up. indicatif panics when a write fails, and the run would then get no verdict.

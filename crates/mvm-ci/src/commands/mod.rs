@@ -12,8 +12,10 @@ mod image;
 mod init;
 mod job;
 mod journal;
+mod latest;
 mod live;
 mod output;
+mod progress;
 mod repl;
 mod replay;
 mod report;
@@ -53,6 +55,8 @@ use self::{
     connect::InputError,
     init::InitError,
     journal::Prefixed,
+    latest::NoRun,
+    progress::Spinners,
     replay::NoTest,
     schedule::UnknownSchedule,
     shrink::NotFailed,
@@ -61,8 +65,8 @@ use self::{
 };
 use crate::{
     cli::{
-        CheckFlags, Cli, Command, FaultsConflict, FlowArgs, FlowCommand, InitArgs, LogArgs,
-        LogFormat, TestArgs, WorkloadFlags, with_grouped_help,
+        CheckFlags, Cli, Command, DemoArgs, FaultsConflict, FlowArgs, FlowCommand, InitArgs,
+        LogArgs, LogFormat, ReplayRunArgs, TestArgs, WorkloadFlags, with_grouped_help,
     },
     exit_codes::{self, USAGE},
 };
@@ -110,12 +114,15 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
         Command::Job(_) | Command::Schedule(_) | Command::Cluster(_) | Command::Flow(_) => {
             log(filter("warn,rustls_platform_verifier=off"), LogFormat::Text);
         }
-        // Who runs a scenario has the report, but for the minutes in which an image is built.
+        Command::Demo(DemoArgs { json: false, .. })
+        | Command::Test(TestArgs { json: false, .. })
+        | Command::Replay(ReplayRunArgs { json: false, .. })
+        | Command::Shrink(_)
+        | Command::Image(_) => progress::log(Spinners::Allowed),
         Command::Demo(_)
         | Command::Test(_)
         | Command::Report(_)
         | Command::Replay(_)
-        | Command::Shrink(_)
         | Command::Client(_)
         | Command::Check(_)
         | Command::Repl(_)
@@ -123,11 +130,8 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
         | Command::Ssh(_)
         | Command::Console(_)
         | Command::Generate(_)
-        | Command::Image(_)
         | Command::Token(_)
-        | Command::Doctor(_) => {
-            log(filter("warn,mvm_machine::debian=info"), LogFormat::Text);
-        }
+        | Command::Doctor(_) => progress::log(Spinners::Forbidden),
     }
     tell_unknown_variables(is_server(&cli.command));
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -301,6 +305,7 @@ fn code(error: &anyhow::Error) -> u8 {
         || error.is::<NotFailed>()
         || error.is::<InitError>()
         || error.is::<NoTest>()
+        || error.is::<NoRun>()
         || error.is::<TopologyFileError>()
         || matches!(error.downcast_ref(), Some(ReportError::Read { .. }))
     {

@@ -20,7 +20,7 @@ use mvm_workload::{
     spec::{Request, Source},
 };
 
-use super::{run, workload::Test};
+use super::{latest, run, workload::Test};
 use crate::cli::{ReplayRunArgs, RunArgs};
 
 /// A run cannot be repeated without its test.
@@ -30,7 +30,8 @@ pub(super) struct NoTest {
     path: PathBuf,
 }
 
-pub(super) async fn replay(arguments: ReplayRunArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn replay(mut arguments: ReplayRunArgs) -> anyhow::Result<ExitCode> {
+    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, arguments.json)?;
     let record = read(&arguments.folder, arguments.test.as_deref())?;
     let listener = match arguments.json {
         true => report::json_lines(std::io::stdout()),

@@ -14,7 +14,7 @@ use mvm_machine::accelerator::Accelerator;
 use rustix::io::Errno;
 
 pub(super) use super::live::live;
-use super::no_colour;
+use super::{live::Above, no_colour};
 use crate::cli::{AcceleratorArg, RunArgs};
 
 /// The options of a run; `command` is what was asked of this program, less what `arguments` has.
@@ -92,8 +92,8 @@ pub(super) fn tell_folder(json: bool, report: &Report) -> anyhow::Result<()> {
 /// Says something to people after or before a run's own lines; beside JSON that is talk, for standard error.
 pub(super) fn tell(json: bool, text: &str) -> anyhow::Result<()> {
     let written = match json {
-        true => std::io::stderr().write_all(text.as_bytes()),
-        false => std::io::stdout().write_all(text.as_bytes()),
+        true => Above(std::io::stderr()).write_all(text.as_bytes()),
+        false => Above(std::io::stdout()).write_all(text.as_bytes()),
     };
     // Nobody reads a closed pipe or a terminal that has hung up. The exit code and the run folder still have the verdict.
     match written {

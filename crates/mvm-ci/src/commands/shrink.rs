@@ -13,7 +13,8 @@ use mvm_lab::{
     runner::{self, Report},
     verdict::Verdict,
 };
-use mvm_text::counted;
+use mvm_machine::status::Status;
+use mvm_text::{counted, duration::show};
 use mvm_workload::{
     faults::Planned,
     record::Record,
@@ -21,7 +22,7 @@ use mvm_workload::{
     shrink::{self, MEASURED_RUNS, Search, Tally},
 };
 
-use super::{replay, run};
+use super::{latest, replay, run};
 use crate::cli::ShrinkArgs;
 
 type Case = shrink::Case<Planned>;
@@ -54,7 +55,8 @@ struct Shrinker<'a> {
     smallest: PathBuf,
 }
 
-pub(super) async fn shrink(arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
+    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false)?;
     let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
     let mut shrinker = Shrinker {
         arguments: &arguments,
@@ -93,7 +95,12 @@ impl Shrinker<'_> {
         let mut interrupts = Interrupts::listen()?;
         let (mut unknown, mut last_took) = (0, Duration::ZERO);
         let mut last_failure: Option<(Case, PathBuf)> = None;
+        let status = Status::new("shrinking");
         loop {
+            let (limit, smallest) = (show(allowed), describe(self.search.best().0));
+            status.set(format_args!(
+                "shrinking for up to {limit}; the smallest so far: {smallest}"
+            ));
             let left = allowed.saturating_sub(began.elapsed());
             // The end of the time is kept for measuring the result.
             let is_late = left <= (last_took * MEASURED_RUNS).min(allowed / 3);
@@ -101,6 +108,7 @@ impl Shrinker<'_> {
                 && (left.is_zero() || is_late && self.search.is_reproduced())
             {
                 self.ending = Ending::OutOfTime;
+                self.drop_candidate()?;
                 self.search.cut_short();
             }
             if !interrupts.take().is_empty() {
@@ -126,7 +134,11 @@ impl Shrinker<'_> {
             if failed == Some(true) {
                 last_failure = Some((case, report.folder));
             }
+            let before = self.search.best().0.clone();
             self.search.told(failed == Some(true));
+            if *self.search.best().0 != before {
+                run::tell(false, "    accepted as the smallest so far\n")?;
+            }
             if let Some((_, folder)) = last_failure
                 .as_ref()
                 .filter(|(case, _)| case == self.search.best().0)
@@ -134,6 +146,18 @@ impl Shrinker<'_> {
                 self.smallest.clone_from(folder);
             }
         }
+    }
+
+    /// Explains why a candidate that has failed is not the result.
+    fn drop_candidate(&self) -> anyhow::Result<()> {
+        let is_smaller = self.search.next() != Some(self.search.best().0);
+        if is_smaller && self.search.tally().failed > 0 {
+            run::tell(
+                false,
+                "    not accepted: there is no time for more runs that confirm it\n",
+            )?;
+        }
+        Ok(())
     }
 
     /// Runs a case, and returns whether it failed in the same way, unless it came to no verdict.
@@ -188,9 +212,13 @@ impl Shrinker<'_> {
             Ending::Interrupted => "the search was interrupted",
         };
         let rate = match self.search.measured() {
-            Some(_) => format!("it failed in {failed} of {runs} fresh runs"),
+            Some(_) => format!(
+                "it failed in {failed} of {}",
+                counted(runs, "fresh run", "fresh runs")
+            ),
             None => format!(
-                "it failed in {failed} of {runs} runs of the search, and was not measured in fresh ones"
+                "it failed in {failed} of {} of the search, and was not measured in fresh ones",
+                counted(runs, "run", "runs")
             ),
         };
         let mut text = format!("\n{ending}\nthe smallest: {}; {rate}\n", describe(case));

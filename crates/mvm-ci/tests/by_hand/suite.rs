@@ -129,7 +129,11 @@ fn a_package_that_does_not_exist_is_named() {
     assert!(told.contains("could not install ngnix"), "{told}");
     let logged = String::from_utf8_lossy(&output.stderr);
     let has = |phase: &str| logged.contains(&format!("building the Debian image: {phase}"));
-    assert!(has("downloading") && !has("installing"), "{logged}");
+    assert!(
+        has("downloading (step 1 of 4)") && !has("installing"),
+        "{logged}"
+    );
+    assert!(!logged.contains("mvm_machine"), "{logged}");
 }
 
 /// Runs the command `$@` with so much room in a folder, and tells last what is left there.

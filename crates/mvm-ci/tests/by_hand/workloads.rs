@@ -5,6 +5,8 @@ use std::{fs, path::PathBuf, process::Command};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::pty::Pty;
+
 const TOPOLOGY: &str = r#"
 workload = { kind = "register", program = ["python3", "client.py"], port = 80, clients = 1, time = "1s" }
 faults = { kinds = [], every = "1s", recovery = "2m" }
@@ -107,7 +109,9 @@ impl Test {
 #[test]
 fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
     let test = Test::new(TOPOLOGY, "values.clear()");
+    test.expect("replay", 2, "could not find a failed run");
     let said = test.expect("test . --time 1h --seed 1", 1, "process 0 ");
+    assert!(!said.contains("the leader changed"), "{said}");
     let run = test.run_of(&said);
     assert_eq!(test.saved(&run)["broken"], "safety");
     assert!(test.read(&run, "report.html").contains("process 0 "));
@@ -129,6 +133,45 @@ fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
         (outcome("inject faults"), outcome("final reads")),
         (&"failed".into(), &"passed".into())
     );
+}
+
+#[test]
+fn without_a_name_the_latest_failed_run_is_replayed() {
+    let test = Test::new(TOPOLOGY, "values.clear()");
+    test.expect("test .", 1, "process 0 ");
+    let latest = test.run_of(&test.expect("test .", 1, "process 0 "));
+    test.write("client.py", &CLIENT.replace("BUG", "pass"));
+    // The first replay passes, so the second one chooses the same run.
+    for command in ["replay", "replay mvm-ci-runs"] {
+        test.expect(command, 0, &format!("the latest failed run: {latest}\n"));
+    }
+}
+
+#[test]
+fn a_terminal_shows_how_far_faults_and_shrinking_are() {
+    let test = Test::new(TOPOLOGY, "pass");
+    let start = |arguments: &str| {
+        let mut base = Command::new("setsid");
+        base.current_dir(test.0.path()).env("TERM", "xterm");
+        let mut program = vec![env!("CARGO_BIN_EXE_mvm-ci")];
+        program.extend(arguments.split(' '));
+        Pty::start(base, &program)
+    };
+    let interrupt = |terminal: Pty| {
+        terminal.type_in("\x03");
+        assert_eq!(terminal.end().code, Some(130));
+    };
+    let mut terminal = start("test . --faults pause --time 1h");
+    terminal.see(" faults, ");
+    terminal.see(" operations succeeded");
+    interrupt(terminal);
+
+    test.write("client.py", &CLIENT.replace("BUG", "values.clear()"));
+    let said = test.expect("test .", 1, "process 0 ");
+    assert!(!said.contains('\x1b'), "{said}");
+    let mut terminal = start("shrink --for 1h");
+    terminal.see("shrinking for up to 1h; the smallest so far: 0 faults");
+    interrupt(terminal);
 }
 
 #[test]

@@ -282,8 +282,7 @@ impl Build<'_> {
     ) -> Result<(), DebianError> {
         self.announce("about ten minutes if machines are emulated");
         tracing::info!(
-            reason,
-            "the image is built in a machine; first, creating a disk with the build tools"
+            "the image is built in a machine ({reason}); first, creating a disk with the build tools"
         );
         let taken = self.scratch.join("taken");
         files::create_dir_all(&taken)?;
@@ -337,9 +336,8 @@ impl Build<'_> {
 
     fn announce(&self, time: &str) {
         tracing::info!(
-            suite = self.recipe.suite,
-            asked = self.recipe.packages.join(" "),
-            "building a Debian image with {} packages; this takes {time}, once",
+            "building an image of Debian {} with {} packages; this takes {time}, once",
+            self.recipe.suite,
             self.recipe.all_packages().count()
         );
     }
@@ -385,7 +383,13 @@ impl Build<'_> {
             .stderr(packer_said.writer()?);
         let packer = Keeper::get()?.spawn(command, Vec::new())?;
         let writer = builder_said.writer()?;
-        let tell = |phase: &str| tracing::info!("building the Debian image: {phase}");
+        let status = crate::status::Status::new("building the Debian image");
+        let tell = |phase: &str| {
+            let (number, total) = progress::place(phase);
+            let text = format!("building the Debian image: {phase} (step {number} of {total})");
+            tracing::info!(target: progress::TARGET, "{text}");
+            status.set(text);
+        };
         let built = progress::telling(&builder_said.0, tell, || write(archive, writer))?;
         let packed: Ending = packer.join().into();
         let (builder_said, packer_said) = (builder_said.text()?, packer_said.text()?);

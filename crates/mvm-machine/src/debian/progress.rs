@@ -16,6 +16,8 @@ const PHASES: &[(&str, &str)] = &[
     ("I: installing ", "installing and configuring"),
     ("I: creating tarball", "packing"),
 ];
+/// The target of the log lines for phases. A terminal shows them as a status instead.
+pub(super) const TARGET: &str = "mvm_machine::debian::phase";
 /// Nobody wants to know sooner.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Far more than is said between two looks. A longer line would end the telling, and nothing else.
@@ -38,6 +40,14 @@ pub(super) fn telling<T>(
         drop(working);
         done
     })
+}
+
+/// Returns the number of a phase, from 1, and the number of all phases.
+pub(super) fn place(phase: &str) -> (usize, usize) {
+    let mut phases = Vec::from_iter(PHASES.iter().map(|(_, phase)| *phase));
+    phases.dedup();
+    let before = phases.iter().take_while(|other| **other != phase);
+    (before.count() + 1, phases.len())
 }
 
 /// Reads on until the other end of `ended` is dropped.

@@ -390,6 +390,7 @@ async fn freeze(
         qemu_log: scratch.join("qemu.log"),
         ..new
     };
+    let _status = crate::status::Status::new("booting a machine for a snapshot (first run only)");
     let _token = boot_tokens::acquire(&cache.root().join("locks")).await;
     // Nothing is behind its network cards, and nothing is said on them.
     let (_ends, nic_sockets) = unconnected(spec.nics.len()).map_err(SnapshotError::Thread)?;

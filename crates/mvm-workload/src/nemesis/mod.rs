@@ -2,6 +2,7 @@
 
 mod failover;
 mod machines;
+mod position;
 mod timeline;
 
 pub(crate) use self::{

@@ -25,7 +25,11 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Failovers, Machines, machines::Injection};
+use super::{
+    Failovers, Machines,
+    machines::Injection,
+    position::{Clock, Position},
+};
 use crate::{
     crew::{Crew, State},
     faults::{Action, Layer, Planned, Roles},
@@ -73,6 +77,9 @@ pub(crate) struct Nemesis<'a> {
     active: Vec<Active>,
     roles: Roles,
     last_end: Instant,
+    /// Clients work at least until the schedule's clock has this value.
+    time_ms: u64,
+    position: watch::Sender<Position>,
 }
 
 /// The way to the faults that are ending.
@@ -120,7 +127,25 @@ impl<'a> Nemesis<'a> {
             active: Vec::new(),
             roles: Roles::default(),
             last_end: Instant::now(),
+            time_ms: 0,
+            position: watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn position(&self) -> watch::Receiver<Position> {
+        self.position.subscribe()
+    }
+
+    fn publish_position(&self, clock: Clock) {
+        let active = self.active.iter().map(|active| &active.fault);
+        let ends = active.chain(&self.queue).map(Planned::end_ms);
+        self.position.send_replace(Position {
+            injected: self.spans.len(),
+            queued: self.queue.len(),
+            now_ms: self.now_ms,
+            end_ms: ends.fold(self.time_ms.max(self.now_ms), u64::max),
+            clock,
+        });
     }
 
     /// Adds a schedule whose times count from now.
@@ -135,6 +160,7 @@ impl<'a> Nemesis<'a> {
     /// Injects the faults that were added, and lets clients work until `time` at least. No fault is in force afterwards.
     #[boxed]
     pub(crate) async fn work(&mut self, time: Duration) -> Outcome<Progress> {
+        self.time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let (busy, machines) = (&watch::Sender::new(Vec::new()), self.machines);
         let is_over = &watch::Sender::new(false);
@@ -150,7 +176,7 @@ impl<'a> Nemesis<'a> {
         };
         let beginning = async {
             let endings = Endings { sender, busy };
-            let progress = self.follow(time, &endings).await?;
+            let progress = self.follow(&endings).await?;
             while !self.active.is_empty() {
                 self.end(0, &endings);
             }
@@ -160,7 +186,7 @@ impl<'a> Nemesis<'a> {
         Ok(try_join(beginning, ending).await?.0)
     }
 
-    async fn follow(&mut self, time: Duration, endings: &Endings<'_>) -> Outcome<Progress> {
+    async fn follow(&mut self, endings: &Endings<'_>) -> Outcome<Progress> {
         // The machines that others must take over from before the clock runs again.
         let mut deposed: Option<Vec<String>> = None;
         loop {
@@ -173,11 +199,10 @@ impl<'a> Nemesis<'a> {
             let next_start = self.queue.front().map(|fault| fault.at_ms);
             let ends = first_end
                 .filter(|(end_ms, _)| next_start.is_none_or(|start_ms| *end_ms <= start_ms));
-            let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let due_ms = ends
                 .map(|(end_ms, _)| end_ms)
                 .or(next_start)
-                .unwrap_or(time_ms);
+                .unwrap_or(self.time_ms);
             if due_ms > self.now_ms {
                 if let Some(machines) = deposed.take() {
                     self.await_failover(&machines).await;
@@ -191,6 +216,7 @@ impl<'a> Nemesis<'a> {
                 let awaited = self.active[place].fault.until_restarted;
                 self.end(place, endings);
                 if awaited {
+                    self.publish_position(Clock::WaitsFor("a restart"));
                     self.unless_stopped(endings.all_free()).await;
                 }
             } else if next_start.is_none() {
@@ -204,8 +230,10 @@ impl<'a> Nemesis<'a> {
     /// Lets the clock run. Returns false if the run must end first.
     async fn advance_to(&mut self, due_ms: u64) -> bool {
         let (began, lasts) = (Instant::now(), Duration::from_millis(due_ms - self.now_ms));
+        self.publish_position(Clock::RunsSince(began));
         let is_due = self.unless_stopped(sleep(lasts)).await.is_some();
         self.now_ms += u64::try_from(began.elapsed().min(lasts).as_millis()).unwrap_or(0);
+        self.publish_position(Clock::Stopped);
         is_due
     }
 
@@ -239,6 +267,7 @@ impl<'a> Nemesis<'a> {
             !fault.action.needs_guest() || !fault.machines.iter().any(|name| busy.contains(name))
         };
         if !is_free(&fault, &endings.busy.borrow()) {
+            self.publish_position(Clock::WaitsFor("a restart"));
             let mut busy = endings.busy.subscribe();
             let freed = async { busy.wait_for(|busy| is_free(&fault, busy)).await.is_ok() };
             // Another machine may lead by then, so the fault is cast again.
@@ -250,6 +279,7 @@ impl<'a> Nemesis<'a> {
         }
         self.queue.pop_front();
         fault.at_ms = self.now_ms;
+        self.publish_position(Clock::Stopped);
         let from = self.history_time();
         match self.machines.inject(&fault).await {
             Ok(Injection { ids, missed, error }) => {
@@ -292,6 +322,7 @@ impl<'a> Nemesis<'a> {
     /// Waits for a successful change after the last fault, and for the leader that made it. A fault on a system that does nothing
     /// tests nothing.
     async fn await_progress(&self, endings: &Endings<'_>) -> bool {
+        self.publish_position(Clock::WaitsFor("the system to make progress"));
         let since = self.last_end;
         let gives_up = async {
             endings.all_free().await;
@@ -308,6 +339,7 @@ impl<'a> Nemesis<'a> {
 
     /// Waits until a machine that is not among `machines` leads, if clients know that, and a change has succeeded at one.
     async fn await_failover(&mut self, machines: &[String]) {
+        self.publish_position(Clock::WaitsFor("a failover"));
         let began = Instant::now();
         let has_taken_over = |state: &State| {
             let still_leads = state

@@ -2,7 +2,6 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -18,6 +17,8 @@ use mvm_lab::{
     scenario::{Failure, Outcome, Run},
 };
 use mvm_machine::cache::Cache;
+use mvm_text::listed;
+use tokio::sync::watch;
 
 use super::{inputs, not_set_up, unknown, waiting::explained, without_blame};
 use crate::{
@@ -115,7 +116,7 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
         Instant::now()
     };
     let (port, allowed) = (spec.section.port, spec.section.setup);
-    try_join_all(run.nodes().map(|node| start(run, node, port, allowed))).await?;
+    start_all(run, port, allowed).await?;
     let (addresses, _forwards) = forward(run, spec).await?;
     let launcher = Launcher::new(spec, addresses, run.folder.path());
     let formed = async {
@@ -129,18 +130,27 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
     Ok(began.elapsed())
 }
 
-async fn start(run: &Run, node: &Arc<Node>, port: u16, allowed: Duration) -> Outcome {
+async fn start_all(run: &Run, port: u16, allowed: Duration) -> Outcome {
+    let closed = &watch::Sender::new(Vec::from_iter(run.nodes().map(|node| node.name())));
+    let started = run.nodes().map(|node| async move {
+        start(node, port, allowed).await?;
+        closed.send_modify(|closed| closed.retain(|name| *name != node.name()));
+        Ok(())
+    });
+    let what = || {
+        let (machines, folder) = (listed(&*closed.borrow()), run.folder.path().display());
+        format!("port {port} of {machines}; the logs are in {folder}")
+    };
+    explained(run, allowed, what, try_join_all(started))
+        .await
+        .map(drop)
+}
+
+async fn start(node: &Node, port: u16, allowed: Duration) -> Outcome {
     if !node.is_on().await {
         node.start().await?;
     }
-    let what = || {
-        format!(
-            "port {port} of {}; its logs are in {}",
-            node.name(),
-            run.folder.path().display()
-        )
-    };
-    let waited = explained(run, allowed, what, node.wait_for_open_port(port, allowed)).await;
+    let waited = node.wait_for_open_port(port, allowed).await;
     waited.map_err(|error| {
         let name = node.name();
         unknown(format!(

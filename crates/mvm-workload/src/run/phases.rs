@@ -7,13 +7,13 @@ use mvm_lab::{
     fault::NemesisKind,
     scenario::{Failure, Outcome, Run},
 };
-use mvm_text::duration::show;
+use mvm_text::{counted, duration::show};
 
 use super::{
     cluster::Cluster,
     recovery::{Recovery, Stopped, describe},
     unknown,
-    waiting::explained,
+    waiting::{explained, with_status},
     without_blame,
 };
 use crate::{
@@ -111,9 +111,17 @@ impl<'a> Phases<'a> {
         run.step("start the clients", self.start_clients()).await?;
         let mut ended = Ok(());
         let faults = async {
-            ended = self.inject().await;
+            let (crew, position) = (self.crew, self.nemesis.position());
+            let text = || {
+                let operations = crew.state().coverage.succeeded();
+                let operations = counted(operations, "operation", "operations");
+                format!("{}; {operations} succeeded", *position.borrow())
+            };
+            ended = with_status(text, self.inject()).await;
             match (self.crew.state().judge.violation(), &ended) {
-                (Some(violation), _) => Err(Failure::broken(violation)),
+                (Some(violation), _) => Err(Failure::broken(format!(
+                    "the checker found a violation during the faults: {violation}"
+                ))),
                 (None, Err(stopped)) => Err(stopped.failure()),
                 (None, Ok(())) => Ok(()),
             }

@@ -40,7 +40,10 @@ pub(super) async fn conclude(
         )
     };
     coverage.to_string().lines().for_each(|line| run.note(line));
-    run.note(exercised.words());
+    run.note(match crew.state().leader {
+        Some(_) => exercised.words(),
+        None => exercised.counts(),
+    });
     if let Source::Hunt(hunt) = &spec.request.source {
         hunt.add(&coverage, nemesis.failovers);
     }

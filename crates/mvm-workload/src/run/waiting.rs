@@ -1,28 +1,48 @@
-//! Says what a run waits for once that takes long, and what it had seen if it is interrupted.
+//! Says what a run waits for, and what it had seen if it is interrupted.
 
 use std::time::Duration;
 
 use mvm_lab::{run_folder::shell_line, scenario::Run};
+use mvm_machine::status::Status;
 use mvm_text::duration::show;
+use tokio::time::{sleep, timeout};
 
 use crate::crew::Crew;
 
-/// A shorter wait needs no explanation.
+/// A shorter wait needs no line in the log.
 const LONG: Duration = Duration::from_secs(20);
+const REFRESH_EVERY: Duration = Duration::from_millis(500);
 
-/// Awaits `wait`, which ends after `allowed` at the latest. If it takes long, notes `what` it waits for.
+/// Awaits `wait` with a status that `text` keeps up to date.
+pub(super) async fn with_status<T>(text: impl Fn() -> String, wait: impl Future<Output = T>) -> T {
+    let refresh = async {
+        let status = Status::new(text());
+        loop {
+            sleep(REFRESH_EVERY).await;
+            status.set(text());
+        }
+    };
+    tokio::select! {
+        biased;
+        result = wait => result,
+        never = refresh => never,
+    }
+}
+
+/// Awaits `wait`, which ends after `allowed` at the latest. `what` it waits for is the status, and is noted if it takes long.
 pub(super) async fn explained<T>(
     run: &Run,
     allowed: Duration,
     what: impl Fn() -> String,
     wait: impl Future<Output = T>,
 ) -> T {
-    let mut wait = std::pin::pin!(wait);
-    if let Ok(result) = tokio::time::timeout(LONG, &mut wait).await {
+    let allowed = Duration::from_secs(allowed.as_secs());
+    let text = || format!("waiting up to {} for {}", show(allowed), what());
+    let mut wait = std::pin::pin!(with_status(text, wait));
+    if let Ok(result) = timeout(LONG, &mut wait).await {
         return result;
     }
-    let allowed = show(Duration::from_secs(allowed.as_secs()));
-    run.note(format!("waiting up to {allowed} for {}", what()));
+    run.note(text());
     wait.await
 }
 

@@ -15,6 +15,7 @@ use mvm_lab::{
     seed::Seed,
     verdict::Verdict,
 };
+use mvm_machine::status::Status;
 use mvm_text::{counted, duration::show, listed};
 use mvm_workload::hunt::Hunt;
 
@@ -43,6 +44,7 @@ impl Episodes<'_> {
     pub(super) async fn run(&self, allowed: Duration) -> anyhow::Result<Report> {
         let mut interrupts = Interrupts::listen()?;
         let began = Instant::now();
+        let _status = Status::new(format_args!("running episodes for {}", show(allowed)));
         let (mut running, mut reports) = (FuturesUnordered::new(), Vec::new());
         let (mut started, mut late, mut is_interrupted) = (0, 0, false);
         let mut found_after = None;

@@ -206,7 +206,7 @@ impl Suite<'_> {
             (false, _) => {}
         }
         if jobs > 1 {
-            let output = Prefixed::new(told_as, output());
+            let output = Prefixed::new(told_as, super::super::live::Above(output()));
             return report::terminal(output, run::colours(), None);
         }
         report::terminal(output(), run::colours(), run::live())
