@@ -1,7 +1,9 @@
 //! `cargo xtask setup`: makes this host ready. Packages come first, since all else takes minutes: which there are is in
-//! [`packages`], how they are installed in `apt`. `mvm-ci` fetches what machines boot, and judges the rest of the host.
+//! [`packages`], how they are installed in `apt`. The [`servers`] of tests are only unpacked. `mvm-ci` fetches what machines
+//! boot, and judges the rest of the host.
 
 mod packages;
+mod servers;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -37,8 +39,21 @@ pub(crate) async fn ready(runner: &mut Runner, more: &[Purpose]) -> anyhow::Resu
     Ok(program)
 }
 
-/// Installs the packages that are missing. Where that cannot be done, it goes on without the `advised` ones.
+/// Installs the packages that are missing, and unpacks the servers of tests.
 pub(crate) async fn install(
+    runner: &mut Runner,
+    required: &[Purpose],
+    advised: &[Purpose],
+) -> anyhow::Result<()> {
+    install_packages(runner, required, advised).await?;
+    if required.contains(&Purpose::Tests) {
+        servers::unpack(runner).await?;
+    }
+    Ok(())
+}
+
+/// Installs the packages that are missing. Where that cannot be done, it goes on without the `advised` ones.
+async fn install_packages(
     runner: &mut Runner,
     required: &[Purpose],
     advised: &[Purpose],
