@@ -1,0 +1,113 @@
+//! The client `etcd`.
+
+use rustix::process::Signal;
+
+use crate::{
+    client::{Cluster, call, ok, on, refused},
+    history, operations,
+    outage::{self, Outage},
+    ports::free_ports,
+    server::{self, Server, wait_for},
+};
+
+/// Their changes begin with a read, or with the grant of a lease.
+const UNSENT: &[&str] = &["counter", "append", "rw-register", "bank", "lock"];
+
+fn start(count: usize) -> Option<Vec<Server>> {
+    let program = server::find("etcd")?;
+    let (ports, peer_ports) = (free_ports(count), free_ports(count));
+    let url = |port| format!("http://127.0.0.1:{port}");
+    let members = Vec::from_iter(
+        peer_ports
+            .iter()
+            .map(|port| format!("{port}={}", url(*port))),
+    );
+    let servers = ports.into_iter().zip(peer_ports).map(|(port, peer_port)| {
+        let folder = tempfile::tempdir().unwrap();
+        let mut command = server::command(&program, folder.path());
+        command
+            .args(["--name", &peer_port.to_string(), "--data-dir", "data"])
+            .args(["--listen-client-urls", &url(port)])
+            .args(["--advertise-client-urls", &url(port)])
+            .args(["--listen-peer-urls", &url(peer_port)])
+            .args(["--initial-advertise-peer-urls", &url(peer_port)])
+            .args(["--initial-cluster", &members.join(",")]);
+        Server::start(command, folder, port, Signal::KILL)
+    });
+    Some(servers.collect())
+}
+
+#[test]
+fn operations_have_the_right_results() {
+    let Some(servers) = start(1) else { return };
+    operations::check(&Cluster::new("etcd", &servers));
+}
+
+#[test]
+fn concurrent_histories_are_valid() {
+    let Some(servers) = start(3) else { return };
+    history::check(&Cluster::new("etcd", &servers));
+}
+
+#[test]
+fn changes_sent_to_a_paused_server_are_unknown() {
+    let Some(mut servers) = start(1) else { return };
+    let cluster = Cluster::new("etcd", &servers);
+    outage::check(&cluster, &mut servers[0], Outage::Pause, UNSENT);
+}
+
+#[test]
+fn changes_sent_to_a_killed_server_are_unknown() {
+    let Some(mut servers) = start(1) else { return };
+    let cluster = Cluster::new("etcd", &servers);
+    outage::check(&cluster, &mut servers[0], Outage::Kill, UNSENT);
+}
+
+#[test]
+fn a_release_fails_after_its_lease_has_ended() {
+    let Some(servers) = start(1) else { return };
+    let cluster = Cluster::new("etcd", &servers);
+    let (mut late, mut next) = (cluster.set_up("lock"), cluster.open("lock", 1));
+    let (acquire, release) = (on("k1", "acquire", ()), on("k1", "release", ()));
+    late.succeed(&acquire);
+    next.until_ok(&acquire);
+    late.expect(&release, &refused());
+    next.succeed(&release);
+}
+
+#[test]
+fn the_leader_is_followed_and_a_minority_serves_only_local_reads() {
+    let Some(mut servers) = start(3) else { return };
+    let cluster = Cluster::new("etcd", &servers);
+    let local = Cluster::new("etcd", &servers).with("reads", "local");
+    let (leader, read) = (call("leader", ()), on("k1", "read", ()));
+    let mut observer = cluster.set_up("register");
+    observer.until_ok(&on("k1", "write", 7));
+    let mut leader_except = |dead: Option<usize>| {
+        let find = || {
+            let name = observer.succeed(&leader);
+            ["n1", "n2", "n3"].iter().position(|known| name == *known)
+        };
+        wait_for("a leader", find, |found| found.is_some() && *found != dead).unwrap()
+    };
+    let first = leader_except(None);
+    assert!(has_led(&servers[first]));
+    servers[first].kill();
+    let second = leader_except(Some(first));
+    assert!(has_led(&servers[second]));
+
+    let last = 3 - first - second;
+    let (mut client, mut stale) = (cluster.open("register", last), local.open("register", last));
+    client.until(&read, 7);
+    servers[second].kill();
+    client.send(&on("k2", "write", 8));
+    observer.until(&leader, ());
+    assert_eq!(client.receive()["type"], "info");
+    assert_eq!(client.ask(&read)["type"], "fail");
+    stale.expect(&read, &ok(7));
+}
+
+fn has_led(server: &Server) -> bool {
+    let log = std::fs::read_to_string(server.folder.path().join("log"));
+    log.unwrap().contains("became leader at term")
+}

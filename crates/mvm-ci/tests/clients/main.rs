@@ -1,0 +1,19 @@
+//! The built-in clients against real servers on loopback, without machines. Responses that a server cannot be made to give are tested with
+//! mocks, beside the clients in `mvm-workload`.
+//!
+//! [`operations`], [`history`] and [`outage`] check each workload kind of a client. The module of a system starts its servers, and has the
+//! tests.
+
+// Helpers of tests may unwrap and print as tests do.
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
+
+mod client;
+mod etcd;
+mod history;
+mod operations;
+mod outage;
+#[path = "../../../mvm-node/tests/support/ports.rs"]
+mod ports;
+mod postgres;
+mod redis;
+mod server;
