@@ -15,7 +15,7 @@ pub const TARGET: &str = "mvm_status";
 pub struct Status(Span);
 
 impl Status {
-    /// Begins a status.
+    /// Creates a status.
     pub fn new(text: impl Display) -> Status {
         Status(tracing::info_span!(target: TARGET, parent: None, "status", %text))
     }

@@ -271,7 +271,7 @@ pub(crate) const LATEST: &str = "latest";
 /// Flags of `mvm-ci replay`.
 #[derive(Debug, Args)]
 pub struct ReplayRunArgs {
-    /// The run folder of a workload; `latest` is the latest failed run in --runs, and a folder of runs means its latest failed run
+    /// The run folder of a workload, or a folder of runs to take the latest failed run from; `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// Path of the test, if the run was on another host [default: the recorded path]
@@ -289,7 +289,7 @@ pub struct ReplayRunArgs {
 #[derive(Debug, Args)]
 #[command(after_help = super::codes(SHRINK_EXIT_CODES))]
 pub struct ShrinkArgs {
-    /// The run folder of a workload that failed; `latest` is the latest failed run in --runs, and a folder of runs means its latest failed run
+    /// The run folder of a workload that failed, or a folder of runs to take the latest failed run from; `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// Path of the test, if the run was on another host [default: the recorded path]

@@ -1,46 +1,92 @@
-//! Finds the run that `replay` and `shrink` are asked for, if it is not named in full.
+//! Finds the run for `replay` and `shrink` if no run folder is named.
 
 use std::{
-    fs,
+    fs::{self, File},
+    io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
 };
 
-use mvm_lab::run_folder::shell_line;
+use mvm_lab::{run_folder::shell_line, verdict::Verdict};
 use mvm_text::quoted;
-use mvm_workload::{record::Record, saved::SAVED};
+use mvm_workload::saved::SAVED;
+use serde_json::Value;
 
 use super::run;
 use crate::cli::{LATEST, RunArgs};
 
-/// A folder of runs has none to repeat.
+/// An empty file in the runs of `shrink`, except its result. They may have failed by chance, or in another way.
+pub(super) const CANDIDATE: &str = "shrink-candidate";
+
+/// No failed run was found.
 #[derive(Debug, thiserror::Error)]
 #[error("could not find a failed run of a workload in {}; name a run folder", quoted(.0.display()))]
 pub(super) struct NoRun(PathBuf);
 
-/// Returns `named`, unless that is [`LATEST`] or a folder of runs. Then it is the latest failed run there, which is printed.
+/// Returns `named`, unless that is [`LATEST`] or a folder of runs. Then it prints and returns the latest failed run there.
 pub(super) fn run_folder(named: &Path, arguments: &RunArgs, json: bool) -> anyhow::Result<PathBuf> {
-    let runs = if named == LATEST && !named.exists() {
-        &arguments.runs.runs
-    } else if !named.join(SAVED).exists() && !workload_runs(named).is_empty() {
-        named
-    } else {
-        return Ok(named.to_owned());
+    let runs = match named {
+        _ if is_workload(named) => return Ok(named.to_owned()),
+        _ if named == LATEST => &arguments.runs.runs,
+        _ if workload_runs(named).next().is_some() => named,
+        _ => return Ok(named.to_owned()),
     };
-    let has_failed = |folder: &PathBuf| Record::read(folder).is_ok_and(|run| run.broken.is_some());
-    let latest = workload_runs(runs).into_iter().rfind(has_failed);
-    let latest = latest.ok_or_else(|| NoRun(runs.to_owned()))?;
+    let latest = latest_failed(runs).ok_or_else(|| NoRun(runs.to_owned()))?;
     let name = shell_line(&[latest.to_string_lossy().into_owned()]);
     run::tell(json, &format!("the latest failed run: {name}\n"))?;
     Ok(latest)
 }
 
-/// Returns the runs of workloads in a folder, the oldest first.
-fn workload_runs(runs: &Path) -> Vec<PathBuf> {
+fn latest_failed(runs: &Path) -> Option<PathBuf> {
+    workload_runs(runs)
+        .filter(|folder| has_failed(folder) && !folder.join(CANDIDATE).exists())
+        .max_by_key(|folder| (start_ms(folder), folder.clone()))
+}
+
+fn workload_runs(runs: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(runs).into_iter().flatten().flatten();
-    let mut found = Vec::from_iter(entries.filter_map(|entry| {
-        let saved = fs::metadata(entry.path().join(SAVED)).ok()?;
-        Some((saved.modified().ok()?, entry.path()))
-    }));
-    found.sort();
-    Vec::from_iter(found.into_iter().map(|(_, folder)| folder))
+    let folders = entries.map(|entry| entry.path());
+    folders.filter(|folder| is_workload(folder))
+}
+
+fn is_workload(folder: &Path) -> bool {
+    folder.join(SAVED).exists()
+}
+
+/// Only the verdict counts: a script may expect a violation, or fail without one.
+fn has_failed(folder: &Path) -> bool {
+    let text = fs::read(folder.join("verdict.json")).unwrap_or_default();
+    serde_json::from_slice(&text).is_ok_and(|file: Value| file["verdict"] == Verdict::Failed.word())
+}
+
+/// The times of files would not survive a copy.
+fn start_ms(folder: &Path) -> Option<u64> {
+    let events = BufReader::new(File::open(folder.join("events.jsonl")).ok()?);
+    let first: Value = serde_json::from_str(&events.lines().next()?.ok()?).ok()?;
+    first["unix_ms"].as_u64()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verdict_and_the_start_decide() {
+        let runs = tempfile::tempdir().unwrap();
+        let add = |name: &str, start_ms: u64, verdict: &str, file: &str| {
+            let folder = runs.path().join(name);
+            let write = |name: &str, text: String| fs::write(folder.join(name), text).unwrap();
+            fs::create_dir(&folder).unwrap();
+            write("events.jsonl", format!("{{\"unix_ms\":{start_ms}}}\n"));
+            write("verdict.json", format!("{{\"verdict\":\"{verdict}\"}}"));
+            write(file, r#"{"broken":"safety"}"#.to_owned());
+            folder
+        };
+        add("expected-violation", 9, "passed", SAVED);
+        add("script", 9, "failed", "test.log");
+        fs::write(add("candidate", 9, "failed", SAVED).join(CANDIDATE), "").unwrap();
+        assert_eq!(latest_failed(runs.path()), None);
+        let latest = add("a", 5, "failed", SAVED);
+        add("copied-later", 4, "failed", SAVED);
+        assert_eq!(latest_failed(runs.path()), Some(latest));
+    }
 }

@@ -14,13 +14,15 @@ use indicatif::{MultiProgress, ProgressDrawTarget, TermLike};
 /// Redraws per second, as indicatif has it by default.
 const REFRESH_RATE: u8 = 20;
 
+/// Set when nothing more is drawn.
+static IS_CLOSED: AtomicBool = AtomicBool::new(false);
+
 /// All spinners of this process share the bottom of the terminal.
 static LIVE: LazyLock<Option<MultiProgress>> = LazyLock::new(|| {
     let on_terminal = io::stdout().is_terminal() && !ProgressDrawTarget::stderr().is_hidden();
     on_terminal.then(|| {
         let terminal = Box::new(Closable {
             terminal: Term::buffered_stderr(),
-            is_closed: AtomicBool::new(false),
         });
         MultiProgress::with_draw_target(ProgressDrawTarget::term_like_with_hz(
             terminal,
@@ -29,9 +31,16 @@ static LIVE: LazyLock<Option<MultiProgress>> = LazyLock::new(|| {
     })
 });
 
-/// Returns the spinners, if a terminal has all output.
+/// Returns the spinners, if standard output and standard error are terminals.
 pub(super) fn live() -> Option<MultiProgress> {
     LIVE.clone()
+}
+
+/// Erases all spinners for good. After an interrupt, work on other threads may still have one.
+pub(super) fn close() {
+    if let Some(live) = &*LIVE {
+        live.suspend(|| IS_CLOSED.store(true, Ordering::Relaxed));
+    }
 }
 
 /// Writes above the spinners. Each write must be of whole lines, and must not be within [`MultiProgress::suspend`].
@@ -56,14 +65,13 @@ impl<W: Write> Write for Above<W> {
 #[derive(Debug)]
 struct Closable {
     terminal: Term,
-    is_closed: AtomicBool,
 }
 
 impl Closable {
     /// Writes nothing after the first failure: the buffer would only grow.
     fn draw(&self, draw: impl FnOnce(&Term) -> io::Result<()>) -> io::Result<()> {
-        if !self.is_closed.load(Ordering::Relaxed) && draw(&self.terminal).is_err() {
-            self.is_closed.store(true, Ordering::Relaxed);
+        if !IS_CLOSED.load(Ordering::Relaxed) && draw(&self.terminal).is_err() {
+            IS_CLOSED.store(true, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -173,6 +173,7 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
             Command::Doctor(arguments) => doctor::doctor(arguments).await,
         }
     });
+    live::close();
     runtime.shutdown_timeout(SHUTDOWN_ALLOWED);
     done.unwrap_or_else(|error| failed(&error))
 }

@@ -1,6 +1,12 @@
 //! The log of the lab's commands: plain lines, and on a terminal a spinner for each [`mvm_machine::status::Status`].
 
-use std::{env, fmt, io, time::Duration};
+use std::{
+    collections::HashMap,
+    env, fmt, io,
+    sync::mpsc::{self, Receiver, Sender},
+    thread,
+    time::Duration,
+};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use mvm_machine::status;
@@ -35,7 +41,7 @@ pub(super) enum Spinners {
     Forbidden,
 }
 
-/// Begins the log. `MVM_CI_LOG` asks for the format of a server, with times and modules.
+/// Initializes logging. `MVM_CI_LOG` selects the format of a server, with times and modules.
 pub(super) fn log(spinners: Spinners) {
     let live = live::live().filter(|_| matches!(spinners, Spinners::Allowed));
     let lines = tracing_subscriber::fmt::layer()
@@ -55,7 +61,10 @@ pub(super) fn log(spinners: Spinners) {
     let wanted = Targets::new().with_target(status::TARGET, Level::INFO);
     tracing_subscriber::registry()
         .with(lines)
-        .with(live.map(|live| Statuses(live).with_filter(wanted)))
+        .with(
+            live.and_then(Statuses::start)
+                .map(|statuses| statuses.with_filter(wanted)),
+        )
         .init();
 }
 
@@ -83,40 +92,62 @@ where
     }
 }
 
-/// Draws a spinner for as long as a span lives.
-struct Statuses(MultiProgress);
+/// The new text of a status, or `None` at its end.
+type Change = (Id, Option<String>);
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Statuses {
-    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let Some(span) = context.span(id) else { return };
-        let bar = self.0.add(ProgressBar::new_spinner());
-        if let Ok(style) = ProgressStyle::with_template("  {spinner} {elapsed:>3} {wide_msg}") {
-            bar.set_style(style);
-        }
-        attributes.record(&mut message_of(&bar));
-        bar.enable_steady_tick(TICK);
-        span.extensions_mut().insert(bar);
+/// Passes statuses to a thread that draws them. A stalled terminal must not stall a run, which would prolong its faults.
+struct Statuses(Sender<Change>);
+
+impl Statuses {
+    fn start(live: MultiProgress) -> Option<Statuses> {
+        let (sender, changes) = mpsc::channel();
+        let thread = thread::Builder::new().spawn(move || draw(&live, changes));
+        thread.ok().map(|_| Statuses(sender))
     }
 
-    fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
-        if let Some(span) = context.span(id)
-            && let Some(bar) = span.extensions().get::<ProgressBar>()
-        {
-            values.record(&mut message_of(bar));
-        }
+    fn send(&self, id: &Id, text: Option<String>) {
+        // Without its thread, a run only lacks spinners.
+        let _ = self.0.send((id.clone(), text));
     }
 
-    fn on_close(&self, id: Id, context: Context<'_, S>) {
-        if let Some(span) = context.span(&id)
-            && let Some(bar) = span.extensions_mut().remove::<ProgressBar>()
-        {
+    /// A status may quote a client's error, which must neither move the cursor nor take several lines.
+    fn text_of(&self, id: &Id) -> impl FnMut(&Field, &dyn fmt::Debug) {
+        |_, text| self.send(id, Some(format!("{text:?}").replace(char::is_control, " ")))
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Statuses {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, _: Context<'_, S>) {
+        attributes.record(&mut self.text_of(id));
+    }
+
+    fn on_record(&self, id: &Id, values: &Record<'_>, _: Context<'_, S>) {
+        values.record(&mut self.text_of(id));
+    }
+
+    fn on_close(&self, id: Id, _: Context<'_, S>) {
+        self.send(&id, None);
+    }
+}
+
+fn draw(live: &MultiProgress, changes: Receiver<Change>) {
+    let mut bars: HashMap<Id, ProgressBar> = HashMap::new();
+    for (id, text) in changes {
+        if let Some(text) = text {
+            let bar = bars.entry(id).or_insert_with(|| spinner(live));
+            bar.set_message(text);
+        } else if let Some(bar) = bars.remove(&id) {
             bar.finish_and_clear();
-            self.0.remove(&bar);
+            live.remove(&bar);
         }
     }
 }
 
-/// A status may quote a client's error, which must neither move the cursor nor take several lines.
-fn message_of(bar: &ProgressBar) -> impl FnMut(&Field, &dyn fmt::Debug) {
-    |_, text| bar.set_message(format!("{text:?}").replace(char::is_control, " "))
+fn spinner(live: &MultiProgress) -> ProgressBar {
+    let bar = live.add(ProgressBar::new_spinner());
+    if let Ok(style) = ProgressStyle::with_template("  {spinner} {elapsed:>3} {wide_msg}") {
+        bar.set_style(style);
+    }
+    bar.enable_steady_tick(TICK);
+    bar
 }

@@ -2,6 +2,7 @@
 
 use std::{
     fmt::Write as _,
+    fs,
     path::PathBuf,
     process::ExitCode,
     time::{Duration, Instant},
@@ -75,6 +76,8 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode
     };
     replay::load(&shrinker.record)?.try_client().await?;
     let searched = shrinker.search().await;
+    // The result may be the original run, which has no such file.
+    let _ = fs::remove_file(shrinker.smallest.join(latest::CANDIDATE));
     // After an error, what was found until then is printed all the same.
     if searched.is_ok() || shrinker.search.is_reproduced() {
         run::tell(false, &shrinker.conclusion(searched.is_ok()))?;
@@ -152,10 +155,7 @@ impl Shrinker<'_> {
     fn drop_candidate(&self) -> anyhow::Result<()> {
         let is_smaller = self.search.next() != Some(self.search.best().0);
         if is_smaller && self.search.tally().failed > 0 {
-            run::tell(
-                false,
-                "    not accepted: there is no time for more runs that confirm it\n",
-            )?;
+            run::tell(false, "    not accepted: not enough time to confirm it\n")?;
         }
         Ok(())
     }
@@ -171,6 +171,7 @@ impl Shrinker<'_> {
         };
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
         let report = replay::again(&record, command, &self.arguments.run, Box::new(|_| {})).await?;
+        fs::write(report.folder.join(latest::CANDIDATE), "")?;
         // A script may expect the failure: then it passes with it, and not without.
         let failed = match (
             Record::read(&report.folder)

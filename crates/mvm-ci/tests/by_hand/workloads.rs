@@ -119,7 +119,11 @@ fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
     test.expect(&check, 1, "invalid");
     test.expect(&format!("replay {run}"), 1, "process 0 ");
     let smallest = "the search finished\nthe smallest: 0 faults of 0.0 s in all, 1 client; it failed in 10 of 10 fresh runs";
-    test.expect(&format!("shrink {run}"), 0, smallest);
+    let said = test.expect(&format!("shrink {run}"), 0, smallest);
+    let result = said.split_once("run it again: ").unwrap().1;
+    let result = result.lines().next().unwrap().rsplit('/').next().unwrap();
+    let latest = format!("the latest failed run: mvm-ci-runs/{result}\n");
+    test.expect("replay", 1, &latest);
     test.expect(
         &format!("shrink {run} --for 1ms"),
         3,

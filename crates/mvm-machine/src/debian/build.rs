@@ -336,7 +336,7 @@ impl Build<'_> {
 
     fn announce(&self, time: &str) {
         tracing::info!(
-            "building an image of Debian {} with {} packages; this takes {time}, once",
+            "building an image of Debian {} with {} packages; this takes {time} (first run only)",
             self.recipe.suite,
             self.recipe.all_packages().count()
         );

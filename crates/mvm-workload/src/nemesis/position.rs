@@ -1,4 +1,4 @@
-//! How far a schedule has got, for the status on a terminal.
+//! The progress of a schedule, for the status on a terminal.
 
 use std::{
     fmt,

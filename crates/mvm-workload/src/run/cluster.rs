@@ -17,10 +17,14 @@ use mvm_lab::{
     scenario::{Failure, Outcome, Run},
 };
 use mvm_machine::cache::Cache;
-use mvm_text::listed;
+use mvm_text::{duration::show, listed};
 use tokio::sync::watch;
 
-use super::{inputs, not_set_up, unknown, waiting::explained, without_blame};
+use super::{
+    inputs, not_set_up, unknown,
+    waiting::{explained, noted},
+    without_blame,
+};
 use crate::{
     crew::{Addresses, Launcher},
     spec::Spec,
@@ -130,26 +134,32 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
     Ok(began.elapsed())
 }
 
+/// Each machine's time for its port begins when it has booted. One note names all machines that are still awaited.
 async fn start_all(run: &Run, port: u16, allowed: Duration) -> Outcome {
-    let closed = &watch::Sender::new(Vec::from_iter(run.nodes().map(|node| node.name())));
-    let started = run.nodes().map(|node| async move {
-        start(node, port, allowed).await?;
+    let closed = &watch::Sender::new(Vec::new());
+    let started = try_join_all(run.nodes().map(|node| async move {
+        if !node.is_on().await {
+            node.start().await?;
+        }
+        closed.send_modify(|closed| closed.push(node.name()));
+        await_port(node, port, allowed).await?;
         closed.send_modify(|closed| closed.retain(|name| *name != node.name()));
         Ok(())
-    });
-    let what = || {
-        let (machines, folder) = (listed(&*closed.borrow()), run.folder.path().display());
-        format!("port {port} of {machines}; the logs are in {folder}")
+    }));
+    let text = || match closed.borrow().as_slice() {
+        [] => "waiting for the machines to boot".to_owned(),
+        closed => {
+            let (allowed, folder) = (show(allowed), run.folder.path().display());
+            let machines = listed(closed);
+            format!(
+                "waiting up to {allowed} for port {port} of {machines}; the logs are in {folder}"
+            )
+        }
     };
-    explained(run, allowed, what, try_join_all(started))
-        .await
-        .map(drop)
+    noted(run, text, started).await.map(drop)
 }
 
-async fn start(node: &Node, port: u16, allowed: Duration) -> Outcome {
-    if !node.is_on().await {
-        node.start().await?;
-    }
+async fn await_port(node: &Node, port: u16, allowed: Duration) -> Outcome {
     let waited = node.wait_for_open_port(port, allowed).await;
     waited.map_err(|error| {
         let name = node.name();

@@ -29,7 +29,7 @@ pub(super) async fn with_status<T>(text: impl Fn() -> String, wait: impl Future<
     }
 }
 
-/// Awaits `wait`, which ends after `allowed` at the latest. `what` it waits for is the status, and is noted if it takes long.
+/// Awaits `wait`, which ends after `allowed` at the latest, and says `what` it waits for.
 pub(super) async fn explained<T>(
     run: &Run,
     allowed: Duration,
@@ -38,7 +38,16 @@ pub(super) async fn explained<T>(
 ) -> T {
     let allowed = Duration::from_secs(allowed.as_secs());
     let text = || format!("waiting up to {} for {}", show(allowed), what());
-    let mut wait = std::pin::pin!(with_status(text, wait));
+    noted(run, text, wait).await
+}
+
+/// Awaits `wait` with a status, which is also noted once if the wait is long.
+pub(super) async fn noted<T>(
+    run: &Run,
+    text: impl Fn() -> String,
+    wait: impl Future<Output = T>,
+) -> T {
+    let mut wait = std::pin::pin!(with_status(&text, wait));
     if let Ok(result) = timeout(LONG, &mut wait).await {
         return result;
     }
