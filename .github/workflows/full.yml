@@ -22,6 +22,10 @@ jobs:
       # Machines use /dev/kvm, image builds mount file systems, and killed processes need a parent that reaps them.
       options: --privileged --init
     timeout-minutes: 360
+    # A runner may have as little as 14 GB of disk.
+    env:
+      CARGO_INCREMENTAL: "0"
+      MVM_CI_CACHE_GIB: "3"
     permissions:
       contents: read # to check out the sources
     steps:
@@ -45,3 +49,5 @@ jobs:
           path: |
             target/tests/**/*.log
             target/tests/full/runs/**/report.html
+            target/tests/full/runs/**/*.json
+            target/tests/full/runs/**/*.jsonl

@@ -562,7 +562,10 @@ fn built_in_scenarios(source: &str) -> Vec<String> {
     let (body, _) = body.split_once("\n}").unwrap();
     let calls = body.split([' ', '[']).filter_map(|word| {
         let (path, _) = word.split_once('(')?;
+        // A function that is called without its module is a scenario of its own name.
         path.split_once("::")
+            .or(Some((path, path)))
+            .filter(|_| !path.is_empty())
     });
     let names = calls.map(|(module, function)| match function {
         "scenario" => module,
@@ -609,15 +612,17 @@ fn every_scenario_is_in_a_tier() {
 
 #[test]
 fn a_scenario_in_neither_tier_is_caught() {
-    let source =
-        "pub fn all(p: &Path) {\n vec![one_way::scenario(p), a::long_log(p),\n new::scenario()]\n}";
+    let source = "pub fn all(p: &Path) {\n vec![one_way::scenario(p), a::long_log(p),\n new::scenario(), used(p)]\n}";
     let mut scenarios = BTreeSet::from_iter(built_in_scenarios(source));
     scenarios.insert("scenarios/one-way".to_owned());
     let full = ["long-log", "gone"].map(str::to_owned);
     let tests = "  check(\"one-way\");\n  // check(\"new\");";
     let complaints = tier_complaints(&scenarios, &full, tests);
     let names = complaints.iter().filter_map(|line| line.split(' ').next());
-    assert_eq!(Vec::from_iter(names), ["new", "scenarios/one-way", "gone"]);
+    assert_eq!(
+        Vec::from_iter(names),
+        ["new", "scenarios/one-way", "used", "gone"]
+    );
 }
 
 #[test]

@@ -19,6 +19,8 @@ pub(crate) enum Purpose {
     Firewalls,
     /// `cargo xtask test`.
     Tests,
+    /// `cargo xtask test --full`.
+    FullTier,
     /// Two of the tests.
     BrowserTest,
     /// `bench disks`.
@@ -161,6 +163,18 @@ const PACKAGES: &[Package] = &[
         "nix-instantiate",
         "nix-bin",
         "the files for Nix are not checked",
+    ),
+    package(
+        Purpose::FullTier,
+        "/usr/include/openssl/ssl.h",
+        "libssl-dev",
+        "the client of flawless cannot be built",
+    ),
+    package(
+        Purpose::FullTier,
+        "pkg-config",
+        "pkg-config",
+        "the client of flawless cannot be built",
     ),
     package(
         Purpose::BrowserTest,

@@ -32,8 +32,8 @@ impl Load {
             // It counts the locks that all of the user's machines left in the cache.
             ("mvm-lab", "rounds") => Self::Alone,
             ("mvm-ci", "machines") if !name.starts_with("simple_network") => Self::Cluster,
-            // Their nodes are processes.
-            ("mvm-ci", "commands" | "workflows") | (_, "lib") => Self::Light,
+            // Their nodes and servers are processes.
+            ("mvm-ci", "clients" | "commands" | "workflows") | (_, "lib") => Self::Light,
             ("mvm-ci" | "mvm-lab" | "mvm-machine", _) | ("mvm-yardstick", "hunt") => Self::Machines,
             _ => Self::Light,
         }

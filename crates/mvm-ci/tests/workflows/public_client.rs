@@ -118,7 +118,7 @@ fn until_it_heard(engine: &Engine, token: &str, id: &str) {
 
 /// The vendor's own client crate, in a program that is built as others build it.
 #[test]
-#[ignore = "builds 140 packages; run it by hand after a change of the engine's interface: cargo test -p mvm-ci --test workflows -- --ignored"]
+#[ignore = "builds 140 packages"]
 fn the_public_client_speaks_to_it() {
     let directory = tempdir().unwrap();
     let (engine, token) = engine_with_token(directory.path());

@@ -22,13 +22,14 @@ use crate::setup::{self, Purpose};
 use crate::{program, talk};
 use run::Settings;
 
-const PURPOSES: [Purpose; 6] = [
+const PURPOSES: [Purpose; 7] = [
     Purpose::Build,
     Purpose::Machines,
     Purpose::Scripts,
     Purpose::DebianImages,
     Purpose::Firewalls,
     Purpose::Tests,
+    Purpose::FullTier,
 ];
 
 pub(super) async fn full(runner: &mut Runner, options: FullOptions) -> anyhow::Result<()> {
@@ -36,10 +37,15 @@ pub(super) async fn full(runner: &mut Runner, options: FullOptions) -> anyhow::R
     let tree = tree::fingerprint(&root());
     let tree = match tree {
         Err(error) if options.resume => return Err(error.context("could not resume")),
-        tree => tree.ok(),
+        Err(error) => {
+            talk::say(format_args!("xtask: this run cannot be resumed: {error:#}"));
+            None
+        }
+        Ok(tree) => Some(tree),
     };
     let folder = super::folder()?.join("full");
-    fs::create_dir_all(&folder).with_context(|| format!("could not make {}", folder.display()))?;
+    fs::create_dir_all(&folder)
+        .with_context(|| format!("could not create {}", folder.display()))?;
     if !options.list {
         setup::install(runner, &PURPOSES, &[]).await?;
     }

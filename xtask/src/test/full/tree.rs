@@ -22,6 +22,10 @@ pub(super) fn fingerprint(root: &Path) -> anyhow::Result<String> {
     ensure!(!names.is_empty(), "git lists no file in {}", root.display());
     for name in names {
         let path = root.join(OsStr::from_bytes(name));
+        // Git lists a submodule or a nested repository as a folder. Nothing is built from one.
+        if path.symlink_metadata().is_ok_and(|file| file.is_dir()) {
+            continue;
+        }
         match read(&path) {
             // Git lists a deleted file until the deletion is staged.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
