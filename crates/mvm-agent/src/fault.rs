@@ -70,6 +70,8 @@ pub struct FoundServer {
     pub has_socket_unit: bool,
     /// Its data files, as patterns.
     pub files: Vec<String>,
+    /// A service of the agent that listens on the same port at another address, where connections from the host do not reach it.
+    pub shadowed: Option<String>,
 }
 
 /// A service or a unit.

@@ -244,6 +244,8 @@ pub(crate) struct Checked {
     pub(crate) findings: serde_json::Value,
     /// Of an invalid history: the number of acknowledged writes that the final reads miss.
     pub(crate) lost: u64,
+    /// Of a valid history: the checker's remarks.
+    pub(crate) notes: Vec<String>,
 }
 
 impl From<Judged> for Checked {
@@ -253,6 +255,7 @@ impl From<Judged> for Checked {
             judged,
             findings,
             lost: 0,
+            notes: Vec::new(),
         }
     }
 }
@@ -288,7 +291,10 @@ impl Case {
             (Err(error), None) => {
                 Judged::unknown(format!("the history cannot be checked: {error}")).into()
             }
-            (Ok(analysis), None) => Judged::of(&analysis).into(),
+            (Ok(analysis), None) => Checked {
+                notes: analysis.notes().to_vec(),
+                ..Judged::of(&analysis).into()
+            },
         };
         if let (Ok(history), Validity::Invalid) = (&history, checked.judged.validity) {
             checked.lost = lost::count(self.settings.model, history.operations(), finals_from);

@@ -40,6 +40,12 @@ pub(super) struct Levels {
 }
 
 impl Analysis {
+    /// Returns remarks that do not change the verdict, such as what unknown outcomes may hide.
+    #[doc(hidden)]
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
     /// The worst of what was found.
     pub fn validity(&self) -> Validity {
         match (self.anomalies.is_empty(), self.doubts.is_empty()) {

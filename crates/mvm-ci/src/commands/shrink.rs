@@ -194,7 +194,8 @@ impl Shrinker<'_> {
         } else {
             "measuring "
         };
-        run::tell(false, &format!("{purpose}{}: {result}\n", describe(case)))?;
+        let (case, number) = (describe(case), self.search.tally().runs + 1);
+        run::tell(false, &format!("{purpose}{case}, run {number}: {result}\n"))?;
         Ok((report, failed))
     }
 
@@ -218,7 +219,7 @@ impl Shrinker<'_> {
                 counted(runs, "fresh run", "fresh runs")
             ),
             None => format!(
-                "it failed in {failed} of {} of the search, and was not measured in fresh ones",
+                "it failed in {failed} of {} of the search, and no new run confirmed it",
                 counted(runs, "run", "runs")
             ),
         };

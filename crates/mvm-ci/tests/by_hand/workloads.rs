@@ -166,7 +166,7 @@ fn a_terminal_shows_how_far_faults_and_shrinking_are() {
         assert_eq!(terminal.end().code, Some(130));
     };
     let mut terminal = start("test . --faults pause --time 1h");
-    terminal.see(" faults, ");
+    terminal.see("fault 1 of ");
     terminal.see(" operations succeeded");
     interrupt(terminal);
 
@@ -267,6 +267,7 @@ fn an_interrupted_run_reports_what_it_has_seen() {
         "to check its history so far: mvm-ci check ",
     );
     assert!(said.contains("operation           ok"), "{said}");
+    assert!(said.contains(" --model register\n"), "{said}");
 }
 
 #[test]
@@ -416,7 +417,81 @@ fn a_run_without_a_change_proves_nothing() {
 fn a_port_on_which_nothing_listens_is_named() {
     let topology = TOPOLOGY.replace("port = 80", "port = 81, setup = \"1s\"");
     let test = Test::new(&topology, "pass");
-    test.expect("test .", 3, "nothing listens on port 81 of one");
+    let said = test.expect("test .", 3, "nothing listens on port 81 of one");
+    assert!(said.contains("the machine listens on"), "{said}");
+}
+
+#[test]
+fn a_service_that_fails_at_its_start_ends_the_run() {
+    let failing = "services.db.command = ['sh', '-c', 'echo no such folder >&2; exit 10']\n";
+    // Another server has the port, or none has.
+    for port in ["port = 80", "port = 81, setup = \"1h\""] {
+        let test = Test::new(&(TOPOLOGY.replace("port = 80", port) + failing), "pass");
+        let ended = "the service db of one ended before any fault (exit code 10); its last lines:";
+        let said = test.expect("test .", 3, ended);
+        assert!(said.contains("no such folder"), "{said}");
+    }
+    let set_up = format!("{TOPOLOGY}services.once.command = ['true']\n");
+    Test::new(&set_up, "pass").expect("test .", 0, "passed");
+}
+
+#[test]
+fn a_service_that_clients_do_not_reach_is_not_tested() {
+    // The first server leaves the service, and stands for one that a package starts.
+    let services = r#"["sh", "-c", "setsid httpd -p 127.0.0.1:80; exec httpd -f -p 127.0.0.2:80"]"#;
+    let topology = TOPOLOGY.replace(r#"["httpd", "-f"]"#, services);
+    Test::new(&topology, "pass").expect("test .", 3, "one has two servers for port 80");
+}
+
+#[test]
+fn a_start_script_that_cannot_run_is_explained() {
+    let script = r#"["/opt/start.sh"]
+files."/opt/start.sh" = { host = "start.sh", mode = "0755" }"#;
+    let test = Test::new(&TOPOLOGY.replace(r#"["httpd", "-f"]"#, script), "pass");
+    test.write("start.sh", "#!/bin/sh\r\nexec httpd -f\r\n");
+    test.expect("test .", 3, "has Windows line endings");
+}
+
+#[test]
+fn final_reads_do_not_wait_for_a_client_that_keeps_ending() {
+    let test = Test::new(&TOPOLOGY.replace("\"register\"", "\"queue\""), "pass");
+    let client = r#"
+import json, sys
+queue = []
+for line in sys.stdin:
+    call = json.loads(line)
+    assert call["f"] != "drain", "cannot drain"
+    queue += [call["value"]] * (call["f"] == "enqueue")
+    print(json.dumps({"type": "ok", "value": queue.pop(0) if call["f"] == "dequeue" and queue else None}))
+"#;
+    test.write("client.py", client);
+    let said = test.expect("test .", 3, "no final read succeeded for 12s");
+    assert!(said.contains("cannot drain"), "{said}");
+    assert!(!said.contains("run the test for longer"), "{said}");
+}
+
+#[test]
+fn a_pass_says_what_unknown_outcomes_may_hide() {
+    let test = Test::new(&TOPOLOGY.replace("\"register\"", "\"queue\""), "pass");
+    let client = r#"
+import json, os, sys
+queue = []
+for line in sys.stdin:
+    call = json.loads(line)
+    outcome = {"type": "ok", "value": None}
+    if call["f"] == "enqueue":
+        queue.append(call["value"])
+    elif call["f"] == "drain":
+        outcome["value"], queue = queue, []
+    elif call["f"] == "dequeue" and len(queue) == 1 and not os.path.exists("lost"):
+        open("lost", "w")
+        outcome = {"type": "info", "error": "no response"}
+    elif call["f"] == "dequeue" and queue:
+        outcome["value"] = queue.pop(0)
+    print(json.dumps(outcome))
+"#;
+    test.write("client.py", client);
+    test.expect("test .", 0, "note: 1 element was never delivered");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod ending;
 mod error;
 mod faults;
+mod program;
 mod provision;
 mod server;
 mod settings;
@@ -354,7 +355,7 @@ impl Node {
         let place = self.service_place(name)?;
         let mut services = self.services.lock().await;
         let started = Service::start(place, &spec).await;
-        let service = started.map_err(|source| self.service_error(source))?;
+        let service = started.map_err(|source| self.start_error(&spec, source))?;
         services.insert(name.to_owned(), service);
         Ok(())
     }

@@ -32,6 +32,8 @@ pub struct Server {
     pub service: Option<String>,
     /// Its data files, each as a `path` for `Fault::CorruptFiles`.
     pub files: Vec<String>,
+    /// A service of the topology that listens on the same port at another address, where [`Node::dial`] does not reach it.
+    pub shadowed: Option<String>,
     port: u16,
     /// The unit by which systemd listens for it.
     socket: Option<String>,
@@ -67,6 +69,7 @@ impl Node {
             process,
             service,
             files: found.files,
+            shadowed: found.shadowed,
             port,
             socket,
         })

@@ -80,7 +80,7 @@ impl Teller {
                 checkpoint,
                 stood_still_ms,
             } => self.line(&format!(
-                "    checkpoint {checkpoint} taken; the machines were paused for {stood_still_ms:.0} ms"
+                "    took the checkpoint \"{checkpoint}\"; the machines were paused for {stood_still_ms:.0} ms"
             )),
             Event::Restored {
                 checkpoint,

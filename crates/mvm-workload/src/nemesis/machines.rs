@@ -112,6 +112,40 @@ impl<'r> Machines<'r> {
         left_out.collect()
     }
 
+    /// Explains why clients do not reach the server that the topology declares, if they do not.
+    pub(crate) fn wrong_server_at_start(&self) -> Option<String> {
+        let mut machines = self.servers.keys();
+        machines.find_map(|name| self.wrong_server(name, self.server(name)?))
+    }
+
+    /// The same after the faults. Another server may have started late, or won the port after a restart.
+    #[boxed]
+    pub(crate) async fn wrong_server_now(&self) -> Option<String> {
+        let nodes = self.run.nodes();
+        let declaring = nodes.filter(|node| !node.member().config.services.is_empty());
+        let found = declaring.map(|node| async move {
+            self.wrong_server(node.name(), &node.server(self.port).await.ok()?)
+        });
+        join_all(found).await.into_iter().flatten().next()
+    }
+
+    fn wrong_server(&self, machine: &str, reached: &Server) -> Option<String> {
+        let first = self
+            .server(machine)
+            .and_then(|first| first.service.as_ref());
+        let replaced =
+            first.filter(|first| reached.service.as_ref().is_some_and(|now| now != *first));
+        let meant = reached.shadowed.as_ref().or(replaced)?;
+        let (port, reached) = (
+            self.port,
+            reached.service.as_ref().unwrap_or(&reached.process),
+        );
+        Some(format!(
+            "{machine} has two servers for port {port}, and clients reach {reached} instead of {meant}; \
+             if a package starts its own server, configure that one, or list it in disabled_units"
+        ))
+    }
+
     /// Returns whether the lab can start the server of a machine.
     pub(crate) fn can_start(&self, machine: &str) -> bool {
         self.server(machine)

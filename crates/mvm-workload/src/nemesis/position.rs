@@ -29,7 +29,7 @@ impl fmt::Display for Position {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let total = self.injected + self.queued;
         if total > 0 {
-            write!(formatter, "{} of {total} faults, ", self.injected)?;
+            write!(formatter, "fault {} of {total}, ", self.injected)?;
         }
         let [mut now, end] = [self.now_ms, self.end_ms].map(Duration::from_millis);
         if let Clock::RunsSince(since) = self.clock {

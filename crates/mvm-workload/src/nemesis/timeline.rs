@@ -389,10 +389,11 @@ impl<'a> Nemesis<'a> {
     }
 
     async fn repeat(&mut self, place: usize) -> Outcome {
-        let active = &mut self.active[place];
-        if active.fault.again.is_empty() {
+        if self.active[place].fault.again.is_empty() {
             return Ok(());
         }
+        self.publish_position(Clock::WaitsFor("restarts, which the fault hits again"));
+        let active = &mut self.active[place];
         active.ids = self
             .machines
             .repeat(&mut active.fault, active.ids.clone())

@@ -6,25 +6,15 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
-use futures_util::{
-    TryFutureExt as _,
-    future::{join_all, try_join_all},
-};
+use futures_util::{TryFutureExt as _, future::join_all};
 use mvm_lab::{
     Forward,
     durations::Durations,
-    node::Node,
     scenario::{Failure, Outcome, Run},
 };
 use mvm_machine::cache::Cache;
-use mvm_text::{duration::show, listed};
-use tokio::sync::watch;
 
-use super::{
-    inputs, not_set_up, unknown,
-    waiting::{explained, noted},
-    without_blame,
-};
+use super::{inputs, not_set_up, ports, unknown, waiting::explained, without_blame};
 use crate::{
     crew::{Addresses, Launcher},
     spec::Spec,
@@ -72,7 +62,7 @@ impl<'r> Cluster<'r> {
                 .filter(|known| *known < Duration::MAX)
                 .unwrap_or(spec.section.setup / 2)
         } else {
-            let took = form(run, spec).await?;
+            let took = ports::unless_a_service_fails(run, spec, form(run, spec)).await?;
             if let Some(mut starts) = starts() {
                 starts.observe(&spec.request.test, took);
                 starts.save();
@@ -119,8 +109,8 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
     } else {
         Instant::now()
     };
-    let (port, allowed) = (spec.section.port, spec.section.setup);
-    start_all(run, port, allowed).await?;
+    let allowed = spec.section.setup;
+    ports::start_all(run, spec).await?;
     let (addresses, _forwards) = forward(run, spec).await?;
     let launcher = Launcher::new(spec, addresses, run.folder.path());
     let formed = async {
@@ -132,41 +122,6 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
         .await
         .map_err(|setback| not_set_up(spec, setback))?;
     Ok(began.elapsed())
-}
-
-/// Each machine's time for its port begins when it has booted. One note names all machines that are still awaited.
-async fn start_all(run: &Run, port: u16, allowed: Duration) -> Outcome {
-    let closed = &watch::Sender::new(Vec::new());
-    let started = try_join_all(run.nodes().map(|node| async move {
-        if !node.is_on().await {
-            node.start().await?;
-        }
-        closed.send_modify(|closed| closed.push(node.name()));
-        await_port(node, port, allowed).await?;
-        closed.send_modify(|closed| closed.retain(|name| *name != node.name()));
-        Ok(())
-    }));
-    let text = || match closed.borrow().as_slice() {
-        [] => "waiting for the machines to boot".to_owned(),
-        closed => {
-            let (allowed, folder) = (show(allowed), run.folder.path().display());
-            let machines = listed(closed);
-            format!(
-                "waiting up to {allowed} for port {port} of {machines}; the logs are in {folder}"
-            )
-        }
-    };
-    noted(run, text, started).await.map(drop)
-}
-
-async fn await_port(node: &Node, port: u16, allowed: Duration) -> Outcome {
-    let waited = node.wait_for_open_port(port, allowed).await;
-    waited.map_err(|error| {
-        let name = node.name();
-        unknown(format!(
-            "nothing listens on port {port} of {name}, which [workload] names: {error}"
-        ))
-    })
 }
 
 #[boxed]

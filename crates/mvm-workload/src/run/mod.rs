@@ -3,6 +3,7 @@
 mod cluster;
 mod inputs;
 mod phases;
+mod ports;
 mod recovery;
 mod starvation;
 mod verdict;
@@ -55,11 +56,15 @@ pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
         }
         Err(setback) => return Err(not_set_up(spec, setback)),
     };
+    if let Some(why) = machines.wrong_server_at_start() {
+        return Err(cluster.did_not_serve(unknown(why)));
+    }
     let crew = Crew::new(launcher, run.network().seed().0, run.began());
     let crew = crew.map_err(|error| Failure::trouble(&error))?;
     let mut phases = Phases::new(run, spec, &cluster, &crew, &machines)?;
     let mut unfinished = Unfinished {
         run,
+        spec,
         crew: Some(&crew),
     };
     let ended = tokio::select! {
@@ -70,6 +75,10 @@ pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
     };
     let healed = machines.heal().await;
     let ended = ended.and(healed.map_err(Into::into));
+    // The history is then that of two servers, so not even a violation counts.
+    if let Some(why) = machines.wrong_server_now().await {
+        crew.state().broken.get_or_insert(why);
+    }
     unfinished.crew = None;
     verdict::conclude(run, spec, &crew, phases.into_nemesis(), ended).await
 }

@@ -11,6 +11,7 @@ use mvm_text::{counted, duration::show};
 
 use super::{
     cluster::Cluster,
+    ports::failed_service,
     recovery::{Recovery, Stopped, describe},
     unknown,
     waiting::{explained, with_status},
@@ -148,7 +149,14 @@ impl<'a> Phases<'a> {
                 describe(&self.crew.state().unserved(began, &[]))
             )
         };
-        if explained(self.run, allowed, what, self.crew.within(allowed, is_over)).await {
+        let is_ready = explained(self.run, allowed, what, self.crew.within(allowed, is_over)).await;
+        // A change of the leader is a fault, which may end services.
+        if self.nemesis.record.leader_change.is_none()
+            && let Some(failure) = failed_service(self.run, self.spec).await
+        {
+            return Err(self.cluster.did_not_serve(failure));
+        }
+        if is_ready {
             return self.nemesis.save(self.run.folder.path());
         }
         let unserved = describe(&self.crew.state().unserved(began, &[]));
@@ -263,14 +271,27 @@ impl<'a> Phases<'a> {
             self.recovery.healed,
             FINAL_ALLOWED[usize::from(!is_patient)],
         );
-        let has_read = match has_recovered {
-            true => {
-                self.crew
-                    .read_until_converged(healed, allowed, self.recovery.allowed)
-                    .await
+        let read = async {
+            match has_recovered {
+                true => {
+                    self.crew
+                        .read_until_converged(healed, allowed, self.recovery.allowed)
+                        .await
+                }
+                false => self.crew.read_all(healed, allowed).await,
             }
-            false => self.crew.read_all(healed, allowed).await,
         };
+        let read = async {
+            tokio::select! {
+                has_read = read => (has_read, allowed),
+                // A client that ends at a final read would be started again and again.
+                () = self.crew.until(|state| state.died.is_some()), if is_patient => {
+                    (self.crew.read_all(healed, FINAL_ALLOWED[1]).await, FINAL_ALLOWED[1])
+                }
+            }
+        };
+        let text = || format!("waiting up to {} for each final read", show(allowed));
+        let (has_read, allowed) = with_status(text, read).await;
         let state = self.crew.state();
         match state.judge.violation() {
             Some(violation) if !had_violation => Err(Failure::broken(violation)),

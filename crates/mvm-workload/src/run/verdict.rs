@@ -57,8 +57,15 @@ pub(super) async fn conclude(
         if spec.section.reads == Reads::Local && !crew.state().judge.allows_late_reads() {
             checked.lost = 0;
         }
+        for note in &checked.notes {
+            run.note(format!("note: {note}"));
+        }
+        // After a client has ended, the checker's advice to run for longer would mislead.
         let doubt =
-            (checked.judged.validity == Validity::Unknown).then(|| checked.judged.reason.clone());
+            (checked.judged.validity == Validity::Unknown).then(|| match crew.state().died {
+                Some(_) => "the history is incomplete, because a client ended".to_owned(),
+                None => checked.judged.reason.clone(),
+            });
         let decided = decide(&crew.state(), &mut checked, ended, &exercised);
         record.lost = Some(checked.lost).filter(|lost| *lost > 0 && decided.is_ok());
         record.broken = decided.as_ref().ok().copied().flatten();

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use mvm_check::checkers::Settings;
 use mvm_lab::{run_folder::shell_line, scenario::Run};
 use mvm_machine::status::Status;
 use mvm_text::duration::show;
 use tokio::time::{sleep, timeout};
 
-use crate::crew::Crew;
+use crate::{crew::Crew, spec::Spec};
 
 /// A shorter wait needs no line in the log.
 const LONG: Duration = Duration::from_secs(20);
@@ -58,6 +59,7 @@ pub(super) async fn noted<T>(
 /// Reports on a run that is dropped before its check.
 pub(super) struct Unfinished<'a> {
     pub(super) run: &'a Run,
+    pub(super) spec: &'a Spec,
     pub(super) crew: Option<&'a Crew<'a>>,
 }
 
@@ -76,6 +78,19 @@ impl Drop for Unfinished<'_> {
         }
         let folder = self.run.folder.path().to_string_lossy().into_owned();
         let check = shell_line(&["mvm-ci".to_owned(), "check".to_owned(), folder]);
+        let check = check + &check_flags(&self.spec.settings());
         self.run.note(format!("the workload ended before its check, so data may have been lost; to check its history so far: {check}"));
     }
+}
+
+/// Returns the flags with which `mvm-ci check` demands no more than the run does.
+fn check_flags(settings: &Settings) -> String {
+    let mut flags = format!(" --model {}", settings.model);
+    if settings.level != Settings::new(settings.model).level {
+        flags += &format!(" --consistency {}", settings.level);
+    }
+    if settings.at_least_once {
+        flags += " --at-least-once";
+    }
+    flags
 }

@@ -65,6 +65,13 @@ pub(super) fn sockets_of(port: u16) -> Vec<PathBuf> {
     names.map(PathBuf::from).collect()
 }
 
+/// Returns the sockets of a port at all addresses.
+pub(super) fn all_sockets_of(port: u16) -> Vec<PathBuf> {
+    let found = listeners::on_port(port).into_iter();
+    let names = found.map(|listener| format!("socket:[{}]", listener.inode));
+    names.map(PathBuf::from).collect()
+}
+
 /// Returns these processes with their descendants and their wrappers, which are ancestors without other children.
 fn family<'p>(processes: &[&Process], all: &'p [Process]) -> Vec<&'p Process> {
     let mut pids = BTreeSet::from_iter(processes.iter().map(|process| process.status.id.pid));

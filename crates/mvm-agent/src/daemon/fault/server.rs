@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::data_files;
 use super::process::{self, Process, Status};
@@ -26,6 +26,10 @@ pub(super) fn find(port: u16, services: BTreeMap<String, i32>) -> io::Result<Fou
     }
     let all = process::list()?;
     let has_socket_unit = process::has_socket(1, &sockets);
+    let shadowed = match service_with(&sockets, &services, &all) {
+        Some(_) => None,
+        None => service_with(&select::all_sockets_of(port), &services, &all),
+    };
     let holders = all.iter();
     let holders = holders.filter(|process| process::has_socket(process.status.id.pid, &sockets));
     let Some(first) = holders.min_by_key(|process| (process.status.id.started, process.status.id))
@@ -33,6 +37,7 @@ pub(super) fn find(port: u16, services: BTreeMap<String, i32>) -> io::Result<Fou
         return match has_socket_unit {
             true => Ok(FoundServer {
                 has_socket_unit,
+                shadowed,
                 ..FoundServer::default()
             }),
             false => Err(io::Error::other(format!(
@@ -52,7 +57,24 @@ pub(super) fn find(port: u16, services: BTreeMap<String, i32>) -> io::Result<Fou
         service,
         has_socket_unit,
         files: data_files::of(&select::select(&selector, &all)),
+        shadowed,
     })
+}
+
+/// Returns a service of the agent that has one of these sockets.
+fn service_with(
+    sockets: &[PathBuf],
+    services: &BTreeMap<String, i32>,
+    all: &[Process],
+) -> Option<String> {
+    let has_socket = |group: i32| {
+        let mut members = all
+            .iter()
+            .filter(|process| select::is_in_service(process, group, all));
+        members.any(|process| process::has_socket(process.status.id.pid, sockets))
+    };
+    let found = services.iter().find(|(_, group)| has_socket(**group));
+    found.map(|(name, _)| name.clone())
 }
 
 /// Returns the selector of the service or unit that has a process, and its name if it can be started again.

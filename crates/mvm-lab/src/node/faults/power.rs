@@ -154,10 +154,11 @@ fn cut(subjects: &[Subject<'_>], id: FaultId, writes: PowerLoss) -> Result<(), N
         // Each machine has the fault until its own start.
         let machines = vec![node.name().to_owned()];
         let fault = Fault::PowerLoss { machines, writes };
-        let words = format!(
-            "{}: {lost} of {unflushed} unflushed writes are lost or torn",
-            fault.description()
-        );
+        let effect = match unflushed {
+            0 => "no unflushed writes".to_owned(),
+            _ => format!("{lost} of {unflushed} unflushed writes are lost or torn"),
+        };
+        let words = format!("{}: {effect}", fault.description());
         node.push(&Injected { id, fault }, vec![MachineSetting::Down]);
         node.record_fault(words, ledger::Subject::Lasting(id));
     }

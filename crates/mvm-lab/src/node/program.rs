@@ -1,0 +1,68 @@
+//! Explains why a file of the topology cannot be a service's program. The kernel only says "no such file" or "permission denied".
+
+use std::{fs::File, io::Read as _};
+
+use mvm_agent::client::AgentError;
+
+use super::{Node, NodeError};
+use crate::{
+    service::{ServiceError, ServiceSpec},
+    topology::{GuestContent, GuestFile},
+};
+
+/// Linux reads no more of a script's first line.
+const FIRST_LINE_BYTES: u64 = 256;
+
+impl Node {
+    pub(super) fn start_error(&self, spec: &ServiceSpec, source: ServiceError) -> NodeError {
+        let files = &self.member.config.provision.files;
+        if let ServiceError::Start {
+            source: AgentError::Guest { .. },
+            ..
+        } = &source
+            && let Some(program) = spec.command.first()
+            && let Some(defect) = files.get(program).and_then(defect)
+        {
+            let why = format!("{program}, the program of {}, {defect}", spec.name);
+            return self.impossible("start a service on", why);
+        }
+        self.service_error(source)
+    }
+}
+
+fn defect(file: &GuestFile) -> Option<&'static str> {
+    if file.permissions() & 0o111 == 0 {
+        return Some(r#"is not executable; give the file mode = "0755" in the topology"#);
+    }
+    let mut bytes = Vec::new();
+    match &file.content {
+        GuestContent::Text(text) => bytes.extend(text.as_bytes()),
+        GuestContent::Host(path) => {
+            let mut beginning = File::open(path).ok()?.take(FIRST_LINE_BYTES);
+            beginning.read_to_end(&mut bytes).ok()?;
+        }
+    }
+    let line = bytes.split(|byte| *byte == b'\n').next()?;
+    if line.starts_with("\u{feff}".as_bytes()) {
+        return Some("begins with a byte order mark; save it as UTF-8 without one");
+    }
+    let has_crlf = line.starts_with(b"#!") && line.ends_with(b"\r");
+    has_crlf.then_some("has Windows line endings (CRLF); save it with LF")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_real_defects_are_named() {
+        let of = |text: &str, mode| {
+            let content = GuestContent::Text(text.to_owned());
+            defect(&GuestFile { content, mode }).unwrap_or("none")
+        };
+        assert!(of("#!/bin/sh\n", 0o644).contains("not executable"));
+        assert!(of("#!/bin/sh\r\n", 0o755).contains("CRLF"));
+        assert!(of("\u{feff}#!/bin/sh\n", 0o755).contains("byte order mark"));
+        assert_eq!(of("#!/bin/sh\nprintf '\r'\r\n", 0o755), "none");
+    }
+}

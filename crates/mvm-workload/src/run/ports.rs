@@ -1,0 +1,118 @@
+//! Boots the machines and waits for the workload's port, but not for a server that has already failed.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::try_join_all;
+use mvm_lab::{
+    AgentError, ExitStatus,
+    node::{Node, NodeError},
+    scenario::{Failure, Outcome, Run},
+};
+use mvm_text::{duration::show, listed};
+use tokio::{sync::watch, time::sleep};
+
+use super::{unknown, waiting::noted};
+use crate::spec::Spec;
+
+/// After this time, the status says what the last attempt to connect found.
+const ATTEMPT: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LINES_SHOWN: usize = 8;
+
+/// The machines that have booted and do not listen yet, with what was last seen.
+type Closed<'r> = watch::Sender<BTreeMap<&'r str, String>>;
+
+/// Each machine's time for its port begins when it has booted. One note names all machines that are still awaited.
+pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
+    let (port, allowed) = (spec.section.port, spec.section.setup);
+    let closed = &Closed::default();
+    let started = run.nodes().map(|node| start(node, port, allowed, closed));
+    let text = || {
+        let closed = closed.borrow();
+        let Some(seen) = closed.values().next() else {
+            return "waiting for the machines to boot".to_owned();
+        };
+        let (allowed, machines) = (show(allowed), listed(closed.keys()));
+        format!("waiting up to {allowed} for port {port} of {machines}{seen}")
+    };
+    noted(run, text, try_join_all(started)).await.map(drop)
+}
+
+async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed<'r>) -> Outcome {
+    if !node.is_on().await {
+        node.start().await?;
+    }
+    let (name, began) = (node.name(), Instant::now());
+    let mut seen = String::new();
+    while seen.is_empty() || began.elapsed() < allowed {
+        closed.send_modify(|closed| drop(closed.insert(name, seen)));
+        let attempt = allowed.saturating_sub(began.elapsed()).min(ATTEMPT);
+        seen = match node.wait_for_open_port(port, attempt).await {
+            Err(NodeError::Agent {
+                source: AgentError::PortClosed { last, .. },
+                ..
+            }) => format!(": {last}"),
+            waited => {
+                closed.send_modify(|closed| drop(closed.remove(name)));
+                return Ok(waited?);
+            }
+        };
+    }
+    Err(unknown(format!(
+        "nothing listens on port {port} of {name}, which [workload] names, after {}{seen}",
+        show(allowed)
+    )))
+}
+
+/// Awaits a part of the set-up, unless a service fails first.
+pub(super) async fn unless_a_service_fails<T>(
+    run: &Run,
+    spec: &Spec,
+    work: impl Future<Output = Outcome<T>>,
+) -> Outcome<T> {
+    let mut work = std::pin::pin!(work);
+    let failure = async {
+        loop {
+            sleep(LOOK_EVERY).await;
+            if let Some(failure) = failed_service(run, spec).await {
+                return failure;
+            }
+        }
+    };
+    let done = tokio::select! {
+        done = &mut work => done,
+        failure = failure => return Err(failure),
+    };
+    failed_service(run, spec).await.map_or(done, Err)
+}
+
+/// Finds a service of the topology that ended with an error. If another server has its port, a run would test that one.
+pub(super) async fn failed_service(run: &Run, spec: &Spec) -> Option<Failure> {
+    // A script may have killed it, or expect its end.
+    if spec.request.has_script {
+        return None;
+    }
+    for node in run.nodes() {
+        for service in &node.member().config.services {
+            let how = node.service_ended(&service.name).await;
+            let Some(how) = how.filter(|how| *how != ExitStatus::Code(0).to_string()) else {
+                continue;
+            };
+            let log = std::fs::read(node.service_log(&service.name)).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let lines = Vec::from_iter(log.lines());
+            let output = match &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
+                [] => "it printed nothing".to_owned(),
+                last => format!("its last lines:\n{}", last.join("\n")),
+            };
+            let (service, machine) = (&service.name, node.name());
+            return Some(unknown(format!(
+                "the service {service} of {machine} ended before any fault ({how}); {output}"
+            )));
+        }
+    }
+    None
+}
