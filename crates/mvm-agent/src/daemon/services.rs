@@ -102,7 +102,7 @@ impl Services {
             None => {}
         }
         let (leader, output) = launch(program, base).map_err(|failure| Failure {
-            operation: failure.operation,
+            operation: format!("{} for the service `{name}`", failure.operation),
             cause: failure.cause,
         })?;
         if let Some(old) = self.find(&name) {
