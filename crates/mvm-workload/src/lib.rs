@@ -37,6 +37,7 @@ pub mod record;
 pub mod spec;
 
 mod crew;
+mod failed_service;
 mod lost;
 mod nemesis;
 mod preflight;

@@ -22,23 +22,28 @@ pub(super) const CANDIDATE: &str = "shrink-candidate";
 #[error("could not find a failed run of a workload in {}; name a run folder", quoted(.0.display()))]
 pub(super) struct NoRun(PathBuf);
 
-/// Returns `named`, unless that is [`LATEST`] or a folder of runs. Then it prints and returns the latest failed run there.
-pub(super) fn run_folder(named: &Path, arguments: &RunArgs, json: bool) -> anyhow::Result<PathBuf> {
+/// Returns `named`, unless that is [`LATEST`] or a folder of runs. Then it prints and returns the latest failed run there that `fits`.
+pub(super) fn run_folder(
+    named: &Path,
+    arguments: &RunArgs,
+    json: bool,
+    fits: fn(&Path) -> bool,
+) -> anyhow::Result<PathBuf> {
     let runs = match named {
         _ if is_workload(named) => return Ok(named.to_owned()),
         _ if named == LATEST => &arguments.runs.runs,
         _ if workload_runs(named).next().is_some() => named,
         _ => return Ok(named.to_owned()),
     };
-    let latest = latest_failed(runs).ok_or_else(|| NoRun(runs.to_owned()))?;
+    let latest = latest_failed(runs, fits).ok_or_else(|| NoRun(runs.to_owned()))?;
     let name = shell_line(&[latest.to_string_lossy().into_owned()]);
     run::tell(json, &format!("the latest failed run: {name}\n"))?;
     Ok(latest)
 }
 
-fn latest_failed(runs: &Path) -> Option<PathBuf> {
+fn latest_failed(runs: &Path, fits: fn(&Path) -> bool) -> Option<PathBuf> {
     workload_runs(runs)
-        .filter(|folder| has_failed(folder) && !folder.join(CANDIDATE).exists())
+        .filter(|folder| has_failed(folder) && fits(folder) && !folder.join(CANDIDATE).exists())
         .max_by_key(|folder| (start_ms(folder), folder.clone()))
 }
 
@@ -84,9 +89,11 @@ mod tests {
         add("expected-violation", 9, "passed", SAVED);
         add("script", 9, "failed", "test.log");
         fs::write(add("candidate", 9, "failed", SAVED).join(CANDIDATE), "").unwrap();
-        assert_eq!(latest_failed(runs.path()), None);
+        assert_eq!(latest_failed(runs.path(), |_| true), None);
         let latest = add("a", 5, "failed", SAVED);
-        add("copied-later", 4, "failed", SAVED);
-        assert_eq!(latest_failed(runs.path()), Some(latest));
+        let older = add("copied-later", 4, "failed", SAVED);
+        assert_eq!(latest_failed(runs.path(), |_| true), Some(latest));
+        let fits = |folder: &Path| !folder.ends_with("a");
+        assert_eq!(latest_failed(runs.path(), fits), Some(older));
     }
 }

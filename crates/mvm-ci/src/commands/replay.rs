@@ -31,7 +31,8 @@ pub(super) struct NoTest {
 }
 
 pub(super) async fn replay(mut arguments: ReplayRunArgs) -> anyhow::Result<ExitCode> {
-    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, arguments.json)?;
+    arguments.folder =
+        latest::run_folder(&arguments.folder, &arguments.run, arguments.json, |_| true)?;
     let record = read(&arguments.folder, arguments.test.as_deref())?;
     let listener = match arguments.json {
         true => report::json_lines(std::io::stdout()),

@@ -3,7 +3,7 @@
 use std::{
     fmt::Write as _,
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -57,7 +57,9 @@ struct Shrinker<'a> {
 }
 
 pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
-    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false)?;
+    // A script may fail although its workload has passed.
+    let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.broken.is_some());
+    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
     let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
     let mut shrinker = Shrinker {
         arguments: &arguments,

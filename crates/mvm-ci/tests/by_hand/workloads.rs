@@ -444,6 +444,23 @@ fn a_service_that_clients_do_not_reach_is_not_tested() {
 }
 
 #[test]
+fn a_service_that_finds_its_port_taken_during_the_faults_is_not_tested() {
+    // It starts when the client has made a request, which is during the faults.
+    let late = r##"services.db.command = ["sh", "-c", "until [ -e /tmp/asked ]; do sleep 0.05; done; exec httpd -f"]
+files."/srv/cgi-bin/ask" = { text = "#!/bin/sh\ntouch /tmp/asked\necho\n", mode = "0755" }
+"##;
+    let topology = TOPOLOGY.replace(r#""-f"]"#, r#""-f", "-h", "/srv"]"#) + late;
+    let ask = r#"if count == 100: import http.client; web = http.client.HTTPConnection(address); web.request("GET", "/cgi-bin/ask"); web.getresponse()"#;
+    let test = Test::new(&topology, "pass");
+    let client = CLIENT.replace("BUG", ask).replace(
+        "    if f == \"leader\":",
+        "    address = value[\"address\"] if f == \"open\" else address\n    if f == \"leader\":",
+    );
+    test.write("client.py", &client);
+    test.expect("test . --time 5s", 3, "clients reach web instead of db");
+}
+
+#[test]
 fn a_start_script_that_cannot_run_is_explained() {
     let script = r#"["/opt/start.sh"]
 files."/opt/start.sh" = { host = "start.sh", mode = "0755" }"#;

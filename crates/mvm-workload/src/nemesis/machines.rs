@@ -17,6 +17,7 @@ use tokio::{runtime::Handle, time::sleep};
 
 use crate::{
     coverage::LeftOut,
+    failed_service::FailedService,
     faults::{Action, Planned, Victim},
 };
 
@@ -118,13 +119,24 @@ impl<'r> Machines<'r> {
         machines.find_map(|name| self.wrong_server(name, self.server(name)?))
     }
 
-    /// The same after the faults. Another server may have started late, or won the port after a restart.
+    /// The same after the faults. Either server may have started late, or another may have won the port after a restart.
     #[boxed]
     pub(crate) async fn wrong_server_now(&self) -> Option<String> {
         let nodes = self.run.nodes();
         let declaring = nodes.filter(|node| !node.member().config.services.is_empty());
         let found = declaring.map(|node| async move {
-            self.wrong_server(node.name(), &node.server(self.port).await.ok()?)
+            let reached = node.server(self.port).await.ok()?;
+            let is_displaced = |failed: &FailedService| {
+                failed.found_its_port_taken() && reached.service.as_ref() != Some(&failed.name)
+            };
+            match FailedService::all(node)
+                .await
+                .into_iter()
+                .find(is_displaced)
+            {
+                Some(failed) => Some(self.two_servers(node.name(), &reached, &failed.name)),
+                None => self.wrong_server(node.name(), &reached),
+            }
         });
         join_all(found).await.into_iter().flatten().next()
     }
@@ -136,14 +148,18 @@ impl<'r> Machines<'r> {
         let replaced =
             first.filter(|first| reached.service.as_ref().is_some_and(|now| now != *first));
         let meant = reached.shadowed.as_ref().or(replaced)?;
+        Some(self.two_servers(machine, reached, meant))
+    }
+
+    fn two_servers(&self, machine: &str, reached: &Server, meant: &str) -> String {
         let (port, reached) = (
             self.port,
             reached.service.as_ref().unwrap_or(&reached.process),
         );
-        Some(format!(
+        format!(
             "{machine} has two servers for port {port}, and clients reach {reached} instead of {meant}; \
              if a package starts its own server, configure that one, or list it in disabled_units"
-        ))
+        )
     }
 
     /// Returns whether the lab can start the server of a machine.

@@ -271,23 +271,22 @@ impl<'a> Phases<'a> {
             self.recovery.healed,
             FINAL_ALLOWED[usize::from(!is_patient)],
         );
-        let read = async {
-            match has_recovered {
+        let (crew, late_allowed) = (self.crew, self.recovery.allowed);
+        let read = |allowed| async move {
+            let has_read = match has_recovered {
                 true => {
-                    self.crew
-                        .read_until_converged(healed, allowed, self.recovery.allowed)
+                    crew.read_until_converged(healed, allowed, late_allowed)
                         .await
                 }
-                false => self.crew.read_all(healed, allowed).await,
-            }
+                false => crew.read_all(healed, allowed).await,
+            };
+            (has_read, allowed)
         };
         let read = async {
             tokio::select! {
-                has_read = read => (has_read, allowed),
+                ended = read(allowed) => ended,
                 // A client that ends at a final read would be started again and again.
-                () = self.crew.until(|state| state.died.is_some()), if is_patient => {
-                    (self.crew.read_all(healed, FINAL_ALLOWED[1]).await, FINAL_ALLOWED[1])
-                }
+                () = crew.until(|state| state.died.is_some()), if is_patient => read(FINAL_ALLOWED[1]).await,
             }
         };
         let text = || format!("waiting up to {} for each final read", show(allowed));

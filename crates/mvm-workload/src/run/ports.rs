@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::future::try_join_all;
 use mvm_lab::{
-    AgentError, ExitStatus,
+    AgentError,
     node::{Node, NodeError},
     scenario::{Failure, Outcome, Run},
 };
@@ -15,12 +15,11 @@ use mvm_text::{duration::show, listed};
 use tokio::{sync::watch, time::sleep};
 
 use super::{unknown, waiting::noted};
-use crate::spec::Spec;
+use crate::{failed_service::FailedService, spec::Spec};
 
 /// After this time, the status says what the last attempt to connect found.
 const ATTEMPT: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-const LINES_SHOWN: usize = 8;
 
 /// The machines that have booted and do not listen yet, with what was last seen.
 type Closed<'r> = watch::Sender<BTreeMap<&'r str, String>>;
@@ -91,26 +90,19 @@ pub(super) async fn unless_a_service_fails<T>(
 
 /// Finds a service of the topology that ended with an error. If another server has its port, a run would test that one.
 pub(super) async fn failed_service(run: &Run, spec: &Spec) -> Option<Failure> {
-    // A script may have killed it, or expect its end.
-    if spec.request.has_script {
+    // A script or Rust code may have killed it, or expect its end.
+    if spec.request.has_script || spec.request.is_prepared {
         return None;
     }
     for node in run.nodes() {
-        for service in &node.member().config.services {
-            let how = node.service_ended(&service.name).await;
-            let Some(how) = how.filter(|how| *how != ExitStatus::Code(0).to_string()) else {
-                continue;
+        if let Some(FailedService { name, how, output }) = FailedService::all(node).await.first() {
+            let output = match output.as_str() {
+                "" => "it printed nothing".to_owned(),
+                output => format!("its last lines:\n{output}"),
             };
-            let log = std::fs::read(node.service_log(&service.name)).unwrap_or_default();
-            let log = String::from_utf8_lossy(&log);
-            let lines = Vec::from_iter(log.lines());
-            let output = match &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
-                [] => "it printed nothing".to_owned(),
-                last => format!("its last lines:\n{}", last.join("\n")),
-            };
-            let (service, machine) = (&service.name, node.name());
+            let machine = node.name();
             return Some(unknown(format!(
-                "the service {service} of {machine} ended before any fault ({how}); {output}"
+                "the service {name} of {machine} ended before any fault ({how}); {output}"
             )));
         }
     }
