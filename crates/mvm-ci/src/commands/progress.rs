@@ -112,6 +112,7 @@ impl Statuses {
 
     /// A status may quote a client's error, which must neither move the cursor nor take several lines.
     fn text_of(&self, id: &Id) -> impl FnMut(&Field, &dyn fmt::Debug) {
+        // Debug format: tracing wraps a displayed value so that this displays it.
         |_, text| self.send(id, Some(format!("{text:?}").replace(char::is_control, " ")))
     }
 }
