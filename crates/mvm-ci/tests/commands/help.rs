@@ -282,10 +282,11 @@ fn help_tells_every_flag() {
         expect![[r#"
             Repeats a workload run with the same faults
 
-            Usage: mvm-ci replay [OPTIONS] <RUN>
+            Usage: mvm-ci replay [OPTIONS] [RUN]
 
             Arguments:
-              <RUN>  The run folder of a workload
+              [RUN]  The run folder of a workload, or a folder of runs to take the latest failed run from;
+                     `latest` takes it from --runs [default: latest]
 
             Options:
                   --test <DIR>                 Path of the test, if the run was on another host [default: the
@@ -311,10 +312,11 @@ fn help_tells_every_flag() {
         expect![[r#"
             Searches for a smaller fault schedule with which a workload run still fails
 
-            Usage: mvm-ci shrink [OPTIONS] <RUN>
+            Usage: mvm-ci shrink [OPTIONS] [RUN]
 
             Arguments:
-              <RUN>  The run folder of a workload that failed
+              [RUN]  The run folder of a workload that failed, or a folder of runs to take the latest failed run
+                     from; `latest` takes it from --runs [default: latest]
 
             Options:
                   --test <DIR>                 Path of the test, if the run was on another host [default: the
