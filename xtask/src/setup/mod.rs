@@ -1,6 +1,6 @@
 //! `cargo xtask setup`: makes this host ready. Packages come first, since all else takes minutes: which there are is in
 //! [`packages`], how they are installed in `apt`. The [`servers`] of tests are only unpacked. `mvm-ci` fetches what machines
-//! boot, and judges the rest of the host.
+//! boot, and checks the rest of the host.
 
 mod packages;
 mod servers;
@@ -52,7 +52,7 @@ pub(crate) async fn install(
     Ok(())
 }
 
-/// Installs the packages that are missing. Where that cannot be done, it goes on without the `advised` ones.
+/// Installs the packages that are missing. Where that cannot be done, it continues without the `advised` ones.
 async fn install_packages(
     runner: &mut Runner,
     required: &[Purpose],
