@@ -176,6 +176,8 @@ pub(crate) enum Subject {
     Queue,
     /// Test scripts, on minimal machines and on Debian's: starts, calls, a whole test, and what is kept in the cache
     Scripts,
+    /// Time to a job's first output and the rate of output, for a node's own worker and for remote workers over HTTPS and iroh
+    Workers,
     /// The etcd workload with a warm cache: time to the first fault, time with a fault in force, faults and operations per minute
     Workload,
 }

@@ -65,7 +65,9 @@ pub(crate) async fn format(runner: &mut Runner) -> anyhow::Result<()> {
 
 /// The command that lints the workspace.
 pub(crate) fn clippy() -> Command {
-    let mut command = cargo(CLIPPY);
+    // With the feature, so that its code is linted too. The build of the tests covers the code that is used without it.
+    let mut command = cargo(["clippy", "--features", "mvm-ci/p2p"]);
+    command.args(&CLIPPY[1..]);
     // Clippy runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
     command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
     command

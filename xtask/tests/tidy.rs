@@ -23,13 +23,14 @@ const GUESTS: &str = "guests";
 const FUZZ: &str = "fuzz";
 
 /// The arrows between the crates: who may depend on whom. Anything not named here may not.
-const ARROWS: [(&str, &[&str]); 19] = [
+const ARROWS: [(&str, &[&str]); 20] = [
     (
         "mvm-ci",
         &[
             "mvm-lab",
             "mvm-client",
             "mvm-node",
+            "mvm-p2p",
             "mvm-check",
             "mvm-queue",
             "mvm-exec",
@@ -40,7 +41,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
             "mvm-workload",
         ],
     ),
-    ("mvm-client", &["mvm-queue"]),
+    ("mvm-client", &["mvm-queue", "mvm-p2p"]),
     (
         "mvm-lab",
         &[
@@ -57,7 +58,14 @@ const ARROWS: [(&str, &[&str]); 19] = [
     ("mvm-machine", &["mvm-agent", "mvm-disk", "mvm-text"]),
     (
         "mvm-node",
-        &["mvm-queue", "mvm-exec", "mvm-flow", "mvm-store", "mvm-text"],
+        &[
+            "mvm-queue",
+            "mvm-exec",
+            "mvm-flow",
+            "mvm-p2p",
+            "mvm-store",
+            "mvm-text",
+        ],
     ),
     ("mvm-store", &["mvm-queue", "mvm-check"]),
     // Its simulation is judged by the checker.
@@ -70,6 +78,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
     ("mvm-flow", &["mvm-text"]),
     ("mvm-agent", &[]),
     ("mvm-report", &["mvm-fault"]),
+    ("mvm-p2p", &[]),
     ("mvm-text", &[]),
     (
         "mvm-workload",

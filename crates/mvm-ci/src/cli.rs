@@ -1,5 +1,6 @@
 //! What can be typed: every command and flag. What they do is in [`crate::commands`].
 
+mod added;
 mod check;
 mod cluster;
 mod flow;
@@ -11,6 +12,7 @@ mod lab;
 mod node;
 mod schedule;
 mod value;
+mod worker;
 mod workload;
 
 use std::{
@@ -32,6 +34,14 @@ use mvm_node::{
 };
 use tracing_subscriber::EnvFilter;
 
+pub(crate) use self::{
+    added::Added,
+    check::CheckFlags,
+    groups::with_grouped_help,
+    init::{InitArgs, Template},
+    worker::WorkerArgs,
+    workload::{FaultsConflict, LATEST, WorkloadFlags},
+};
 pub use self::{
     check::CheckArgs,
     cluster::{BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, OneNodeArgs},
@@ -46,12 +56,6 @@ pub use self::{
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
     value::When,
     workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
-};
-pub(crate) use self::{
-    check::CheckFlags,
-    groups::with_grouped_help,
-    init::{InitArgs, Template},
-    workload::{FaultsConflict, LATEST, WorkloadFlags},
 };
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this
@@ -68,7 +72,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 #[derive(Debug, Parser)]
 #[command(name = "mvm-ci", version = VERSION.as_str(), after_help = exit_codes())]
 // `Command` is released, and cannot get another variant.
-#[command(subcommands = [InitArgs::command()])]
+#[command(subcommands = [InitArgs::command(), WorkerArgs::command()])]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -168,6 +172,7 @@ pub struct ServeArgs {
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Creates a token and prints it once; nodes store only its hash
+    #[command(arg = added::label())]
     New(NewTokenArgs),
 }
 
@@ -362,7 +367,8 @@ fn serve_help() -> String {
         "Settings without a flag, for the file or the environment (MVM_CI_SECRET_RAFT, ...): secret_raft, secret_store \
          (needed with several members), heartbeat_ms, election_min_ms, election_max_ms, lease_ms, labels, backup_keep_days, \
          stop_grace_ms, flow_listen, flow_slots, flow_secrets, flow_limits, retain_jobs, retain_days, \
-         tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max.\n\n\
+         tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, \
+         p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca.\n\n\
          The HTTP interface:\n{}",
         mvm_node::http::api_help()
     )
@@ -370,7 +376,7 @@ fn serve_help() -> String {
 
 fn exit_codes() -> String {
     format!(
-        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check` and `shrink` have their own, too.",
+        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `shrink` and `worker` have their own, too.",
         codes(EXIT_CODES)
     )
 }

@@ -83,6 +83,20 @@ pub const FLOW_EXIT_CODES: &[(u8, &str)] = &[
     ),
 ];
 
+/// The table of `mvm-ci worker`.
+pub const WORKER_EXIT_CODES: &[(u8, &str)] = &[
+    (0, "stopped by Ctrl-C or SIGTERM"),
+    (FAILED, "this host cannot run jobs"),
+    (
+        USAGE,
+        "usage: an error in the command line, in a file that it names or in an environment variable",
+    ),
+    (
+        REFUSED,
+        "refused: no retry can help, as with an expired token, an unknown certificate or nodes of an older release",
+    ),
+];
+
 /// The table of `mvm-ci check`.
 pub const CHECK_EXIT_CODES: &[(u8, &str)] = &[
     (0, "valid: no anomaly was found"),

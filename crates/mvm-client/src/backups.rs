@@ -1,13 +1,12 @@
 //! Backups of the queue, which every node has on its disk.
 
-use std::time::{Duration, Instant};
-
-use reqwest::Response;
+use std::time::Duration;
 
 use crate::{
     calls::Client,
-    error::{Cause, ClientError, ServerCause},
-    exchange::{self, Call},
+    download::Download,
+    error::ClientError,
+    exchange::Call,
     view::{BackupView, BackupsView},
 };
 
@@ -45,47 +44,6 @@ impl Client {
     pub async fn fetch_backup(&self, name: &str) -> Result<Download, ClientError> {
         let [api, version, backups] = PATH;
         let call = Call::get([api, version, backups, name]);
-        let (server, response) = self.open(&call).await?;
-        Ok(Download {
-            client: self.clone(),
-            server,
-            began: Instant::now(),
-            response,
-        })
-    }
-}
-
-/// A backup on its way.
-#[derive(Debug)]
-pub struct Download {
-    client: Client,
-    server: usize,
-    began: Instant,
-    response: Response,
-}
-
-impl Download {
-    /// Its size, if the node told that.
-    pub fn bytes(&self) -> Option<u64> {
-        self.response.content_length()
-    }
-
-    /// The next piece; nothing at the end. What came is whole if this gives no error up to the end.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::Unreachable`] if the node goes away or falls silent.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
-        let idle = self.client.options.idle_timeout;
-        let cause = match tokio::time::timeout(idle, self.response.chunk()).await {
-            Ok(Ok(piece)) => return Ok(piece.map(Vec::from)),
-            Ok(Err(error)) => exchange::cause(error),
-            Err(_) => Cause::Slow { after: idle },
-        };
-        let server = self.client.servers()[self.server].clone();
-        Err(ClientError::Unreachable {
-            elapsed: self.began.elapsed(),
-            causes: vec![ServerCause { server, cause }],
-        })
+        self.download(&call).await
     }
 }

@@ -9,16 +9,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use reqwest::{Certificate, Method, Response, StatusCode, redirect};
+use mvm_p2p::{Interface, Ticket};
+use reqwest::{Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio_rustls::rustls::crypto::ring;
 
 use crate::{
-    error::{Cause, ClientError, ServerCause},
+    error::{Cause, ClientError, Problem, ServerCause},
     exchange::{Call, Reply, Tried, exchange, open},
     keys::KeyMaker,
-    options::{Options, OptionsError, ServerUrl, Token, Waiting},
+    options::{Options, OptionsError, Token, Waiting},
     rotation::{Rotation, Step},
+    server::ServerUrl,
+    transport::Transport,
+    view::Member,
 };
 
 /// A call that takes longer than this to find a server is worth a word.
@@ -27,12 +30,16 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Speaks to a cluster. Clones share connections, and know which server answered last.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) http: reqwest::Client,
+    pub(crate) http: Transport,
     pub(crate) options: Arc<Options>,
     preferred: Arc<AtomicUsize>,
     keys: Arc<KeyMaker>,
     /// Whether it was told that a call waits.
     told: Arc<AtomicBool>,
+    /// Whether a refusal that is one node's own makes it ask the others.
+    asks_all: bool,
+    /// The name of its changes, if the caller gives it.
+    request: Option<Arc<str>>,
 }
 
 impl Client {
@@ -40,28 +47,35 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is no server, or the certificates are none.
-    pub fn new(options: Options) -> Result<Self, OptionsError> {
+    /// If there is no server, the certificates are none, or a server is a ticket and the program cannot use one.
+    pub fn new(mut options: Options) -> Result<Self, OptionsError> {
         if options.servers.is_empty() {
             return Err(OptionsError::NoServer);
         }
+        options.servers = options
+            .servers
+            .iter()
+            .flat_map(ServerUrl::each_node)
+            .collect();
         let setup = |error: &dyn std::fmt::Display| OptionsError::Setup {
             why: error.to_string(),
         };
         let keys = KeyMaker::new().map_err(|error| setup(&error))?;
         Ok(Self {
-            http: http_client(&options)?,
+            http: Transport::new(&options, Interface::Queue)?,
             options: Arc::new(options),
             preferred: Arc::new(AtomicUsize::new(0)),
             keys: Arc::new(keys),
             told: Arc::new(AtomicBool::new(false)),
+            asks_all: false,
+            request: None,
         })
     }
 
     /// The same client for one server alone, with so much time for each call.
     pub fn only(&self, server: ServerUrl, deadline: Duration) -> Self {
         let mut options = Options::clone(&self.options);
-        options.servers = vec![server];
+        options.servers = server.each_node();
         options.deadline = deadline;
         Self {
             options: Arc::new(options),
@@ -76,6 +90,24 @@ impl Client {
         options.when_waiting = None;
         Self {
             options: Arc::new(options),
+            ..self.clone()
+        }
+    }
+
+    /// The same client, which tries the other servers when one refuses its token or lacks a route. The call is refused if all do.
+    pub fn asking_all(&self) -> Self {
+        Self {
+            asks_all: true,
+            ..self.clone()
+        }
+    }
+
+    /// The same client for one change that the caller repeats: under the same `request`, it is applied once.
+    ///
+    /// A request has at most 90 visible ASCII characters. Those of clients that are not clones of each other are distinct.
+    pub fn repeating(&self, request: &str) -> Self {
+        Self {
+            request: Some(request.into()),
             ..self.clone()
         }
     }
@@ -95,7 +127,7 @@ impl Client {
         self.options.deadline
     }
 
-    /// The servers it asks.
+    /// The servers it asks; one for each node of a ticket.
     pub fn servers(&self) -> &[ServerUrl] {
         &self.options.servers
     }
@@ -103,6 +135,21 @@ impl Client {
     /// The server that answered last; the first one before that.
     pub fn answered_last(&self) -> &ServerUrl {
         &self.options.servers[self.preferred()]
+    }
+
+    /// The address of a member: its entry in a ticket, or else the one that the cluster knows.
+    ///
+    /// # Errors
+    ///
+    /// If all servers are tickets and none names the member, or its address is malformed.
+    pub fn server_of(&self, member: &Member) -> Result<ServerUrl, OptionsError> {
+        let names_it = |ticket: &Ticket| ticket.nodes().iter().any(|node| node.node == member.id);
+        let servers = || std::iter::once(self.answered_last()).chain(self.servers());
+        if let Some(named) = servers().find(|server| server.ticket().is_some_and(names_it)) {
+            return Ok(named.clone());
+        }
+        let url = servers().find(|server| server.ticket().is_none());
+        url.unwrap_or(self.answered_last()).sibling(&member.http)
     }
 
     /// The server that answered last.
@@ -146,15 +193,22 @@ impl Client {
     ) -> Result<(StatusCode, T), ClientError> {
         // What is sent are our own types, whose keys are all text: that has a JSON form.
         let body = body.map(|body| serde_json::to_vec(body).unwrap_or_default());
-        let call = Call::change(method, segments, body, self.keys.next());
+        let call = Call::change(method, segments, body, self.key());
         let (server, reply) = self.call(&call).await?;
         Ok((reply.status, self.parse(server, &reply)?))
     }
 
     /// Takes something away.
     pub(crate) async fn delete(&self, segments: &[&str]) -> Result<(), ClientError> {
-        let call = Call::change(Method::DELETE, segments, None, self.keys.next());
+        let call = Call::change(Method::DELETE, segments, None, self.key());
         self.call(&call).await.map(drop)
+    }
+
+    fn key(&self) -> String {
+        match &self.request {
+            Some(request) => self.keys.named(request),
+            None => self.keys.next(),
+        }
     }
 
     fn parse<T: DeserializeOwned>(&self, server: usize, reply: &Reply) -> Result<T, ClientError> {
@@ -165,15 +219,15 @@ impl Client {
     }
 
     async fn call(&self, call: &Call<'_>) -> Result<(usize, Reply), ClientError> {
-        self.around(call, async |url, token, allowed| {
-            exchange(&self.http, url, token, call, allowed).await
+        self.around(call, |url, token, allowed| {
+            exchange(&self.http, url, token, call, allowed)
         })
         .await
     }
 
     /// Asks for something that is read piece by piece.
     pub(crate) async fn open(&self, call: &Call<'_>) -> Result<(usize, Response), ClientError> {
-        self.around(call, async |url, token, allowed| {
+        self.around(call, |url, token, allowed| async move {
             let opening = open(&self.http, url, token, call);
             let opened = tokio::time::timeout(allowed, opening).await;
             opened.unwrap_or_else(|_| Tried::go_on(Cause::Slow { after: allowed }))
@@ -182,10 +236,12 @@ impl Client {
     }
 
     /// Tries one server after the other.
-    async fn around<T>(
-        &self,
+    ///
+    /// With an `AsyncFn`, the compiler could not show that callers are `Send`.
+    async fn around<'a, T, F: Future<Output = Tried<T>>>(
+        &'a self,
         call: &Call<'_>,
-        ask: impl AsyncFn(&ServerUrl, Option<&Token>, Duration) -> Tried<T>,
+        ask: impl Fn(&'a ServerUrl, Option<&'a Token>, Duration) -> F,
     ) -> Result<(usize, T), ClientError> {
         let mut attempt = Attempts::new(self, self.preferred());
         loop {
@@ -237,12 +293,25 @@ impl Attempts {
             match self.rotation.step(self.began.elapsed(), fastrand::f64()) {
                 Step::Ask(server) => {
                     let deadline = self.client.options.deadline;
-                    return Ok((server, deadline.saturating_sub(self.began.elapsed())));
+                    let left = deadline.saturating_sub(self.began.elapsed());
+                    if !self.would_cut_a_dial(server, left) {
+                        return Ok((server, left));
+                    }
+                    self.rotation.rule_out(server);
                 }
                 Step::Pause(pause) => self.pause(pause).await,
                 Step::GiveUp => return Err(self.given_up(key)),
             }
         }
+    }
+
+    /// A ticket's node that is down is silent. A last dial that the deadline cuts would replace the cause by "no answer", and make a
+    /// change that was never sent count as unknown.
+    fn would_cut_a_dial(&self, server: usize, left: Duration) -> bool {
+        let options = &self.client.options;
+        options.servers[server].ticket().is_some()
+            && matches!(self.causes[server], Some(Cause::Connect { .. }))
+            && left < options.connect_timeout
     }
 
     /// Waits for what comes of asking a server. If that says nothing for two fifths of its time, usually 2 s, tells that the
@@ -297,6 +366,11 @@ impl Attempts {
                 self.client.answered(server);
                 Ok(Some(reply))
             }
+            Tried::Refused(problem) if self.tries_others(server, &problem) => {
+                self.rotation.rule_out(server);
+                self.causes[server] = Some(Cause::Unavailable(Box::new(problem)));
+                Ok(None)
+            }
             Tried::Refused(problem) => {
                 self.client.answered(server);
                 Err(ClientError::Refused {
@@ -323,6 +397,10 @@ impl Attempts {
         }
     }
 
+    fn tries_others(&self, server: usize, problem: &Problem) -> bool {
+        self.client.asks_all && problem.is_of_one_node() && self.rotation.has_others(server)
+    }
+
     /// What each server did last.
     fn causes(&self) -> Vec<ServerCause> {
         let servers = self.client.options.servers.iter().cloned();
@@ -346,47 +424,4 @@ impl Attempts {
             _ => ClientError::Unreachable { elapsed, causes },
         }
     }
-}
-
-/// What connects as these options say.
-///
-/// # Errors
-///
-/// If the authorities are none, or the TLS library does not start.
-pub fn http_client(options: &Options) -> Result<reqwest::Client, OptionsError> {
-    // Fails if the process has made its choice, which is as good.
-    let _ = ring::default_provider().install_default();
-    let mut builder = reqwest::Client::builder()
-        .user_agent(concat!("mvm-client/", env!("CARGO_PKG_VERSION")))
-        .connect_timeout(options.connect_timeout)
-        .redirect(redirect::Policy::none())
-        .no_proxy()
-        // Nodes speak nothing else, and a crate beside us may switch the other on.
-        .http1_only();
-    let bad_ca = |error: reqwest::Error| OptionsError::Ca {
-        why: error.to_string(),
-    };
-    let authorities = match &options.ca_pem {
-        None => Vec::new(),
-        Some(pem) => match Certificate::from_pem_bundle(pem).map_err(bad_ca)? {
-            empty if empty.is_empty() => {
-                return Err(OptionsError::Ca {
-                    why: "it contains no certificate in PEM form".into(),
-                });
-            }
-            some => some,
-        },
-    };
-    let encrypted = options.servers.iter().any(ServerUrl::is_https);
-    builder = match encrypted {
-        true => builder.tls_certs_merge(authorities),
-        // Hosts without any authority installed are no trouble then, and none are read for nothing.
-        false => builder.tls_certs_only(authorities),
-    };
-    builder.build().map_err(|error| match options.ca_pem {
-        Some(_) => bad_ca(error),
-        None => OptionsError::Setup {
-            why: error.to_string(),
-        },
-    })
 }

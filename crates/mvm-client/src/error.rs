@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use serde::Deserialize;
 
-use crate::options::ServerUrl;
+use crate::server::ServerUrl;
 
 /// Texts of a server are cut after so many characters.
 const TEXT_CHARS_MAX: usize = 2_000;
@@ -159,6 +159,21 @@ impl Problem {
             *text = presentable(text);
         }
         problem
+    }
+
+    /// Whether another node may decide otherwise: each has its own file of tokens, and an older release lacks routes.
+    pub(crate) fn is_of_one_node(&self) -> bool {
+        matches!(self.status, 401 | 403) || self.lacks_route()
+    }
+
+    /// Whether a node wrote it, and not a proxy or another server.
+    pub fn is_from_node(&self) -> bool {
+        self.r#type.starts_with("urn:mvm-ci:")
+    }
+
+    /// Whether the server does not know the route, as a node of an older release.
+    pub fn lacks_route(&self) -> bool {
+        matches!(&*self.r#type, "urn:mvm-ci:not-found" | "urn:mvm-ci:method")
     }
 }
 

@@ -1,6 +1,6 @@
 //! One request to one server, and what its answer means for the next step.
 
-use std::{error::Error as _, time::Duration};
+use std::time::Duration;
 
 use reqwest::{
     Method, Response, StatusCode,
@@ -9,7 +9,9 @@ use reqwest::{
 
 use crate::{
     error::{Cause, Problem},
-    options::{ServerUrl, Token},
+    options::Token,
+    server::ServerUrl,
+    transport::Transport,
 };
 
 /// An answer other than a list is smaller than this. The largest is a page of log: 1 MiB of output, escaped.
@@ -18,8 +20,6 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 8 << 20;
 const PROBLEM_BYTES_MAX: usize = 64 << 10;
 /// A server that asks for more patience than this is asked again sooner.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// How the TLS library begins to say what is wrong with a server's certificate.
-const BAD_CERTIFICATE: &str = "invalid peer certificate: ";
 
 /// A request, for any server.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ pub(crate) struct Reply {
 
 /// Sends a request and reads the whole answer, for at most `allowed`.
 pub(crate) async fn exchange(
-    http: &reqwest::Client,
+    http: &Transport,
     server: &ServerUrl,
     token: Option<&Token>,
     call: &Call<'_>,
@@ -131,7 +131,7 @@ pub(crate) async fn exchange(
 
 /// Sends a request; answers with the response if it is a success, whose body is not read yet.
 pub(crate) async fn open(
-    http: &reqwest::Client,
+    http: &Transport,
     server: &ServerUrl,
     token: Option<&Token>,
     call: &Call<'_>,
@@ -151,10 +151,10 @@ pub(crate) async fn open(
         let json = HeaderValue::from_static("application/json");
         request = request.header(CONTENT_TYPE, json).body(body.clone());
     }
-    match request.send().await {
+    match http.send(server, request).await {
         Ok(response) if response.status().is_success() => Tried::Answered(response),
         Ok(response) => not_success(response).await,
-        Err(error) => Tried::go_on(cause(error)),
+        Err(cause) => Tried::go_on(cause),
     }
 }
 
@@ -186,33 +186,11 @@ async fn not_success<T>(response: Response) -> Tried<T> {
 /// Reads a body; nothing if it is larger than `bytes_max`, of which no more is kept.
 async fn body(mut response: Response, bytes_max: usize) -> Result<Option<Vec<u8>>, Cause> {
     let mut collected = Vec::new();
-    while let Some(bytes) = response.chunk().await.map_err(cause)? {
+    while let Some(bytes) = response.chunk().await? {
         if collected.len() + bytes.len() > bytes_max {
             return Ok(None);
         }
         collected.extend_from_slice(&bytes);
     }
     Ok(Some(collected))
-}
-
-/// What the error of the HTTP library means.
-pub(crate) fn cause(error: reqwest::Error) -> Cause {
-    let connecting = error.is_connect();
-    let error = error.without_url();
-    let mut why = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let text = error.to_string();
-        if !why.contains(&text) {
-            why = format!("{why}: {text}");
-        }
-        source = error.source();
-    }
-    let untrusted = why.split_once(BAD_CERTIFICATE);
-    let untrusted = untrusted.map(|(_, why)| why.to_owned());
-    match (connecting, untrusted) {
-        (true, Some(why)) => Cause::Untrusted { why },
-        (true, None) => Cause::Connect { why },
-        (false, _) => Cause::Lost { why },
-    }
 }

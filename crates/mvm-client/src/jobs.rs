@@ -1,11 +1,12 @@
 //! Submitting, reading and changing jobs. Following them is in [`crate::follow`], lists in [`crate::list`].
 
-use mvm_queue::{Attempt, FencingToken, JobId, JobSpec};
+use mvm_queue::{Attempt, FencingToken, JobId, JobSpec, Stream};
 use reqwest::StatusCode;
 use serde::Deserialize;
 
 use crate::{
     calls::Client,
+    download::Download,
     error::ClientError,
     exchange::Call,
     view::{Changed, Chunk, Consistency, JobView, Stats, Submitted},
@@ -84,6 +85,31 @@ impl Client {
         let mut call = Call::get(["api", "v1", "jobs", &job.0, "log"]);
         call.query = vec![("attempt", attempt.to_string()), ("from", from.to_string())];
         Ok(self.read::<Log>(call).await?.chunks)
+    }
+
+    /// Begins to fetch output that is longer than the log; nothing if none is on the node's disk.
+    ///
+    /// [`Client::only`] must choose the node on which the attempt ran.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`].
+    pub async fn long_output(
+        &self,
+        job: &JobId,
+        attempt: FencingToken,
+        stream: Stream,
+    ) -> Result<Option<Download>, ClientError> {
+        let attempt = attempt.to_string();
+        let stream = match stream {
+            Stream::Stdout => "stdout",
+            Stream::Stderr => "stderr",
+        };
+        let call = Call::get(["api", "v1", "jobs", &job.0, "attempts", &attempt, stream]);
+        match self.download(&call).await {
+            Err(ClientError::Refused { problem, .. }) if problem.status == 404 => Ok(None),
+            other => other.map(Some),
+        }
     }
 
     /// Cancels a job: a pending one at once, one that a worker holds when its worker has stopped it.

@@ -31,4 +31,9 @@ impl KeyMaker {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         format!("{:032x}-{number}", self.prefix)
     }
+
+    /// The key for a request that has a name.
+    pub(crate) fn named(&self, name: &str) -> String {
+        format!("{:032x}:{name}", self.prefix)
+    }
 }

@@ -4,7 +4,7 @@
 //!   Client ── jobs, work, cluster: one function per route ──┐
 //!     │                                                     ▼
 //!     └── follow: server-sent events ──▶ calls: try, go on, pause, give up ──▶ exchange: one request to one server
-//!                                            └── Rotation: decides, without I/O
+//!                                            └── Rotation: decides, without I/O       └── Transport: TCP, or peer to peer
 //! ```
 //!
 //! - A request goes to the server that answered last; if that one cannot be reached, is too slow or says 503, to the next. After
@@ -25,6 +25,7 @@
 mod backups;
 mod calls;
 mod cluster;
+mod download;
 mod error;
 mod exchange;
 mod follow;
@@ -34,21 +35,26 @@ mod list;
 mod options;
 mod rotation;
 mod schedules;
+mod server;
 mod source;
 mod sse;
+mod transport;
 mod view;
 mod work;
 
 pub use self::{
-    backups::Download,
-    calls::{Client, http_client},
+    calls::Client,
+    download::Download,
     error::{Cause, ClientError, Problem, ServerCause},
     follow::{FollowJob, FollowLog, JobEvent, LogEvent, LogPlace},
     list::JobsQuery,
-    options::{Options, OptionsError, ServerUrl, Token, Waiting},
+    options::{Options, OptionsError, Token, Waiting},
+    server::ServerUrl,
+    transport::{Transport, http_client},
     view::{
         BackupView, BackupsView, Changed, Chunk, Claimed, ClusterView, Consistency, JobView,
-        JobsPage, Member, Renewed, ScheduleSet, ScheduleView, Stats, Submitted, WorkerView,
+        JobsPage, Member, Prospect, RemoteWorker, Renewed, ScheduleSet, ScheduleView, Stats,
+        Submitted, WorkerView,
     },
     work::Offer,
 };

@@ -1,10 +1,10 @@
 //! What a client must be told: servers, trust, a token, and how long it may try.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{fmt, time::Duration};
 
-use reqwest::{Url, header::HeaderValue};
+use reqwest::header::HeaderValue;
 
-use crate::error::ServerCause;
+use crate::{error::ServerCause, server::ServerUrl};
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
@@ -84,68 +84,6 @@ pub enum OptionsError {
     },
 }
 
-/// Where a node listens: `http://HOST:PORT` or `https://HOST:PORT`.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct ServerUrl(Url);
-
-impl ServerUrl {
-    /// The address of a path there; the segments are escaped.
-    pub fn at(&self, segments: &[&str], query: &[(&'static str, String)]) -> Url {
-        let mut url = self.0.clone();
-        // An http URL always has a path to be written to.
-        if let Ok(mut path) = url.path_segments_mut() {
-            path.clear().extend(segments);
-        }
-        if !query.is_empty() {
-            url.query_pairs_mut().extend_pairs(query);
-        }
-        url
-    }
-
-    /// Whether it is encrypted.
-    pub fn is_https(&self) -> bool {
-        self.0.scheme() == "https"
-    }
-
-    /// Another node's address, reached in the same way.
-    ///
-    /// # Errors
-    ///
-    /// If that is no host with a port.
-    pub fn sibling(&self, host_and_port: &str) -> Result<Self, OptionsError> {
-        format!("{}://{host_and_port}", self.0.scheme()).parse()
-    }
-}
-
-impl fmt::Display for ServerUrl {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.0.as_str().trim_end_matches('/'))
-    }
-}
-
-impl FromStr for ServerUrl {
-    type Err = OptionsError;
-
-    fn from_str(text: &str) -> Result<Self, OptionsError> {
-        let wrong = |text: &str, why: &str| OptionsError::Server {
-            text: text.to_owned(),
-            why: why.to_owned(),
-        };
-        if !text.starts_with("http://") && !text.starts_with("https://") {
-            return Err(wrong(text, "it must begin with http:// or https://"));
-        }
-        if text.contains('@') {
-            // Neither is shown: one of them may be a secret.
-            return Err(wrong("...@...", "it must not have a user or password"));
-        }
-        let url = Url::parse(text).map_err(|error| wrong(text, &error.to_string()))?;
-        if url.path() != "/" || url.query().is_some() || url.fragment().is_some() {
-            return Err(wrong(text, "nothing may follow host and port"));
-        }
-        Ok(Self(url))
-    }
-}
-
 /// A secret that proves who the client is. Shown nowhere.
 #[derive(Clone)]
 pub struct Token(HeaderValue);
@@ -182,42 +120,6 @@ impl fmt::Debug for Token {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[track_caller]
-    fn check(text: &str, expected: &str) {
-        let found = match text.parse::<ServerUrl>() {
-            Ok(url) => url
-                .at(&["jobs", "a/b c"], &[("after", "1&2".into())])
-                .to_string(),
-            Err(error) => error.to_string(),
-        };
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn addresses_are_read() {
-        check("http://n1", "http://n1/jobs/a%2Fb%20c?after=1%262");
-        check(
-            "https://[::1]:3020/",
-            "https://[::1]:3020/jobs/a%2Fb%20c?after=1%262",
-        );
-        check(
-            "n1:3020",
-            "could not read the server's address \"n1:3020\": it must begin with http:// or https://",
-        );
-        check(
-            "http://n1/api",
-            "could not read the server's address \"http://n1/api\": nothing may follow host and port",
-        );
-        check(
-            "http://me:secret@n1",
-            "could not read the server's address \"...@...\": it must not have a user or password",
-        );
-        check(
-            "http://",
-            "could not read the server's address \"http://\": empty host",
-        );
-    }
 
     #[test]
     fn a_token_is_shown_nowhere() {

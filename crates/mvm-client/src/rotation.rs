@@ -85,6 +85,12 @@ impl Rotation {
         self.next = (server + 1) % self.servers.len();
     }
 
+    /// Whether a server besides this one may still be asked.
+    pub(crate) fn has_others(&self, server: usize) -> bool {
+        let mut servers = self.servers.iter().enumerate();
+        servers.any(|(place, other)| place != server && !other.ruled_out)
+    }
+
     /// A server is not to be asked again.
     pub(crate) fn rule_out(&mut self, server: usize) {
         self.servers[server].ruled_out = true;

@@ -173,7 +173,7 @@ async fn more(open: &mut Open, idle: Duration, events: &mut Vec<Event>) -> Tried
             }
         }
         Ok(Ok(None)) => Tried::go_on(Cause::StreamEnded),
-        Ok(Err(error)) => Tried::go_on(exchange::cause(error)),
+        Ok(Err(error)) => Tried::go_on(error.into()),
         Err(_) => Tried::go_on(Cause::Slow { after: idle }),
     }
 }

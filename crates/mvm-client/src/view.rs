@@ -195,6 +195,36 @@ pub struct Member {
     pub voter: bool,
 }
 
+/// A worker that is no member of the cluster, as one node knows it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct RemoteWorker {
+    /// Its name.
+    pub worker: String,
+    /// The node that tells this.
+    pub node: u64,
+    /// How many jobs it runs at once.
+    pub slots: u32,
+    /// How many it ran at its last contact.
+    pub busy: u32,
+    /// What it offers.
+    pub labels: BTreeSet<String>,
+    /// The kinds it can do; none means any.
+    pub kinds: BTreeSet<String>,
+    /// The time since its last contact with this node.
+    pub silent_ms: u64,
+}
+
+/// What a node tells a worker that makes contact.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Prospect {
+    /// Whether a job is ready for the worker. Another one may claim it first.
+    pub ready: bool,
+    /// How long a claim lasts without a renewal.
+    pub lease_ms: u64,
+}
+
 /// The worker of one node.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct WorkerView {

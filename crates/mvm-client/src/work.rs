@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use mvm_queue::{FencingToken, JobId, Report};
-use serde::{Deserialize, Serialize};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mvm_queue::{FencingToken, JobId, Report, Stream};
+use reqwest::Method;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::json;
 
 use crate::{
     calls::Client,
     error::ClientError,
-    view::{Changed, Claimed, Renewed},
+    exchange::Call,
+    view::{Changed, Claimed, Prospect, Renewed},
 };
 
 /// What a worker can do.
@@ -37,7 +40,44 @@ struct Claims {
     claims: Vec<Claimed>,
 }
 
+#[derive(Serialize)]
+struct Contact<'a> {
+    #[serde(flatten)]
+    offer: &'a Offer,
+    busy: u32,
+    wait: bool,
+}
+
 impl Client {
+    /// Tells a node that the worker lives and runs `busy` jobs; the offer has all its slots. Writes nothing to the store.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`]; a node of an older release [lacks the route](crate::Problem::lacks_route).
+    pub async fn announce(&self, offer: &Offer, busy: u32) -> Result<Prospect, ClientError> {
+        self.contact(offer, busy, false).await
+    }
+
+    /// Does as [`Client::announce`], but the node answers when a job is ready for the worker, or after 2 s.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::announce`].
+    pub async fn wait_for_job(&self, offer: &Offer, busy: u32) -> Result<Prospect, ClientError> {
+        self.contact(offer, busy, true).await
+    }
+
+    async fn contact(&self, offer: &Offer, busy: u32, wait: bool) -> Result<Prospect, ClientError> {
+        let contact = Contact { offer, busy, wait };
+        // It changes no job, so there is no outcome that could be unknown.
+        let call = Call {
+            method: Method::POST,
+            body: serde_json::to_vec(&contact).ok(),
+            ..Call::get(["api", "v1", "workers"])
+        };
+        self.read(call).await
+    }
+
     /// Takes jobs; none if nothing is ready.
     ///
     /// # Errors
@@ -75,6 +115,24 @@ impl Client {
     /// See [`Client::start`].
     pub async fn renew(&self, job: &JobId, token: FencingToken) -> Result<Renewed, ClientError> {
         self.held(job, "renew", &json!({ "token": token })).await
+    }
+
+    /// Adds at most 45 KiB of output to a job's log. The chunks of an attempt are numbered from 0, and must be sent in order.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::start`]; it is refused with 507 if the leader's disk is nearly full.
+    pub async fn append_log(
+        &self,
+        job: &JobId,
+        token: FencingToken,
+        number: u32,
+        stream: Stream,
+        bytes: &[u8],
+    ) -> Result<(), ClientError> {
+        let base64 = STANDARD.encode(bytes);
+        let body = json!({ "token": token, "number": number, "stream": stream, "base64": base64 });
+        self.held::<IgnoredAny>(job, "log", &body).await.map(drop)
     }
 
     /// Ends a job.

@@ -16,7 +16,7 @@
 //! - [`config`]: settings from file, environment and flags.
 //! - [`restore`]: what is checked before a cluster is started from a backup.
 //! - [`flow`]: runs workflows, by `mvm-flow`.
-//! - `worker`: runs jobs of this node's host, by `mvm-exec`.
+//! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
 //! - `notify`: tells systemd how the node is.
 //! - [`serve`]: runs a node until told to stop.
 //!
@@ -40,6 +40,6 @@ pub mod restore;
 mod serve;
 pub mod store;
 pub mod tls;
-mod worker;
+pub mod worker;
 
-pub use self::serve::{Reload, ServeError, serve, serve_reloading, serve_restored};
+pub use self::serve::{Reload, ServeError, serve, serve_node, serve_reloading, serve_restored};

@@ -12,6 +12,7 @@ mod doors;
 mod error;
 mod first_release;
 mod host;
+mod p2p;
 mod part;
 mod pulse;
 mod work;
@@ -29,16 +30,17 @@ pub use self::{again::Reload, error::ServeError};
 use self::{
     doors::Doors,
     host::{Ports, prepare_data_directory},
+    p2p::Peers,
 };
 use crate::{
-    config::Config,
+    config::{Config, NodeConfig},
     descriptors, disk, flow,
     http::{self, App, HEAD_TIMEOUT, Host, Limits},
     join::{self, Directory},
     notify::Manager,
     restore::{self, Source},
     store::{BACKUPS, ClusterStore, Store, remove_unfinished_backups},
-    worker::{Control, Outputs},
+    worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
 };
 
 /// Connections of other nodes. Each has some dozens.
@@ -46,9 +48,6 @@ const NODE_CONNECTIONS_MAX: usize = 1024;
 
 /// Requests still under way get so long after everything else has stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// What stopping jobs and giving them back may take.
-const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a stop takes besides the grace that jobs and workflows have, by a wide margin.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -87,6 +86,16 @@ pub async fn serve_reloading(
     reload: Reload,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
+    serve_node(config.into(), backup, reload, shutdown).await
+}
+
+/// Does as [`serve_reloading`], with all settings.
+pub async fn serve_node(
+    config: NodeConfig,
+    backup: Option<&Path>,
+    reload: Reload,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
     let (tell, told) = oneshot::channel();
     let mut node = run(config, backup, reload, told);
     tokio::select! {
@@ -100,11 +109,12 @@ pub async fn serve_reloading(
 
 #[boxed]
 async fn run(
-    config: Config,
+    config: NodeConfig,
     backup: Option<&Path>,
     reload: Reload,
     mut shutdown: oneshot::Receiver<()>,
 ) -> Result<(), ServeError> {
+    let NodeConfig { base: config, p2p } = config;
     let manager = Manager::from_environment();
     mvm_store::tune();
     descriptors::make_room(config.access.connections_max);
@@ -134,6 +144,7 @@ async fn run(
         "node starting"
     );
     doors::warn(&config, config.listen);
+    let peers = Peers::open(&config, p2p).await?;
 
     let backups = config.data_dir.join(BACKUPS);
     fs::create_dir_all(&backups).map_err(|source| ServeError::DataDirectory {
@@ -159,6 +170,8 @@ async fn run(
         addresses: members.map(|member| (member.id, member.http())).collect(),
         speaks_tls: doors.server.is_some(),
         flow_limits: flow_limits.clone(),
+        lease: config.lease,
+        p2p: peers.listener.clone(),
     };
     let app = App::on_host(
         Arc::clone(&store),
@@ -172,7 +185,12 @@ async fn run(
         head_timeout: HEAD_TIMEOUT,
     };
     let tls = doors.server.clone();
-    let (close_http, http_closing) = oneshot::channel::<()>();
+    let (close_http, http_closing) = watch::channel(());
+    let closing = || {
+        let mut closed = http_closing.clone();
+        // It fails when the sender is dropped.
+        async move { drop(closed.changed().await) }
+    };
     let mut http = JoinSet::new();
     let names = doors.names.clone();
     let for_own_pages = move |router| match &names {
@@ -180,14 +198,19 @@ async fn run(
         None => router,
     };
     let router = for_own_pages(Arc::clone(&app).router());
-    http.spawn(async move {
-        let closing = async {
-            // A dropped sender closes as well.
-            let _ = http_closing.await;
-        };
-        http::serve(listener, router, tls, limits, closing).await;
-    });
+    if let Some(streams) = peers.clients {
+        http.spawn(http::serve_peers(
+            streams,
+            router.clone(),
+            limits,
+            closing(),
+        ));
+    }
+    http.spawn(http::serve(listener, router, tls, limits, closing()));
     let mut keeper = JoinSet::new();
+    if let Some(listener) = peers.listener.clone() {
+        keeper.spawn(async move { listener.run().await });
+    }
     if let Some(listener) = node_listener {
         let limits = Limits {
             connections_max: NODE_CONNECTIONS_MAX,
@@ -228,9 +251,17 @@ async fn run(
         keeper.spawn(async move {
             journal.keep().await;
         });
+        let router = mvm_flow::api::router(Arc::clone(&engine));
+        let router = for_own_pages(flow::guarded(router, tokens));
+        if let Some(streams) = peers.workflows {
+            keeper.spawn(http::serve_peers(
+                streams,
+                router.clone(),
+                limits,
+                std::future::pending(),
+            ));
+        }
         if let Some(listener) = flow_listener {
-            let router = mvm_flow::api::router(Arc::clone(&engine));
-            let router = for_own_pages(flow::guarded(router, tokens));
             // Cut off with the node: what is under way is waited for by clients that ask again.
             keeper.spawn(http::serve(
                 listener,
@@ -277,13 +308,13 @@ async fn run(
     app.end_streams();
     store.shut_down().await;
     keeper.shutdown().await;
-    // Fails if the server has ended already.
-    let _ = close_http.send(());
-    if tokio::time::timeout(DRAIN_TIMEOUT, http.join_next())
-        .await
-        .is_err()
-    {
+    drop(close_http);
+    let drained = async { while http.join_next().await.is_some() {} };
+    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         tracing::warn!("closed connections that were still busy");
+    }
+    if let Some(listener) = peers.listener {
+        listener.close().await;
     }
     tracing::info!(node = config.node_id, "node stopped");
     outcome

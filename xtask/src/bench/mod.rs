@@ -155,6 +155,11 @@ impl Program {
                 target: "scripts",
                 profile: "bench",
             }],
+            Subject::Workers => &[Program {
+                package: "mvm-ci",
+                target: "workers",
+                profile: "bench",
+            }],
             Subject::Hunt | Subject::Workload => &[],
         }
     }
@@ -165,7 +170,7 @@ impl Program {
             target,
             profile,
         } = self;
-        cargo([
+        let mut command = cargo([
             "bench",
             "--package",
             package,
@@ -173,7 +178,9 @@ impl Program {
             target,
             "--profile",
             profile,
-        ])
+        ]);
+        command.args((*target == "workers").then_some("--features=p2p"));
+        command
     }
 }
 
@@ -194,8 +201,8 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
         Subject::Fabric => {
             setup::ready(runner, &[Purpose::FabricBench]).await?;
         }
-        // This needs nothing of the host.
-        Subject::Check => {}
+        // These need nothing of the host.
+        Subject::Check | Subject::Workers => {}
         // These need no machines, so no kernel.
         Subject::Flow => {
             setup::install(runner, &[Purpose::FlowBench], &[]).await?;

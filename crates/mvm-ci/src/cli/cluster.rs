@@ -9,7 +9,7 @@ use crate::exit_codes::NODE_EXIT_CODES;
 
 /// Clusters, at any node.
 #[derive(Debug, Args)]
-#[command(after_help = super::codes(NODE_EXIT_CODES))]
+#[command(after_help = super::codes(NODE_EXIT_CODES), subcommands = [super::added::ticket()])]
 pub struct ClusterArgs {
     /// How to reach the cluster.
     #[command(flatten)]
@@ -22,7 +22,7 @@ pub struct ClusterArgs {
 /// What can be asked of a cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Shows each node's readiness and replication lag, and the leader
+    /// Shows each node's readiness and replication lag, the leader, and the workers
     Status,
     /// Stops a node from taking jobs; its running jobs finish
     Drain(DrainArgs),

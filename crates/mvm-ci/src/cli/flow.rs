@@ -59,7 +59,7 @@ pub enum FlowCommand {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Engine")]
 pub struct EngineArgs {
-    /// URL of the engine
+    /// URL of the engine, or the ticket of a cluster
     #[arg(
         long,
         value_name = "URL",
@@ -71,7 +71,7 @@ pub struct EngineArgs {
     /// File with the access token [default: the variable MVM_CI_FLOW_TOKEN, if set]
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Additional CA certificates (PEM) to trust for https
+    /// Additional CA certificates (PEM) to trust for https and for a ticket's relay
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// Writes JSON to standard output

@@ -15,7 +15,9 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("Prepare the host", &["doctor", "image"]),
     (
         "Run the CI coordinator",
-        &["serve", "job", "schedule", "flow", "cluster", "token"],
+        &[
+            "serve", "worker", "job", "schedule", "flow", "cluster", "token",
+        ],
     ),
 ];
 

@@ -33,6 +33,7 @@ pub enum JobCommand {
     /// Shows a job and its attempts
     Show(OneJobArgs),
     /// Prints a job's stdout and stderr
+    #[command(arg = super::added::full())]
     Logs(LogsArgs),
     /// Cancels a job; if it is running, its worker stops it
     Cancel(OneJobArgs),

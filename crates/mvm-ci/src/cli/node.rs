@@ -9,7 +9,7 @@ use mvm_client::ServerUrl;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Nodes")]
 pub struct NodeArgs {
-    /// URL of a node; with several, fails over to the next one
+    /// URL of a node, or a ticket; with several nodes, fails over to the next one
     #[arg(
         long = "server",
         value_name = "URL",
@@ -23,7 +23,7 @@ pub struct NodeArgs {
     /// File with the access token [default: the variable MVM_CI_TOKEN, if set]
     #[arg(long, value_name = "FILE", global = true)]
     pub token_file: Option<PathBuf>,
-    /// Additional CA certificates (PEM) to trust for https
+    /// Additional CA certificates (PEM) to trust for https and for a ticket's relay
     #[arg(long, value_name = "FILE", global = true)]
     pub ca: Option<PathBuf>,
     /// Time limit for finding a node that accepts the request

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_client::{Cause, Client, Options, Token, Waiting};
+use mvm_client::{Cause, Client, Options, ServerUrl, Token, Waiting};
 use mvm_text::{listed, quoted};
 use serde_json::Value;
 
@@ -50,6 +50,9 @@ pub(super) enum InputError {
     /// A name from elsewhere.
     #[error("{} is not a valid file name here; give one with --output", quoted(.name))]
     FileName { name: String },
+    /// Flags that are each well-formed.
+    #[error("{why}")]
+    Flags { why: String },
     /// A time.
     #[error("the time is out of range")]
     Time,
@@ -57,14 +60,24 @@ pub(super) enum InputError {
 
 /// The client that the flags ask for.
 pub(super) fn client(arguments: &NodeArgs) -> anyhow::Result<Client> {
-    let mut options = Options::new(arguments.servers.clone());
-    let secret = secret(arguments.token_file.as_deref(), TOKEN_VARIABLE)?;
-    options.token = secret.as_deref().map(Token::new).transpose()?;
-    let ca = arguments.ca.as_deref();
-    options.ca_pem = ca.map(|path| file("certificates", path)).transpose()?;
+    let (token_file, ca) = (arguments.token_file.as_deref(), arguments.ca.as_deref());
+    let mut options = options(arguments.servers.clone(), token_file, ca)?;
     options.deadline = arguments.timeout;
     options.when_waiting = Some(tell_waiting);
     Ok(Client::new(options)?)
+}
+
+/// The options for these servers, with the token and the certificates that the flags name.
+pub(super) fn options(
+    servers: Vec<ServerUrl>,
+    token_file: Option<&Path>,
+    ca: Option<&Path>,
+) -> anyhow::Result<Options> {
+    let mut options = Options::new(servers);
+    let secret = secret(token_file, TOKEN_VARIABLE)?;
+    options.token = secret.as_deref().map(Token::new).transpose()?;
+    options.ca_pem = ca.map(|path| file("certificates", path)).transpose()?;
+    Ok(options)
 }
 
 /// Says that a command looks for a node, and for how long it will.
@@ -72,7 +85,10 @@ fn tell_waiting(waiting: &Waiting) {
     let told = waiting.causes.iter().filter_map(|of| match of.cause {
         // Its turn comes when the one that was asked has had its time.
         Cause::NotAsked => None,
-        Cause::Connect { .. } => Some(format!("nothing answers at {}", of.server)),
+        // For a ticket, the cause tells whether it is the node or the relay.
+        Cause::Connect { .. } if of.server.ticket().is_none() => {
+            Some(format!("nothing answers at {}", of.server))
+        }
         _ => Some(output::printable(&of.to_string())),
     });
     let told: Vec<_> = told.collect();

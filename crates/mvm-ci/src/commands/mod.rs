@@ -14,6 +14,7 @@ mod job;
 mod journal;
 mod latest;
 mod live;
+mod members;
 mod output;
 mod progress;
 mod repl;
@@ -27,6 +28,7 @@ mod test;
 mod token;
 mod up;
 mod work;
+mod worker;
 mod workload;
 
 use std::{
@@ -46,6 +48,7 @@ use mvm_lab::{
 };
 use mvm_machine::cache::CacheError;
 use mvm_node::{ServeError, config::ConfigError};
+use mvm_p2p::QUIET_LOG;
 use mvm_report::ReportError;
 use mvm_workload::{PlanError, saved::SavedError, spec::SpecError};
 use tracing_subscriber::EnvFilter;
@@ -61,11 +64,12 @@ use self::{
     schedule::UnknownSchedule,
     shrink::NotFailed,
     test::{JunitError, NothingLeft, UnknownScenario},
+    worker::Hopeless,
     workload::BadClient,
 };
 use crate::{
     cli::{
-        CheckFlags, Cli, Command, DemoArgs, FaultsConflict, FlowArgs, FlowCommand, InitArgs,
+        Added, CheckFlags, Cli, Command, DemoArgs, FaultsConflict, FlowArgs, FlowCommand, InitArgs,
         LogArgs, LogFormat, ReplayRunArgs, TestArgs, WorkloadFlags, with_grouped_help,
     },
     exit_codes::{self, USAGE},
@@ -94,7 +98,10 @@ pub fn main() -> ExitCode {
                 Ok(run_with(Cli { command }, Some(workload)))
             })
         }
-        _ => Cli::from_arg_matches(&matches).map(run),
+        _ => Added::find(&matches).and_then(|added| match added {
+            Some(added) => Ok(run_added(added)),
+            None => Cli::from_arg_matches(&matches).map(run),
+        }),
     };
     done.unwrap_or_else(|error| error.format(&mut program).exit())
 }
@@ -110,9 +117,8 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
         Command::Flow(FlowArgs {
             command: FlowCommand::Up(arguments),
         }) => serve_log(&arguments.log),
-        // The verifier logs what the error says in any case.
         Command::Job(_) | Command::Schedule(_) | Command::Cluster(_) | Command::Flow(_) => {
-            log(filter("warn,rustls_platform_verifier=off"), LogFormat::Text);
+            client_log()
         }
         Command::Demo(DemoArgs { json: false, .. })
         | Command::Test(TestArgs { json: false, .. })
@@ -133,20 +139,7 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
         | Command::Token(_)
         | Command::Doctor(_) => progress::log(Spinners::Forbidden),
     }
-    tell_unknown_variables(is_server(&cli.command));
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if is_server(&cli.command) {
-        runtime.worker_threads(server_threads());
-    }
-    let runtime = match runtime.enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            return failed(
-                &anyhow::Error::new(error).context("could not start the asynchronous runtime"),
-            );
-        }
-    };
-    let done = runtime.block_on(async {
+    execute(is_server(&cli.command), async {
         match cli.command {
             Command::Serve(arguments) => serve::serve(arguments).await,
             Command::Job(arguments) => job::job(arguments).await,
@@ -172,7 +165,40 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
             Command::Token(command) => token::token(command),
             Command::Doctor(arguments) => doctor::doctor(arguments).await,
         }
-    });
+    })
+}
+
+fn run_added(added: Added) -> ExitCode {
+    match &added {
+        Added::Worker(arguments) => serve_log(&arguments.log),
+        Added::Ticket(_) | Added::FullOutput(..) | Added::LimitedToken(..) => client_log(),
+    }
+    execute(matches!(added, Added::Worker(_)), async {
+        match added {
+            Added::Worker(arguments) => worker::worker(*arguments).await,
+            Added::Ticket(node) => cluster::ticket(&node).await,
+            Added::FullOutput(node, arguments) => job::full_output(&node, &arguments).await,
+            Added::LimitedToken(arguments, labels) => token::new(arguments, Some(&labels)),
+        }
+    })
+}
+
+/// Runs a command to its end, and prints its error.
+fn execute(is_server: bool, command: impl Future<Output = anyhow::Result<ExitCode>>) -> ExitCode {
+    tell_unknown_variables(is_server);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if is_server {
+        runtime.worker_threads(server_threads());
+    }
+    let runtime = match runtime.enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            return failed(
+                &anyhow::Error::new(error).context("could not start the asynchronous runtime"),
+            );
+        }
+    };
+    let done = runtime.block_on(command);
     live::close();
     runtime.shutdown_timeout(SHUTDOWN_ALLOWED);
     done.unwrap_or_else(|error| failed(&error))
@@ -211,7 +237,14 @@ fn server_threads() -> usize {
 
 /// Logs what the flags of a server say.
 fn serve_log(arguments: &LogArgs) {
-    log(EnvFilter::new(&arguments.log), arguments.log_format);
+    let directives = format!("{QUIET_LOG},rustls_platform_verifier=off,{}", arguments.log);
+    log(EnvFilter::new(directives), arguments.log_format);
+}
+
+/// Logs the warnings of a command that speaks to nodes. The libraries log what its error says in any case.
+fn client_log() {
+    let default = format!("warn,{QUIET_LOG},rustls_platform_verifier=off");
+    log(filter(&default), LogFormat::Text);
 }
 
 /// What the environment says is to be logged, else the default.
@@ -332,7 +365,7 @@ fn code(error: &anyhow::Error) -> u8 {
     if error.is::<UnfitError>() || error.is::<CacheError>() {
         return Verdict::Unfit.exit_code();
     }
-    if error.is::<UnknownSchedule>() {
+    if error.is::<UnknownSchedule>() || error.is::<Hopeless>() {
         return exit_codes::REFUSED;
     }
     if error.is::<AttachError>() {

@@ -11,41 +11,42 @@ fn help_tells_every_flag() {
     check(
         &["job", "--help"],
         expect![[r#"
-        Submits jobs to a cluster, and shows their state and output
+            Submits jobs to a cluster, and shows their state and output
 
-        Usage: mvm-ci job [OPTIONS] <COMMAND>
+            Usage: mvm-ci job [OPTIONS] <COMMAND>
 
-        Commands:
-          submit  Submits a job, and prints its id
-          list    Lists jobs, the newest first
-          show    Shows a job and its attempts
-          logs    Prints a job's stdout and stderr
-          cancel  Cancels a job; if it is running, its worker stops it
-          retry   Retries a job that failed, is dead, or was cancelled because another one failed
-          wait    Waits until jobs have ended
-          help    Print this message or the help of the given subcommand(s)
+            Commands:
+              submit  Submits a job, and prints its id
+              list    Lists jobs, the newest first
+              show    Shows a job and its attempts
+              logs    Prints a job's stdout and stderr
+              cancel  Cancels a job; if it is running, its worker stops it
+              retry   Retries a job that failed, is dead, or was cancelled because another one failed
+              wait    Waits until jobs have ended
+              help    Print this message or the help of the given subcommand(s)
 
-        Options:
-          -h, --help  Print help
+            Options:
+              -h, --help  Print help
 
-        Nodes:
-              --server <URL>        URL of a node; with several, fails over to the next one [env:
-                                    MVM_CI_SERVER] [default: http://127.0.0.1:3020]
-              --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-              --ca <FILE>           Additional CA certificates (PEM) to trust for https
-              --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
-              --json                Writes JSON to standard output
+            Nodes:
+                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
+                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
+                  --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
+                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
+                                        relay
+                  --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
+                  --json                Writes JSON to standard output
 
-        Exit codes:
-            0  done; every awaited job completed; the cluster is healthy
-            1  an awaited job failed, was cancelled or is dead; the cluster is degraded
-            2  usage: an error in the command line, in a file that it names or in an environment variable
-            3  unknown: a change was sent and may have been applied; or the server is not a node
-            4  unreachable: no node accepted the request in time; nothing was changed
-            5  refused: a node understood the request and rejected it
-          130  interrupted: the command stopped waiting; the job continues
-        exit 0
-    "#]],
+            Exit codes:
+                0  done; every awaited job completed; the cluster is healthy
+                1  an awaited job failed, was cancelled or is dead; the cluster is degraded
+                2  usage: an error in the command line, in a file that it names or in an environment variable
+                3  unknown: a change was sent and may have been applied; or the server is not a node
+                4  unreachable: no node accepted the request in time; nothing was changed
+                5  refused: a node understood the request and rejected it
+              130  interrupted: the command stopped waiting; the job continues
+            exit 0
+        "#]],
     );
     check(
         &["job", "submit", "--help"],
@@ -79,10 +80,11 @@ fn help_tells_every_flag() {
               -h, --help                     Print help
 
             Nodes:
-                  --server <URL>        URL of a node; with several, fails over to the next one [env:
-                                        MVM_CI_SERVER] [default: http://127.0.0.1:3020]
+                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
+                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
                   --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-                  --ca <FILE>           Additional CA certificates (PEM) to trust for https
+                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
+                                        relay
                   --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
                   --json                Writes JSON to standard output
 
@@ -93,30 +95,31 @@ fn help_tells_every_flag() {
     check(
         &["job", "list", "-h"],
         expect![[r#"
-        Lists jobs, the newest first
+            Lists jobs, the newest first
 
-        Usage: mvm-ci job list [OPTIONS]
+            Usage: mvm-ci job list [OPTIONS]
 
-        Options:
-              --state <STATE>        Only jobs in this state
-              --label <LABEL>        Only jobs that need this label
-              --submitted-on <NODE>  Only jobs submitted on this node
-              --claimed-on <NODE>    Only jobs last claimed by a worker of this node
-              --since <WHEN>         Only jobs submitted since: 10m ago, or 2027-01-31T08:00:00Z
-              --oldest-first         Lists the oldest first
-              --limit <JOBS>         Maximum number of jobs to list [default: 50]
-              --all                  Lists all matching jobs
-          -h, --help                 Print help
+            Options:
+                  --state <STATE>        Only jobs in this state
+                  --label <LABEL>        Only jobs that need this label
+                  --submitted-on <NODE>  Only jobs submitted on this node
+                  --claimed-on <NODE>    Only jobs last claimed by a worker of this node
+                  --since <WHEN>         Only jobs submitted since: 10m ago, or 2027-01-31T08:00:00Z
+                  --oldest-first         Lists the oldest first
+                  --limit <JOBS>         Maximum number of jobs to list [default: 50]
+                  --all                  Lists all matching jobs
+              -h, --help                 Print help
 
-        Nodes:
-              --server <URL>        URL of a node; with several, fails over to the next one [env:
-                                    MVM_CI_SERVER] [default: http://127.0.0.1:3020]
-              --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-              --ca <FILE>           Additional CA certificates (PEM) to trust for https
-              --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
-              --json                Writes JSON to standard output
-        exit 0
-    "#]],
+            Nodes:
+                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
+                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
+                  --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
+                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
+                                        relay
+                  --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
+                  --json                Writes JSON to standard output
+            exit 0
+        "#]],
     );
     check(
         &["cluster", "-h"],
@@ -126,20 +129,22 @@ fn help_tells_every_flag() {
             Usage: mvm-ci cluster [OPTIONS] <COMMAND>
 
             Commands:
-              status  Shows each node's readiness and replication lag, and the leader
+              status  Shows each node's readiness and replication lag, the leader, and the workers
               drain   Stops a node from taking jobs; its running jobs finish
               resume  Lets a node take jobs again
               backup  Backs up the queue
+              ticket  Prints the ticket with which clients and workers reach the nodes peer to peer
               help    Print this message or the help of the given subcommand(s)
 
             Options:
               -h, --help  Print help
 
             Nodes:
-                  --server <URL>        URL of a node; with several, fails over to the next one [env:
-                                        MVM_CI_SERVER] [default: http://127.0.0.1:3020]
+                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
+                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
                   --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-                  --ca <FILE>           Additional CA certificates (PEM) to trust for https
+                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
+                                        relay
                   --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
                   --json                Writes JSON to standard output
 
@@ -157,70 +162,72 @@ fn help_tells_every_flag() {
     check(
         &["schedule", "add", "-h"],
         expect![[r#"
-        Adds or replaces a schedule, and prints its next run time
+            Adds or replaces a schedule, and prints its next run time
 
-        Usage: mvm-ci schedule add [OPTIONS] NAME --cron LINE -- COMMAND [ARGUMENT]...
-               mvm-ci schedule add [OPTIONS] NAME --cron LINE --script TEXT
-               mvm-ci schedule add [OPTIONS] NAME --cron LINE --kind KIND [--payload JSON]
+            Usage: mvm-ci schedule add [OPTIONS] NAME --cron LINE -- COMMAND [ARGUMENT]...
+                   mvm-ci schedule add [OPTIONS] NAME --cron LINE --script TEXT
+                   mvm-ci schedule add [OPTIONS] NAME --cron LINE --kind KIND [--payload JSON]
 
-        Arguments:
-          <NAME>        Schedule name
-          [COMMAND]...  Command to run on a node
+            Arguments:
+              <NAME>        Schedule name
+              [COMMAND]...  Command to run on a node
 
-        Options:
-              --cron <LINE>              Cron expression, in UTC: minute, hour, day of the month, month, day
-                                         of the week; seconds may come first
-              --missed <HOW>             Policy for times at which no node could submit: once (only the
-                                         last), all (at most 100) or skip [default: once]
-              --kind <KIND>              Job kind, which selects the workers that can run it
-              --payload <JSON|@FILE|->   Payload for the worker [default: null]
-              --script <TEXT|@FILE|->    Script to run with /bin/sh, or with the interpreter in its #! line
-              --env <NAME=VALUE>         Environment variable for the command or script
-              --memory-limit <BYTES>     Memory limit for the command or script: 512M, 2G
-              --label <LABEL>            Label that the worker must offer
-              --priority <PRIORITY>      Priority; higher runs first [default: 0]
-              --attempts <NUMBER>        Maximum attempts; a failure or a timeout uses one [default: 1]
-              --time-limit <DURATION>    Time limit for each attempt: 90s, 10m, 1h 30m
-              --concurrency <KEY=LIMIT>  Runs at most LIMIT jobs with this key at once
-          -h, --help                     Print help
+            Options:
+                  --cron <LINE>              Cron expression, in UTC: minute, hour, day of the month, month, day
+                                             of the week; seconds may come first
+                  --missed <HOW>             Policy for times at which no node could submit: once (only the
+                                             last), all (at most 100) or skip [default: once]
+                  --kind <KIND>              Job kind, which selects the workers that can run it
+                  --payload <JSON|@FILE|->   Payload for the worker [default: null]
+                  --script <TEXT|@FILE|->    Script to run with /bin/sh, or with the interpreter in its #! line
+                  --env <NAME=VALUE>         Environment variable for the command or script
+                  --memory-limit <BYTES>     Memory limit for the command or script: 512M, 2G
+                  --label <LABEL>            Label that the worker must offer
+                  --priority <PRIORITY>      Priority; higher runs first [default: 0]
+                  --attempts <NUMBER>        Maximum attempts; a failure or a timeout uses one [default: 1]
+                  --time-limit <DURATION>    Time limit for each attempt: 90s, 10m, 1h 30m
+                  --concurrency <KEY=LIMIT>  Runs at most LIMIT jobs with this key at once
+              -h, --help                     Print help
 
-        Nodes:
-              --server <URL>        URL of a node; with several, fails over to the next one [env:
-                                    MVM_CI_SERVER] [default: http://127.0.0.1:3020]
-              --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-              --ca <FILE>           Additional CA certificates (PEM) to trust for https
-              --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
-              --json                Writes JSON to standard output
+            Nodes:
+                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
+                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
+                  --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
+                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
+                                        relay
+                  --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
+                  --json                Writes JSON to standard output
 
-        Values written @FILE are read from that file, - from standard input.
-        exit 0
-    "#]],
+            Values written @FILE are read from that file, - from standard input.
+            exit 0
+        "#]],
     );
     check(
         &["cluster", "backup", "-h"],
         expect![[r#"
-        Backs up the queue
+            Backs up the queue
 
-        Usage: mvm-ci cluster backup [OPTIONS] <COMMAND>
+            Usage: mvm-ci cluster backup [OPTIONS] <COMMAND>
 
-        Commands:
-          list   Lists the backups of the responding node, the newest first
-          now    Creates a backup on every node, and prints its name; at most one per minute
-          fetch  Downloads a backup from the responding node, and prints the file name
-          help   Print this message or the help of the given subcommand(s)
+            Commands:
+              list   Lists the backups of the responding node, the newest first
+              now    Creates a backup on every node, and prints its name; at most one per minute
+              fetch  Downloads a backup from the responding node, and prints the file name
+              help   Print this message or the help of the given subcommand(s)
 
-        Options:
-          -h, --help  Print help
+            Options:
+              -h, --help  Print help
 
-        Nodes:
-              --server <URL>        URL of a node; with several, fails over to the next one [env:
-                                    MVM_CI_SERVER] [default: http://127.0.0.1:3020]
-              --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-              --ca <FILE>           Additional CA certificates (PEM) to trust for https
-              --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
-              --json                Writes JSON to standard output
-        exit 0
-    "#]],
+            Nodes:
+                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
+                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
+                  --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
+                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
+                                        relay
+                  --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
+                  --json                Writes JSON to standard output
+            exit 0
+        "#]],
     );
     check(
         &["check", "-h"],

@@ -22,6 +22,7 @@ mod pages;
 #[path = "../../../mvm-node/tests/support/ports.rs"]
 mod ports;
 mod released;
+mod remote;
 mod schedule;
 mod served;
 mod service;

@@ -1,6 +1,7 @@
 //! The file of tokens: a TOML list of names, scopes and hashes, which people edit and `mvm-ci token new` adds to.
 
 use std::{
+    collections::BTreeSet,
     fs::{File, Permissions},
     io::{self, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
@@ -61,6 +62,8 @@ struct Content {
 struct Entry {
     name: String,
     scopes: Vec<Scope>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    labels: Option<BTreeSet<String>>,
     hash: String,
     created_at: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,10 +88,16 @@ pub struct NewGrant {
 impl NewGrant {
     /// The entry for the file.
     pub fn entry(&self) -> String {
+        self.entry_with_labels(None)
+    }
+
+    /// The entry for a worker's token that may offer only these labels; with `None`, it may offer any.
+    pub fn entry_with_labels(&self, labels: Option<&BTreeSet<String>>) -> String {
         let content = Content {
             token: vec![Entry {
                 name: self.name.clone(),
                 scopes: self.scopes.clone(),
+                labels: labels.cloned(),
                 hash: self.hash.to_string(),
                 created_at: self.created_at.to_string(),
                 expires_at: self.expires_at.map(|time| time.to_string()),
@@ -103,6 +112,7 @@ impl NewGrant {
 pub(super) struct Grant {
     pub(super) name: String,
     pub(super) scopes: Vec<Scope>,
+    pub(super) labels: Option<BTreeSet<String>>,
     pub(super) hash: TokenHash,
     pub(super) expires_at: Option<UnixMillis>,
 }
@@ -121,6 +131,11 @@ pub(super) fn read(path: &Path) -> Result<Vec<Grant>, TokenFileError> {
 
 /// Adds a token to a file, which is made if there is none. The file is replaced as a whole: nobody reads half of it.
 pub fn append(path: &Path, grant: &NewGrant) -> Result<(), TokenFileError> {
+    append_entry(path, &grant.entry())
+}
+
+/// Does as [`append`], with an entry that a [`NewGrant`] made.
+pub fn append_entry(path: &Path, entry: &str) -> Result<(), TokenFileError> {
     let before = match mvm_text::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
@@ -132,7 +147,7 @@ pub fn append(path: &Path, grant: &NewGrant) -> Result<(), TokenFileError> {
         }
     };
     let gap = if before.is_empty() { "" } else { "\n" };
-    let after = format!("{before}{gap}{}", grant.entry());
+    let after = format!("{before}{gap}{entry}");
     parse(&after).map_err(|problem| TokenFileError::Malformed {
         path: path.to_owned(),
         problem,
@@ -191,6 +206,15 @@ fn parse(text: &str) -> Result<Vec<Grant>, String> {
     Ok(grants)
 }
 
+/// Says whether a token with these scopes can be limited to these labels; the error is for people.
+pub fn check_labels(scopes: &[Scope], labels: &BTreeSet<String>) -> Result<(), String> {
+    if !scopes.contains(&Scope::Worker) || scopes.contains(&Scope::Admin) {
+        return Err("labels limit only tokens that have the scope worker, and not admin".into());
+    }
+    let valid = mvm_queue::validate_offer("worker", 1, labels, &BTreeSet::new());
+    valid.map_err(|invalid| invalid.to_string())
+}
+
 fn grant(entry: Entry) -> Result<Grant, String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
     let name = entry.name;
@@ -202,6 +226,9 @@ fn grant(entry: Entry) -> Result<Grant, String> {
     if entry.scopes.is_empty() {
         return Err("it has no scopes".into());
     }
+    if let Some(labels) = &entry.labels {
+        check_labels(&entry.scopes, labels)?;
+    }
     let time = |key: &str, text: &str| {
         let time = text.parse::<Timestamp>();
         time.map_err(|_| format!("{key} {text:?} is not a time like 2026-01-31T12:00:00Z"))
@@ -211,6 +238,7 @@ fn grant(entry: Entry) -> Result<Grant, String> {
     Ok(Grant {
         name,
         scopes: entry.scopes,
+        labels: entry.labels,
         hash: TokenHash::parse(&entry.hash).ok_or("its hash is not 64 hexadecimal digits")?,
         expires_at: expires_at
             .transpose()?

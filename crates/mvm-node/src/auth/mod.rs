@@ -9,7 +9,7 @@ mod token;
 mod tokens;
 
 pub use self::{
-    file::{NewGrant, TokenFileError, append},
+    file::{NewGrant, TokenFileError, append, append_entry, check_labels},
     scope::{Scope, UnknownScope},
     token::{Token, TokenHash},
     tokens::{Denied, Identity, Tokens},

@@ -1,6 +1,7 @@
 //! The tokens that a node knows.
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{Arc, PoisonError, RwLock},
 };
@@ -18,6 +19,8 @@ pub struct Identity {
     /// The token's name; the token itself is never told.
     pub name: String,
     scopes: Vec<Scope>,
+    /// The labels that its worker may offer; any, if nothing.
+    pub(crate) labels: Option<BTreeSet<String>>,
 }
 
 impl Identity {
@@ -97,6 +100,7 @@ impl Tokens {
         Ok(Identity {
             name: grant.name.clone(),
             scopes: grant.scopes.clone(),
+            labels: grant.labels.clone(),
         })
     }
 }

@@ -14,7 +14,7 @@ const ELECTION_MIN_MS: u64 = 800;
 const ELECTION_MAX_MS: u64 = 1_600;
 
 /// How long a worker keeps a job without a sign of life.
-const LEASE_MS: u64 = 15_000;
+pub(crate) const LEASE: Duration = Duration::from_secs(15);
 
 /// How long a backup is kept.
 const BACKUP_KEEP_DAYS: u64 = 7;
@@ -81,7 +81,7 @@ impl Settings {
             heartbeat: Duration::from_millis(self.heartbeat_ms.unwrap_or(HEARTBEAT_MS)),
             election_min: Duration::from_millis(self.election_min_ms.unwrap_or(ELECTION_MIN_MS)),
             election_max: Duration::from_millis(self.election_max_ms.unwrap_or(ELECTION_MAX_MS)),
-            lease: Duration::from_millis(self.lease_ms.unwrap_or(LEASE_MS)),
+            lease: self.lease_ms.map_or(LEASE, Duration::from_millis),
             backup_keep: check::backup_keep(self.backup_keep_days.unwrap_or(BACKUP_KEEP_DAYS))?,
             slots: self.slots.unwrap_or(0),
             labels: self.labels.unwrap_or_default(),

@@ -5,12 +5,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use toml::de::{DeTable, DeValue};
+use serde::Deserialize;
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue, Deserializer},
+};
 
-use super::{ConfigError, Settings};
+use super::{
+    ConfigError, Settings,
+    p2p::{self, P2pSettings},
+};
 
 /// The keys of the file.
-pub(super) const KEYS: [&str; 30] = [
+pub(super) const KEYS: [&str; 35] = [
     "node_id",
     "data_dir",
     "listen",
@@ -41,6 +48,11 @@ pub(super) const KEYS: [&str; 30] = [
     "allowed_hosts",
     "rate_limit_per_s",
     "connections_max",
+    "p2p",
+    "p2p_listen",
+    "p2p_addresses",
+    "p2p_relay",
+    "p2p_relay_ca",
 ];
 
 /// The keys of one member.
@@ -50,7 +62,7 @@ const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_p
 const EDITS_MAX: usize = 3;
 
 /// Reads a file that must exist.
-pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
+pub(super) fn read(path: &Path) -> Result<(Settings, P2pSettings), ConfigError> {
     let text = mvm_text::read(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
@@ -67,7 +79,10 @@ pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
             }
         }
     }
-    toml::from_str(&text).map_err(|error| source.problem(&error))
+    let mut base = table.clone();
+    let p2p_keys = KEYS.into_iter().filter(|key| key.starts_with(p2p::PREFIX));
+    p2p_keys.for_each(|key| drop(base.get_mut().remove(key)));
+    Ok((source.settings(base)?, source.settings(table)?))
 }
 
 struct Source<'a> {
@@ -76,6 +91,13 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
+    fn settings<'de, T: Deserialize<'de>>(
+        &self,
+        table: Spanned<DeTable<'de>>,
+    ) -> Result<T, ConfigError> {
+        T::deserialize(Deserializer::from(table)).map_err(|error| self.problem(&error))
+    }
+
     fn check_keys(&self, table: &DeTable<'_>, known: &[&'static str]) -> Result<(), ConfigError> {
         // The first in the file, not in the alphabet.
         let unknown = table

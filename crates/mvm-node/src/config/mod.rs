@@ -11,6 +11,7 @@ mod error;
 mod file;
 mod member;
 mod origin;
+mod p2p;
 mod secret;
 mod settings;
 #[cfg(test)]
@@ -24,15 +25,16 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::origin::Origin;
 pub use self::{
     access::{AccessConfig, Auth, AuthMode, TlsFiles},
     error::ConfigError,
     member::{Member, MemberSyntax},
+    p2p::P2pConfig,
     secret::Secret,
     settings::{ENV_PREFIX, Settings},
     variables::{UnknownVariable, unknown_variables},
 };
+pub(crate) use self::{complete::LEASE, origin::Origin};
 
 /// The file that is read from the current directory if none is named.
 pub const DEFAULT_FILE: &str = "mvm-ci.toml";
@@ -99,13 +101,29 @@ pub struct Sources {
     pub flags: Settings,
 }
 
-impl Config {
+/// All that a node is told: a [`Config`], and the settings that came after that type was released.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct NodeConfig {
+    /// The node and its cluster.
+    pub base: Config,
+    /// How it accepts peer-to-peer connections, if it does.
+    pub p2p: Option<P2pConfig>,
+}
+
+impl From<Config> for NodeConfig {
+    fn from(base: Config) -> Self {
+        Self { base, p2p: None }
+    }
+}
+
+impl NodeConfig {
     /// Reads all sources and checks the result.
     pub fn load(sources: Sources) -> Result<Self, ConfigError> {
-        let from_file = match &sources.file {
+        let (from_file, p2p) = match &sources.file {
             Some(path) => file::read(path)?,
             None if Path::new(DEFAULT_FILE).exists() => file::read(Path::new(DEFAULT_FILE))?,
-            None => Settings::default(),
+            None => Default::default(),
         };
         let from_environment = Settings::from_environment(&sources.environment)?;
         let directory = |variable: &str| {
@@ -117,7 +135,17 @@ impl Config {
             .overridden_by(from_environment)
             .overridden_by(sources.flags)
             .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
-        settings.complete(directory("HOME"))
+        let base = settings.complete(directory("HOME"))?;
+        let p2p = p2p.overridden_by(&sources.environment, directory("HOME"))?;
+        let p2p = p2p.complete(&base)?;
+        Ok(Self { base, p2p })
+    }
+}
+
+impl Config {
+    /// Reads all sources and checks the result. [`NodeConfig::load`] also returns the settings that this type lacks.
+    pub fn load(sources: Sources) -> Result<Self, ConfigError> {
+        NodeConfig::load(sources).map(|config| config.base)
     }
 
     /// This node among the members.

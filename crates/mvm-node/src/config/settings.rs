@@ -173,7 +173,7 @@ fn secret(text: &str) -> Option<Secret> {
     Some(text.to_owned().into())
 }
 
-fn variable<T>(
+pub(super) fn variable<T>(
     environment: &[(OsString, OsString)],
     key: &str,
     parse: impl Fn(&str) -> Option<T>,

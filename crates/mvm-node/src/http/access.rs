@@ -14,7 +14,7 @@ use axum::{
 };
 use tracing::Instrument;
 
-use super::{App, problem::Problem, rate::RateLimiter, routes};
+use super::{App, labels, problem::Problem, rate::RateLimiter, routes};
 use crate::{
     auth::{Identity, Scope, Tokens},
     id,
@@ -37,9 +37,30 @@ pub(super) async fn admit<S: Store>(app: &App<S>, request: Request, next: Next) 
         Ok(None) => next.run(request).await,
         Ok(Some(identity)) => {
             let span = tracing::info_span!("client", token = identity.name);
-            next.run(request).instrument(span).await
+            match as_identity(app, identity, request).await {
+                Ok(request) => next.run(request).instrument(span).await,
+                Err(problem) => problem.into_response(),
+            }
         }
     }
+}
+
+/// Checks the job that a worker's request names, and tells the handler who asks.
+async fn as_identity<S: Store>(
+    app: &App<S>,
+    identity: Identity,
+    mut request: Request,
+) -> Result<Request, Problem> {
+    let path = request.extensions().get::<MatchedPath>();
+    let path = path.map_or("", MatchedPath::as_str);
+    if identity.labels.is_some()
+        && path.contains("{id}")
+        && needed(request.method(), path) == Some(Scope::Worker)
+    {
+        request = labels::permit_job(app, &identity, request).await?;
+    }
+    request.extensions_mut().insert(identity);
+    Ok(request)
 }
 
 /// Returns who sent the request, where it matters.

@@ -1,8 +1,9 @@
-//! The routes of the node's own worker. They concern the node that is asked, and it alone.
+//! The routes of the node's own worker and of its ticket. They concern the node that is asked, and it alone.
 
 use std::sync::Arc;
 
 use axum::{Json, body::Body, extract::State, http::HeaderMap};
+use mvm_p2p::Ticket;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -18,6 +19,13 @@ struct Drain {
 /// `GET /api/v1/node`
 pub(super) async fn node<S: Store>(State(app): State<Arc<App<S>>>) -> Json<Value> {
     Json(view(&app))
+}
+
+/// `GET /api/v1/node/ticket`
+pub(super) async fn ticket<S: Store>(State(app): State<Arc<App<S>>>) -> Json<Value> {
+    let listener = app.host.p2p.as_ref();
+    let ticket = listener.map(|listener| Ticket::from(listener.address()).to_string());
+    Json(json!({ "ticket": ticket }))
 }
 
 /// `POST /api/v1/node/drain`

@@ -15,6 +15,7 @@ mod events;
 mod form;
 mod host;
 mod internal;
+mod labels;
 mod metrics;
 mod names;
 mod observe;
@@ -26,18 +27,21 @@ mod problem;
 mod queue;
 mod rate;
 mod redact;
+mod roster;
 mod routes;
 mod schedules;
 mod schema;
 mod server;
 mod v1;
 mod view;
+mod work;
 mod workflow;
 
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
     sync::{Arc, LazyLock},
+    time::Duration,
 };
 
 use axum::{
@@ -47,6 +51,7 @@ use axum::{
     routing::post,
 };
 
+pub(crate) use self::server::serve_peers;
 pub use self::{
     access::Guard,
     body::BODY_BYTES_MAX,
@@ -57,8 +62,9 @@ pub use self::{
     server::{HEAD_TIMEOUT, Limits, serve},
     v1::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
 };
-use self::{events::Streams, problem::Problem};
+use self::{events::Streams, problem::Problem, roster::Roster};
 use crate::{
+    config::LEASE,
     id::IdMaker,
     protocol::{self, SECRET_HEADER},
     store::{MemoryStore, Store},
@@ -66,7 +72,7 @@ use crate::{
 };
 
 /// What the interface tells of besides the store; of a node that runs no jobs by default.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Host {
     /// The node's worker.
     pub(crate) control: Arc<Control>,
@@ -80,6 +86,25 @@ pub(crate) struct Host {
     pub(crate) speaks_tls: bool,
     /// What workflows may have.
     pub(crate) flow_limits: mvm_flow::limits::Limits,
+    /// How long a worker keeps a job without renewing its lease.
+    pub(crate) lease: Duration,
+    /// Where the node accepts peer-to-peer connections, if it does.
+    pub(crate) p2p: Option<Arc<mvm_p2p::Listener>>,
+}
+
+impl Default for Host {
+    fn default() -> Self {
+        Self {
+            control: Arc::default(),
+            labels: Vec::new(),
+            outputs: Arc::default(),
+            addresses: BTreeMap::new(),
+            speaks_tls: false,
+            flow_limits: mvm_flow::limits::Limits::default(),
+            lease: LEASE,
+            p2p: None,
+        }
+    }
 }
 
 /// What all handlers share.
@@ -90,6 +115,7 @@ pub struct App<S> {
     ids: IdMaker,
     secret: blake3::Hash,
     streams: Streams,
+    roster: Roster,
     guard: Guard,
     host: Host,
 }
@@ -121,6 +147,7 @@ impl<S: Store> App<S> {
             ids,
             secret: blake3::hash(secret.as_bytes()),
             streams: Streams::default(),
+            roster: Roster::default(),
             guard,
             host,
         })

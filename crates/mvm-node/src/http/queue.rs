@@ -20,6 +20,7 @@ use super::{
     problem::Problem,
     v1,
     view::ClaimView,
+    work,
 };
 use crate::store::Store;
 
@@ -126,14 +127,15 @@ pub(super) async fn claim<S: Store>(
     body: Body,
 ) -> Answered {
     let Claim { worker, kinds } = body::json(&headers, body).await?;
-    let offer = v1::Offer {
+    let offer = work::Offer {
         worker,
         slots: 1,
         labels: BTreeSet::new(),
         kinds,
         start: false,
     };
-    let (claims, request) = v1::take(&app, &headers, offer).await?;
+    // Every token may offer no labels.
+    let (claims, request) = work::take(&app, None, &headers, offer).await?;
     Ok(match claims.first() {
         Some(claim) => {
             let job = json!({ "job": ClaimView::from(claim), "token": claim.token });

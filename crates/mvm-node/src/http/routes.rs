@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     App, backups, cluster, events, host, metrics, openapi, output, page, queue, schedules, schema,
-    v1, workflow,
+    v1, work, workflow,
 };
 use crate::{auth::Scope, store::Store};
 
@@ -173,19 +173,30 @@ fn schedules<S: Store>() -> Vec<Endpoint<S>> {
 
 fn work<S: Store>() -> Vec<Endpoint<S>> {
     vec![
-        Endpoint::post(WORKER, "/api/v1/claims", "claim jobs (JSON: worker, slots, labels, kinds, start)", v1::claim::<S>)
+        Endpoint::post(WORKER, "/api/v1/workers", "announce a worker, and wait for a job (JSON: worker, slots, busy, labels, kinds, wait)", work::contact::<S>)
+            .takes("Contact", json!({"worker": "builder-1", "slots": 2, "busy": 0, "labels": ["linux"], "kinds": ["build"]}))
+            .problem(503)
+            .answers(200, "Prospect", "whether a job is ready; with `wait`, as soon as one is, or after 2 s"),
+        Endpoint::get(READ, "/api/v1/workers", "list the workers that announced themselves to this node", work::workers::<S>)
+            .answers(200, "Workers", "the workers of the last 24 hours, sorted by name"),
+        Endpoint::post(WORKER, "/api/v1/claims", "claim jobs (JSON: worker, slots, labels, kinds, start)", work::claim::<S>)
             .takes("Offer", json!({"worker": "builder-1", "slots": 2, "labels": ["linux"], "kinds": ["build"]}))
             .changes()
             .answers(200, "Claims", "the claimed jobs"),
-        Endpoint::post(WORKER, "/api/v1/jobs/{id}/start", "start a claimed job (JSON: token)", v1::start::<S>)
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/start", "start a claimed job (JSON: token)", work::start::<S>)
             .takes("Held", json!({"token": 1}))
             .moves(),
-        Endpoint::post(WORKER, "/api/v1/jobs/{id}/renew", "renew the lease (JSON: token)", v1::renew::<S>)
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/renew", "renew the lease (JSON: token)", work::renew::<S>)
             .takes("Held", json!({"token": 1}))
             .changes()
             .problem(409)
             .answers(200, "Renewed", "the lease is renewed"),
-        Endpoint::post(WORKER, "/api/v1/jobs/{id}/finish", "finish an attempt (JSON: token, report)", v1::finish::<S>)
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/log", "add output (JSON: token, number, stream, base64)", work::log::<S>)
+            .takes("Output", json!({"token": 1, "number": 0, "stream": "stdout", "base64": "aGVsbG8K"}))
+            .changes()
+            .problem(409)
+            .answers(200, "Logged", "the log has the chunk"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/finish", "finish an attempt (JSON: token, report)", work::finish::<S>)
             .takes("Finish", json!({"token": 1, "report": {"report": "failed", "error": "no space left", "permanent": false}}))
             .moves(),
         Endpoint::get(READ, "/api/v1/stats", "count the jobs in each state", v1::stats::<S>)
@@ -257,6 +268,13 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             host::node::<S>,
         )
         .answers(200, "Node", "the status of this node's worker"),
+        Endpoint::get(
+            READ,
+            "/api/v1/node/ticket",
+            "get the ticket for peer-to-peer connections to this node",
+            host::ticket::<S>,
+        )
+        .answers(200, "Ticket", "the ticket; null without `p2p = true`"),
         Endpoint::post(
             ADMIN,
             "/api/v1/backups",

@@ -43,6 +43,22 @@ fn requests() -> Fields {
         ("kinds", kinds()),
         ("start", boolean()),
     ];
+    let contact = vec![
+        ("slots", integer(1, SLOTS_MAX.into())),
+        ("busy", integer(0, u32::MAX.into())),
+        ("labels", labels()),
+        ("kinds", kinds()),
+        ("wait", boolean()),
+    ];
+    let output = vec![
+        ("token", token()),
+        ("number", chunk_number()),
+        ("stream", stream()),
+        (
+            "base64",
+            json!({"type": "string", "contentEncoding": "base64"}),
+        ),
+    ];
     let asked = ["in_progress", "completed", "failed", "cancelled"];
     let schedule = object(
         vec![("cron", text()), ("job", reference("JobSpec"))],
@@ -76,6 +92,8 @@ fn requests() -> Fields {
             "ShortOffer",
             object(vec![("worker", key())], vec![("kinds", kinds())]),
         ),
+        ("Contact", object(vec![("worker", key())], contact)),
+        ("Output", object(output, vec![])),
         ("Held", object(vec![("token", token())], vec![])),
         (
             "Finish",
@@ -228,6 +246,14 @@ fn jobs() -> Fields {
                 vec![],
             ),
         ),
+        (
+            "Logged",
+            object(vec![("next", count()), ("dropped_bytes", count())], vec![]),
+        ),
+        (
+            "Prospect",
+            object(vec![("ready", boolean()), ("lease_ms", count())], vec![]),
+        ),
         ("End", object(vec![("state", state())], vec![])),
         ("Schedule", object(schedule, vec![("warning", text())])),
         ("ScheduleSet", object(set, vec![])),
@@ -323,6 +349,16 @@ fn node() -> Fields {
         ("labels", labels()),
         ("kinds", json!({"type": "array", "items": kind()})),
     ];
+    let remote = vec![
+        ("worker", text()),
+        ("node", node_number()),
+        ("slots", count()),
+        ("busy", count()),
+        ("labels", labels()),
+        ("kinds", json!({"type": "array", "items": kind()})),
+        ("silent_ms", count()),
+    ];
+    let remotes = json!({"type": "array", "items": object(remote, vec![])});
     let problem = vec![
         (
             "type",
@@ -356,6 +392,8 @@ fn node() -> Fields {
         ),
         ("Cluster", object(cluster, vec![])),
         ("Node", object(worker, vec![])),
+        ("Ticket", object(vec![("ticket", or_null(text()))], vec![])),
+        ("Workers", object(vec![("workers", remotes)], vec![])),
         ("Backup", object(backup, vec![])),
         ("Backups", object(backups, vec![])),
         (

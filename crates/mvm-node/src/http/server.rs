@@ -7,7 +7,8 @@
 
 use std::{
     collections::HashMap,
-    future::Future,
+    future::{Future, pending},
+    io,
     net::{IpAddr, SocketAddr},
     pin::pin,
     sync::{Arc, Mutex, PoisonError},
@@ -25,9 +26,10 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use mvm_p2p::{Stream, Streams};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::watch,
     task::JoinSet,
 };
@@ -75,13 +77,33 @@ pub async fn serve(
     limits: Limits,
     closing: impl Future<Output = ()>,
 ) {
+    serve_from(Door::Tcp(listener), router, tls, limits, closing).await;
+}
+
+/// Does as [`serve`], on streams of peers. These are encrypted already, and have limits apart from those of TCP.
+pub(crate) async fn serve_peers(
+    streams: Streams,
+    router: Router,
+    limits: Limits,
+    closing: impl Future<Output = ()>,
+) {
+    serve_from(Door::Peers(streams), router, None, limits, closing).await;
+}
+
+async fn serve_from(
+    mut door: Door,
+    router: Router,
+    tls: Option<Arc<ServerTls>>,
+    limits: Limits,
+    closing: impl Future<Output = ()>,
+) {
     let slots = Arc::new(Slots::new(limits.connections_max));
     let (close, closed) = watch::channel(());
     let mut connections = JoinSet::new();
     let mut closing = pin!(closing);
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = door.accept() => accepted,
             () = &mut closing => break,
         };
         while connections.try_join_next().is_some() {}
@@ -106,9 +128,42 @@ pub async fn serve(
             }
         }
     }
-    drop(listener);
+    drop(door);
     drop(close);
     while connections.join_next().await.is_some() {}
+}
+
+/// Where connections come from.
+enum Door {
+    Tcp(TcpListener),
+    Peers(Streams),
+}
+
+impl Door {
+    /// Cancel safe.
+    async fn accept(&mut self) -> io::Result<(Stream, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, client) = listener.accept().await?;
+                // Answers are small, and somebody waits for each. Where it fails, so will the connection.
+                let _ = stream.set_nodelay(true);
+                Ok((Box::pin(stream), client))
+            }
+            Self::Peers(streams) => match streams.recv().await {
+                Some((stream, key)) => Ok((stream, address_of_peer(&key))),
+                None => pending().await,
+            },
+        }
+    }
+}
+
+/// Returns the address by which the limits know a peer: a private IPv6 network made from its key. It is never loopback, which has
+/// no limits, even if the peer or its relay is on this host.
+fn address_of_peer(key: &[u8; 32]) -> SocketAddr {
+    let mut address = [0; 16];
+    address[0] = 0xfd;
+    address[1..8].copy_from_slice(&key[..7]);
+    SocketAddr::from((address, 0))
 }
 
 struct Connection {
@@ -122,16 +177,14 @@ struct Connection {
 
 impl Connection {
     /// Not a part of [`serve`], which each crate that calls it compiles anew.
-    fn spawn(self, stream: TcpStream, slot: Slot, connections: &mut JoinSet<()>) {
+    fn spawn(self, stream: Stream, slot: Slot, connections: &mut JoinSet<()>) {
         connections.spawn(async move {
             self.serve(stream).await;
             drop(slot);
         });
     }
 
-    async fn serve(self, stream: TcpStream) {
-        // Answers are small, and somebody waits for each. Where it fails, so will the connection.
-        let _ = stream.set_nodelay(true);
+    async fn serve(self, stream: Stream) {
         let Some(tls) = self.tls.as_ref() else {
             return self.exchange(stream).await;
         };

@@ -1,6 +1,6 @@
-//! The interface of the queue, version 1: everything under `/api/v1`.
+//! The interface of the queue, version 1: jobs under `/api/v1`. The routes of workers are in [`super::work`].
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Json,
@@ -10,11 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mvm_queue::{
-    Answer, Change, Claim, Cursor, Effect, FETCH_KIND, FLOW_KIND, FencingToken, Filter, JobId,
-    JobSpec, Order, PAGE_MAX, Query, Refusal, Report, RequestId, UnixMillis, sql::Part,
-    validate_offer,
+    Answer, Change, Cursor, Effect, FETCH_KIND, FLOW_KIND, FencingToken, Filter, JobId, JobSpec,
+    Order, PAGE_MAX, Query, Refusal, UnixMillis, sql::Part,
 };
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -27,7 +25,7 @@ use super::{
     parts::List,
     problem::Problem,
     queue::{check_kind, check_url},
-    view::{ChunkView, ClaimView, JobView},
+    view::{ChunkView, JobView},
 };
 use crate::{
     flow::{self, Payload},
@@ -47,38 +45,6 @@ pub(super) const LOG_CHUNKS_MAX: u32 = 64;
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered = Result<Response, Problem>;
-
-/// What a worker asks for.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Offer {
-    pub(super) worker: String,
-    #[serde(default = "one")]
-    pub(super) slots: u32,
-    #[serde(default)]
-    pub(super) labels: BTreeSet<String>,
-    #[serde(default)]
-    pub(super) kinds: BTreeSet<String>,
-    #[serde(default)]
-    pub(super) start: bool,
-}
-
-const fn one() -> u32 {
-    1
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Held {
-    token: FencingToken,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Finish {
-    token: FencingToken,
-    report: Report,
-}
 
 /// `POST /api/v1/jobs`
 pub(super) async fn submit_job<S: Store>(
@@ -175,108 +141,6 @@ pub(super) async fn pin_like<S: Store>(
         }
         other => Err(mismatch(&other)),
     }
-}
-
-/// `POST /api/v1/claims`
-pub(super) async fn claim<S: Store>(
-    State(app): Shared<S>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answered {
-    let offer = body::json(&headers, body).await?;
-    let (claims, request) = take(&app, &headers, offer).await?;
-    let claims: Vec<_> = claims.iter().map(ClaimView::from).collect();
-    Ok(of_request(Plain(json!({ "claims": claims })), &request))
-}
-
-/// Claims jobs for a worker.
-pub(super) async fn take<S: Store>(
-    app: &App<S>,
-    headers: &HeaderMap,
-    offer: Offer,
-) -> Result<(Vec<Claim>, RequestId), Problem> {
-    let Offer {
-        worker,
-        slots,
-        labels,
-        kinds,
-        start,
-    } = offer;
-    if worker.chars().any(char::is_control) {
-        return Err(Problem::bad_request(
-            "the worker's name has control characters",
-        ));
-    }
-    kinds.iter().try_for_each(|kind| check_kind(kind))?;
-    validate_offer(&worker, slots, &labels, &kinds).map_err(Problem::invalid)?;
-    let request = request_id(app, headers)?;
-    let change = Change::Claim {
-        node: app.node,
-        worker,
-        slots,
-        labels,
-        kinds,
-        start,
-    };
-    match propose(app, &request, change).await? {
-        Effect::Claimed { claims } => Ok((claims, request)),
-        other => Err(mismatch(&other)),
-    }
-}
-
-/// `POST /api/v1/jobs/{id}/start`
-pub(super) async fn start<S: Store>(
-    State(app): Shared<S>,
-    NamedJob(job): NamedJob,
-    headers: HeaderMap,
-    body: Body,
-) -> Answered {
-    let Held { token } = body::json(&headers, body).await?;
-    let change = Change::Start {
-        job: job.clone(),
-        token,
-    };
-    transition(&app, &headers, &job, change).await
-}
-
-/// `POST /api/v1/jobs/{id}/renew`
-pub(super) async fn renew<S: Store>(
-    State(app): Shared<S>,
-    NamedJob(job): NamedJob,
-    headers: HeaderMap,
-    body: Body,
-) -> Answered {
-    let Held { token } = body::json(&headers, body).await?;
-    let request = request_id(&app, &headers)?;
-    let change = Change::Renew { job, token };
-    match propose(&app, &request, change).await? {
-        Effect::Renewed {
-            renewals,
-            cancel,
-            pause,
-        } => {
-            let told = json!({ "renewals": renewals, "cancel": cancel, "pause": pause });
-            Ok(of_request(Json(told), &request))
-        }
-        other => Err(mismatch(&other)),
-    }
-}
-
-/// `POST /api/v1/jobs/{id}/finish`
-pub(super) async fn finish<S: Store>(
-    State(app): Shared<S>,
-    NamedJob(job): NamedJob,
-    headers: HeaderMap,
-    body: Body,
-) -> Answered {
-    let Finish { token, report } = body::json(&headers, body).await?;
-    report.validate().map_err(Problem::invalid)?;
-    let change = Change::Finish {
-        job: job.clone(),
-        token,
-        report,
-    };
-    transition(&app, &headers, &job, change).await
 }
 
 /// `POST /api/v1/jobs/{id}/cancel`

@@ -3,7 +3,7 @@
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 
 /// The slots of the node's own worker.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WorkerMetrics {
     slots: Gauge,
     busy: Gauge,
@@ -11,10 +11,7 @@ pub(crate) struct WorkerMetrics {
 
 impl WorkerMetrics {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            slots: Gauge::default(),
-            busy: Gauge::default(),
-        };
+        let metrics = Self::default();
         registry.register(
             "worker_slots",
             "Maximum number of concurrent jobs on this node's worker",

@@ -13,8 +13,8 @@ use super::ServeError;
 use crate::{
     config::Config,
     flow::{self, FlowConfig, FlowJournal},
-    store::ClusterStore,
-    worker::{self, Control, Outputs, WorkerConfig},
+    store::{ClusterStore, Store as _},
+    worker::{Control, LocalQueue, Outputs, Worker},
 };
 
 /// How long workflows may take to come to their next command, at least.
@@ -34,20 +34,20 @@ pub(super) fn jobs(
         detail: error.to_string(),
     })?;
     tracing::info!(slots = config.slots, %isolation, "this node runs jobs");
-    let worker_config = WorkerConfig {
+    let worker = Worker {
         node: config.node_id,
-        slots: config.slots,
-        labels: config.labels.iter().cloned().collect(),
-        lease: config.lease,
-    };
-    let (store, control) = (Arc::clone(store), Arc::clone(control));
-    Ok(worker::work(
-        store,
-        worker_config,
         isolation,
         outputs,
-        control,
-    ))
+        control: Arc::clone(control),
+        metrics: store.metrics().worker.clone(),
+    };
+    let queue = Arc::new(LocalQueue {
+        store: Arc::clone(store),
+        node: config.node_id,
+        labels: config.labels.iter().cloned().collect(),
+        lease: config.lease,
+    });
+    Ok(async move { worker.run(queue).await })
 }
 
 /// Sets up what runs workflows.

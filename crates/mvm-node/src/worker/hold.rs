@@ -13,32 +13,28 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use mvm_exec::Isolation;
-use mvm_queue::{Change, Claim, Effect, Report, RequestId, Stream};
+use mvm_queue::{Claim, Report, RequestId, Stream};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, sleep_until, timeout_at},
 };
 
 use super::{
+    Directive, Failure, Queue, Update,
     control::Order,
     log::Log,
     outputs::{Output, Outputs},
-    propose,
+    under_way,
     work::{Event, Work},
-};
-use crate::{
-    consensus::{Proposal, Unavailable},
-    store::{Store, quoted},
 };
 
 /// Output waits so long for more of it.
 const GATHER: Duration = Duration::from_millis(300);
 
 /// Holds jobs, each in a task of its own.
-pub(super) struct Holder<S> {
-    pub(super) store: Arc<S>,
+pub(super) struct Holder {
+    pub(super) queue: Arc<dyn Queue>,
     pub(super) isolation: Isolation,
-    pub(super) lease: Duration,
     pub(super) outputs: Arc<Outputs>,
     pub(super) orders: watch::Receiver<Order>,
     /// Set when a job is given back that could not begin: the host is the reason.
@@ -49,14 +45,18 @@ pub(super) struct Holder<S> {
 struct Gone;
 
 /// Output in the order in which the store takes it.
-type Chunks = VecDeque<(RequestId, Change)>;
+type Chunks = VecDeque<(RequestId, Update)>;
 
-impl<S: Store> Holder<S> {
+/// When a renewal was asked for, and its answer.
+type Renewal = (Instant, Result<Directive, Failure>);
+
+impl Holder {
     /// Runs a job, which was asked for at that time, to its end, or until it may be another's.
     pub(super) async fn hold(&self, claim: Claim, asked: Instant) {
         let mut held = Held {
             holder: self,
             claim: &claim,
+            lease: self.queue.lease(),
             confirmed: asked,
             renewals: 0,
             began: false,
@@ -78,9 +78,10 @@ impl<S: Store> Holder<S> {
     }
 }
 
-struct Held<'a, S> {
-    holder: &'a Holder<S>,
+struct Held<'a> {
+    holder: &'a Holder,
     claim: &'a Claim,
+    lease: Duration,
     /// When the cluster was asked what it last confirmed: that the job is ours. Its leader counts from a later time.
     confirmed: Instant,
     renewals: u64,
@@ -99,13 +100,10 @@ struct Held<'a, S> {
     lost: BTreeMap<mvm_exec::Stream, u64>,
 }
 
-impl<'a, S: Store> Held<'a, S> {
+impl<'a> Held<'a> {
     async fn run(&mut self) -> Result<(), Gone> {
         // The parsed payload is dropped before the work is awaited.
-        let work = Work::begin(
-            &self.holder.isolation,
-            &quoted::parse(self.claim.spec.clone()),
-        );
+        let work = Work::begin(&self.holder.isolation, &self.holder.queue.spec(self.claim));
         let report = match work {
             Ok(work) => self.attend(work).await?,
             Err(report) => report,
@@ -118,20 +116,15 @@ impl<'a, S: Store> Held<'a, S> {
         let left_out = self.end_log();
         self.upload_rest().await?;
         self.end_output(left_out || !self.unwritten.is_empty());
-        let change = Change::Finish {
-            job: self.claim.job.clone(),
-            token: self.claim.token,
-            report,
-        };
-        self.insist("finish", change).await.map(drop)
+        self.insist("finish", Update::Finish(report)).await
     }
 
     /// Keeps running work's lease and output until it has ended. Neither waits for the other, nor for a cluster that is slow to answer.
     async fn attend(&mut self, mut work: Work) -> Result<Report, Gone> {
-        let (job, token) = (self.claim.job.clone(), self.claim.token);
-        self.output = self.kept(self.holder.outputs.begin(&job, token));
-        self.insist("start", Change::Start { job, token }).await?;
-        let mut renew = every(self.holder.lease / 3);
+        let Claim { job, token, .. } = self.claim;
+        self.output = self.kept(self.holder.outputs.begin(job, *token));
+        self.insist("start", Update::Start).await?;
+        let mut renew = every(self.lease / 3);
         let mut gather = every(GATHER);
         let (mut renewal, mut upload) = (None, None);
         let mut orders = self.holder.orders.clone();
@@ -178,42 +171,36 @@ impl<'a, S: Store> Held<'a, S> {
         };
         self.has_ended = true;
         if let Some(upload) = upload {
-            self.unwritten = self.in_time(upload).await?;
+            self.unwritten = self.renewing(upload).await?;
         }
         Ok(report)
     }
 
-    /// Tells the cluster that the worker lives; returns when it was asked, and its answer.
-    fn renewal(&mut self) -> BoxFuture<'a, (Instant, Proposal)> {
+    /// Tells the cluster that the worker lives.
+    fn renewal(&mut self) -> BoxFuture<'a, Renewal> {
         self.renewals += 1;
-        let change = Change::Renew {
-            job: self.claim.job.clone(),
-            token: self.claim.token,
-        };
         let name = self.name(&format!("renew-{}", self.renewals));
-        let store = &self.holder.store;
+        let (queue, Claim { job, token, .. }) = (&*self.holder.queue, self.claim);
         let asked = Instant::now();
-        async move { (asked, propose(&**store, &name, change).await) }.boxed()
+        async move { (asked, queue.update(&name, job, *token, Update::Renew).await) }.boxed()
     }
 
     /// Returns whether the job is to be stopped.
-    fn renewed(&mut self, (asked, answer): (Instant, Proposal)) -> Result<bool, Gone> {
+    fn renewed(&mut self, (asked, answer): Renewal) -> Result<bool, Gone> {
         match answer {
-            Proposal::Committed {
-                effect: Effect::Renewed { cancel, .. },
-            } => {
+            Ok(directive) => {
                 self.confirmed = asked;
-                Ok(cancel)
+                Ok(directive == Directive::Cancel)
             }
-            Proposal::Rejected { .. } => Err(Gone),
+            Err(Failure::Refused) => Err(Gone),
             // The next one may get through.
-            _ => Ok(false),
+            Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => Ok(false),
         }
     }
 
     /// From then on the job may be another's.
     fn lease_end(&self) -> Instant {
-        self.confirmed + self.holder.lease
+        self.confirmed + self.lease
     }
 
     /// Waits for the cluster's answer while it may still count. Work that has ended does no harm if the job is another's by now; if it
@@ -223,12 +210,38 @@ impl<'a, S: Store> Held<'a, S> {
         asking: impl Future<Output = Result<T, Gone>>,
     ) -> Result<T, Gone> {
         let more = match self.has_ended {
-            true => self.holder.lease,
+            true => self.lease,
             false => Duration::ZERO,
         };
         timeout_at(self.lease_end() + more, asking)
             .await
             .unwrap_or(Err(Gone))
+    }
+
+    /// Waits for an upload after the work has ended, and keeps the lease meanwhile: on a slow link, it takes longer than a lease.
+    async fn renewing(
+        &mut self,
+        mut upload: BoxFuture<'a, Result<Chunks, Gone>>,
+    ) -> Result<Chunks, Gone> {
+        let mut renewal = None;
+        let mut due = self.confirmed + self.lease / 3;
+        loop {
+            tokio::select! {
+                biased;
+                written = &mut upload => return written,
+                renewed = under_way(&mut renewal) => {
+                    renewal = None;
+                    // There is no work left to cancel.
+                    self.renewed(renewed)?;
+                }
+                () = sleep_until(due), if renewal.is_none() => {
+                    due = Instant::now() + self.lease / 3;
+                    renewal = Some(self.renewal());
+                }
+                // As long as for the report; see `in_time`.
+                () = sleep_until(self.lease_end() + self.lease) => return Err(Gone),
+            }
+        }
     }
 
     fn note(&mut self, stream: mvm_exec::Stream, bytes: &[u8]) {
@@ -260,7 +273,7 @@ impl<'a, S: Store> Held<'a, S> {
                 mvm_exec::Stream::Stdout => "stdout",
                 mvm_exec::Stream::Stderr => "stderr",
             };
-            let place = format!("/api/v1/jobs/{job}/attempts/{token}/{stream}");
+            let place = self.holder.queue.long_output(job, token, stream);
             let place = match (on_disk, lost) {
                 (false, _) => String::new(),
                 (true, 0) => format!("; all of it: {place}"),
@@ -304,10 +317,10 @@ impl<'a, S: Store> Held<'a, S> {
         if chunks.is_empty() {
             return None;
         }
-        let store = &self.holder.store;
+        let (queue, claim) = (&*self.holder.queue, self.claim);
         let writing = async move {
-            while let Some((name, change)) = chunks.front() {
-                if insist(&**store, name, change.clone()).await?.is_none() {
+            while let Some((name, update)) = chunks.front() {
+                if insist(queue, claim, name, update).await?.is_none() {
                     break;
                 }
                 chunks.pop_front();
@@ -320,9 +333,9 @@ impl<'a, S: Store> Held<'a, S> {
     /// Brings the last output to the store. If there is no room for it, the job ends without it: else it would run again.
     async fn upload_rest(&mut self) -> Result<(), Gone> {
         // Soon another node may lead, whose disk has room. The last third of the lease is for the report.
-        let give_up_at = self.confirmed + self.holder.lease * 2 / 3;
+        let give_up_at = self.confirmed + self.lease * 2 / 3;
         while let Some(upload) = self.upload() {
-            self.unwritten = self.in_time(upload).await?;
+            self.unwritten = self.renewing(upload).await?;
             if self.unwritten.is_empty() {
                 break;
             }
@@ -336,26 +349,25 @@ impl<'a, S: Store> Held<'a, S> {
         Ok(())
     }
 
-    fn chunk(&mut self, (stream, bytes): (mvm_exec::Stream, Vec<u8>)) -> (RequestId, Change) {
+    fn chunk(&mut self, (stream, bytes): (mvm_exec::Stream, Vec<u8>)) -> (RequestId, Update) {
         let stream = match stream {
             mvm_exec::Stream::Stdout => Stream::Stdout,
             mvm_exec::Stream::Stderr => Stream::Stderr,
         };
         let number = self.chunks;
         self.chunks += 1;
-        let change = Change::Log {
-            job: self.claim.job.clone(),
-            token: self.claim.token,
+        let update = Update::Log {
             number,
             stream,
             bytes,
         };
-        (self.name(&format!("log-{number}")), change)
+        (self.name(&format!("log-{number}")), update)
     }
 
-    async fn insist(&mut self, what: &str, change: Change) -> Result<Option<Effect>, Gone> {
-        let (store, name) = (&self.holder.store, self.name(what));
-        self.in_time(insist(&**store, &name, change)).await
+    async fn insist(&mut self, what: &str, update: Update) -> Result<(), Gone> {
+        let (queue, name) = (&*self.holder.queue, self.name(what));
+        let asking = insist(queue, self.claim, &name, &update);
+        self.in_time(asking).await.map(drop)
     }
 
     fn name(&self, what: &str) -> RequestId {
@@ -364,32 +376,24 @@ impl<'a, S: Store> Held<'a, S> {
 }
 
 /// Asks for a change until it is decided. Returns nothing if it is output for which there is no room.
-async fn insist<S: Store>(
-    store: &S,
+async fn insist(
+    queue: &dyn Queue,
+    claim: &Claim,
     name: &RequestId,
-    change: Change,
-) -> Result<Option<Effect>, Gone> {
+    update: &Update,
+) -> Result<Option<Directive>, Gone> {
     loop {
-        match propose(store, name, change.clone()).await {
-            Proposal::Committed { effect } => return Ok(Some(effect)),
-            Proposal::Unavailable {
-                cause: Unavailable::NoRoom { .. },
-            } if matches!(change, Change::Log { .. }) => return Ok(None),
-            Proposal::Rejected { .. } => return Err(Gone),
-            Proposal::Broken { detail } => {
-                tracing::error!(detail, request = name.0, "a worker's change failed");
-                return Err(Gone);
+        match queue
+            .update(name, &claim.job, claim.token, update.clone())
+            .await
+        {
+            Ok(directive) => return Ok(Some(directive)),
+            Err(Failure::NoRoom) if matches!(update, Update::Log { .. }) => return Ok(None),
+            Err(Failure::Refused) => return Err(Gone),
+            Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => {
+                tokio::time::sleep(GATHER).await;
             }
-            Proposal::Unknown | Proposal::Unavailable { .. } => tokio::time::sleep(GATHER).await,
         }
-    }
-}
-
-/// What a task ends with; nothing ever if there is none.
-async fn under_way<T>(task: &mut Option<BoxFuture<'_, T>>) -> T {
-    match task {
-        Some(task) => task.await,
-        None => pending().await,
     }
 }
 
@@ -402,61 +406,34 @@ fn every(period: Duration) -> tokio::time::Interval {
 
 #[cfg(test)]
 mod tests {
-    use mvm_queue::{Answer, Command, JobId, JobSpec, JobState, Query, UnixMillis};
+    use mvm_queue::{Answer, JobState, Query};
     use serde_json::json;
 
     use super::*;
     use crate::{
         store::{MemoryStore, Outage},
-        worker::Control,
+        worker::{
+            Control,
+            tests::{job, queue, store},
+        },
     };
 
-    #[tokio::test(start_paused = true)]
-    async fn a_job_ends_though_there_is_no_room_for_its_output() {
-        let store = Arc::new(MemoryStore::new());
-        let apply = |name: &str, change: Change| {
-            store.apply(&Command {
-                request: RequestId(name.to_owned()),
-                at: UnixMillis(0),
-                change,
-            })
-        };
-        let job = JobId("job".to_owned());
-        let submit = Change::Submit {
-            job: job.clone(),
-            submitted_on: 1,
-            // Its work ends before it begins.
-            spec: Box::new(JobSpec::new("unknown", json!({}))),
-            tick: None,
-        };
-        apply("submit", submit);
-        let claim = Change::Claim {
-            node: 1,
-            worker: "node1".to_owned(),
-            slots: 1,
-            labels: [].into(),
-            kinds: [].into(),
-            start: true,
-        };
-        let Proposal::Committed {
-            effect: Effect::Claimed { claims },
-        } = apply("claim", claim)
-        else {
-            panic!("it claims no job");
-        };
-        let data_dir = tempfile::tempdir().unwrap();
+    /// Holds a job whose work ends at once with this output, during an outage. Returns how long that took.
+    async fn end_with(output: &[u8], outage: Outage, outputs: &Arc<Outputs>) -> Duration {
+        let store: Arc<MemoryStore> = store("unknown", json!({}));
+        let queue = queue(&store);
+        let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
         let holder = Holder {
-            store: Arc::clone(&store),
+            queue: Arc::clone(&queue),
             isolation: Isolation::untried("/no/such/program"),
-            lease: Duration::from_secs(15),
-            outputs: Arc::new(Outputs::new(data_dir.path())),
+            outputs: Arc::clone(outputs),
             orders: Control::new(1).orders(),
             lost: AtomicBool::new(false),
         };
-        let token = claims[0].token;
         let mut held = Held {
             holder: &holder,
             claim: &claims[0],
+            lease: queue.lease(),
             confirmed: Instant::now(),
             renewals: 0,
             began: true,
@@ -464,20 +441,37 @@ mod tests {
             log: Log::new(),
             chunks: 0,
             unwritten: Chunks::new(),
-            output: Some(holder.outputs.begin(&job, token).unwrap()),
+            output: Some(outputs.begin(&job(), claims[0].token).unwrap()),
             lost: BTreeMap::new(),
         };
-        held.note(mvm_exec::Stream::Stdout, b"output");
-        store.set_outage(Some(Outage::DiskFull));
+        assert!(held.insist("start", Update::Start).await.is_ok());
+        held.note(mvm_exec::Stream::Stdout, output);
+        store.set_outage(Some(outage));
         let began = Instant::now();
         assert!(held.run().await.is_ok());
-        assert!(began.elapsed() < holder.lease);
-        let Answer::Job { job: Some(ended) } = store.answer(&Query::Job { job: job.clone() })
-        else {
+        let Answer::Job { job: Some(ended) } = store.answer(&Query::Job { job: job() }) else {
             panic!("the job is gone");
         };
         assert_eq!(ended.state, JobState::Failed);
-        let kept = holder.outputs.open(&job, token, mvm_exec::Stream::Stdout);
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_ends_though_there_is_no_room_for_its_output() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let outputs = Arc::new(Outputs::new(data_dir.path()));
+        let took = end_with(b"output", Outage::DiskFull, &outputs).await;
+        assert!(took < Duration::from_secs(15));
+        let kept = outputs.open(&job(), mvm_queue::FencingToken(1), mvm_exec::Stream::Stdout);
         assert_eq!(io::read_to_string(kept.unwrap()).unwrap(), "output");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lease_is_kept_while_the_last_output_takes_longer_than_two() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let outputs = Arc::new(Outputs::new(data_dir.path()));
+        let slow = Outage::AnswersLate(Duration::from_millis(2_500));
+        let took = end_with(&vec![b'x'; 500 * 1024], slow, &outputs).await;
+        assert!(took > Duration::from_secs(30));
     }
 }

@@ -1,10 +1,12 @@
-//! The node's own worker: takes jobs of the kinds it can do, holds their leases, and says what became of them.
+//! A worker: takes jobs of the kinds it can do, holds their leases, and says what became of them.
 //!
 //! ```text
-//!  look (local read) ── something is ready ──▶ claim ──▶ one task per job: hold ──▶ process, fetch
-//!    ▲                                                     renew, log, finish          └──▶ outputs (disk)
-//!    └── the replica applied something, or a slot is free again
+//!  Queue: a job is ready ──▶ claim ──▶ one task per job: hold ──▶ process, fetch
+//!    ▲                                   renew, log, finish          └──▶ outputs (disk)
+//!    └── a slot is free
 //! ```
+//!
+//! A node runs one on its own store, and `mvm-ci worker` runs one on a client of the cluster.
 //!
 //! Every change it asks for has a name made from job and token, so that it may be repeated. What it cannot say any more,
 //! because its lease has ended, nobody needs to hear: another worker has the job.
@@ -13,15 +15,20 @@ mod control;
 mod fetch;
 mod hold;
 mod host;
+mod local;
 mod log;
 mod outputs;
 mod process;
+mod queue;
 #[cfg(test)]
 mod tests;
 mod work;
 
 use std::{
     collections::BTreeSet,
+    future::pending,
+    io,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -29,20 +36,23 @@ use std::{
     time::Duration,
 };
 
+use async_recursion::async_recursion as boxed;
+use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
-use mvm_queue::{Answer, Change, Claim, Command, Effect, FETCH_KIND, Query, RequestId};
+use mvm_queue::{Claim, FETCH_KIND, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
+pub use self::queue::{Directive, Failure, Queue, Update};
 pub(crate) use self::{
     control::Control,
+    local::{LocalQueue, until_ready},
     outputs::Outputs,
     process::{PROCESS_KIND, Process},
 };
 use self::{control::Order, hold::Holder};
 use crate::{
-    consensus::{Barrier, Proposal, Reading},
     id::{self, IdMaker},
-    store::{Deadline, Store},
+    metrics::WorkerMetrics,
 };
 
 /// The shortest time between two looks at the replica. One costs no write, but a busy cluster applies thousands of
@@ -52,171 +62,144 @@ const LOOK: Duration = Duration::from_millis(20);
 /// The pause after a claim that could not be made.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What a node's worker is.
-#[derive(Clone, Debug)]
-pub(crate) struct WorkerConfig {
-    /// The node.
-    pub(crate) node: u64,
-    /// How many jobs it runs at once.
-    pub(crate) slots: u32,
-    /// What it offers.
-    pub(crate) labels: BTreeSet<String>,
-    /// How long the cluster believes in it without a sign of life.
-    pub(crate) lease: Duration,
-}
+/// What stopping jobs and giving them back may take.
+pub(crate) const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The kinds of job that a node's worker does.
-pub(crate) fn kinds() -> BTreeSet<String> {
+/// The kinds of job that a worker does.
+pub fn kinds() -> BTreeSet<String> {
     [PROCESS_KIND, FETCH_KIND].map(str::to_owned).into()
 }
 
-/// Takes and runs jobs, as `control` says, until it is dropped, which ends them all, or has given all back.
-pub(crate) async fn work<S: Store>(
-    store: Arc<S>,
-    config: WorkerConfig,
-    isolation: Isolation,
-    outputs: Arc<Outputs>,
-    control: Arc<Control>,
-) {
-    // Attempts that were cut off with the node have left theirs.
-    if let Err(error) = outputs.keep_bound() {
-        tracing::warn!(%error, "could not clean up the output of jobs on disk");
+/// Runs jobs on this host. The program must call [`mvm_exec::supervise_if_asked`] first.
+#[derive(Clone, Debug)]
+pub struct Worker {
+    /// Makes its requests distinct from those of other nodes; 0 if it is no member.
+    pub(crate) node: u64,
+    pub(crate) isolation: Isolation,
+    pub(crate) outputs: Arc<Outputs>,
+    pub(crate) control: Arc<Control>,
+    pub(crate) metrics: WorkerMetrics,
+}
+
+impl Worker {
+    /// Prepares a worker that runs `slots` jobs at once, and keeps long output in `data_dir`, which it creates.
+    ///
+    /// # Errors
+    ///
+    /// If the directory cannot be created.
+    pub fn new(slots: u32, isolation: Isolation, data_dir: &Path) -> io::Result<Self> {
+        Ok(Self {
+            node: 0,
+            isolation,
+            outputs: Arc::new(Outputs::create(data_dir)?),
+            control: Arc::new(Control::new(slots)),
+            metrics: WorkerMetrics::default(),
+        })
     }
-    let ids = IdMaker::new(u16::try_from(config.node).unwrap_or(u16::MAX));
-    let offer = Change::Claim {
-        node: config.node,
-        worker: format!("node{}", config.node),
-        slots: 0,
-        labels: config.labels.clone(),
-        kinds: kinds(),
-        start: false,
-    };
-    let holder = Arc::new(Holder {
-        store: Arc::clone(&store),
-        isolation,
-        lease: config.lease,
-        outputs,
-        orders: control.orders(),
-        lost: AtomicBool::new(false),
-    });
-    let mut orders = control.orders();
-    let mut running = JoinSet::new();
-    let mut recovering = JoinSet::new();
-    store.metrics().worker.set_slots(config.slots);
-    // How far the replica had come when there was nothing to do.
-    let mut seen = 0;
-    loop {
-        while running.try_join_next().is_some() {}
-        let busy = u32::try_from(running.len()).unwrap_or(u32::MAX);
-        control.tell_busy(busy);
-        let order = *orders.borrow_and_update();
-        if order == Order::GiveBack && running.is_empty() {
-            return;
+
+    /// How many jobs it runs now.
+    pub fn busy(&self) -> u32 {
+        self.control.busy()
+    }
+
+    /// Lets the jobs go on for `grace`, and then has [`Worker::run`] give them back.
+    ///
+    /// Returns when `run` has had its time for that. What is still held then is free for others when its lease ends.
+    pub async fn stop(&self, grace: Duration) {
+        self.control.stop(grace).await;
+        tokio::time::sleep(GIVE_BACK_TIMEOUT).await;
+    }
+
+    /// Takes and runs jobs until it is dropped, which ends them all, or has given all back.
+    #[boxed]
+    pub async fn run(&self, queue: Arc<dyn Queue>) {
+        // Attempts that were cut off with the program have left theirs.
+        if let Err(error) = self.outputs.keep_bound() {
+            tracing::warn!(%error, "could not clean up the output of jobs on disk");
         }
-        let free = config.slots.saturating_sub(busy).min(mvm_queue::SLOTS_MAX);
-        if recovering.is_empty() && holder.lost.swap(false, Ordering::Relaxed) {
-            recovering.spawn(host::recovered(holder.isolation.clone()));
-        }
-        let looks = order == Order::Work && free > 0 && recovering.is_empty();
-        let looked = Instant::now();
-        if looks {
-            let (ready, index) = ready(&*store, &config).await;
-            seen = index;
-            if ready {
-                let lease_end = looked + config.lease;
-                let claims = claim(&*store, &ids, with_slots(&offer, free), lease_end).await;
-                let Some(claims) = claims else {
-                    tokio::time::sleep(RETRY).await;
-                    seen = 0;
-                    continue;
-                };
-                for claim in claims {
-                    let holder = Arc::clone(&holder);
-                    let busy = store.metrics().worker.busy();
-                    running.spawn(async move {
-                        let _busy = busy;
-                        holder.hold(claim, looked).await;
-                    });
-                }
-                control.tell_busy(u32::try_from(running.len()).unwrap_or(u32::MAX));
+        let ids = IdMaker::new(u16::try_from(self.node).unwrap_or(u16::MAX));
+        let holder = Arc::new(Holder {
+            queue: Arc::clone(&queue),
+            isolation: self.isolation.clone(),
+            outputs: Arc::clone(&self.outputs),
+            orders: self.control.orders(),
+            lost: AtomicBool::new(false),
+        });
+        let mut orders = self.control.orders();
+        let (mut running, mut recovering) = (JoinSet::new(), JoinSet::new());
+        // It outlives a turn of the loop: dropping a request would close its connection.
+        let mut ready = None;
+        self.metrics.set_slots(self.control.slots());
+        loop {
+            while running.try_join_next().is_some() {}
+            let busy = u32::try_from(running.len()).unwrap_or(u32::MAX);
+            self.control.tell_busy(busy);
+            let order = *orders.borrow_and_update();
+            if order == Order::GiveBack && running.is_empty() {
+                return;
+            }
+            let free = self
+                .control
+                .slots()
+                .saturating_sub(busy)
+                .min(mvm_queue::SLOTS_MAX);
+            if recovering.is_empty() && holder.lost.swap(false, Ordering::Relaxed) {
+                recovering.spawn(host::recovered(self.isolation.clone()));
+            }
+            let looks = order == Order::Work && free > 0 && recovering.is_empty();
+            ready = looks.then(|| ready.take().unwrap_or_else(|| queue.ready()));
+            tokio::select! {
+                biased;
+                // The one who gives orders is ours.
+                _ = orders.changed() => continue,
+                Some(_) = running.join_next() => continue,
+                Some(_) = recovering.join_next() => continue,
+                () = under_way(&mut ready) => ready = None,
+            }
+            let asked = Instant::now();
+            let request = RequestId(ids.request(id::now()));
+            for claim in claim(&*queue, &request, free).await {
+                let (holder, busy) = (Arc::clone(&holder), self.metrics.busy());
+                running.spawn(async move {
+                    let _busy = busy;
+                    holder.hold(claim, asked).await;
+                });
             }
         }
-        let news = async {
-            store.applied(seen).await;
-            tokio::time::sleep_until(looked + LOOK).await;
-        };
-        tokio::select! {
-            Some(_) = running.join_next() => {}
-            Some(_) = recovering.join_next() => {}
-            () = news, if looks => {}
-            // The one who gives orders is ours.
-            _ = orders.changed() => {}
-        }
     }
 }
 
-/// Whether this node's replica has a job that the worker can do, and how far the replica had come.
-async fn ready<S: Store>(store: &S, config: &WorkerConfig) -> (bool, u64) {
-    let query = Query::Ready {
-        labels: config.labels.clone(),
-        kinds: kinds(),
-    };
-    let reading = store
-        .read(Barrier::Local, query, Deadline::starting_now())
-        .await;
-    match reading {
-        Reading::Done {
-            answer: Answer::Ready { count },
-            log_index,
-        } => (count > 0, log_index),
-        // A store that is not open yet has applied nothing.
-        _ => (false, 0),
-    }
-}
-
-fn with_slots(offer: &Change, free: u32) -> Change {
-    let mut change = offer.clone();
-    if let Change::Claim { slots, .. } = &mut change {
-        *slots = free;
-    }
-    change
-}
-
-/// Claims jobs; nothing if that is not possible now. Where the answer is lost, the same request is asked again until `lease_end`:
+/// Claims jobs, and pauses if it gets none. Where the answer is lost, the same request is asked again for as long as a lease lasts:
 /// what it claimed must not wait for its lease.
-async fn claim<S: Store>(
-    store: &S,
-    ids: &IdMaker,
-    change: Change,
-    lease_end: Instant,
-) -> Option<Vec<Claim>> {
-    let request = RequestId(ids.request(id::now()));
+async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) -> Vec<Claim> {
+    let lease_end = Instant::now() + queue.lease();
     let mut may_have_claimed = false;
     while Instant::now() < lease_end {
-        match propose(store, &request, change.clone()).await {
-            Proposal::Committed {
-                effect: Effect::Claimed { claims },
-            } => return Some(claims),
-            Proposal::Unknown => may_have_claimed = true,
-            // Nothing came of it this time. Of the time before, nobody knows.
-            Proposal::Unavailable { .. } if may_have_claimed => {}
-            other => {
-                tracing::debug!(?other, "no job was claimed");
-                return None;
+        let failure = match queue.claim(request, slots).await {
+            Ok(claims) => {
+                if claims.is_empty() {
+                    tokio::time::sleep(LOOK).await;
+                }
+                return claims;
             }
-        }
+            Err(failure) => failure,
+        };
+        tracing::debug!(?failure, "no job was claimed");
         tokio::time::sleep(RETRY).await;
+        match failure {
+            Failure::Unknown => may_have_claimed = true,
+            // Nothing came of it this time. Of the time before, nobody knows.
+            Failure::Unavailable | Failure::NoRoom if may_have_claimed => {}
+            Failure::Unavailable | Failure::NoRoom | Failure::Refused => break,
+        }
     }
-    None
+    Vec::new()
 }
 
-/// Proposes a change. The payloads of claims are [quoted](crate::store::quoted).
-async fn propose<S: Store>(store: &S, request: &RequestId, change: Change) -> Proposal {
-    let command = Command {
-        request: request.clone(),
-        at: id::now(),
-        change,
-    };
-    let proposing = store.propose_quoted(command, Deadline::starting_now());
-    store.metrics().store.proposal(proposing).await
+/// What a task ends with; nothing ever if there is none.
+async fn under_way<T>(task: &mut Option<BoxFuture<'_, T>>) -> T {
+    match task {
+        Some(task) => task.await,
+        None => pending().await,
+    }
 }

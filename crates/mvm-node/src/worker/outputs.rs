@@ -1,4 +1,4 @@
-//! Output that is longer than the store keeps, on the disk of the node where the job ran.
+//! Output that is longer than the store keeps, on the disk of the host where the job ran.
 //!
 //! ```text
 //!  DATA_DIR/outputs/JOB/TOKEN/stdout
@@ -9,8 +9,9 @@
 //! ended first go when all of them together take too much. Who runs an attempt has its standard output locked.
 
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{self, DirBuilder, File, TryLockError},
     io::{self, Write},
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -35,6 +36,16 @@ impl Outputs {
             folder: data_dir.join("outputs"),
             total_max: TOTAL_BYTES_MAX,
         }
+    }
+
+    /// Those of a worker that is no node. Only its user may read them, since output can have secrets.
+    pub(super) fn create(data_dir: &Path) -> io::Result<Self> {
+        let outputs = Self::new(data_dir);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&outputs.folder)?;
+        Ok(outputs)
     }
 
     /// What is kept of a stream of an attempt; nothing if nothing is.

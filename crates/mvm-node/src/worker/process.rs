@@ -1,4 +1,4 @@
-//! Jobs of kind `process`: a command on the node's own host.
+//! Jobs of kind `process`: a command on the worker's host.
 //!
 //! How it runs, and that nothing of it survives, is [`mvm_exec`]'s.
 

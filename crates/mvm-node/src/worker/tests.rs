@@ -10,20 +10,21 @@ use mvm_queue::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Control, Outputs, PROCESS_KIND, WorkerConfig, work};
+use super::{Control, LocalQueue, Outputs, PROCESS_KIND, Queue, Worker};
 use crate::{
     consensus::Unavailable,
+    metrics::WorkerMetrics,
     store::{MemoryStore, Outage},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn job() -> JobId {
+pub(super) fn job() -> JobId {
     JobId("job".into())
 }
 
 /// A store with one job.
-fn store(kind: &str, payload: Value) -> Arc<MemoryStore> {
+pub(super) fn store(kind: &str, payload: Value) -> Arc<MemoryStore> {
     let store = MemoryStore::new();
     store.apply(&Command {
         request: RequestId("submit".into()),
@@ -38,24 +39,25 @@ fn store(kind: &str, payload: Value) -> Arc<MemoryStore> {
     Arc::new(store)
 }
 
-/// A worker on a host where no process can be started.
-async fn worker(store: &Arc<MemoryStore>, control: &Arc<Control>) {
-    let config = WorkerConfig {
+pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
+    Arc::new(LocalQueue {
+        store: Arc::clone(store),
         node: 1,
-        slots: control.slots(),
         labels: [].into(),
         lease: 15 * SECOND,
+    })
+}
+
+/// A worker on a host where no process can be started.
+async fn worker(store: &Arc<MemoryStore>, control: &Arc<Control>) {
+    let worker = Worker {
+        node: 1,
+        isolation: Isolation::untried("/no/such/program"),
+        outputs: Arc::new(Outputs::default()),
+        control: Arc::clone(control),
+        metrics: WorkerMetrics::default(),
     };
-    let outputs = Arc::new(Outputs::default());
-    let isolation = Isolation::untried("/no/such/program");
-    work(
-        Arc::clone(store),
-        config,
-        isolation,
-        outputs,
-        Arc::clone(control),
-    )
-    .await;
+    worker.run(queue(store)).await;
 }
 
 #[tokio::test(start_paused = true)]

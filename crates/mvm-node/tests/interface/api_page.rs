@@ -20,7 +20,9 @@ use crate::{
 const PAGE: &str = include_str!("../../../../docs/api.md");
 
 /// Fields whose values differ from run to run.
-const VARYING: [&str; 14] = [
+const VARYING: [&str; 16] = [
+    "at_ms",
+    "silent_ms",
     "id",
     "idempotency_key",
     "claimed_at_ms",

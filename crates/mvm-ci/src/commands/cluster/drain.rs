@@ -10,7 +10,7 @@ use mvm_client::{Client, ClientError, WorkerView};
 
 use crate::{
     cli::DrainArgs,
-    commands::{connect::InputError, output},
+    commands::{connect::InputError, members, output},
 };
 
 /// Between two looks at a node that still runs something.
@@ -50,13 +50,9 @@ async fn find(client: &Client, id: u64) -> anyhow::Result<Node> {
         let known = cluster.members.iter().map(|member| member.id).collect();
         return Err(InputError::Node { id, known }.into());
     };
-    let server = match cluster.node == id {
-        true => client.answered_last().clone(),
-        false => client.answered_last().sibling(&member.http)?,
-    };
     Ok(Node {
         id,
-        client: client.only(server, client.deadline()),
+        client: members::client_of(client, &cluster, member, client.deadline())?,
     })
 }
 

@@ -3,9 +3,12 @@
 mod backup;
 mod drain;
 mod status;
+mod ticket;
+mod workers;
 
 use std::process::ExitCode;
 
+pub(super) use self::ticket::ticket;
 use super::connect;
 use crate::cli::{ClusterArgs, ClusterCommand};
 

@@ -2,30 +2,29 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Write as _},
+    io::{self, Write},
     process::ExitCode,
-    time::Duration,
 };
 
-use futures_util::future::{join, join_all};
-use mvm_client::{Client, ClientError, ClusterView, ServerUrl};
+use futures_util::future::{join_all, join3};
+use mvm_client::{Client, ClientError, ClusterView, RemoteWorker, ServerUrl};
 use serde::Serialize;
 
+use super::workers;
 use crate::{
-    commands::output::{self, Cell, Meaning},
+    commands::{
+        members::{self, PATIENCE},
+        output::{self, Cell, Meaning},
+    },
     exit_codes,
 };
-
-/// A node that takes longer to say how it is, is not well.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn status(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
     let report = Report::of(ask(client).await?);
     let mut output = io::stdout().lock();
     let written = match json {
         true => output::json_line(&mut output, &report),
-        false => output::table(&mut output, &report.rows())
-            .and_then(|()| writeln!(output, "{}", report.sentence())),
+        false => report.write(&mut output),
     };
     output::unless_closed(written)?;
     Ok(ExitCode::from(match report.healthy {
@@ -46,6 +45,9 @@ struct Node {
     status: Option<ClusterView>,
     /// Why it says nothing.
     error: Option<String>,
+    /// The remote workers that it knows; the report lists them for all nodes.
+    #[serde(skip)]
+    workers: Vec<RemoteWorker>,
 }
 
 impl Node {
@@ -66,17 +68,22 @@ impl Node {
 struct Told {
     view: ClusterView,
     draining: Option<bool>,
+    workers: Vec<RemoteWorker>,
 }
 
-/// Asks one server for the cluster and for its worker.
+/// Asks one server for the cluster and for its workers.
 async fn look(client: &Client, server: ServerUrl) -> Result<Told, ClientError> {
     let node = client.only(server, PATIENCE);
-    let (view, worker) = join(node.cluster(), node.worker()).await;
+    let (view, worker, workers) = join3(node.cluster(), node.worker(), node.remote_workers()).await;
     let view = view?;
     // Behind one address there may be several nodes.
     let worker = worker.ok().filter(|worker| worker.node == view.node);
     let draining = worker.map(|worker| worker.draining);
-    Ok(Told { view, draining })
+    Ok(Told {
+        view,
+        draining,
+        workers: workers.unwrap_or_default(),
+    })
 }
 
 /// Asks the nodes that were named, then those that they name.
@@ -90,6 +97,7 @@ async fn ask(client: &Client) -> Result<Vec<Node>, ClientError> {
     let answered = Told {
         view: first.clone(),
         draining: None,
+        workers: Vec::new(),
     };
     let mut answers: BTreeMap<u64, Told> = BTreeMap::new();
     for told in named.into_iter().flatten().chain([answered]) {
@@ -100,7 +108,7 @@ async fn ask(client: &Client) -> Result<Vec<Node>, ClientError> {
         async move {
             let (told, error) = match known {
                 Some(told) => (Some(told), None),
-                None => match client.servers()[0].sibling(&member.http) {
+                None => match client.server_of(&member) {
                     Err(error) => (None, Some(error.to_string())),
                     Ok(server) => match look(client, server).await {
                         Ok(told) if told.view.node == member.id => (Some(told), None),
@@ -114,6 +122,7 @@ async fn ask(client: &Client) -> Result<Vec<Node>, ClientError> {
                 address: member.http,
                 voter: member.voter,
                 draining: told.as_ref().and_then(|told| told.draining),
+                workers: told.iter().flat_map(|told| told.workers.clone()).collect(),
                 status: told.map(|told| told.view),
                 error,
             }
@@ -131,6 +140,7 @@ struct Report {
     term: u64,
     last_log_index: u64,
     nodes: Vec<Node>,
+    workers: Vec<RemoteWorker>,
 }
 
 impl Report {
@@ -150,8 +160,19 @@ impl Report {
             leader,
             term,
             last_log_index,
+            workers: members::latest(nodes.iter().flat_map(|node| node.workers.clone())),
             nodes,
         }
+    }
+
+    fn write(&self, to: &mut impl Write) -> io::Result<()> {
+        output::table(to, &self.rows())?;
+        if !self.workers.is_empty() {
+            writeln!(to)?;
+            output::table(to, &workers::rows(&self.workers))?;
+            writeln!(to)?;
+        }
+        writeln!(to, "{}", self.sentence())
     }
 
     fn rows(&self) -> Vec<Vec<Cell>> {
@@ -237,6 +258,7 @@ mod tests {
             draining: status.is_some().then_some(false),
             error: status.is_none().then(|| "was lost".into()),
             status,
+            workers: Vec::new(),
         }
     }
 

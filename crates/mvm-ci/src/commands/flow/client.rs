@@ -1,14 +1,15 @@
 //! Speaks to one engine by [`mvm_flow::api`]. A request is sent once: an engine has no keys by which a change could be repeated.
 
-use std::{error::Error as _, time::Duration};
+use std::time::Duration;
 
-use mvm_client::{Options, ServerUrl, Token, http_client};
+use mvm_client::{Cause, Options, ServerUrl, Token, Transport};
 use mvm_flow::{
     api::{Cancel, Entry, LogLine, ResponseReply, Retry, SendRequest, StartRequest, StartedReply},
     id::{ExecutionId, ModuleHash},
     journal::{Module, Shown, State},
     module::Description,
 };
+use mvm_p2p::Interface;
 use reqwest::{
     Method, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE},
@@ -70,7 +71,7 @@ impl FlowError {
 
 /// An engine.
 pub(super) struct Client {
-    http: reqwest::Client,
+    http: Transport,
     server: ServerUrl,
     token: Option<Token>,
 }
@@ -96,7 +97,7 @@ impl Client {
             .transpose()?;
         options.connect_timeout = CONNECT_TIMEOUT;
         Ok(Self {
-            http: http_client(&options)?,
+            http: Transport::new(&options, Interface::Workflows)?,
             server: arguments.server.clone(),
             token: secret.as_deref().map(Token::new).transpose()?,
         })
@@ -244,11 +245,8 @@ impl Client {
         if let Some((content_type, body)) = call.body {
             request = request.header(CONTENT_TYPE, content_type).body(body);
         }
-        if !call.waits {
-            request = request.timeout(ANSWER_TIMEOUT);
-        }
         let exchange = async {
-            let mut response = request.send().await?;
+            let mut response = self.http.send(&self.server, request).await?;
             let mut body = Vec::new();
             while let Some(chunk) = response.chunk().await? {
                 if body.len() + chunk.len() > ANSWER_BYTES_MAX {
@@ -258,9 +256,16 @@ impl Client {
             }
             Ok((response.status(), Some(body)))
         };
-        let (status, body) = exchange
-            .await
-            .map_err(|error| self.broken(error, changes))?;
+        let exchanged = match call.waits {
+            true => exchange.await,
+            false => {
+                let in_time = tokio::time::timeout(ANSWER_TIMEOUT, exchange).await;
+                in_time.unwrap_or(Err(Cause::Slow {
+                    after: ANSWER_TIMEOUT,
+                }))
+            }
+        };
+        let (status, body) = exchanged.map_err(|cause| self.broken(cause, changes))?;
         let body = body.ok_or_else(|| {
             self.violation(format!(
                 "the response has more than {ANSWER_BYTES_MAX} bytes"
@@ -290,16 +295,13 @@ impl Client {
         }
     }
 
-    /// What an error of the HTTP library means.
-    fn broken(&self, error: reqwest::Error, changes: bool) -> FlowError {
-        let connecting = error.is_connect();
-        let error = error.without_url();
-        let mut why = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            why = format!("{why}: {cause}");
-            source = cause.source();
-        }
+    /// What it means that there was no answer.
+    fn broken(&self, cause: Cause, changes: bool) -> FlowError {
+        let connecting = matches!(cause, Cause::Connect { .. } | Cause::Untrusted { .. });
+        let why = match cause {
+            Cause::Connect { why } | Cause::Lost { why } => why,
+            other => format!("it {other}"),
+        };
         let server = self.server.clone();
         match (connecting, changes) {
             (true, _) => FlowError::Unreachable { server, why },

@@ -2,6 +2,7 @@
 
 mod change;
 mod end;
+mod full;
 mod list;
 mod logs;
 mod show;
@@ -10,6 +11,7 @@ mod waits;
 
 use std::process::ExitCode;
 
+pub(super) use self::full::full_output;
 use super::connect;
 use crate::cli::{JobArgs, JobCommand};
 

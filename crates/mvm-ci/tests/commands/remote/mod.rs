@@ -1,0 +1,11 @@
+//! `mvm-ci worker` with real nodes on loopback, by URL and by ticket.
+//!
+//! The tests of tickets need the feature `p2p`, and run in the full tier. NAT and a working relay are in `scenarios/p2p`.
+
+mod jobs;
+#[cfg(not(feature = "p2p"))]
+mod not_built;
+#[cfg(feature = "p2p")]
+mod p2p;
+mod team;
+mod tokens;

@@ -1,0 +1,8 @@
+//! The transport, on iroh: one QUIC connection per node, and one bidirectional stream per HTTP connection.
+
+mod dialer;
+mod endpoint;
+mod listener;
+mod probe;
+
+pub use self::{dialer::Dialer, listener::Listener};
