@@ -56,6 +56,7 @@ rustPlatform.buildRustPackage (
   // {
     pname = "mvm-ci";
     cargoBuildFlags = [ "--package=mvm-ci" ];
+    buildFeatures = [ "p2p" ];
     env.MVM_AGENT_BINARY = "${agent}/bin/mvm-agent";
     nativeBuildInputs = [ installShellFiles ];
 

@@ -8,11 +8,11 @@ documents=$root/usr/share/doc/mvm-ci
 mkdir -p "$control" "$root/etc/mvm-ci" "$root/usr/lib/systemd/system" "$root/usr/lib/sysusers.d"
 cp -R "$TREE/." "$root/usr/"
 
-cp packaging/systemd/mvm-ci.service "$root/usr/lib/systemd/system/"
+cp packaging/systemd/*.service "$root/usr/lib/systemd/system/"
 cp packaging/systemd/mvm-ci.sysusers "$root/usr/lib/sysusers.d/mvm-ci.conf"
-cp packaging/systemd/node.toml "$root/etc/mvm-ci/"
+cp packaging/systemd/node.toml packaging/systemd/worker.env "$root/etc/mvm-ci/"
 # What an administrator has changed there stays on an upgrade.
-echo /etc/mvm-ci/node.toml >"$control/conffiles"
+printf '/etc/mvm-ci/%s\n' node.toml worker.env >"$control/conffiles"
 
 cp packaging/debian/copyright "$documents/"
 cat >"$documents/changelog" <<END
@@ -26,6 +26,8 @@ gzip -9n "$documents/changelog"
 
 cp packaging/debian/postinst packaging/debian/prerm packaging/debian/postrm "$control/"
 chmod -R u+rwX,go+rX,go-w "$root"
+# It gets a token.
+chmod 600 "$root/etc/mvm-ci/worker.env"
 chmod 755 "$control/postinst" "$control/prerm" "$control/postrm"
 size=$(du --summarize --apparent-size --block-size=1024 "$root" | cut -f1)
 sed "s/@VERSION@/$VERSION/; s/@GLIBC@/$GLIBC/; s/@SIZE@/$size/" packaging/debian/control >"$control/control"

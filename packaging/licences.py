@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-METADATA = ["metadata", "--format-version=1", "--locked"]
+METADATA = ["metadata", "--format-version=1", "--locked", "--features=mvm-ci/p2p"]
 # The program is built for this one; crates for other systems are not in it.
 METADATA += ["--filter-platform=x86_64-unknown-linux-gnu"]
 

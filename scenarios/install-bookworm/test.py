@@ -66,8 +66,10 @@ start_all()
 with subtest("apt installs the package, and no server starts"):
     for node, package in ((node1, current), (node2, current), (node3, older)):
         install(node, package)
-        node.succeed("mvm-ci --version", "id mvm-ci")
-        node.fail("systemctl is-enabled mvm-ci", "systemctl is-active mvm-ci")
+        node.succeed("mvm-ci --version")
+        for service in ("mvm-ci", "mvm-ci-worker"):
+            node.succeed(f"id {service}")
+            node.fail(f"systemctl is-enabled {service}", f"systemctl is-active {service}")
 
 with subtest("the host has all that machines need"):
     node1.succeed("mvm-ci doctor", timeout=120)
@@ -84,6 +86,13 @@ with subtest("the cluster runs jobs"):
     jobs = [node.succeed(f"mvm-ci job submit -- echo {node.name}").strip() for node in machines]
     node1.succeed(f"mvm-ci job wait {' '.join(jobs)}", timeout=120)
 
+with subtest("systemd runs a worker, as a user of its own"):
+    settings = "s|^MVM_CI_SERVER=|&http://node1:3020,http://node2:3020|; s|^OPTIONS=.*|& --label remote|"
+    node3.succeed(f"sed -i '{settings}' /etc/mvm-ci/worker.env", "systemctl enable --now mvm-ci-worker")
+    script = f"! ls {DATA} && ! cat /etc/mvm-ci/worker.env && id -un"
+    output = node1.succeed(f"mvm-ci job submit --follow --label remote --script '{script}'", timeout=120)
+    t.assertEqual(output, "mvm-ci-worker\n")
+
 with subtest("node3 is upgraded, and keeps its data and its configuration"):
     kept = (incarnation(node3), node3.succeed(f"cat {CONFIGURATION}"))
     t.assertIn(LOWER, version(node3))
@@ -99,13 +108,13 @@ with subtest("node3 is upgraded, and keeps its data and its configuration"):
 
 with subtest("remove keeps the data, and the other nodes continue"):
     node3.succeed(f"{APT} remove mvm-ci", timeout=300)
-    node3.fail("systemctl is-active mvm-ci")
+    node3.fail("systemctl is-active mvm-ci", "systemctl is-active mvm-ci-worker")
     node3.succeed(f"test -f {DATA}/node.json")
     node1.succeed("mvm-ci job submit --wait -- true", timeout=120)
 
 with subtest("purge deletes the data"):
     node3.succeed(f"{APT} purge mvm-ci", timeout=300)
-    node3.fail(f"test -e {DATA}", f"test -e {CONFIGURATION}")
+    node3.fail(f"test -e {DATA}", f"test -e {DATA}-worker", f"test -e {CONFIGURATION}")
 
 with subtest("a plain user runs the archive"):
     node1.copy_from_host(archive, "/var/tmp/")

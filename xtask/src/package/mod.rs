@@ -54,7 +54,14 @@ pub(crate) async fn package(runner: &mut Runner, options: PackageOptions) -> any
 /// With the features that this program alone has, unlike the tests' build.
 async fn build(runner: &mut Runner, commit: Option<&Commit>) -> anyhow::Result<PathBuf> {
     let mut build = cargo(["build", "--release", "--locked"]);
-    build.args(["--package", "mvm-ci", "--bin", "mvm-ci"]);
+    build.args([
+        "--package",
+        "mvm-ci",
+        "--bin",
+        "mvm-ci",
+        "--features",
+        "p2p",
+    ]);
     // Cargo's configuration may name another folder, and an earlier program could be in this one.
     build.arg("--target-dir").arg(target());
     if let Some(commit) = commit {
