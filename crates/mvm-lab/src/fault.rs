@@ -112,14 +112,17 @@ impl Lab {
         }
         self.network().revert(id)?;
         // One machine that fails must not keep the others from it.
-        let reverted = join_all(self.nodes().map(|node| node.revert(id))).await;
+        let reverted = join_all(self.nodes_and_routers().map(|node| node.revert(id))).await;
         Ok(reverted.into_iter().collect::<Result<(), NodeError>>()?)
     }
 
     /// Returns the faults that are in force, oldest first. A power loss is listed once for each machine that is still off.
     pub fn faults(&self) -> Vec<Injected> {
         let mut faults = self.network().faults_in_force();
-        faults.extend(self.nodes().flat_map(|node| node.faults_in_force()));
+        faults.extend(
+            self.nodes_and_routers()
+                .flat_map(|node| node.faults_in_force()),
+        );
         faults.sort_by_key(|injected| injected.id);
         faults
     }

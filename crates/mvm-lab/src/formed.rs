@@ -133,7 +133,8 @@ impl Run {
 
     async fn restore_unscripted(&self, inputs: &str) -> bool {
         // No key covers what a scenario has done to its machines.
-        if self.nodes().any(|node| node.known.load(Ordering::Relaxed)) {
+        let mut nodes = self.lab.nodes_and_routers();
+        if nodes.any(|node| node.known.load(Ordering::Relaxed)) {
             return false;
         }
         let Some(store) = Store::open(self, None).await else {

@@ -86,7 +86,7 @@ impl Lab {
     #[boxed]
     pub async fn greet(&self, allowed: Duration) -> Result<Greetings, NodeError> {
         let mut running = Vec::new();
-        for node in self.nodes() {
+        for node in self.nodes_and_routers() {
             if let Ok(agent) = node.agent() {
                 running.push((node, agent));
             }

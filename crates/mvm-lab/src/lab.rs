@@ -205,8 +205,19 @@ impl Lab {
             .unwrap_or_else(|| panic!("the topology has no machine {}", mvm_text::quoted(name)))
     }
 
-    /// Returns all machines, sorted by name.
+    /// Returns all machines except NAT routers, sorted by name.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+        let nodes = self.nodes_and_routers();
+        nodes.filter(|node| !node.member.config.is_nat_router())
+    }
+
+    /// Returns the routers that [`Topology::with_nat`] added, sorted by name.
+    pub fn routers(&self) -> impl Iterator<Item = &Arc<Node>> {
+        let nodes = self.nodes_and_routers();
+        nodes.filter(|node| node.member.config.is_nat_router())
+    }
+
+    pub(crate) fn nodes_and_routers(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 

@@ -346,7 +346,11 @@ fn tell_attaching(run: &Run, outcome: &Outcome) {
     if let Err(failure) = outcome {
         run.note(format!("{}: {}", failure.verdict.word(), failure.message));
     }
-    let names: Vec<_> = run.lab.nodes().map(|node| node.name()).collect();
+    let names: Vec<_> = run
+        .lab
+        .nodes_and_routers()
+        .map(|node| node.name())
+        .collect();
     let folder = shell_line(&[run.folder.path().to_string_lossy().into_owned()]);
     run.note(format!(
         "the machines stay until Ctrl-C: {}",
@@ -378,7 +382,7 @@ impl Stage<'_> {
         if self.capture {
             lab.capture_all()?;
         }
-        let control = Control::open(lab.nodes(), self.folder);
+        let control = Control::open(lab.nodes_and_routers(), self.folder);
         let control = control.inspect_err(|error| {
             self.recorder.record(Event::Warning {
                 text: format!("terminals cannot attach to the machines: {error}"),

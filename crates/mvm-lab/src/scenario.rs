@@ -154,7 +154,7 @@ impl Run {
         self.lab.node(name)
     }
 
-    /// Returns all machines, sorted by name.
+    /// Returns all machines except NAT routers, sorted by name.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.lab.nodes()
     }

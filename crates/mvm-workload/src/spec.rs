@@ -126,8 +126,7 @@ impl Spec {
                 .unwrap_or_else(|| section.faults.clone()),
             ..section.clone()
         };
-        let mut machines =
-            Vec::from_iter(topology.machines.iter().map(|machine| machine.name.clone()));
+        let mut machines = Vec::from_iter(servers(topology).map(|machine| machine.name.clone()));
         machines.sort();
         let (kind, consistency) = (section.kind, section.consistency);
         let clients = section.clients_among(machines.len());
@@ -287,14 +286,13 @@ fn leave_out(choice: &mut FaultChoice, topology: &Topology) -> Result<Vec<LeftOu
 fn why_not(kind: NemesisKind, is_wanted: bool, topology: &Topology) -> Option<String> {
     use NemesisKind::{Clock, Cpu, Hang, Kill, Pause, Stop};
     let needed = machines_needed(kind);
-    if topology.machines.len() < needed {
+    if servers(topology).count() < needed {
         return Some(format!("the topology has fewer than {needed} machines"));
     }
     if needed > 1 {
         return (!has_links(topology)).then(|| "no two machines share a segment".to_owned());
     }
-    let mut machines = topology.machines.iter();
-    let diskless = machines.find(|machine| {
+    let diskless = servers(topology).find(|machine| {
         !has_root_disk(machine, topology) && !machine.data_disk && machine.disks_mib.is_empty()
     });
     let lacks = format!("{} has no disk (data_disk = true)", diskless?.name);
@@ -317,8 +315,15 @@ pub(crate) const fn machines_needed(kind: NemesisKind) -> usize {
     }
 }
 
+/// Returns the machines that run the system under test, which NAT routers do not.
+fn servers(topology: &Topology) -> impl Iterator<Item = &MachineConfig> {
+    let machines = topology.machines.iter();
+    machines.filter(|machine| !machine.is_nat_router())
+}
+
 fn has_links(topology: &Topology) -> bool {
-    let members = topology.members().unwrap_or_default();
+    let mut members = topology.members().unwrap_or_default();
+    members.retain(|_, member| !member.config.is_nat_router());
     let cards = members.values().flat_map(|member| {
         member
             .cards
@@ -390,6 +395,22 @@ pub(crate) mod tests {
         assert_eq!(
             of(three, "kinds = ['all']").unwrap().section.faults.kinds,
             NemesisKind::ALL
+        );
+    }
+
+    #[test]
+    fn a_nat_router_is_no_server() {
+        let machines =
+            "machines.a = { segments = [2], data_disk = true }\nsegments.2.nat = 'symmetric'";
+        let of = |kind: &str| {
+            let workload = format!("kind = 'set'\nclient = 'etcd'\n[faults]\nkinds = ['{kind}']");
+            spec(machines, &workload)
+        };
+        // A power loss needs a disk in every server, and a router has none.
+        assert_eq!(of("power").unwrap().machines, ["a"]);
+        assert_eq!(
+            of("partition").unwrap_err(),
+            "could not inject the fault partition: the topology has fewer than 2 machines"
         );
     }
 

@@ -344,10 +344,13 @@ impl Lab {
         &self,
         checkpoint: &Arc<Checkpoint>,
     ) -> Result<(), CheckpointError> {
-        let unused: Vec<_> = self.nodes().map(|node| node.next_spec()).collect();
+        let unused: Vec<_> = self
+            .nodes_and_routers()
+            .map(|node| node.next_spec())
+            .collect();
         let restored = bring_back::bring_back(self, checkpoint, WallClock::Now).await;
         if restored.is_err() {
-            for (node, spec) in self.nodes().zip(&unused) {
+            for (node, spec) in self.nodes_and_routers().zip(&unused) {
                 lock(&node.spec).keep_disks(spec);
                 node.known.store(false, Ordering::Relaxed);
             }

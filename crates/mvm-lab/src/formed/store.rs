@@ -178,7 +178,8 @@ impl Store {
 /// Returns why the cluster, as it is now, depends on something that no checkpoint or key covers.
 pub(crate) fn obstacle(run: &Run) -> Option<&'static str> {
     let shared = fs::read_dir(run.folder.shared());
-    if run.nodes().any(|node| node.member().config.gateway) {
+    let mut nodes = run.lab.nodes_and_routers();
+    if nodes.any(|node| node.member().config.gateway) {
         Some("a machine has a gateway to the host's network")
     } else if !run.lab.faults().is_empty() {
         Some("a fault is in force")

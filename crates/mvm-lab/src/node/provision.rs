@@ -11,7 +11,7 @@ use crate::{
     journal::{self, JOURNAL},
     run_folder::shell_line,
     service::{Service, ServiceSpec},
-    topology::{GuestContent, GuestFile, MachineConfig},
+    topology::{GuestContent, GuestFile, MachineConfig, router_commands},
 };
 
 /// Where units of the machine's own go.
@@ -59,6 +59,9 @@ impl Node {
             self.mark_kept_files_written().await?;
         }
         self.put_routes().await?;
+        if self.member.config.is_nat_router() {
+            self.run_all(&router_commands()).await?;
+        }
         if self.has_systemd() {
             self.put_units().await?;
             let links = aliases::links(&self.member.config.aliases);

@@ -31,7 +31,7 @@ use crate::{
     event::{Event, StepOutcome, milliseconds},
     lock::lock,
     network::Capture,
-    node::NodeError,
+    node::{Node, NodeError},
     scenario::Run,
     verdict::Verdict,
 };
@@ -71,7 +71,7 @@ impl<'r> Session<'r> {
         workload: Option<&'r dyn Workload>,
         attempt: Option<&'r Attempt<'r>>,
     ) -> Session<'r> {
-        let machines = run.lab.nodes().map(|node| {
+        let machines = run.lab.nodes_and_routers().map(|node| {
             (
                 node.name().to_owned(),
                 Arc::new(Driven::new(Arc::clone(node))),
@@ -270,22 +270,20 @@ impl<'r> Session<'r> {
         let text = |path: &std::path::Path| path.to_string_lossy().into_owned();
         let folder = text(self.run.folder.path());
         let shared = text(&self.run.folder.shared());
-        let members = self.run.lab.nodes().map(|node| node.member());
+        let members = self.run.lab.nodes_and_routers().map(|node| node.member());
         let mut segments: Vec<u8> = members
             .flat_map(|member| member.cards.iter().map(|card| card.segment))
             .collect();
         segments.sort_unstable();
         segments.dedup();
+        let describe = |node: &Arc<Node>| MachineTold {
+            name: node.name().to_owned(),
+            out_dir: folder.clone(),
+            shared_dir: shared.clone(),
+        };
         World {
-            machines: self
-                .machines
-                .keys()
-                .map(|name| MachineTold {
-                    name: name.clone(),
-                    out_dir: folder.clone(),
-                    shared_dir: shared.clone(),
-                })
-                .collect(),
+            machines: self.run.lab.nodes().map(describe).collect(),
+            routers: self.run.lab.routers().map(describe).collect(),
             segments,
             out_dir: folder,
             preparation: self.attempt.and_then(Attempt::mode),

@@ -417,6 +417,8 @@ pub(super) type Done = Result<Value, Refusal>;
 #[derive(Debug, Serialize)]
 pub(super) struct World {
     pub(super) machines: Vec<MachineTold>,
+    /// NAT routers, which are not among `machines`.
+    pub(super) routers: Vec<MachineTold>,
     pub(super) segments: Vec<u8>,
     pub(super) out_dir: String,
     pub(super) preparation: Option<Mode>,

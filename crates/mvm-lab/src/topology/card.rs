@@ -103,6 +103,19 @@ pub enum CardAddressError {
 }
 
 impl CardAddress {
+    /// The caller ensures that a host can have the address.
+    pub(super) fn ipv4(address: Ipv4Addr, prefix: u8) -> CardAddress {
+        let address = address.into();
+        CardAddress { address, prefix }
+    }
+
+    pub(super) fn to_ipv4(self) -> Option<Ipv4Addr> {
+        match self.address {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        }
+    }
+
     /// Returns the address.
     pub fn address(&self) -> IpAddr {
         self.address

@@ -6,6 +6,7 @@
 mod group;
 mod host_files;
 mod machine;
+mod nat;
 mod place;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub use self::place::FilePlace;
 use self::{
     group::{Group, TemplateError},
     machine::{KindWord, MachineTable},
+    nat::NatWord,
 };
 use super::{
     ImageContents, LinkPlan, MachineConfig, MemoryPlan, Region, Regions, SegmentConfig, Topology,
@@ -140,8 +142,11 @@ impl Topology {
         let folder = path.parent().unwrap_or(Path::new(""));
         let workload = file.workload.take();
         let workload = workload.map(|known| known.with(&file.faults, folder.to_owned()));
-        let groups = file.groups();
+        let (groups, nat_keys) = (file.groups(), file.nat_keys());
         let mut topology = Topology::from(file);
+        for keys in nat_keys {
+            topology = keys.apply(topology, text, path)?;
+        }
         let refused = |source: TopologyError| FileError::Topology {
             place: FilePlace::of(text, path, &source.places()),
             suggestion: source.suggestion(),
@@ -283,6 +288,11 @@ struct SegmentTable {
     mtu: Mtu,
     /// Which machines are linked.
     links: LinksWord,
+    /// Puts the segment behind a NAT of this kind. The topology gets the machine routerNUMBER for it.
+    nat: Option<NatWord>,
+    /// The segment on the public side of the NAT. Default: 1.
+    #[schemars(range(min = 1, max = 254))]
+    outer_segment: Option<u8>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -364,7 +374,7 @@ impl TopologyFile {
 }
 
 impl From<TopologyFile> for Topology {
-    /// The strings of groups are still templates.
+    /// The strings of groups are still templates, and NAT routers are missing.
     fn from(file: TopologyFile) -> Topology {
         let machines = file.machines.into_iter().flat_map(|(name, table)| {
             let names = match table.count {

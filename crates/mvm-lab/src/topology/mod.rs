@@ -8,6 +8,7 @@ mod card;
 mod error;
 mod file;
 mod image;
+mod nat;
 mod plan;
 mod provision;
 mod route;
@@ -22,6 +23,7 @@ use std::{
 
 use mvm_machine::{cache::ContentKey, machine::Mtu};
 
+pub(crate) use self::nat::router_commands;
 use self::{
     card::card_name,
     provision::{bad_disabled_unit, bad_service},
@@ -31,6 +33,7 @@ pub use self::{
     error::TopologyError,
     file::{FileError, FilePlace, file_schema},
     image::{ImageContents, ImageKind},
+    nat::{NatError, NatKind},
     plan::{LinkPlan, PlanError, Region, Regions},
     provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},
     route::{Route, RouteError},
@@ -130,7 +133,7 @@ impl MachineConfig {
 /// The machines of one lab and what they boot.
 #[derive(Clone, Debug)]
 pub struct Topology {
-    /// The machines, in any order.
+    /// The machines, in any order, including the routers that [`Topology::with_nat`] adds.
     pub machines: Vec<MachineConfig>,
     /// The image that machines boot which say nothing else.
     pub image: ImageContents,
@@ -189,9 +192,9 @@ pub struct SegmentConfig {
 /// A machine with its place in the network.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// What was asked for.
+    /// What was asked for, and its routes through NAT routers.
     pub config: MachineConfig,
-    /// Its number, from 1, by sorted name.
+    /// Its number, from 1, by sorted name; NAT routers come last.
     pub number: u8,
     /// Its cards, `eth1` first.
     pub cards: Vec<Card>,
@@ -318,10 +321,22 @@ impl Topology {
         }
         check_names(by_name.keys())?;
         let mtu = |segment: u8| self.segments.get(&segment).cloned().unwrap_or_default().mtu;
-        let numbered = by_name.into_iter().zip(1u8..);
-        let members: BTreeMap<_, _> = numbered
-            .map(|((name, config), number)| (name, Member::new(config, number, mtu, &self.image)))
-            .collect();
+        let router_image = nat::router_image(&self.image);
+        // Routers come last, so that a NAT changes no other machine's address.
+        let mut sorted = Vec::from_iter(by_name);
+        sorted.sort_by_key(|(_, config)| config.is_nat_router());
+        let numbered = sorted
+            .into_iter()
+            .zip(1u8..)
+            .map(|((name, config), number)| {
+                let image = match config.is_nat_router() {
+                    true => &router_image,
+                    false => &self.image,
+                };
+                (name, Member::new(config, number, mtu, image))
+            });
+        let mut members: BTreeMap<_, _> = numbered.collect();
+        nat::connect(self, &mut members)?;
         for member in members.values() {
             check_provision(member)?;
         }
@@ -335,10 +350,10 @@ impl Topology {
             let on_it = members
                 .values()
                 .filter(|member| member.card_on(*segment).is_some());
-            let names: Vec<&str> = on_it.map(|member| member.config.name.as_str()).collect();
-            if names.is_empty() {
+            if on_it.clone().all(|it| it.config.is_router_of(*segment)) {
                 return Err(TopologyError::EmptySegment { segment: *segment });
             }
+            let names: Vec<&str> = on_it.map(|member| member.config.name.as_str()).collect();
             config
                 .links
                 .resolve(&names)

@@ -56,6 +56,23 @@ pub enum RouteError {
 }
 
 impl Route {
+    /// The caller ensures that `network` has no bits after its prefix.
+    pub(super) fn ipv4(network: Ipv4Addr, prefix: u8, gateway: Ipv4Addr) -> Route {
+        Route {
+            network: network.into(),
+            prefix,
+            gateway: gateway.into(),
+        }
+    }
+
+    /// Returns the network and its prefix length, unless this is an IPv6 route.
+    pub(super) fn ipv4_destination(&self) -> Option<(Ipv4Addr, u8)> {
+        match self.network {
+            IpAddr::V4(network) => Some((network, self.prefix)),
+            IpAddr::V6(_) => None,
+        }
+    }
+
     /// Whether it is one of IPv6.
     pub(crate) fn is_ipv6(&self) -> bool {
         self.gateway.is_ipv6()

@@ -14,6 +14,7 @@ mod formed;
 mod forwards;
 mod kept_files;
 mod misfortunes;
+mod nat;
 mod network;
 mod pages;
 mod power;

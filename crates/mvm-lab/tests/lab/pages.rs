@@ -26,12 +26,27 @@ fn examples<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     found
 }
 
+/// The section on NAT, whose examples have a topology of their own.
+fn nat_section() -> &'static str {
+    let (_, rest) = NETWORK.split_once("\n## NAT\n").unwrap();
+    rest.split("\n## ").next().unwrap()
+}
+
+#[test]
+fn the_examples_of_nat_pass() {
+    let [topology, script] = ["toml", "python"].map(|it| examples(nat_section(), it).concat());
+    let script = script + "assert machines == [alice, relay]\n";
+    let report = run_texts("nat-page", &topology, &script).report;
+    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+}
+
 #[test]
 fn the_examples_in_python_pass() {
     let topology = include_str!("../../../../scenarios/simple-network/topology.toml");
     let topology = topology.replace("services.page", "services.web");
     let topology = topology.replace("count = 3", "count = 3\ndata_disk = true\ndisks_mib = [8]");
-    let script = [SCRIPTS, NETWORK, FAULTS].map(|page| examples(page, "python").concat());
+    let network = NETWORK.replace(nat_section(), "");
+    let script = [SCRIPTS, &network, FAULTS].map(|page| examples(page, "python").concat());
     // Any free port of the host.
     let script = script
         .concat()

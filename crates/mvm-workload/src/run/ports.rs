@@ -27,6 +27,8 @@ type Closed<'r> = watch::Sender<BTreeMap<&'r str, String>>;
 /// Each machine's time for its port begins when it has booted. One note names all machines that are still awaited.
 pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
     let (port, allowed) = (spec.section.port, spec.section.setup);
+    let routers = run.lab.routers().map(|router| start_if_off(router));
+    try_join_all(routers).await?;
     let closed = &Closed::default();
     let started = run.nodes().map(|node| start(node, port, allowed, closed));
     let text = || {
@@ -40,10 +42,15 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
     noted(run, text, try_join_all(started)).await.map(drop)
 }
 
-async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed<'r>) -> Outcome {
+async fn start_if_off(node: &Node) -> Outcome {
     if !node.is_on().await {
         node.start().await?;
     }
+    Ok(())
+}
+
+async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed<'r>) -> Outcome {
+    start_if_off(node).await?;
     let (name, began) = (node.name(), Instant::now());
     let mut seen = String::new();
     while seen.is_empty() || began.elapsed() < allowed {

@@ -52,6 +52,7 @@ class Driver:
         told = engine.tell("test", {"hello": None})
         self.logger = Logger(engine)
         self.machines = [Machine(engine, self.logger, machine) for machine in told["machines"]]
+        self._routers = [Machine(engine, self.logger, router) for router in told["routers"]]
         self.machines_qemu = self.machines
         self.machines_nspawn: List[Machine] = []
         self.vlans = [Vlan(number) for number in told["segments"]]
@@ -100,6 +101,7 @@ class Driver:
             "PollingConditionError": PollingConditionError,
         }
         names.update({f"vlan{vlan.nr}": vlan for vlan in self.vlans})
+        names.update({router.name: router for router in self._routers})
         machines = {variable(machine.name): machine for machine in self.machines}
         self._warn_of(machines, names)
         names.update(machines)
@@ -117,12 +119,14 @@ class Driver:
                 self.logger.warning(f"in this script, `{name}` is the machine and hides the driver's own `{name}`")
 
     def start_all(self) -> None:
-        """Starts every machine, without waiting until they are up."""
-        for machine in self.machines:
+        """Starts every machine. Waits only for NAT routers, since no command to another machine would wait for them."""
+        for machine in self._routers + self.machines:
             machine.start()
+        for router in self._routers:
+            router.connect()
 
     def join_all(self) -> None:
-        """Waits until every machine is off."""
+        """Waits until every machine is off, except NAT routers."""
         for machine in self.machines:
             machine.wait_for_shutdown()
 
