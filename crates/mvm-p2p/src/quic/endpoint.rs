@@ -63,6 +63,8 @@ pub(super) fn builder(relay: Option<&RelayUrl>, authorities: &Authorities) -> Bu
         .default_path_keep_alive_interval(KEEP_ALIVE)
         .default_path_max_idle_timeout(PATH_IDLE)
         .max_idle_timeout(Some(VarInt::from_u32(CONNECTION_IDLE_MS).into()))
+        // A network interface without checksum offload refuses batches of packets, and iroh keeps sending them on that connection.
+        .enable_segmentation_offload(false)
         .receive_window(WINDOW_BYTES.into())
         .max_concurrent_bidi_streams(STREAMS_MAX.into())
         .max_concurrent_uni_streams(0_u32.into())
