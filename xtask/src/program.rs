@@ -9,7 +9,7 @@ use crate::cargo::cargo;
 use crate::runner::Runner;
 use crate::talk;
 
-const BUILD: [&str; 6] = ["build", "--workspace", "--bin", "mvm-ci", "--test", "tidy"];
+pub(crate) const BUILD: [&str; 6] = ["build", "--workspace", "--bin", "mvm-ci", "--test", "tidy"];
 
 /// Builds it, and one small test: for that, cargo chooses the features that its packages have in all tests, which can then use
 /// what is built here.

@@ -197,9 +197,12 @@ fn each_route_asks_for_its_scope() {
         read   GET  /api/v1/schedules
         submit PUT  /api/v1/schedules/{name}
         submit DELETE /api/v1/schedules/{name}
+        worker POST /api/v1/workers
+        read   GET  /api/v1/workers
         worker POST /api/v1/claims
         worker POST /api/v1/jobs/{id}/start
         worker POST /api/v1/jobs/{id}/renew
+        worker POST /api/v1/jobs/{id}/log
         worker POST /api/v1/jobs/{id}/finish
         read   GET  /api/v1/stats
         submit POST /new-job
@@ -210,6 +213,7 @@ fn each_route_asks_for_its_scope() {
         read   GET  /queue/list
         read   GET  /queue/stats
         read   GET  /api/v1/node
+        read   GET  /api/v1/node/ticket
         admin  POST /api/v1/backups
         admin  GET  /api/v1/backups
         admin  GET  /api/v1/backups/{backup}

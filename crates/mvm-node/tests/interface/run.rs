@@ -272,9 +272,9 @@ async fn life(run: &mut Run) {
         .await;
     run.post(200, &format!("{job}/renew"), json!({"token": 1}))
         .await;
-    for (number, text) in [(0, "one\n"), (1, "\u{fffd}\0")] {
-        say(run, first.as_str().unwrap(), number, text);
-    }
+    let chunk = json!({"token": 1, "number": 0, "stream": "stdout", "base64": "b25lCg=="});
+    run.post(200, &format!("{job}/log"), chunk).await;
+    say(run, first.as_str().unwrap(), 1, "\u{fffd}\0");
     let log = run.get(&format!("{job}/log?attempt=1&from=1")).await;
     assert_eq!(log["chunks"].as_array().unwrap().len(), 1);
     run.get(&format!("{job}/attempts")).await;

@@ -77,7 +77,7 @@ fn check(
             let pattern = told.as_str().expect("a pattern");
             value.as_str().is_none_or(|text| matches(pattern, text))
         }
-        "description" | "format" => true,
+        "description" | "format" | "contentEncoding" => true,
         other => panic!("a schema says {other}, which is not judged here"),
     };
     if fits {

@@ -103,6 +103,7 @@ fn outcome(expected: Expected, status: ExitStatus, output: &str) -> Outcome {
     let (code, proof) = match expected {
         Expected::AllTests => (0, "xtask: all tests passed;".to_owned()),
         Expected::OneTest => (0, "test result: ok. 1 passed;".to_owned()),
+        Expected::TestOf(module) => (0, format!("test {module}")),
         Expected::Verdict(verdict) => (i32::from(verdict == "failed"), format!("{verdict} in ")),
     };
     if status.code() != Some(code) {
@@ -148,6 +149,8 @@ mod tests {
         let skipped = format!("test a ... skipped: no moon\nok\n{result}");
         check(one, 0, &skipped, false);
         check(Expected::AllTests, 0, result, false);
+        check(Expected::TestOf("p2p::"), 0, result, false);
+        check(Expected::TestOf("p2p::"), 0, "test p2p::a ... ok", true);
         let all = "xtask: all tests passed; build 1.0 s";
         check(Expected::AllTests, 0, all, true);
     }

@@ -33,6 +33,8 @@ pub(super) enum Expected {
     AllTests,
     /// A test program's count of one passed test, and no reason for a skip.
     OneTest,
+    /// A passed test whose name begins with this.
+    TestOf(&'static str),
     /// This verdict of `mvm-ci test`.
     Verdict(&'static str),
 }
@@ -48,7 +50,7 @@ pub(super) fn all(program: &Path, runs: &Path, ignored: &[Test]) -> Vec<Part> {
         scenario(program, runs, &format!("scenarios/{name}"), verdict, *build)
     });
     let parts = [ordinary()].into_iter().chain(built_in);
-    parts.chain(tests).chain(folders).collect()
+    parts.chain(tests).chain(folders).chain([p2p()]).collect()
 }
 
 /// Keeps the parts with these names, or all parts if there are no names.
@@ -67,6 +69,19 @@ fn ordinary() -> Part {
         builds: Vec::new(),
         test: cargo(["xtask", "test"]),
         expected: Expected::AllTests,
+        limit: LONG_LIMIT,
+    }
+}
+
+/// The tests of remote workers and tickets, in a program with the feature `p2p`.
+fn p2p() -> Part {
+    let mut test = cargo(["test", "--workspace", "--features", "mvm-ci/p2p"]);
+    test.args(["--test", "commands", "--", "remote::"]);
+    Part {
+        name: "p2p".to_owned(),
+        builds: Vec::new(),
+        test,
+        expected: Expected::TestOf("remote::p2p::"),
         limit: LONG_LIMIT,
     }
 }
@@ -91,6 +106,7 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
     let (builds, limit) = match build {
         Build::Nothing => (Vec::new(), TEST_LIMIT),
         Build::Hiqlite => (vec![hiqlite()], LONG_LIMIT),
+        Build::P2p => (vec![relay(), with_p2p()], LONG_LIMIT),
         Build::Packages => {
             let lower = package(&["--version-suffix", "~1"]);
             (vec![package(&[]), lower], LONG_LIMIT)
@@ -108,6 +124,18 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
 fn hiqlite() -> Command {
     let mut command = in_root("sh");
     command.arg("xtask/src/test/full/hiqlite.sh");
+    command
+}
+
+fn relay() -> Command {
+    let mut command = cargo(["install", "iroh-relay@1.4.0", "--features", "server"]);
+    command.args(["--locked", "--root", "target/iroh-relay"]);
+    command
+}
+
+fn with_p2p() -> Command {
+    let mut command = cargo(crate::program::BUILD);
+    command.args(["--features", "mvm-ci/p2p"]);
     command
 }
 
@@ -133,7 +161,7 @@ mod tests {
         let names: Vec<_> = parts.iter().map(|part| &part.name).collect();
         assert_eq!(names, ["power", "scenarios/etcd"]);
         let count = selected(&[]).unwrap().len();
-        assert_eq!(count, 1 + BUILT_IN.len() + FOLDERS.len());
+        assert_eq!(count, 2 + BUILT_IN.len() + FOLDERS.len());
     }
 
     #[test]

@@ -5,6 +5,8 @@
 pub(super) enum Build {
     Nothing,
     Hiqlite,
+    /// mvm-ci with the feature `p2p`, and a relay.
+    P2p,
     Packages,
 }
 
@@ -23,6 +25,7 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     // Its script passes only if the checker finds a violation.
     ("redis-workload", "passed", Build::Nothing),
     ("hiqlite", "passed", Build::Hiqlite),
+    ("p2p", "passed", Build::P2p),
     ("install-bookworm", "passed", Build::Packages),
     ("install-trixie", "passed", Build::Packages),
 ];
