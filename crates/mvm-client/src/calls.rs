@@ -94,7 +94,7 @@ impl Client {
         }
     }
 
-    /// The same client, which tries the other servers when one refuses its token or lacks a route. The call is refused if all do.
+    /// The same client, which tries the other servers when one refuses its token, lacks a route or fails. The call is refused if all do.
     pub fn asking_all(&self) -> Self {
         Self {
             asks_all: true,
@@ -116,6 +116,18 @@ impl Client {
     pub(crate) fn patient(&self, answer_timeout: Duration) -> Self {
         let mut options = Options::clone(&self.options);
         options.answer_timeout = answer_timeout;
+        Self {
+            options: Arc::new(options),
+            ..self.clone()
+        }
+    }
+
+    /// The same client, which gives each server so long to answer, and each call the time to get around to all.
+    pub fn giving_each(&self, answer_timeout: Duration) -> Self {
+        let mut options = Options::clone(&self.options);
+        let servers = u32::try_from(options.servers.len()).unwrap_or(u32::MAX);
+        options.answer_timeout = answer_timeout;
+        options.deadline = answer_timeout.saturating_mul(servers);
         Self {
             options: Arc::new(options),
             ..self.clone()

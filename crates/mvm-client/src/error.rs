@@ -62,7 +62,13 @@ pub struct ServerCause {
 
 impl fmt::Display for ServerCause {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} {}", self.server, self.cause)
+        match (&self.cause, self.server.ticket()) {
+            // A ticket's node has a key, and no certificate.
+            (Cause::Untrusted { why }, Some(_)) => {
+                write!(formatter, "{} is not accepted: {why}", self.server)
+            }
+            (cause, _) => write!(formatter, "{} {cause}", self.server),
+        }
     }
 }
 
@@ -161,9 +167,10 @@ impl Problem {
         problem
     }
 
-    /// Whether another node may decide otherwise: each has its own file of tokens, and an older release lacks routes.
+    /// Whether another node may decide otherwise: each has its own file of tokens, its own faults and its own proxy, and an older release
+    /// lacks routes.
     pub(crate) fn is_of_one_node(&self) -> bool {
-        matches!(self.status, 401 | 403) || self.lacks_route()
+        matches!(self.status, 401 | 403 | 500) || self.lacks_route() || !self.is_from_node()
     }
 
     /// Whether a node wrote it, and not a proxy or another server.

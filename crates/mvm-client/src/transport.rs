@@ -96,7 +96,7 @@ impl Transport {
                     why: error.to_string(),
                 },
                 Err(error) => Cause::Connect {
-                    why: error.to_string(),
+                    why: with_remedy(error.to_string()),
                 },
             };
         }
@@ -126,6 +126,7 @@ impl From<reqwest::Error> for Cause {
     fn from(error: reqwest::Error) -> Self {
         let connecting = error.is_connect();
         let why = with_causes(&error.without_url());
+        let why = with_remedy(why);
         let untrusted = why.split_once(BAD_CERTIFICATE);
         let untrusted = untrusted.map(|(_, why)| why.to_owned());
         match (connecting, untrusted) {
@@ -133,6 +134,17 @@ impl From<reqwest::Error> for Cause {
             (true, None) => Self::Connect { why },
             (false, _) => Self::Lost { why },
         }
+    }
+}
+
+/// The libraries' words for two common mistakes name no remedy.
+fn with_remedy(why: String) -> String {
+    if why.ends_with("UnknownIssuer") {
+        format!("{why} (--ca adds an authority)")
+    } else if why.contains("invalid HTTP version") {
+        format!("{why} (if the server has TLS, use https://)")
+    } else {
+        why
     }
 }
 

@@ -5,14 +5,14 @@
 //! and those of one node are strictly increasing.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{LazyLock, Mutex, PoisonError},
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use rustix::rand::{GetRandomFlags, getrandom};
 
 use mvm_flow::id::ExecutionId;
-use mvm_queue::{FLOW_KIND, JobId, JobSpec, UnixMillis};
+use mvm_queue::{FLOW_KIND, JobId, JobSpec, RequestId, UnixMillis};
 
 /// Makes the ids of one node.
 #[derive(Debug)]
@@ -57,6 +57,13 @@ impl IdMaker {
         *last = fresh.max(*last + 1);
         ulid::Ulid(*last).to_string()
     }
+}
+
+/// Names a change that this process makes and may repeat. Clients' idempotency keys share its namespace, so it must not be guessable:
+/// a client that used it first would have the change refused.
+pub(crate) fn own_request(name: &str) -> RequestId {
+    static SUFFIX: LazyLock<u64> = LazyLock::new(random);
+    RequestId(format!("{name}-{:016x}", *SUFFIX))
 }
 
 /// When the id of a job was made, by the clock of the node that made it; nothing if it is none of ours.

@@ -116,7 +116,7 @@ pub enum DialError {
         ways: String,
     },
     /// The node's addresses are silent, and its relay does not work.
-    #[error("no direct path, and the relay {relay} is unreachable: {why}")]
+    #[error("it is down or has no direct path, and the relay {relay} is unreachable: {why}")]
     Relay {
         /// Which relay.
         relay: RelayUrl,

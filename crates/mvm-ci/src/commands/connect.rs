@@ -82,6 +82,13 @@ pub(super) fn options(
 
 /// Says that a command looks for a node, and for how long it will.
 fn tell_waiting(waiting: &Waiting) {
+    let seconds = waiting.left.as_secs_f64().ceil();
+    // The command goes on, whether somebody reads this or not.
+    let _ = output::say(&format!("{}; trying for {seconds} s more", causes(waiting)));
+}
+
+/// What the servers that were asked have done so far.
+pub(super) fn causes(waiting: &Waiting) -> String {
     let told = waiting.causes.iter().filter_map(|of| match of.cause {
         // Its turn comes when the one that was asked has had its time.
         Cause::NotAsked => None,
@@ -91,10 +98,7 @@ fn tell_waiting(waiting: &Waiting) {
         }
         _ => Some(output::printable(&of.to_string())),
     });
-    let told: Vec<_> = told.collect();
-    let seconds = waiting.left.as_secs_f64().ceil();
-    // The command goes on, whether somebody reads this or not.
-    let _ = output::say(&format!("{}; trying for {seconds} s more", told.join("; ")));
+    told.collect::<Vec<_>>().join("; ")
 }
 
 /// A token's text: that of the file, else that of the variable, if either is given.

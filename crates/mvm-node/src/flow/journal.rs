@@ -24,7 +24,7 @@ use mvm_flow::{
 };
 use mvm_queue::{
     Answer, CHUNK_BYTES_MAX, Change, Effect, FLOW_KIND, FRAMES_BYTES_MAX, FencingToken,
-    JOURNAL_FRAMES_MAX, JobId, JobState, Query, Refusal, Report, RequestId,
+    JOURNAL_FRAMES_MAX, JobId, JobState, Query, Refusal, Report,
 };
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -124,7 +124,7 @@ impl<S: Store> FlowJournal<S> {
                 job: lease.job.clone(),
                 token: lease.token,
             };
-            match self.propose(&RequestId(name), change).await {
+            match self.propose(&crate::id::own_request(&name), change).await {
                 Proposal::Committed {
                     effect: Effect::Renewed { cancel: true, .. },
                 } => {

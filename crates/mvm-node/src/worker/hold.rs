@@ -16,7 +16,7 @@ use mvm_exec::Isolation;
 use mvm_queue::{Claim, Report, RequestId, Stream};
 use tokio::{
     sync::watch,
-    time::{Instant, MissedTickBehavior, sleep_until, timeout_at},
+    time::{Instant, MissedTickBehavior, sleep_until, timeout, timeout_at},
 };
 
 use super::{
@@ -27,9 +27,16 @@ use super::{
     under_way,
     work::{Event, Work},
 };
+use crate::id;
 
 /// Output waits so long for more of it.
 const GATHER: Duration = Duration::from_millis(300);
+
+/// If so many renewals succeed while one chunk of output does not, the link or a proxy will never carry it.
+const RENEWALS_PER_CHUNK_MAX: u32 = 6;
+
+/// How long after a job's time limit its output may delay its report. After 15 s, the leader records a timeout.
+const UPLOAD_GRACE: Duration = Duration::from_secs(9);
 
 /// Holds jobs, each in a task of its own.
 pub(super) struct Holder {
@@ -47,6 +54,14 @@ struct Gone;
 /// Output in the order in which the store takes it.
 type Chunks = VecDeque<(RequestId, Update)>;
 
+/// What became of a chunk.
+#[derive(PartialEq)]
+enum Sent {
+    Written,
+    NoRoom,
+    TooSlow,
+}
+
 /// When a renewal was asked for, and its answer.
 type Renewal = (Instant, Result<Directive, Failure>);
 
@@ -59,6 +74,7 @@ impl Holder {
             lease: self.queue.lease(),
             confirmed: asked,
             renewals: 0,
+            report_by: None,
             began: false,
             has_ended: false,
             log: Log::new(),
@@ -70,8 +86,8 @@ impl Holder {
         if held.run().await.is_err() {
             tracing::info!(
                 job = claim.job.0,
-                token = claim.token.0,
-                "this worker no longer holds the job"
+                attempt = claim.token.0,
+                "the job's lease has ended; it is stopped here"
             );
             held.keep_output();
         }
@@ -85,6 +101,8 @@ struct Held<'a> {
     /// When the cluster was asked what it last confirmed: that the job is ours. Its leader counts from a later time.
     confirmed: Instant,
     renewals: u64,
+    /// When a job with a time limit must report, even without the rest of its output.
+    report_by: Option<Instant>,
     /// Its work has, on this host.
     began: bool,
     /// Its work has ended, or could not begin.
@@ -92,7 +110,7 @@ struct Held<'a> {
     /// Output that is not in the store yet.
     log: Log,
     chunks: u32,
-    /// The chunks that the store had no room for.
+    /// The chunks that the store has not acknowledged.
     unwritten: Chunks,
     /// The output, on disk; nothing if the disk does not take it.
     output: Option<Output>,
@@ -124,12 +142,14 @@ impl<'a> Held<'a> {
         let Claim { job, token, .. } = self.claim;
         self.output = self.kept(self.holder.outputs.begin(job, *token));
         self.insist("start", Update::Start).await?;
+        let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
+        self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
         let mut renew = every(self.lease / 3);
         let mut gather = every(GATHER);
         let (mut renewal, mut upload) = (None, None);
         let mut orders = self.holder.orders.clone();
         let mut given_back = false;
-        let report = loop {
+        loop {
             let give_back = async {
                 if given_back
                     || orders
@@ -146,8 +166,8 @@ impl<'a> Held<'a> {
                     Event::Output(stream, bytes) => self.note(stream, &bytes),
                     Event::Omitted(stream, bytes) => self.note_lost(stream, bytes),
                     // Stopped for our sake, not for the job's.
-                    Event::Ended(Report::Cancelled) if given_back => break Report::Lost,
-                    Event::Ended(report) => break report,
+                    Event::Ended(Report::Cancelled) if given_back => return Ok(Report::Lost),
+                    Event::Ended(report) => return Ok(report),
                 },
                 () = give_back => {
                     given_back = true;
@@ -160,20 +180,21 @@ impl<'a> Held<'a> {
                         work.cancel();
                     }
                 }
-                written = under_way(&mut upload) => {
+                sent = under_way(&mut upload) => {
                     upload = None;
-                    self.unwritten = written?;
+                    if sent? == Sent::Written {
+                        self.unwritten.pop_front();
+                        upload = self.upload();
+                    }
                 }
                 _ = renew.tick(), if renewal.is_none() => renewal = Some(self.renewal()),
-                _ = gather.tick(), if upload.is_none() => upload = self.upload(),
+                _ = gather.tick(), if upload.is_none() => {
+                    self.gather();
+                    upload = self.upload();
+                }
                 () = sleep_until(self.lease_end()) => return Err(Gone),
             }
-        };
-        self.has_ended = true;
-        if let Some(upload) = upload {
-            self.unwritten = self.renewing(upload).await?;
         }
-        Ok(report)
     }
 
     /// Tells the cluster that the worker lives.
@@ -221,19 +242,25 @@ impl<'a> Held<'a> {
     /// Waits for an upload after the work has ended, and keeps the lease meanwhile: on a slow link, it takes longer than a lease.
     async fn renewing(
         &mut self,
-        mut upload: BoxFuture<'a, Result<Chunks, Gone>>,
-    ) -> Result<Chunks, Gone> {
-        let mut renewal = None;
+        mut upload: BoxFuture<'a, Result<Sent, Gone>>,
+    ) -> Result<Sent, Gone> {
+        let mut renewal: Option<BoxFuture<'a, Renewal>> = None;
+        let mut confirmations = 0;
         let mut due = self.confirmed + self.lease / 3;
         loop {
             tokio::select! {
                 biased;
-                written = &mut upload => return written,
+                sent = &mut upload => return sent,
                 renewed = under_way(&mut renewal) => {
                     renewal = None;
+                    confirmations += u32::from(renewed.1.is_ok());
                     // There is no work left to cancel.
                     self.renewed(renewed)?;
+                    if confirmations == RENEWALS_PER_CHUNK_MAX {
+                        return Ok(Sent::TooSlow);
+                    }
                 }
+                () = sleep_until(self.report_by.unwrap_or(due)), if self.report_by.is_some() => return Ok(Sent::TooSlow),
                 () = sleep_until(due), if renewal.is_none() => {
                     due = Instant::now() + self.lease / 3;
                     renewal = Some(self.renewal());
@@ -308,45 +335,75 @@ impl<'a> Held<'a> {
             .ok()
     }
 
-    /// Brings gathered output to the store, in order; nothing if there is none. Returns what the store has no room for.
-    fn upload(&mut self) -> Option<BoxFuture<'a, Result<Chunks, Gone>>> {
-        let mut chunks = std::mem::take(&mut self.unwritten);
+    /// Cuts the output that has come into chunks.
+    fn gather(&mut self) {
         for chunk in self.log.take() {
-            chunks.push_back(self.chunk(chunk));
+            let chunk = self.chunk(chunk);
+            self.unwritten.push_back(chunk);
         }
-        if chunks.is_empty() {
-            return None;
-        }
+    }
+
+    /// Brings the next chunk to the store; nothing if there is none. If this is dropped, the chunk can be sent again.
+    fn upload(&self) -> Option<BoxFuture<'a, Result<Sent, Gone>>> {
+        let (name, update) = self.unwritten.front()?.clone();
         let (queue, claim) = (&*self.holder.queue, self.claim);
         let writing = async move {
-            while let Some((name, update)) = chunks.front() {
-                if insist(queue, claim, name, update).await?.is_none() {
-                    break;
-                }
-                chunks.pop_front();
-            }
-            Ok(chunks)
+            Ok(match insist(queue, claim, &name, &update).await? {
+                Some(_) => Sent::Written,
+                None => Sent::NoRoom,
+            })
         };
         Some(writing.boxed())
     }
 
-    /// Brings the last output to the store. If there is no room for it, the job ends without it: else it would run again.
+    /// Brings the last output to the store. If that does not work, the job ends without it: else it would run again, or time out.
     async fn upload_rest(&mut self) -> Result<(), Gone> {
         // Soon another node may lead, whose disk has room. The last third of the lease is for the report.
         let give_up_at = self.confirmed + self.lease * 2 / 3;
+        let job = &self.claim.job.0;
+        self.gather();
         while let Some(upload) = self.upload() {
-            self.unwritten = self.renewing(upload).await?;
-            if self.unwritten.is_empty() {
-                break;
+            match self.renewing(upload).await? {
+                Sent::Written => drop(self.unwritten.pop_front()),
+                Sent::NoRoom if Instant::now() < give_up_at => tokio::time::sleep(GATHER).await,
+                Sent::NoRoom => {
+                    tracing::warn!(job, "the cluster has no room for the end of a job's output");
+                    break;
+                }
+                Sent::TooSlow => {
+                    tracing::warn!(
+                        job,
+                        "could not send the end of a job's output in time; the link is too slow, or a proxy refuses large requests"
+                    );
+                    self.mark_the_cut().await;
+                    break;
+                }
             }
-            if Instant::now() >= give_up_at {
-                let job = &self.claim.job.0;
-                tracing::warn!(job, "the cluster has no room for the end of a job's output");
-                break;
-            }
-            tokio::time::sleep(GATHER).await;
         }
         Ok(())
+    }
+
+    /// Tries once to end the log with a remark in place of the next chunk.
+    async fn mark_the_cut(&mut self) {
+        let (queue, Claim { job, token, .. }) = (&*self.holder.queue, self.claim);
+        let Some((_, Update::Log { number, stream, .. })) = self.unwritten.front() else {
+            return;
+        };
+        let name = match stream {
+            Stream::Stdout => "stdout",
+            Stream::Stderr => "stderr",
+        };
+        let place = match self.output {
+            Some(_) => format!("; all of it: {}", queue.long_output(job, *token, name)),
+            None => String::new(),
+        };
+        let remark = Update::Log {
+            number: *number,
+            stream: *stream,
+            bytes: format!("\n[the rest could not be sent in time{place}]\n").into_bytes(),
+        };
+        let name = self.name("cut");
+        let _ = timeout(UPLOAD_GRACE / 3, queue.update(&name, job, *token, remark)).await;
     }
 
     fn chunk(&mut self, (stream, bytes): (mvm_exec::Stream, Vec<u8>)) -> (RequestId, Update) {
@@ -371,7 +428,7 @@ impl<'a> Held<'a> {
     }
 
     fn name(&self, what: &str) -> RequestId {
-        RequestId(format!("{}-{}-{what}", self.claim.job, self.claim.token))
+        id::own_request(&format!("{}-{}-{what}", self.claim.job, self.claim.token))
     }
 }
 
@@ -436,6 +493,7 @@ mod tests {
             lease: queue.lease(),
             confirmed: Instant::now(),
             renewals: 0,
+            report_by: None,
             began: true,
             has_ended: false,
             log: Log::new(),

@@ -16,17 +16,19 @@ pub(super) async fn recovered(isolation: Isolation) {
     let mut pause = PAUSE;
     loop {
         tokio::time::sleep(pause).await;
-        if runs(&isolation).await {
+        if trial(&isolation).await.is_ok() {
             return;
         }
         pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
-async fn runs(isolation: &Isolation) -> bool {
+/// Runs a job that does nothing. The error says what the host lacks.
+pub(super) async fn trial(isolation: &Isolation) -> Result<(), String> {
     let trial = Spec::program("true").memory_limit(TRIAL_MEMORY_BYTES);
-    match Job::start(isolation, trial) {
-        Ok(mut job) => !matches!(job.wait().await, Outcome::Lost { .. }),
-        Err(_) => false,
+    let mut job = Job::start(isolation, trial).map_err(|error| error.to_string())?;
+    match job.wait().await {
+        Outcome::Lost { reason, .. } => Err(reason.to_string()),
+        _ => Ok(()),
     }
 }

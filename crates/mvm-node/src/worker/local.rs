@@ -98,6 +98,7 @@ impl<S: Store> Queue for LocalQueue<S> {
 
 impl<S: Store> LocalQueue<S> {
     async fn propose(&self, request: &RequestId, change: Change) -> Result<Effect, Failure> {
+        let is_renewal = matches!(change, Change::Renew { .. });
         let command = Command {
             request: request.clone(),
             at: id::now(),
@@ -109,7 +110,11 @@ impl<S: Store> LocalQueue<S> {
             Proposal::Rejected { .. } => Err(Failure::Refused),
             Proposal::Broken { detail } => {
                 tracing::error!(detail, request = request.0, "a worker's change failed");
-                Err(Failure::Refused)
+                // A job is not given up for one renewal.
+                Err(match is_renewal {
+                    true => Failure::Unknown,
+                    false => Failure::Refused,
+                })
             }
             Proposal::Unavailable {
                 cause: Unavailable::NoRoom { .. },

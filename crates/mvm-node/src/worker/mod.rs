@@ -86,7 +86,7 @@ impl Worker {
     ///
     /// # Errors
     ///
-    /// If the directory cannot be created.
+    /// If the directory cannot be created or written.
     pub fn new(slots: u32, isolation: Isolation, data_dir: &Path) -> io::Result<Self> {
         Ok(Self {
             node: 0,
@@ -95,6 +95,15 @@ impl Worker {
             control: Arc::new(Control::new(slots)),
             metrics: WorkerMetrics::default(),
         })
+    }
+
+    /// Runs a job that does nothing.
+    ///
+    /// # Errors
+    ///
+    /// With what the host lacks, if it cannot run jobs now.
+    pub async fn trial(&self) -> io::Result<()> {
+        host::trial(&self.isolation).await.map_err(io::Error::other)
     }
 
     /// How many jobs it runs now.

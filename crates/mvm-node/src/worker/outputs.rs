@@ -45,6 +45,7 @@ impl Outputs {
             .recursive(true)
             .mode(0o700)
             .create(&outputs.folder)?;
+        rustix::fs::access(&outputs.folder, rustix::fs::Access::WRITE_OK)?;
         Ok(outputs)
     }
 

@@ -19,6 +19,7 @@ use iroh::{
 use tokio::{
     io::{AsyncRead, ReadBuf},
     runtime::Handle,
+    task::JoinSet,
     time::{Instant, sleep_until},
 };
 
@@ -142,12 +143,56 @@ impl fmt::Debug for Dialer {
     }
 }
 
-/// Tries until the node answers or has been silent for several handshakes, then again with a new endpoint.
+/// Tries until the node answers, with a new endpoint after several handshakes.
 async fn connect(
     node: NodeAddress,
     interface: Interface,
     authorities: Authorities,
 ) -> Result<Link, DialError> {
+    loop {
+        let called = match call(node.clone(), interface, authorities.clone()).await {
+            Err(DialError::OtherKey) => call_each_way(&node, interface, &authorities).await,
+            other => other,
+        };
+        if let Some(link) = called? {
+            return Ok(link);
+        }
+    }
+}
+
+/// A handshake goes to all addresses, and the first answer decides it. But private addresses are ambiguous: at one of them, another
+/// node may answer.
+async fn call_each_way(
+    node: &NodeAddress,
+    interface: Interface,
+    authorities: &Authorities,
+) -> Result<Option<Link>, DialError> {
+    let direct = node.addresses.iter().map(|address| vec![*address]);
+    let mut calls = JoinSet::new();
+    for addresses in direct.chain(node.relay.as_ref().map(|_| Vec::new())) {
+        let way = NodeAddress {
+            addresses,
+            ..node.clone()
+        };
+        calls.spawn(call(way, interface, authorities.clone()));
+    }
+    let mut result = Err(DialError::OtherKey);
+    while let Some(called) = calls.join_next().await {
+        match called.map_err(|error| failed(&error))? {
+            Err(DialError::OtherKey) => {}
+            Ok(None) => result = Ok(None),
+            decided => return decided,
+        }
+    }
+    result
+}
+
+/// Returns nothing if the node is silent for several handshakes.
+async fn call(
+    node: NodeAddress,
+    interface: Interface,
+    authorities: Authorities,
+) -> Result<Option<Link>, DialError> {
     let key = PublicKey::from_bytes(&node.public_key).map_err(|error| failed(&error))?;
     let direct = node.addresses.iter().copied().map(TransportAddr::Ip);
     let relay = node
@@ -155,18 +200,17 @@ async fn connect(
         .iter()
         .map(|url| TransportAddr::Relay(url.into()));
     let address = EndpointAddr::from_parts(key, direct.chain(relay));
-    loop {
-        let bound = builder(node.relay.as_ref(), &authorities).bind().await;
-        let endpoint = OwnEndpoint(bound.map_err(|error| failed(&error))?);
-        for _ in 0..HANDSHAKES_MAX {
-            if let Some(connection) = handshake(&endpoint.0, &address, interface).await? {
-                return Ok(Link {
-                    connection,
-                    _endpoint: endpoint,
-                });
-            }
+    let bound = builder(node.relay.as_ref(), &authorities).bind().await;
+    let endpoint = OwnEndpoint(bound.map_err(|error| failed(&error))?);
+    for _ in 0..HANDSHAKES_MAX {
+        if let Some(connection) = handshake(&endpoint.0, &address, interface).await? {
+            return Ok(Some(Link {
+                connection,
+                _endpoint: endpoint,
+            }));
         }
     }
+    Ok(None)
 }
 
 /// Returns nothing if the node is silent.

@@ -10,6 +10,7 @@ use iroh::{
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
+use super::names::HostResolver;
 use crate::{Interface, RelayUrl};
 
 /// Every path is probed so often.
@@ -69,15 +70,11 @@ pub(super) fn builder(relay: Option<&RelayUrl>, authorities: &Authorities) -> Bu
         .max_concurrent_bidi_streams(STREAMS_MAX.into())
         .max_concurrent_uni_streams(0_u32.into())
         .datagram_receive_buffer_size(None);
-    // By default, iroh asks public name servers when the host's do not answer.
-    let names = DnsResolver::builder()
-        .with_system_defaults()
-        .disable_fallback();
     let mut report = NetReportConfig::default();
     report.captive_portal_check = false;
     let builder = Endpoint::builder(presets::Minimal)
         .transport_config(transport.build())
-        .dns_resolver(names.build())
+        .dns_resolver(DnsResolver::custom(HostResolver))
         .net_report_config(report);
     match relay {
         Some(relay) => builder

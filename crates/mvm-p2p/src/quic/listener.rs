@@ -139,7 +139,10 @@ impl Listener {
             };
             if logged.as_ref() != Some(&state) {
                 match &state {
-                    Ok(()) => tracing::info!(%relay, "connected to the relay"),
+                    // The default filter of a node has only warnings of this crate.
+                    Ok(()) => {
+                        tracing::info!(target: "mvm_node::p2p", %relay, "connected to the relay")
+                    }
                     Err(error) => tracing::warn!(
                         %relay,
                         error,

@@ -3,6 +3,7 @@
 mod dialer;
 mod endpoint;
 mod listener;
+mod names;
 mod probe;
 
 pub use self::{dialer::Dialer, listener::Listener};

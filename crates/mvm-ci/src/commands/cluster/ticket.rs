@@ -25,7 +25,7 @@ pub(in crate::commands) async fn ticket(arguments: &NodeArgs) -> anyhow::Result<
             }
             Ok(None) => {
                 output::say(&format!(
-                    "node {id} is not in the ticket: it does not have p2p = true"
+                    "node {id} is not in the ticket: it does not have p2p = true, or runs an older release"
                 ))?;
                 continue;
             }

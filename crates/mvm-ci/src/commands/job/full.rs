@@ -13,7 +13,7 @@ use crate::{
     cli::{LogsArgs, NodeArgs},
     commands::{
         connect::{self, InputError},
-        members,
+        members, output,
     },
 };
 
@@ -46,6 +46,10 @@ pub(in crate::commands) async fn full_output(
 async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> anyhow::Result<bool> {
     // A remote worker's attempt has the node through which it claimed, which may be down.
     if attempt.worker != format!("node{}", attempt.node) {
+        let worker = output::printable(&attempt.worker);
+        output::say(&format!(
+            "this is only the log: the worker {worker} keeps longer output on its own disk"
+        ))?;
         return Ok(false);
     }
     let cluster = client.cluster().await?;

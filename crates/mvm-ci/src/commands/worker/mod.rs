@@ -5,7 +5,14 @@
 mod contact;
 mod queue;
 
-use std::{io::IsTerminal as _, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
+use std::{
+    fs::{File, TryLockError},
+    io::IsTerminal as _,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use mvm_client::{Client, Offer};
@@ -25,8 +32,17 @@ pub(super) async fn worker(arguments: WorkerArgs) -> anyhow::Result<ExitCode> {
     let data_dir = std::path::absolute(arguments.data_dir.unwrap_or_else(default_data_dir))?;
     let isolation = Isolation::probe().context("could not run jobs on this host")?;
     tracing::info!(name = offer.worker, slots = offer.slots, %isolation, "worker starting");
-    let worker = Worker::new(offer.slots, isolation, &data_dir)
-        .with_context(|| format!("could not create the data directory {}", data_dir.display()))?;
+    let worker = Worker::new(offer.slots, isolation, &data_dir).with_context(|| {
+        format!(
+            "could not write to the data directory {}",
+            data_dir.display()
+        )
+    })?;
+    let _lock = lock(&data_dir)?;
+    worker
+        .trial()
+        .await
+        .context("could not run jobs on this host")?;
     let contact = Arc::new(Contact::new(client, offer, worker.clone()));
     let queue = Arc::new(RemoteQueue::new(Arc::clone(&contact), data_dir));
     let stop = async {
@@ -71,13 +87,27 @@ fn offer(arguments: &WorkerArgs) -> Result<Offer, InputError> {
 fn client(arguments: &WorkerArgs) -> anyhow::Result<Client> {
     let (token_file, ca) = (arguments.token_file.as_deref(), arguments.ca.as_deref());
     let mut options = connect::options(arguments.servers.clone(), token_file, ca)?;
-    let servers = arguments.servers.iter();
-    let nodes: usize = servers
-        .map(|server| server.ticket().map_or(1, |ticket| ticket.nodes().len()))
-        .sum();
-    // One call gets around to every node, even if all others are silent.
-    options.deadline = options.answer_timeout * u32::try_from(nodes)?;
-    Ok(Client::new(options)?.asking_all())
+    // A call that gets around to several silent nodes takes a while.
+    options.when_waiting =
+        Some(|waiting| tracing::warn!("no answer yet: {}", connect::causes(waiting)));
+    let patience = options.answer_timeout;
+    Ok(Client::new(options)?.asking_all().giving_each(patience))
+}
+
+/// Keeps other workers from the directory. They would delete this one's output, and most likely have its name too.
+fn lock(data_dir: &Path) -> anyhow::Result<File> {
+    let directory = File::open(data_dir)?;
+    match directory.try_lock() {
+        Ok(()) => Ok(directory),
+        Err(TryLockError::Error(error)) => Err(error).context("could not lock the data directory"),
+        Err(TryLockError::WouldBlock) => {
+            let why = format!(
+                "another worker uses {}; give each worker its own --data-dir and --name, or one worker more --slots",
+                data_dir.display()
+            );
+            Err(InputError::Flags { why }.into())
+        }
+    }
 }
 
 fn default_data_dir() -> PathBuf {
@@ -92,6 +122,7 @@ struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
+    suspend: Signal,
 }
 
 impl Signals {
@@ -100,15 +131,19 @@ impl Signals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
+            suspend: signal(SignalKind::from_raw(rustix::process::Signal::TSTP.as_raw()))?,
         })
     }
 
     async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            // As for a node, closing its terminal ends it.
-            _ = self.hangup.recv(), if std::io::stdin().is_terminal() => {}
+        loop {
+            tokio::select! {
+                _ = self.interrupt.recv() => return,
+                _ = self.terminate.recv() => return,
+                // As for a node, closing its terminal ends it.
+                _ = self.hangup.recv(), if std::io::stdin().is_terminal() => return,
+                _ = self.suspend.recv() => tracing::warn!("Ctrl-Z is ignored, because jobs would continue without their leases"),
+            }
         }
     }
 }

@@ -69,9 +69,23 @@ impl Queue for RemoteQueue {
     ) -> BoxFuture<'a, Result<Directive, Failure>> {
         Box::pin(async move {
             let client = self.contact.client.repeating(&request.0);
+            let is_renewal = matches!(update, Update::Renew);
+            let client = match update {
+                // A silent node must leave time to renew at the next one.
+                Update::Renew => client.giving_each(self.lease() / 3),
+                // The uplink may be slow.
+                Update::Log { .. } => client.giving_each(self.lease()),
+                Update::Start | Update::Finish(_) => client,
+            };
             send(&client, job, token, update)
                 .await
-                .map_err(|error| failure(&error))
+                .map_err(|error| match error {
+                    // A job is not given up for one renewal that failed in a node.
+                    ClientError::Refused { problem, .. } if is_renewal && problem.status == 500 => {
+                        Failure::Unknown
+                    }
+                    other => failure(&other),
+                })
         })
     }
 

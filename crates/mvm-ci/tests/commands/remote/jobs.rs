@@ -1,10 +1,13 @@
 //! A remote worker runs jobs as a node does, and outlives nodes.
 
-use std::{
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpListener,
-};
+use std::net::TcpListener;
 
+use axum::{
+    Router,
+    body::{Body, Bytes},
+    extract::DefaultBodyLimit,
+    http::{StatusCode, header::CONTENT_TYPE, request::Parts},
+};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -55,6 +58,11 @@ fn a_worker_streams_masks_limits_cancels_and_is_listed() {
     let kept = team.path(&format!("garage/outputs/{long}/1/stdout"));
     let place = format!("all of it: {} on the worker garage]", kept.display());
     assert!(team.succeed(&["job", "logs", &long]).contains(&place));
+    assert!(
+        team.run(&["job", "logs", "--full", &long])
+            .2
+            .contains("this is only the log")
+    );
     assert_eq!(kept.metadata().unwrap().len(), 1_000_000);
 
     let cancelled = team.submit("echo began; exec sleep 82.25", &[]);
@@ -64,6 +72,8 @@ fn a_worker_streams_masks_limits_cancels_and_is_listed() {
 
     let given_back = team.submit("echo began; exec sleep 83.25", &[]);
     team.wait_for_output(&given_back, "began\n");
+    worker.signal(Signal::TSTP);
+    worker.wait_for_log("Ctrl-Z is ignored");
     worker.signal(Signal::TERM);
     worker.check_exit(0, "worker stopping");
     assert_eq!(team.wait_for(&given_back, "pending"), ["garage lost"]);
@@ -94,13 +104,36 @@ fn a_worker_without_an_answer_stops_its_job_and_goes_on_later() {
     wait("its end", || {
         (!runs("84.25")).then_some(()).ok_or_else(|| worker.log())
     });
-    worker.wait_for_log("no longer holds the job");
+    worker.wait_for_log("the job's lease has ended");
     team.open("again");
     team.nodes[0].signal(Signal::CONT);
     let attempts = team.wait_for(&job, "completed");
     assert!(
         attempts.len() > 1 && attempts.ends_with(&["garage succeeded".into()]),
         "{attempts:?}"
+    );
+}
+
+#[test]
+fn a_worker_that_could_not_work_does_not_start() {
+    let team = Team::prepare(1, "");
+    let first = team.worker("garage", &[]);
+    first.wait_for_log("no answer yet");
+    let (code, _, error) = team.run(&["worker", "--data-dir", "garage"]);
+    assert!(
+        code == 2 && error.contains("another worker uses"),
+        "{error}"
+    );
+
+    let mut command = team.command("", &["worker", "--data-dir", "other"]);
+    let output = command
+        .env("TMPDIR", "/no/such/directory")
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(1) && error.contains("/no/such/directory"),
+        "{error}"
     );
 }
 
@@ -113,29 +146,79 @@ fn a_worker_waits_for_a_cluster_that_is_down() {
     team.submit("true", &["--wait"]);
 }
 
+/// Returns the URL of a server that answers every request with this status and body.
+fn failing_server(status: u16, problem: &'static str) -> String {
+    let kind = [(CONTENT_TYPE, "application/problem+json")];
+    let status = StatusCode::from_u16(status).unwrap();
+    serve(Router::new().fallback(move || async move { (status, kind, problem) }))
+}
+
+fn serve(router: Router) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    listener.set_nonblocking(true).unwrap();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(async {
+            axum::serve(tokio::net::TcpListener::from_std(listener).unwrap(), router).await
+        })
+    });
+    url
+}
+
 #[test]
 fn a_node_of_the_second_release_is_named_as_too_old() {
-    // What that release answers for a route that it lacks.
-    let problem = r#"{"type":"urn:mvm-ci:not-found","title":"not found","status":404,"detail":"there is no such route"}"#;
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let problem = r#"{"type":"urn:mvm-ci:not-found","title":"not found","status":404,"detail":"there is nothing at /api/v1/workers"}"#;
     let mut team = Team::prepare(1, "");
-    team.server = format!("http://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut stream = BufReader::new(stream.unwrap());
-            let head = (&mut stream).lines().map_while(Result::ok);
-            head.take_while(|line| !line.is_empty()).for_each(drop);
-            let _ = write!(
-                stream.get_mut(),
-                "HTTP/1.1 404 Not Found\r\ncontent-type: application/problem+json\r\nconnection: close\r\n\
-                 content-length: {}\r\n\r\n{problem}",
-                problem.len()
-            );
-            let _ = stream.read_to_end(&mut Vec::new());
-        }
-    });
+    team.server = failing_server(404, problem);
     team.worker("garage", &[])
         .check_exit(5, "it runs an older release; upgrade the nodes first");
+}
+
+#[test]
+fn a_server_that_fails_keeps_no_worker_from_the_others() {
+    let team = Team::start(1, "");
+    let servers = [
+        failing_server(500, "broken"),
+        failing_server(404, "no route"),
+        team.server.clone(),
+    ];
+    let _worker = team.worker("garage", &["--server", &servers.join(",")]);
+    team.wait_for(&team.submit("true", &[]), "completed");
+}
+
+#[test]
+fn a_job_ends_and_says_so_if_its_output_cannot_be_sent() {
+    let team = Team::start(1, "lease_ms = 9000");
+    let (node, http) = (
+        team.server.clone(),
+        mvm_client::http_client(&mvm_client::Options::new(Vec::new())).unwrap(),
+    );
+    let forward = async move |request: Parts, body: Bytes| {
+        let sent = http
+            .request(request.method, format!("{node}{}", request.uri))
+            .headers(request.headers)
+            .body(body)
+            .send();
+        axum::http::Response::from(sent.await.unwrap()).map(Body::new)
+    };
+    let proxy = serve(
+        Router::new()
+            .fallback(forward)
+            .layer(DefaultBodyLimit::max(2_000)),
+    );
+    let worker = team.worker("garage", &["--server", &proxy, "--slots", "2"]);
+    let jobs =
+        [&[][..], &["--time-limit", "1s"]].map(|flags| team.submit("printf %9000s x", flags));
+    for job in jobs {
+        assert_eq!(team.wait_for(&job, "completed"), ["garage succeeded"]);
+        let output = team.succeed(&["job", "logs", &job]);
+        assert!(
+            output.contains("[the rest could not be sent in time; all of it: "),
+            "{output}"
+        );
+    }
+    worker.wait_for_log("a proxy refuses large requests");
 }
 
 #[test]

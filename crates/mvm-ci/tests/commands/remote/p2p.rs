@@ -105,6 +105,18 @@ fn a_ticket_from_an_email_works_and_a_wrong_one_is_explained() {
     team.worker_as(&team.admin, "stray", &[])
         .check_exit(5, "a token of this cluster");
 
+    // As with two hosts that have the same private address. The other node must answer first.
+    let addresses = [nodes_of(&other).remove(0).addresses, own.addresses.clone()].concat();
+    team.server = Ticket::from(NodeAddress {
+        addresses,
+        ..own.clone()
+    })
+    .to_string();
+    team.nodes[0].signal(Signal::STOP);
+    check_failure(&team, 4, "no answer at");
+    team.nodes[0].signal(Signal::CONT);
+    team.succeed(&["job", "list"]);
+
     // The other cluster once had this address.
     let public_key = nodes_of(&other)[0].public_key;
     team.server = Ticket::from(NodeAddress { public_key, ..own }).to_string();
@@ -119,7 +131,7 @@ fn a_relay_that_is_down_is_named_and_a_direct_path_does_without_it() {
     let token = team.token("garage", &["--scope", "worker"]);
 
     team.nodes[0].signal(Signal::STOP);
-    let cause = format!("no direct path, and the relay {relay} is unreachable");
+    let cause = format!("it is down or has no direct path, and the relay {relay} is unreachable");
     check_failure(&team, 4, &cause);
     let worker = team.worker_as(&token, "garage", &[]);
     worker.wait_for_log(&cause);

@@ -116,7 +116,7 @@ impl Team {
         )
     }
 
-    fn command(&self, token: &str, arguments: &[&str]) -> Command {
+    pub(super) fn command(&self, token: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mvm-ci"));
         command
             .args(arguments)

@@ -52,6 +52,26 @@ async fn a_token_that_is_limited_to_labels_reaches_no_other_job() {
     assert_eq!(team.wait_for(&deploy, "completed"), ["trusted succeeded"]);
 }
 
+#[tokio::test]
+async fn a_client_cannot_use_up_the_keys_of_a_nodes_own_worker() {
+    let team = Team::start(1, "slots = 1");
+    let job = team.submit(&team.gate("used"), &[]);
+    let http = mvm_client::http_client(&Options::new(Vec::new())).unwrap();
+    let claim = http
+        .post(format!("{}/api/v1/claims", team.server))
+        .bearer_auth(&team.admin);
+    let claim = claim
+        .header("idempotency-key", format!("{job}-1-finish"))
+        .header("content-type", "application/json");
+    let answer = claim
+        .body(r#"{"worker": "w", "kinds": ["none"]}"#)
+        .send()
+        .await;
+    assert_eq!(answer.unwrap().status(), 200);
+    team.open("used");
+    assert_eq!(team.wait_for(&job, "completed"), ["node1 succeeded"]);
+}
+
 #[test]
 fn a_worker_says_what_is_wrong_with_its_token() {
     let team = Team::start(1, "");

@@ -34,7 +34,7 @@ impl<S: Store> FlowJournal<S> {
         what: &str,
         changes: Vec<Change>,
     ) -> Result<(), Refused> {
-        let request = RequestId(format!("{}-{}-{what}", claim.id, claim.epoch.0));
+        let request = id::own_request(&format!("{}-{}-{what}", claim.id, claim.epoch.0));
         let Some(change) = one(changes) else {
             return Ok(());
         };

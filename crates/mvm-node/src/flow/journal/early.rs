@@ -149,7 +149,7 @@ impl<S: Store> FlowJournal<S> {
                 .into_iter()
                 .chain(changes.iter().cloned());
             // Not as an owner's: if this run is lost, another one begins with the same token.
-            let request = RequestId(format!("{}-early-{what}", claim.id));
+            let request = id::own_request(&format!("{}-early-{what}", claim.id));
             let decided = self
                 .decide(claim.id, claim.run, &request, changes.collect())
                 .await;
