@@ -470,14 +470,14 @@ mod tests {
     use crate::{
         store::{MemoryStore, Outage},
         worker::{
-            Control,
+            Control, PROCESS_KIND,
             tests::{job, queue, store},
         },
     };
 
     /// Holds a job whose work ends at once with this output, during an outage. Returns how long that took.
     async fn end_with(output: &[u8], outage: Outage, outputs: &Arc<Outputs>) -> Duration {
-        let store: Arc<MemoryStore> = store("unknown", json!({}));
+        let store: Arc<MemoryStore> = store(PROCESS_KIND, json!({}));
         let queue = queue(&store);
         let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
         let holder = Holder {
