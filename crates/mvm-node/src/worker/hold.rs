@@ -242,17 +242,17 @@ impl<'a> Held<'a> {
     /// Waits for an upload after the work has ended, and keeps the lease meanwhile: on a slow link, it takes longer than a lease.
     async fn renewing(
         &mut self,
+        renewal: &mut Option<BoxFuture<'a, Renewal>>,
         mut upload: BoxFuture<'a, Result<Sent, Gone>>,
     ) -> Result<Sent, Gone> {
-        let mut renewal: Option<BoxFuture<'a, Renewal>> = None;
         let mut confirmations = 0;
         let mut due = self.confirmed + self.lease / 3;
         loop {
             tokio::select! {
                 biased;
                 sent = &mut upload => return sent,
-                renewed = under_way(&mut renewal) => {
-                    renewal = None;
+                renewed = under_way(renewal) => {
+                    *renewal = None;
                     confirmations += u32::from(renewed.1.is_ok());
                     // There is no work left to cancel.
                     self.renewed(renewed)?;
@@ -263,7 +263,7 @@ impl<'a> Held<'a> {
                 () = sleep_until(self.report_by.unwrap_or(due)), if self.report_by.is_some() => return Ok(Sent::TooSlow),
                 () = sleep_until(due), if renewal.is_none() => {
                     due = Instant::now() + self.lease / 3;
-                    renewal = Some(self.renewal());
+                    *renewal = Some(self.renewal());
                 }
                 // As long as for the report; see `in_time`.
                 () = sleep_until(self.lease_end() + self.lease) => return Err(Gone),
@@ -362,8 +362,10 @@ impl<'a> Held<'a> {
         let give_up_at = self.confirmed + self.lease * 2 / 3;
         let job = &self.claim.job.0;
         self.gather();
+        // It outlives a chunk: on a slow link, each chunk may be through before the renewal is.
+        let mut renewal = None;
         while let Some(upload) = self.upload() {
-            match self.renewing(upload).await? {
+            match self.renewing(&mut renewal, upload).await? {
                 Sent::Written => drop(self.unwritten.pop_front()),
                 Sent::NoRoom if Instant::now() < give_up_at => tokio::time::sleep(GATHER).await,
                 Sent::NoRoom => {
