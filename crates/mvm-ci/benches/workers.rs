@@ -6,9 +6,10 @@
 //! # Method
 //!
 //! - One node with tokens, TLS and `p2p = true`, and two processes of `mvm-ci worker`, all on loopback. Labels select the worker.
-//! - The same client submits and follows all jobs, over HTTPS. The three workers take turns, and each figure is a median.
-//! - First byte: from before the submission of `echo` until its first chunk arrives.
-//! - Rate: a job fills the log with 400 KiB on each stream; from before its submission until the last byte arrives, less the time to
+//! - The same client submits all jobs over HTTPS, and asks for the size of their logs every millisecond: a stream of events comes in steps
+//!   of 50 ms, which would hide the differences. The three workers take turns, and each figure is a median.
+//! - First byte: from before the submission of `echo` until the log has its byte.
+//! - Rate: a job fills the log with 400 KiB on each stream; from before its submission until the log has all, less the time to
 //!   the first byte. More output would stay on the worker's disk, and measure no link.
 
 // The lines are this program's output, and a measurement that cannot be made ends it.
@@ -21,12 +22,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_client::{Client, LogEvent, LogPlace, Options, Token};
-use mvm_queue::FencingToken;
+use mvm_client::{Client, Options, Token};
 use serde_json::json;
 use tokio::process::Command;
 
 const WORKERS: [&str; 3] = ["local", "HTTPS", "iroh"];
+const LOOK: Duration = Duration::from_millis(1);
+const REST: Duration = Duration::from_millis(100);
+const HANG: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 21;
 const STREAM_BYTES: usize = 400 * 1024;
 
@@ -82,7 +85,10 @@ async fn measure(client: &Client) {
     let mut times = WORKERS.map(|_| (Vec::new(), Vec::new()));
     for _ in 0..ROUNDS {
         for (worker, (first, all)) in WORKERS.iter().zip(&mut times) {
+            // Each job finds its worker idle.
+            tokio::time::sleep(REST).await;
             first.push(time(client, worker, "echo", 1).await);
+            tokio::time::sleep(REST).await;
             all.push(time(client, worker, &flood, 2 * STREAM_BYTES).await);
         }
     }
@@ -99,19 +105,20 @@ async fn measure(client: &Client) {
     }
 }
 
-/// Runs a script on a worker, and returns the time until so many bytes of output had arrived.
+/// Runs a script on a worker, and returns the time until its log had so many bytes.
 async fn time(client: &Client, worker: &str, script: &str, bytes: usize) -> Duration {
     let spec = json!({"kind": "process", "labels": [worker], "payload": {"script": script}});
     let spec = serde_json::from_value(spec).unwrap();
     let began = Instant::now();
     let job = client.submit(&spec).await.unwrap().id;
-    let mut log = client.follow_log(&job, LogPlace::beginning_of(FencingToken(1)));
-    let (mut received, mut took) = (0, None);
-    while let LogEvent::Chunk { chunk, .. } = log.next().await.unwrap() {
-        received += chunk.text.len();
-        took = took.or((received >= bytes).then(|| began.elapsed()));
+    loop {
+        let attempts = client.attempts(&job).await.unwrap();
+        if attempts.iter().any(|it| it.log_bytes >= bytes as u64) {
+            return began.elapsed();
+        }
+        assert!(began.elapsed() < HANG, "the output is incomplete");
+        tokio::time::sleep(LOOK).await;
     }
-    took.expect("the output is incomplete")
 }
 
 fn median(mut times: Vec<Duration>) -> f64 {
