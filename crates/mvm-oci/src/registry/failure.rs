@@ -1,0 +1,108 @@
+//! Why a request failed, whether to retry it, and what the user can do.
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use mvm_text::duration;
+use reqwest::StatusCode;
+
+use crate::digest::Digest;
+
+/// A registry that asks for a longer pause is not retried.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("not found")]
+    NotFound,
+    /// The string says which credentials were used.
+    #[error("access denied {0}")]
+    Denied(String),
+    #[error("too many requests (status 429){}", .0.map(|pause| format!(", blocked for {}", duration::show(pause))).unwrap_or_default())]
+    RateLimited(Option<Duration>),
+    #[error("status {0}")]
+    Status(StatusCode),
+    #[error("no data for {}", duration::show(*.0))]
+    Stalled(Duration),
+    #[error("{0}")]
+    Connection(String),
+    #[error("{0}")]
+    Protocol(String),
+    #[error("the download has the wrong digest, {0}")]
+    WrongDigest(Digest),
+    #[error("the download is longer than the {0} bytes that the manifest states")]
+    TooLong(u64),
+    #[error("{0}")]
+    Store(io::Error),
+}
+
+impl Failure {
+    /// The least pause before a retry, or `None` if a retry is pointless.
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::RateLimited(pause) => {
+                Some(pause.unwrap_or_default()).filter(|pause| *pause <= RETRY_AFTER_MAX)
+            }
+            Self::Status(status) => (status.is_server_error()
+                || *status == StatusCode::REQUEST_TIMEOUT)
+                .then_some(Duration::ZERO),
+            Self::Stalled(_) | Self::Connection(_) | Self::WrongDigest(_) | Self::TooLong(_) => {
+                Some(Duration::ZERO)
+            }
+            Self::NotFound | Self::Denied(_) | Self::Protocol(_) | Self::Store(_) => None,
+        }
+    }
+
+    fn remedy(&self, host: &str) -> String {
+        match self {
+            Self::NotFound => "check the name and the tag; a local image must be built first".into(),
+            Self::Denied(_) => format!("either the image does not exist, or it needs `docker login {host}` or `podman login {host}`"),
+            Self::RateLimited(_) => format!("wait, run `docker login {host}`, or set MVM_CI_REGISTRY_MIRRORS"),
+            Self::WrongDigest(_) | Self::TooLong(_) => "the registry's copy is damaged: push the image again".into(),
+            Self::Status(_) | Self::Stalled(_) | Self::Connection(_) | Self::Protocol(_) | Self::Store(_) => {
+                "check the registry and the network, set MVM_CI_REGISTRY_MIRRORS, or use an archive of `docker save`".into()
+            }
+        }
+    }
+}
+
+/// The last failure of each mirror, and then of the registry.
+#[derive(Debug)]
+pub(crate) struct Failures {
+    pub(super) what: String,
+    pub(super) attempts: usize,
+    pub(super) by_host: Vec<(String, Failure)>,
+}
+
+impl Failures {
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(
+            self.by_host.last(),
+            Some((_, Failure::NotFound | Failure::Denied(_)))
+        )
+    }
+}
+
+impl fmt::Display for Failures {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(((host, failure), mirrors)) = self.by_host.split_last() else {
+            return Ok(());
+        };
+        let kind = if self.what.contains(':') {
+            ""
+        } else {
+            "the tag "
+        };
+        write!(formatter, "could not get {kind}{} from {host}", self.what)?;
+        if self.attempts > 1 && failure.retry_after().is_some() {
+            write!(formatter, " in {} attempts", self.attempts)?;
+        }
+        write!(formatter, ": {failure}")?;
+        for (mirror, failure) in mirrors {
+            write!(formatter, " (mirror {mirror}: {failure})")?;
+        }
+        write!(formatter, "; {}", failure.remedy(host))
+    }
+}
+
+impl std::error::Error for Failures {}
