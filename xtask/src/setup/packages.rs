@@ -165,6 +165,18 @@ const PACKAGES: &[Package] = &[
         "the files for Nix are not checked",
     ),
     package(
+        Purpose::Tests,
+        "umoci",
+        "umoci",
+        "merged layers of container images are not compared with their oracle",
+    ),
+    package(
+        Purpose::Tests,
+        "skopeo",
+        "skopeo",
+        "container images are not tested with a real registry and real archives",
+    ),
+    package(
         Purpose::FullTier,
         "/usr/include/openssl/ssl.h",
         "libssl-dev",

@@ -1,5 +1,6 @@
-//! The servers that `crates/mvm-ci/tests/clients` starts. To install their packages would start a service of each, at every boot too, so they
-//! are only unpacked into the target folder. The libraries that they need are installed as other [`packages`](super::packages) are.
+//! The servers that `crates/mvm-ci/tests/clients` and `crates/mvm-oci/tests` start. To install their packages would start a service of each, at
+//! every boot too, so they are only unpacked into the target folder. The libraries that they need are installed as other
+//! [`packages`](super::packages) are.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,10 +15,11 @@ use crate::stop::{Stop, is_refusal};
 use crate::{apt, search, talk};
 
 /// A program of each server, and its package in Debian and Ubuntu.
-const SERVERS: [(&str, &str); 3] = [
+const SERVERS: [(&str, &str); 4] = [
     ("etcd", "etcd-server"),
     ("redis-server", "redis-server"),
     ("initdb", "postgresql"),
+    ("docker-registry", "docker-registry"),
 ];
 
 /// Unpacks the servers that neither the host nor the target folder has.
