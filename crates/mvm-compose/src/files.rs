@@ -72,7 +72,7 @@ pub(crate) fn parse(
         directory: directory.to_owned(),
         variables: variables.clone(),
     };
-    let mut documents = yaml::parse(reader, &text, &Rc::new(source))?;
+    let mut documents = yaml::parse(reader, text, &Rc::new(source))?;
     documents.retain(|document| !document.is_null());
     match documents.iter().find(|document| document.map().is_none()) {
         Some(document) => reader
@@ -278,7 +278,7 @@ impl<'a> Files<'a> {
             )));
         };
         let mut base = self.resolved(&home, &base_name, base, chain)?;
-        self.reader.spend(base.size(), || extends.place())?;
+        self.reader.spend_on_copy(&base, extends)?;
         settle(&mut base);
         merge(&mut base, service, &mut vec!["services", name]);
         base.map_mut()?.remove("extends");

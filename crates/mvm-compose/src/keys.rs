@@ -1,6 +1,6 @@
 //! The table of all keys of the Compose Specification, and the check of a tree against it.
 //!
-//! A few refusals depend on a part of a value (`host-gateway`, an IPv6 subnet, the Docker socket, `driver_opts`); the readers of those values have them.
+//! A few refusals depend on a part of a value (`host-gateway`, an IPv6 subnet, the Docker socket, `driver_opts`); their readers have them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -45,10 +45,12 @@ const KEYS: &[(&str, Class, &str)] = &[
         cpu_shares develop device_cgroup_rules dns_opt dns_search isolation label_file labels logging mem_reservation mem_swappiness memswap_limit \
         oom_kill_disable oom_score_adj privileged pull_policy pull_refresh_after security_opt userns_mode"),
     ("service", Unenforced, "blkio_config cpu_quota cpuset pids_limit storage_opt"),
-    ("service", RefusedUnless("none bridge default", "Remove it, and let services reach each other by name: each has a machine of its own"), "network_mode"),
+    ("service", RefusedUnless("none bridge default",
+        "Remove it, and let services reach each other by name: each has a machine of its own"), "network_mode"),
     ("service", RefusedUnless("private shareable none", OWN_KERNEL), "ipc"),
     ("service", RefusedUnless("private", OWN_KERNEL), "pid uts"),
-    ("service", RefusedUnless("linux amd64 x86_64 linux/amd64 linux/x86_64 linux/amd64/v1 linux/amd64/v2 linux/amd64/v3", "Use an image for linux/amd64"), "platform"),
+    ("service", RefusedUnless("linux amd64 x86_64 linux/amd64 linux/x86_64 linux/amd64/v1 linux/amd64/v2 linux/amd64/v3",
+        "Use an image for linux/amd64"), "platform"),
     ("service", RefusedUnless("runc crun", OWN_KERNEL), "runtime"),
     ("service", Refused(NO_DEVICES), "devices gpus"),
     ("service", Refused("Give each service its own `volumes`: machines share no disks"), "volumes_from"),

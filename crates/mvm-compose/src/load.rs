@@ -89,6 +89,10 @@ fn tree(
             .map(|path| files::named_by_user(path)),
     );
     let mut variables = files::variables(reader, &options.environment, &env_files, directory);
+    // Files use `${PWD}` for their own folder, and only shells set it.
+    variables
+        .entry("PWD".to_owned())
+        .or_insert_with(|| absolute(directory).to_string_lossy().into_owned());
     let parsed = options.paths.iter().filter_map(|path| {
         files::parse(
             reader,
@@ -159,6 +163,9 @@ fn name(
                 .problem("the project's name has no ASCII letter or digit")
                 .remedy("Set the top-level key `name`"),
         ),
+        name if name.len() > 255 => {
+            reader.fail(whole.problem("the project's name is longer than 255 characters"))
+        }
         name => Some(name.to_owned()),
     }
 }

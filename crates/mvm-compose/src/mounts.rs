@@ -220,7 +220,7 @@ fn file(reader: &mut Reader, tree: &Node, node: &Node, section: &str) -> Option<
                 .remedy(format!("Add it to the top-level `{section}`")),
         );
     };
-    reader.spend(definition.size(), || node.place())?;
+    reader.spend_on_copy(definition, node)?;
     let problems_before = reader.problems.len();
     keys::check(reader, definition, noun);
     if reader.problems.len() > problems_before {

@@ -56,7 +56,7 @@ pub fn find(path: &Path) -> Option<Vec<PathBuf>> {
     let first = |names: [&str; 4]| {
         names
             .into_iter()
-            .map(|name| path.join(name))
+            .map(|name| crate::node::clean(path).join(name))
             .find(|file| file.is_file())
     };
     Some(

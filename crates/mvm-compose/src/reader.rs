@@ -54,6 +54,12 @@ impl Reader {
         Some(())
     }
 
+    /// Counts a further use of a tree. Once the limit is exceeded, the tree is not even measured.
+    pub(crate) fn spend_on_copy(&mut self, tree: &Node, user: &Node) -> Option<()> {
+        self.spend(0, || user.place())?;
+        self.spend(tree.size(), || user.place())
+    }
+
     /// Reads a text file, which `place` names.
     pub(crate) fn file(&mut self, path: &Path, place: &Place) -> Option<String> {
         self.spend(FILE_BYTES_MIN, || place.clone())?;

@@ -15,9 +15,13 @@ pub(crate) fn split(command: &str) -> Result<Words, &'static str> {
     let mut characters = command.chars();
     while let Some(character) = characters.next() {
         match (character, closer) {
-            ('\\', None | Some('"' | '`' | ')')) => word
-                .get_or_insert_default()
-                .push(characters.next().ok_or("it ends with a backslash")?),
+            ('\\', None | Some('"' | '`' | ')')) => word.get_or_insert_default().push(
+                match characters.next().ok_or("it ends with a backslash")? {
+                    'n' => '\n',
+                    't' => '\t',
+                    escaped => escaped,
+                },
+            ),
             ('"' | '\'', None) => {
                 closer = Some(character);
                 word.get_or_insert_default();
@@ -27,7 +31,7 @@ pub(crate) fn split(command: &str) -> Result<Words, &'static str> {
             (';' | '&' | '|' | '<' | '>', None) => {
                 // The 2 of `2>` belongs to the redirection.
                 word.take_if(|word| {
-                    character == '>' && word.starts_with(|first: char| first.is_ascii_digit())
+                    character == '>' && word.bytes().all(|byte| byte.is_ascii_digit())
                 });
                 cut_at = Some(character);
                 break;

@@ -8,49 +8,52 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 
 use crate::node::{Map, NODE_BYTES, Node, Source, Tag, Value};
 use crate::reader::{DEPTH_MAX, PROJECT_BYTES_MAX, Reader};
-use crate::{Place, Problem, scalar};
+use crate::{Place, Problem, scalar, syntax};
+
+/// The most bytes that are parsed again after repairs of one file.
+const REPARSED_BYTES_MAX: usize = 8 << 20;
 
 /// Returns the documents of a file.
-pub(crate) fn parse(reader: &mut Reader, text: &str, source: &Rc<Source>) -> Option<Vec<Node>> {
-    let mut builder = Builder {
-        parser: Parser::new_from_str(text),
-        source,
-        anchors: BTreeMap::new(),
-        bytes: 0,
-        depth_reached: 0,
-        duplicates: Vec::new(),
-    };
-    let documents = builder.documents();
-    reader.problems.append(&mut builder.duplicates);
-    match documents {
-        Ok(documents) => reader
-            .spend(builder.bytes, || builder.place(0))
-            .map(|()| documents),
-        Err(Failure::Content(problem)) => reader.fail(problem),
-        Err(Failure::Syntax(error)) => {
-            reader.fail(explain(&error, text, builder.place(error.marker().line())))
+pub(crate) fn parse(
+    reader: &mut Reader,
+    mut text: String,
+    source: &Rc<Source>,
+) -> Option<Vec<Node>> {
+    // The parser ends a line at a lone carriage return too, and repairs must count lines as it does.
+    text = text.replace('\r', "\n");
+    let mut reparsed_bytes = 0;
+    loop {
+        let mut builder = Builder {
+            parser: Parser::new_from_str(&text),
+            source,
+            anchors: BTreeMap::new(),
+            bytes: 0,
+            depth_reached: 0,
+            duplicates: Vec::new(),
+        };
+        let error = match builder.documents() {
+            Ok(documents) => {
+                reader.problems.append(&mut builder.duplicates);
+                return reader
+                    .spend(builder.bytes, || builder.place(0))
+                    .map(|()| documents);
+            }
+            Err(Failure::Content(problem)) => return reader.fail(problem),
+            Err(Failure::Syntax(error)) => error,
+        };
+        match syntax::repair(&text, &error)
+            .filter(|repaired| reparsed_bytes + repaired.len() <= REPARSED_BYTES_MAX)
+        {
+            Some(repaired) => text = repaired,
+            None => {
+                return reader.fail(syntax::explain(
+                    &text,
+                    &error,
+                    builder.place(error.marker().line()),
+                ));
+            }
         }
-    }
-}
-
-fn explain(error: &ScanError, text: &str, place: Place) -> Problem {
-    let line = text
-        .lines()
-        .nth(place.line.saturating_sub(1))
-        .unwrap_or_default();
-    match line
-        .chars()
-        .take_while(|character| character.is_whitespace())
-        .any(|character| character == '\t')
-    {
-        true => place
-            .problem("the line is indented with a tab, which YAML does not allow")
-            .remedy("Indent with spaces"),
-        false => place.problem(format!(
-            "invalid YAML at column {}: {}",
-            error.marker().col() + 1,
-            error.info()
-        )),
+        reparsed_bytes += text.len();
     }
 }
 
