@@ -23,7 +23,7 @@ const GUESTS: &str = "guests";
 const FUZZ: &str = "fuzz";
 
 /// The arrows between the crates: who may depend on whom. Anything not named here may not.
-const ARROWS: [(&str, &[&str]); 20] = [
+const ARROWS: [(&str, &[&str]); 22] = [
     (
         "mvm-ci",
         &[
@@ -51,6 +51,8 @@ const ARROWS: [(&str, &[&str]); 20] = [
             "mvm-fabric",
             "mvm-fault",
             "mvm-agent",
+            "mvm-compose",
+            "mvm-oci",
             "mvm-report",
             "mvm-text",
         ],
@@ -71,6 +73,8 @@ const ARROWS: [(&str, &[&str]); 20] = [
     // Its simulation is judged by the checker.
     ("mvm-queue", &["mvm-check"]),
     ("mvm-check", &["mvm-text"]),
+    ("mvm-compose", &["mvm-text"]),
+    ("mvm-oci", &["mvm-text"]),
     ("mvm-disk", &["mvm-fault"]),
     ("mvm-exec", &[]),
     ("mvm-fabric", &[]),
@@ -606,6 +610,11 @@ fn every_scenario_is_in_a_tier() {
     let files = files();
     let folders = files.iter().filter_map(|path| {
         let folder = path.parent()?.strip_prefix("scenarios").ok()?;
+        // Each compose file is a scenario of its own, and the files around them are shared.
+        if folder.starts_with("containers") {
+            let is_scenario = path.ends_with("compose.yaml");
+            return is_scenario.then(|| format!("scenarios/{}", folder.display()));
+        }
         Some(format!("scenarios/{}", folder.iter().next()?.display()))
     });
     let built_in = built_in_scenarios(&read("crates/mvm-ci/src/scenarios/mod.rs"));

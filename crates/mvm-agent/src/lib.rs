@@ -2,6 +2,7 @@
 //!
 //! - [`boot`]: what the host writes into the initramfs for the agent as PID 1.
 //! - [`wire`], [`protocol`]: the agent channel, on any byte stream.
+//! - `container`: how a machine runs a container image.
 //! - `fault`: orders for faults that a process in the guest carries out.
 //! - [`client`]: the host's side of it (feature `client`).
 //! - [`daemon`]: the guest's side (feature `daemon`), which the `mvm-agent` binary runs.
@@ -11,6 +12,8 @@
 //! Not here: QEMU, images and everything else about starting a machine; that is `mvm-machine`.
 
 pub mod boot;
+#[doc(hidden)]
+pub mod container;
 #[doc(hidden)]
 pub mod fault;
 pub mod protocol;

@@ -3,6 +3,7 @@
 mod added;
 mod check;
 mod cluster;
+mod container;
 mod flow;
 mod generate;
 mod groups;
@@ -23,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum, builder::ArgPredicate};
 pub use mvm_check::checkers::{
     ConsistencyLevel as ConsistencyArg, Model as ModelArg, WorkloadKind as WorkloadArg,
 };
@@ -37,6 +38,7 @@ use tracing_subscriber::EnvFilter;
 pub(crate) use self::{
     added::Added,
     check::CheckFlags,
+    container::{ComposeFlags, OneShotArgs, PullArgs},
     groups::with_grouped_help,
     init::{InitArgs, Template},
     worker::WorkerArgs,
@@ -72,7 +74,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 #[derive(Debug, Parser)]
 #[command(name = "mvm-ci", version = VERSION.as_str(), after_help = exit_codes())]
 // `Command` is released, and cannot get another variant.
-#[command(subcommands = [InitArgs::command(), WorkerArgs::command()])]
+#[command(subcommands = [InitArgs::command(), OneShotArgs::command(), WorkerArgs::command()])]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -95,6 +97,7 @@ pub enum Command {
     /// Boots three machines, breaks their cluster in several ways, and prints a verdict
     Demo(DemoArgs),
     /// Runs tests in real virtual machines
+    #[command(args = ComposeFlags::arguments())]
     Test(TestArgs),
     /// Regenerates the HTML report of a run
     Report(ReportArgs),
@@ -108,8 +111,10 @@ pub enum Command {
     /// Checks recorded histories for linearizability, isolation and lost data
     Check(CheckArgs),
     /// Opens a Python prompt on a cluster, with the functions of test scripts
+    #[command(args = ComposeFlags::arguments())]
     Repl(ReplArgs),
     /// Starts machines and keeps them running until Ctrl-C
+    #[command(args = ComposeFlags::arguments())]
     Up(UpArgs),
     /// Opens a terminal in a machine of a running lab
     Ssh(SshArgs),
@@ -118,7 +123,7 @@ pub enum Command {
     /// Writes manual pages, completions or the guest kit, for packagers
     #[command(hide = true)]
     Generate(GenerateArgs),
-    /// Builds images ahead of time; lists and prunes cached images, snapshots and checkpoints
+    /// Builds and pulls images; lists and prunes cached images, snapshots and checkpoints
     #[command(subcommand)]
     Image(ImageCommand),
     /// Creates access tokens for clients of a node
@@ -240,8 +245,8 @@ pub struct DemoArgs {
 #[derive(Debug, Args)]
 pub struct TestArgs {
     /// Tests to run: scenarios by name, folders with topology.toml and test.py, or NAME.toml with NAME.py beside it; a topology
-    /// with a workload needs no script
-    #[arg(required_unless_present_any = ["list", "filter"])]
+    /// with a workload needs no script, and neither does a compose file or a folder with one
+    #[arg(required_unless_present_any = ["list", "filter", "files"], default_value_if("files", ArgPredicate::IsPresent, "."))]
     pub scenarios: Vec<String>,
     /// Lists the selected tests without running them, or all scenarios if none is named
     #[arg(long)]
@@ -299,8 +304,13 @@ pub struct ReportArgs {
 /// Flags of `mvm-ci repl`.
 #[derive(Debug, Args)]
 pub struct ReplArgs {
-    /// A folder with topology.toml, or NAME.toml; test_script() runs the script beside it
-    #[arg(value_name = "PATH")]
+    /// A topology or compose file, or a folder with one; test_script() runs the script beside it
+    #[arg(
+        required = false,
+        required_unless_present = "files",
+        default_value_if("files", ArgPredicate::IsPresent, "."),
+        value_name = "PATH"
+    )]
     pub topology: PathBuf,
     /// How the lab is run
     #[command(flatten)]
@@ -311,21 +321,30 @@ pub struct ReplArgs {
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "The cache holds at most MVM_CI_CACHE_GIB GiB [default: 8]; the least recently used entries are removed first. \
-Kernels and the roots of Debian images do not count, because they cannot be rebuilt without a network. Roots are removed after 60 days without use."
+Kernels and the roots of Debian and container images do not count, because they cannot be rebuilt without a network. Roots are removed after 60 \
+days without use.",
+    subcommands = [PullArgs::command()]
 )]
 pub enum ImageCommand {
     /// Builds the images of a topology's machines, so that a test need not wait for them
+    #[command(args = ComposeFlags::arguments())]
     Build(ImageBuildArgs),
     /// Lists the cache, the least recently used entries first
     List(ImageListArgs),
     /// Removes the least recently used entries, except those in use
+    #[command(arg = container::containers())]
     Prune(ImagePruneArgs),
 }
 
 /// Flags of `mvm-ci image build`.
 #[derive(Debug, Args)]
 pub struct ImageBuildArgs {
-    /// A topology file, or a folder with a topology.toml
+    /// A topology or compose file, or a folder with one
+    #[arg(
+        required = false,
+        required_unless_present = "files",
+        default_value_if("files", ArgPredicate::IsPresent, ".")
+    )]
     pub topology: PathBuf,
 }
 
@@ -376,7 +395,7 @@ fn serve_help() -> String {
 
 fn exit_codes() -> String {
     format!(
-        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `shrink` and `worker` have their own, too.",
+        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `run`, `shrink` and `worker` have their own, too.",
         codes(EXIT_CODES)
     )
 }

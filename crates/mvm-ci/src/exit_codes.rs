@@ -83,6 +83,25 @@ pub const FLOW_EXIT_CODES: &[(u8, &str)] = &[
     ),
 ];
 
+/// `mvm-ci run` could not run its command. The same as Docker's.
+pub(crate) const NOT_RUN: u8 = 125;
+
+/// The table of `mvm-ci run`.
+pub(crate) const RUN_EXIT_CODES: &[(u8, &str)] = &[
+    (
+        0,
+        "or any other: the exit code of the command, or 128 and the number of the signal that ended it",
+    ),
+    (USAGE, "usage: an error in the command line"),
+    (
+        NOT_RUN,
+        "the image could not be pulled, the machine did not start, or it was lost",
+    ),
+    (126, "the command cannot be executed"),
+    (127, "the image has no such command"),
+    (INTERRUPTED, "interrupted: stopped by a signal"),
+];
+
 /// The table of `mvm-ci worker`.
 pub const WORKER_EXIT_CODES: &[(u8, &str)] = &[
     (0, "stopped by Ctrl-C or SIGTERM"),

@@ -14,6 +14,7 @@ use async_recursion::async_recursion as boxed;
 use mvm_machine::{
     accelerator::{self, Accelerator, Choice},
     cache::{Cache, CacheError, ContentKey, Lease},
+    container::Root,
     files::FileError,
     host::{self, HostView, Installer},
     image::{self, BASH, IMAGES, Image, ImageError, TOOLS},
@@ -22,7 +23,10 @@ use mvm_machine::{
     snapshot::Unfrozen,
 };
 
-use crate::topology::{ImageContents, ImageKind, Topology, TopologyError};
+use crate::{
+    container::images::{self, Freshness},
+    topology::{ImageContents, ImageKind, Topology, TopologyError},
+};
 
 /// Which accelerator to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,10 +75,13 @@ pub enum UnfitError {
     /// The topology is wrong.
     #[error("could not build the topology: {0}")]
     Topology(#[from] TopologyError),
-    /// The preparing thread failed.
+    /// A container image could not be obtained, or the preparing thread failed.
     #[error("could not prepare the environment: {0}")]
     Thread(#[source] io::Error),
 }
+
+/// The container image behind each image that has one.
+type Containers = BTreeMap<ImageContents, Arc<mvm_oci::Image>>;
 
 /// A host that can run a lab, and what its machines boot.
 pub struct Environment {
@@ -85,6 +92,7 @@ pub struct Environment {
     pub(crate) kernel_release: String,
     /// What machines boot, by what it holds.
     images: BTreeMap<ImageContents, Arc<Image>>,
+    containers: Containers,
     /// Keep the images in the cache.
     _image_leases: Vec<Lease>,
     pub(crate) accelerator: Choice,
@@ -121,6 +129,8 @@ impl Environment {
             qemu_version,
             kernel_release,
             images,
+            containers,
+            leases,
         } = prepared;
         let any = images.values().next().expect("a topology has a machine");
         let accelerator = match options.accelerator {
@@ -133,10 +143,8 @@ impl Environment {
             },
         };
         Ok(Environment {
-            _image_leases: images
-                .values()
-                .flat_map(|image| image.leases(&cache))
-                .collect(),
+            _image_leases: leases,
+            containers,
             cache,
             qemu,
             qemu_key: with_options(qemu_key, &options.qemu_options),
@@ -164,7 +172,25 @@ impl Environment {
     pub(crate) fn images_key(&self) -> ContentKey {
         let images = self.images.values();
         let key = images.fold(ContentKey::of("images"), |key, image| key.key(&image.key));
-        key.finish()
+        let containers = self.containers.values();
+        containers
+            .fold(key, |key, image| key.text(&image.digest))
+            .finish()
+    }
+
+    /// The container image that a machine runs.
+    pub(crate) fn container(&self, contents: &ImageContents) -> Option<&Arc<mvm_oci::Image>> {
+        self.containers.get(contents)
+    }
+
+    /// The digest of each container image, by its name in the topology.
+    pub(crate) fn digests(&self) -> BTreeMap<String, String> {
+        let containers = self.containers.iter();
+        containers
+            .filter_map(|(contents, image)| {
+                Some((contents.container()?.image, image.digest.clone()))
+            })
+            .collect()
     }
 }
 
@@ -187,6 +213,8 @@ struct Prepared {
     qemu_version: String,
     kernel_release: String,
     images: BTreeMap<ImageContents, Arc<Image>>,
+    containers: Containers,
+    leases: Vec<Lease>,
 }
 
 fn prepare_files(
@@ -201,9 +229,20 @@ fn prepare_files(
     })?;
     let source = kernel_path.map_or(KernelSource::Distribution, KernelSource::Path);
     let kernel = Kernel::obtain(&cache, &source)?;
-    let mut images = BTreeMap::new();
+    let (mut images, mut containers, mut leases) = (BTreeMap::new(), Containers::new(), Vec::new());
+    let mut resolved = Resolved::new();
     for contents in contents {
-        let image = Arc::new(build(&cache, &kernel, &contents, boot_timeout)?);
+        let image = Arc::new(build(
+            &cache,
+            &kernel,
+            &contents,
+            boot_timeout,
+            &mut resolved,
+        )?);
+        leases.extend(image.leases(&cache));
+        if let Some(container) = contents.container() {
+            containers.insert(contents.clone(), Arc::clone(&resolved[&container.image].0));
+        }
         images.insert(contents, image);
     }
     let qemu_key = cache.file_key(&qemu.path)?;
@@ -214,6 +253,8 @@ fn prepare_files(
         qemu_version: qemu.version.to_string(),
         kernel_release: kernel.release().to_owned(),
         images,
+        containers,
+        leases,
     })
 }
 
@@ -251,8 +292,9 @@ fn build_each(
     let cache = Cache::for_user()?;
     let kernel = Kernel::obtain(&cache, &KernelSource::Distribution)?;
     let before = cache.entries(&[IMAGES]);
+    let mut resolved = Resolved::new();
     let ready = machines.into_iter().map(|(contents, machines)| {
-        let key = build(&cache, &kernel, &contents, boot_timeout)?.key;
+        let key = build(&cache, &kernel, &contents, boot_timeout, &mut resolved)?.key;
         Ok(ReadyImage {
             was_there: before.iter().any(|entry| entry.key == key),
             contents,
@@ -263,15 +305,31 @@ fn build_each(
     ready.collect()
 }
 
+/// Container images by name. Each is resolved once, so that all machines of a run get the same.
+type Resolved = BTreeMap<String, (Arc<mvm_oci::Image>, Root)>;
+
 fn build(
     cache: &Cache,
     kernel: &Kernel,
     contents: &ImageContents,
     boot_timeout: Duration,
-) -> Result<Image, ImageError> {
-    let mut image = match contents.kind {
+    resolved: &mut Resolved,
+) -> Result<Image, UnfitError> {
+    let mut image = match (contents.container(), contents.kind) {
+        (Some(container), _) => {
+            if !resolved.contains_key(&container.image) {
+                let obtained = images::obtain(cache, &container, Freshness::Cached);
+                let (image, root) = obtained
+                    .map_err(|error| UnfitError::Thread(io::Error::other(error.to_string())))?;
+                resolved.insert(container.image.clone(), (Arc::new(image), root));
+            }
+            let image = Image::container(kernel, &resolved[&container.image].1);
+            image
+                .program_as(&image::bash(cache)?, BASH)
+                .program_as(&image::tools(cache)?, TOOLS)
+        }
         // Scripts are run by bash, in every machine.
-        ImageKind::Minimal => {
+        (None, ImageKind::Minimal) => {
             let (bash, tools) = (image::bash(cache)?, image::tools(cache));
             let image = Image::minimal(kernel).data_disk();
             let image = image.program_as(&bash, BASH);
@@ -281,7 +339,7 @@ fn build(
                 Err(_no_package) => image,
             }
         }
-        ImageKind::Debian => Image::debian(kernel, &contents.suite),
+        (None, ImageKind::Debian) => Image::debian(kernel, &contents.suite),
     };
     for module in &contents.modules {
         image = image.module(module);
@@ -292,8 +350,12 @@ fn build(
     for (host, guest) in &contents.renamed_programs {
         image = image.program_as(host, guest);
     }
-    for package in &contents.packages {
+    for package in contents
+        .packages
+        .iter()
+        .filter(|_| !contents.is_container())
+    {
         image = image.package(package);
     }
-    image.boot_allowed(boot_timeout).build(cache)
+    Ok(image.boot_allowed(boot_timeout).build(cache)?)
 }

@@ -10,10 +10,7 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
-use mvm_agent::{
-    boot::INIT_PATH,
-    client::{Event, Running, Stdin},
-};
+use mvm_agent::client::{Event, Running, Stdin};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -93,7 +90,7 @@ impl Lab {
         }
         let ready = running.into_iter().map(|(node, agent)| async move {
             let command = agent
-                .command(INIT_PATH)
+                .command(node.agent_path())
                 .args(["greet", &PORT.to_string(), &allowed.as_millis().to_string()])
                 .stdin_piped()
                 .timeout(START_ALLOWED + allowed);

@@ -8,7 +8,7 @@ use std::{
     io,
     path::Path,
     sync::{
-        Arc, Mutex as StdMutex,
+        Arc, Mutex as StdMutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     thread::available_parallelism,
@@ -31,6 +31,7 @@ use tokio::{
 pub use crate::node::StartBy;
 use crate::{
     checkpoint::content::Checkpoint,
+    container::Contained,
     environment::Environment,
     event::Recorder,
     host_memory::{self, Asked, HostMemory, Measured, MemoryError},
@@ -43,10 +44,6 @@ use crate::{
     storage,
     topology::{MachineConfig, Member, MemoryPlan, Topology, TopologyError},
 };
-
-/// Sparse, so it costs what the guest writes.
-const DATA_DISK_BYTES: u64 = 1 << 30;
-const ROOT_DISK_BYTES: u64 = 4 << 30;
 
 /// Why a lab could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -139,6 +136,7 @@ impl Lab {
             environment: Arc::clone(environment),
             network: Network::connect(members.values(), &topology.segments, seed, recorder)?,
             members: members.clone(),
+            nodes: OnceLock::new(),
             folder: folder.clone(),
             recorder: recorder.clone(),
             boot_timeout: topology.boot_timeout,
@@ -155,18 +153,17 @@ impl Lab {
         };
         let mut nodes = BTreeMap::new();
         for (name, member) in members {
-            let disk_bytes = match member.image.kind.has_root_disk() {
-                // `/data` is on it, too.
-                true => Some(ROOT_DISK_BYTES),
-                false => member.config.data_disk.then_some(DATA_DISK_BYTES),
-            };
-            let data_disk = disk_bytes
+            let data_disk = member
+                .data_disk_bytes()
                 .map(|bytes| disks.formatted(&name, bytes))
                 .transpose()?;
             let empty_disks = disks.empty(&member.config)?;
             let node = node(&common, member, data_disk, empty_disks)?;
             nodes.insert(name, Arc::new(node));
         }
+        common
+            .nodes
+            .get_or_init(|| nodes.values().map(Arc::downgrade).collect());
         let leases = disks.leases;
         Ok(Lab {
             topology: topology.clone(),
@@ -324,7 +321,14 @@ fn resumed_at_once() -> usize {
 /// Names the machines that use memory like this one: as large, of the same image, and running the same.
 fn kind(member: &Member, memory: MemoryPlan) -> String {
     let services = member.config.services.iter();
-    let services: Vec<_> = services.map(|service| service.command.join(" ")).collect();
+    let mut services: Vec<_> = services.map(|service| service.command.join(" ")).collect();
+    if let Some(container) = member.config.container() {
+        services.extend(
+            [container.image]
+                .into_iter()
+                .chain(container.command.into_iter().flatten()),
+        );
+    }
     let (mib, image) = (member.config.memory_mib, member.image.kind);
     // Debug format: a key in the cache.
     format!("{mib} MiB, {image:?}, {memory:?}: {services:?}")
@@ -418,7 +422,12 @@ fn node(
         qemu: environment.qemu.clone(),
         qemu_log: common.folder.qemu_log(&name),
     };
+    let container = member
+        .config
+        .container()
+        .zip(environment.container(&member.image));
     Ok(Node {
+        container: container.map(|(config, image)| Contained::new(config, Arc::clone(image))),
         member,
         common: Arc::clone(common),
         spec: StdMutex::new(spec),

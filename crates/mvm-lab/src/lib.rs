@@ -9,6 +9,8 @@
 pub mod topology;
 
 pub mod checkpoint;
+#[doc(hidden)]
+pub mod container;
 pub mod control;
 pub mod environment;
 pub mod fault;

@@ -1,6 +1,7 @@
 //! The folder a run leaves behind: events, consoles, logs, verdict and the command that runs it again.
 
 use std::{
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
 };
@@ -9,7 +10,7 @@ use mvm_text::quoted;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::verdict::Verdict;
+use crate::{container::images::DIGESTS, verdict::Verdict};
 
 /// The file of a running lab that tells where its control socket is: a [`crate::control::wire::Pointer`] as JSON.
 pub const POINTER: &str = "control.json";
@@ -161,6 +162,20 @@ impl RunFolder {
         let text = serde_json::to_string_pretty(&whole).expect("verdicts serialize");
         self.write("verdict.json", &text)?;
         self.write("again.txt", &shell_line(verdict.command))
+    }
+
+    /// Records the digests of the run's container images, if it has any.
+    pub(crate) fn write_digests(
+        &self,
+        digests: &BTreeMap<String, String>,
+    ) -> Result<(), RunFolderError> {
+        match digests.is_empty() {
+            true => Ok(()),
+            false => self.write(
+                DIGESTS,
+                &serde_json::to_string_pretty(digests).expect("digests serialize"),
+            ),
+        }
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), RunFolderError> {

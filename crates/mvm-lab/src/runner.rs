@@ -249,6 +249,9 @@ impl Begun {
             kernel: environment.kernel_release.clone(),
             accelerator: environment.accelerator.to_string(),
         });
+        self.folder
+            .write_digests(&environment.digests())
+            .map_err(|error| Failure::trouble(&error))?;
         let stage = Stage {
             scenario: &self.scenario,
             environment: Arc::new(environment),

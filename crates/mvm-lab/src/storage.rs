@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mvm_machine::{
     cache::{BYTES_MAX_DEFAULT, Cache, Entry, Freed, Shelf},
+    container,
     data_disk::DATA_DISKS,
     debian,
     image::IMAGES,
@@ -23,11 +24,14 @@ const BOUND_VARIABLE: &str = "MVM_CI_CACHE_GIB";
 
 /// Lists what the cache holds, what was used longest ago first.
 pub fn entries(cache: &Cache) -> Vec<Entry> {
-    let shelves: Vec<Shelf> = SHELVES.into_iter().chain([debian::ROOTS]).collect();
+    let shelves: Vec<Shelf> = SHELVES
+        .into_iter()
+        .chain([debian::ROOTS, container::ROOTS])
+        .collect();
     cache.entries(&shelves)
 }
 
-/// Whether the bound counts an entry: a Debian root stays, since it is made again only with a network.
+/// Whether the bound counts an entry: the root of a Debian or container image stays, since it is made again only with a network.
 pub fn is_bounded(entry: &Entry) -> bool {
     SHELVES.contains(&entry.shelf)
 }

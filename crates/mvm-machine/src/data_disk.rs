@@ -240,6 +240,16 @@ impl DataDisk {
             plain: owned(PLAIN_FOLDERS),
         }
     }
+
+    /// How a container machine keeps all changes of its root on its private disk.
+    #[doc(hidden)]
+    pub fn container_layers() -> Layers {
+        Layers {
+            folders: owned(&[mvm_agent::container::WHOLE_ROOT]),
+            plain: Vec::new(),
+            ..DataDisk::layers()
+        }
+    }
 }
 
 impl PartialEq for DataDisk {

@@ -4,7 +4,9 @@
 //! The initramfs stays small, since every machine unpacks it for itself: host programs ride on the shared
 //! disk, mounted at `/host`, and the initramfs has a link for each of their files. The kernel is
 //! [`crate::kernel`]'s; private disks are [`crate::data_disk`]'s. The root of a Debian image, to which a small initramfs
-//! leads, is [`crate::debian`]'s.
+//! leads, is [`crate::debian`]'s, and that of a container image [`crate::container`]'s.
+
+mod programs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,19 +15,22 @@ use std::{
     time::Duration,
 };
 
-use mvm_agent::boot::{BOOT_PLAN_PATH, BootPlan, INIT_PATH, Mount, MountSource, RootPlan};
+use mvm_agent::{
+    boot::{BOOT_PLAN_PATH, BootPlan, INIT_PATH, Mount, MountSource, RootPlan},
+    container as guest,
+};
 
+pub use self::programs::{bash, busybox, tools};
 use crate::{
     agent_binary,
-    apt::{Apt, AptError},
+    apt::AptError,
     cache::{Cache, ContentKey, KeyBuilder, Lease, Shelf},
-    data_disk,
-    deb::{self, DebError},
+    container, data_disk,
+    deb::DebError,
     debian::{self, BuildMachine, DebianError},
     elf::{self, ElfError},
-    files::{self, FileError, Naming},
-    guests::{self, NoKit},
-    host::Distribution,
+    files::{self, FileError},
+    guests::NoKit,
     initramfs::{Entry, Tree},
     kernel::{Kernel, ModuleError},
     shared_image::{self, SharedImageError},
@@ -113,14 +118,6 @@ pub const IMAGES: Shelf = Shelf {
     name: "images",
     unused_max: Some(Duration::from_secs(14 * 24 * 3600)),
 };
-const FETCHED_BUSYBOX: Shelf = Shelf {
-    name: "busybox",
-    unused_max: None,
-};
-const FETCHED_BASH: Shelf = Shelf {
-    name: "bash",
-    unused_max: None,
-};
 const CA_CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// Loaded by name at run time by glibc, so no ELF file asks for them (glibc before 2.34).
 const NAME_SERVICE_LIBRARIES: &[&str] = &["libnss_files.so.2", "libnss_dns.so.2"];
@@ -182,9 +179,9 @@ pub struct Image {
     pub initramfs: PathBuf,
     /// The disk all machines share, if there is anything on it.
     pub shared: Option<PathBuf>,
-    /// The read-only disk with a root of its own, whose init is systemd.
+    /// The read-only disk with a root of its own: Debian with systemd, or a container image.
     pub root: Option<PathBuf>,
-    root_key: Option<ContentKey>,
+    root_key: Option<(Shelf, ContentKey)>,
     /// Changes with anything in the image.
     pub key: ContentKey,
 }
@@ -215,10 +212,20 @@ impl Image {
         }
     }
 
+    /// Begins the image of a container on `kernel`. It must get a static [`BASH`] and the [`TOOLS`], and its machines a private disk.
+    #[doc(hidden)]
+    pub fn container<'a>(kernel: &'a Kernel, root: &container::Root) -> ImageBuilder<'a> {
+        let (path, key) = (root.disk(), root.key.clone());
+        ImageBuilder {
+            base: Base::Container(debian::Root { path, key }),
+            ..Image::minimal(kernel).data_disk()
+        }
+    }
+
     /// Keeps what it consists of in the cache.
     pub fn leases(&self, cache: &Cache) -> Vec<Lease> {
         let root = self.root_key.as_ref();
-        let root = root.and_then(|key| cache.lease(debian::ROOTS, key));
+        let root = root.and_then(|(shelf, key)| cache.lease(*shelf, key));
         let own = cache.lease(IMAGES, &self.key);
         let kernel = cache.lease_around(&self.kernel);
         own.into_iter().chain(root).chain(kernel).collect()
@@ -226,7 +233,7 @@ impl Image {
 
     /// Whether PID 1 of its machines is systemd.
     pub fn has_systemd(&self) -> bool {
-        self.root.is_some()
+        self.root.is_some() && !matches!(self.root_key, Some((container::ROOTS, _)))
     }
 }
 
@@ -235,6 +242,7 @@ impl Image {
 enum Base {
     Minimal,
     Debian { suite: String },
+    Container(debian::Root),
 }
 
 /// What goes into an image.
@@ -307,15 +315,19 @@ impl ImageBuilder<'_> {
             Base::Minimal => (self.tree(cache, &shared)?, None),
             Base::Debian { suite } => {
                 let root = debian::root(cache, self.kernel, machine, suite, &self.packages)?;
-                (self.debian_tree(&shared)?, Some(root))
+                (self.debian_tree(&shared)?, Some((debian::ROOTS, root)))
             }
+            Base::Container(root) => (
+                self.container_tree(&shared)?,
+                Some((container::ROOTS, root.clone())),
+            ),
         };
         let archive = tree.archive();
         let key = ContentKey::of("minimal image 1")
             .key(&cache.file_key(self.kernel.elf())?)
             .bytes(&archive);
         let mut key = with_files(key, cache, &shared)?;
-        if let Some(root) = &root {
+        if let Some((_, root)) = &root {
             // By its content: one built anew is another, though it is asked for alike, and no frozen machine can go on with it.
             key = key.key(&cache.file_key(&root.path)?);
         }
@@ -331,8 +343,10 @@ impl ImageBuilder<'_> {
             kernel: self.kernel.elf().to_owned(),
             initramfs: entry.join("initramfs.cpio"),
             shared: (!shared.is_empty()).then(|| entry.join("shared.squashfs")),
-            root_key: root.as_ref().map(|root| root.key.clone()),
-            root: root.map(|root| root.path),
+            root_key: root
+                .as_ref()
+                .map(|(shelf, root)| (*shelf, root.key.clone())),
+            root: root.map(|(_, root)| root.path),
             key,
         })
     }
@@ -348,7 +362,7 @@ impl ImageBuilder<'_> {
         }
         let host_packages = match self.base {
             Base::Minimal => self.packages.as_slice(),
-            Base::Debian { .. } => &[],
+            Base::Debian { .. } | Base::Container(_) => &[],
         };
         for package in host_packages {
             for file in package_files(package)? {
@@ -412,6 +426,30 @@ impl ImageBuilder<'_> {
         Ok(tree)
     }
 
+    /// The agent, and links to the static programs that commands fall back on. It appears as a folder of the image later.
+    fn container_tree(&self, shared: &BTreeMap<String, PathBuf>) -> Result<Tree, ImageError> {
+        let mut tree = Tree::default();
+        skeleton(&mut tree);
+        tree.file(INIT_PATH, 0o755, agent_binary::BYTES);
+        let folder = guest::TOOLS.trim_start_matches(guest::OURS);
+        let commands = shared
+            .get(TOOLS)
+            .map(|tools| programs::commands(tools))
+            .transpose()?;
+        let commands = commands
+            .iter()
+            .flatten()
+            .map(|command| (command.as_str(), TOOLS));
+        for (command, program) in commands.chain([("bash", BASH), ("sh", BASH)]) {
+            tree.link(
+                &format!("{folder}/{command}"),
+                &format!("..{SHARED_MOUNT}{program}"),
+            );
+        }
+        self.add_plan(&mut tree, true, None)?;
+        Ok(tree)
+    }
+
     fn add_plan(
         &self,
         tree: &mut Tree,
@@ -436,7 +474,7 @@ impl ImageBuilder<'_> {
         if has_shared {
             names.extend(SHARED_MODULES);
         }
-        if let Base::Debian { .. } = self.base {
+        if let Base::Debian { .. } | Base::Container(_) = self.base {
             names.extend(debian::MODULES);
         }
         if self.data_disk {
@@ -459,16 +497,19 @@ impl ImageBuilder<'_> {
 
     /// The private disk is not among them: its machine's identity brings it.
     fn mounts(&self, has_shared: bool) -> Vec<Mount> {
-        let shared = has_shared.then(|| Mount {
+        let read_only = |serial: &str, target: &str| Mount {
             source: MountSource::Disk {
-                serial: SHARED_SERIAL.to_owned(),
+                serial: serial.to_owned(),
             },
-            target: SHARED_MOUNT.to_owned(),
+            target: target.to_owned(),
             filesystem: "squashfs".to_owned(),
             read_only: true,
             optional: false,
-        });
-        shared.into_iter().collect()
+        };
+        let shared = has_shared.then(|| read_only(SHARED_SERIAL, SHARED_MOUNT));
+        let is_container = matches!(self.base, Base::Container(_));
+        let root = is_container.then(|| read_only(debian::ROOT_SERIAL, guest::IMAGE_MOUNT_POINT));
+        shared.into_iter().chain(root).collect()
     }
 }
 
@@ -532,89 +573,14 @@ fn skeleton(tree: &mut Tree) {
     );
 }
 
-/// Finds BusyBox in the guest kit or the cache, or fetches the distribution's package, which need not be installed. Where that
-/// cannot be had, an installed one will do.
-///
-/// The dynamically linked one: a static glibc looks names up through plug-ins that must match it exactly, and guests bring
-/// the host's. And the distribution's static one runs its own commands where the host's programs are asked for. Blocks.
-pub fn busybox(cache: &Cache) -> Result<PathBuf, ImageError> {
-    if let Some(busybox) = guests::file(guests::BUSYBOX)? {
-        return Ok(busybox);
-    }
-    fetch(cache, FETCHED_BUSYBOX, "busybox", "bin/busybox")
-        .or_else(|no_package| elf::find_program("busybox").map_err(|_not_installed| no_package))
-}
-
-/// Finds the static BusyBox, for [`TOOLS`], in the guest kit or the cache, or fetches the distribution's. Blocks.
-pub fn tools(cache: &Cache) -> Result<PathBuf, ImageError> {
-    match guests::file(guests::TOOLS)? {
-        Some(tools) => Ok(tools),
-        None => fetch(cache, FETCHED_BUSYBOX, "busybox-static", "bin/busybox"),
-    }
-}
-
-/// Finds a bash for guests: a static one, which starts in two thirds of the time, in the guest kit or the cache, or fetches
-/// the distribution's; the host's own, where that cannot be had. Blocks.
-pub fn bash(cache: &Cache) -> Result<PathBuf, ImageError> {
-    if let Some(bash) = guests::file(guests::BASH)? {
-        return Ok(bash);
-    }
-    match fetch(cache, FETCHED_BASH, "bash-static", "bin/bash-static") {
-        Ok(fetched) => Ok(fetched),
-        Err(_no_package) => Ok(elf::find_program("bash")?),
-    }
-}
-
-/// Finds a file of a package of the distribution's in the cache, or fetches the package.
-fn fetch(cache: &Cache, shelf: Shelf, package: &str, file: &str) -> Result<PathBuf, ImageError> {
-    let name = Path::new(file).file_name().unwrap_or_default();
-    // A cache may be shared by hosts, and the package of one need not run on another.
-    let distribution = Distribution::detect(Path::new("/"));
-    let key = ContentKey::of("the distribution's")
-        .text(&distribution.id)
-        .text(&distribution.version)
-        .text(package)
-        .finish();
-    let entry = cache.entry::<ImageError>(shelf, &key, |place| {
-        let fetched = cache.workspace(shelf, &ContentKey::of("fetch").text(package).finish())?;
-        for package in Apt::attempt(fetched.path(), |apt| apt.download(&[package]))? {
-            deb::unpack(&package, place, |path| {
-                path.ends_with(file).then(|| name.into())
-            })?;
-        }
-        Ok(())
-    })?;
-    Ok(entry.join(name))
-}
-
 /// Adds BusyBox, the libraries it may need, and a link for each of its commands.
 fn add_busybox(tree: &mut Tree, path: &Path) -> Result<(), ImageError> {
     tree.file("/bin/busybox", 0o755, files::read(path)?);
     for library in elf::needed_files(path)? {
         tree.file(&text(&library), 0o755, files::read(&library)?);
     }
-    let output = Command::new(path)
-        .arg("--list")
-        .output()
-        .naming("run", path)?;
-    if !output.status.success() {
-        let evidence = format!(
-            "{}: {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        return Err(ImageError::Busybox {
-            path: path.to_owned(),
-            evidence,
-        });
-    }
-    for command in String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .filter(|name| !name.contains('/'))
-    {
-        if command != "busybox" {
-            tree.link(&format!("/bin/{command}"), "busybox");
-        }
+    for command in programs::commands(path)? {
+        tree.link(&format!("/bin/{command}"), "busybox");
     }
     Ok(())
 }

@@ -8,6 +8,8 @@ pub mod host;
 pub mod agent_binary;
 pub mod apt;
 pub mod cache;
+#[doc(hidden)]
+pub mod container;
 pub mod data_disk;
 pub mod deb;
 pub mod debian;
@@ -25,6 +27,7 @@ pub mod status;
 
 mod codec;
 mod initramfs;
+mod packer;
 mod recording;
 mod shared_image;
 mod state_pipe;

@@ -66,7 +66,7 @@ const TCG_KERNEL_PARAMETERS: [&str; 2] = [
     // An emulated processor does not speculate: nothing is lost, and programs start a thirtieth sooner.
     "mitigations=off",
 ];
-/// Kernel parameters for guests without a root of their own: nobody is in them who loads a policy for AppArmor or TOMOYO,
+/// Kernel parameters for guests without systemd: nobody is in them who loads a policy for AppArmor or TOMOYO,
 /// which would be asked at each start of a program all the same: a fifteenth of what a small one costs.
 const MINIMAL_KERNEL_PARAMETERS: [&str; 1] = ["lsm=landlock,yama"];
 /// Kernel parameters that cut a second off a TCG boot; each one's reason is its comment.
@@ -159,7 +159,7 @@ pub(crate) fn arguments(
     if spec.accelerator == Accelerator::Tcg {
         parameters.extend(TCG_KERNEL_PARAMETERS);
     }
-    if spec.image.root.is_none() {
+    if !spec.image.has_systemd() {
         parameters.extend(MINIMAL_KERNEL_PARAMETERS);
     }
     parameters.extend(spec.kernel_parameters.iter().map(String::as_str));

@@ -56,6 +56,8 @@ pub(crate) enum Cause {
     Store { path: PathBuf, error: io::Error },
     #[error("could not write the merged layers: {0}")]
     Output(io::Error),
+    #[error("neither Docker nor Podman has it")]
+    NotLocal,
     #[error("{} does not exist", .0.display())]
     NoPath(PathBuf),
     #[error("it has no image named {}; it has: {}", quoted(name), listed(names.iter().map(quoted)))]
@@ -147,7 +149,11 @@ impl Cause {
         }
         matches!(
             self,
-            Self::NoPath(_) | Self::NoName { .. } | Self::Gone(_) | Self::NoEngine(_)
+            Self::NotLocal
+                | Self::NoPath(_)
+                | Self::NoName { .. }
+                | Self::Gone(_)
+                | Self::NoEngine(_)
         )
     }
 }

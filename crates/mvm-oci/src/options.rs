@@ -12,6 +12,8 @@ pub struct Options {
     pub mirrors: Vec<String>,
     /// Programs such as `docker` that are asked for a local image before any registry.
     pub engines: Vec<PathBuf>,
+    /// Whether no registry is asked, as for a name that only an engine can have.
+    pub is_local_only: bool,
     /// Files in the format of Docker's `config.json`. The first that has credentials for a registry wins.
     pub credential_files: Vec<PathBuf>,
     /// The pause before each retry of a request: 1, 3 and 8 seconds.
@@ -27,6 +29,7 @@ impl Default for Options {
         Self {
             mirrors: Vec::new(),
             engines: Vec::new(),
+            is_local_only: false,
             credential_files: Vec::new(),
             retry_delays: [1, 3, 8].map(Duration::from_secs).into(),
             stall_limit: Duration::from_secs(20),

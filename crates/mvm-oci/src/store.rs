@@ -226,6 +226,9 @@ impl Store {
     }
 
     async fn ask_registry(&self, reference: &Reference) -> Result<(Digest, Contents), Cause> {
+        if self.options.is_local_only {
+            return Err(Cause::NotLocal);
+        }
         (self.progress)(&format!("resolving {reference}"));
         let registry = Registry::new(self, reference)?;
         let top = registry

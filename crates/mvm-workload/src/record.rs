@@ -2,10 +2,14 @@
 //!
 //! Version 2 only adds keys, fault names and workloads to version 1, so one type reads both.
 
-use std::{io, path::Path};
+use std::{collections::BTreeMap, io, path::Path};
 
 use mvm_check::checkers::DataModel;
-use mvm_lab::{fault::NemesisKind, topology::WorkloadSection};
+use mvm_lab::{
+    container::images,
+    fault::NemesisKind,
+    topology::{Selection, WorkloadSection},
+};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
 use crate::{
@@ -24,6 +28,12 @@ pub struct Record {
     pub version: u32,
     /// The path of the test.
     pub test: String,
+    /// What the command line has added to that path.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub selection: Selection,
+    /// The digests of its container images, which the run folder has in a file of their own.
+    #[serde(skip)]
+    pub digests: BTreeMap<String, String>,
     pub seed: u64,
     #[serde(deserialize_with = "kind")]
     pub kind: DataModel,
@@ -49,6 +59,10 @@ pub struct Record {
     pub lost: Option<u64>,
 }
 
+fn is_default(selection: &Selection) -> bool {
+    *selection == Selection::default()
+}
+
 /// What every version has.
 #[derive(Deserialize)]
 struct Versioned {
@@ -63,10 +77,15 @@ impl Record {
     /// If there is none, or one of a later version.
     pub fn read(folder: &Path) -> Result<Record, SavedError> {
         let path = folder.join(SAVED);
-        match std::fs::read(&path) {
-            Ok(text) => Record::parse(&text).map_err(|why| SavedError::Form { path, why }),
-            Err(source) => Err(SavedError::Read { path, source }),
-        }
+        let record = match std::fs::read(&path) {
+            Ok(text) => Record::parse(&text).map_err(|why| SavedError::Form { path, why })?,
+            Err(source) => return Err(SavedError::Read { path, source }),
+        };
+        let digests = images::read_digests(folder).map_err(|error| SavedError::Form {
+            path: folder.join(images::DIGESTS),
+            why: error.to_string(),
+        })?;
+        Ok(Record { digests, ..record })
     }
 
     fn parse(text: &[u8]) -> Result<Record, String> {

@@ -9,8 +9,9 @@ use mvm_check::{
 };
 use mvm_lab::{
     fault::{FaultChoice, NemesisKind},
-    scenario::{Scenario, ScenarioFuture},
-    topology::{ClientPlan, MachineConfig, Promise, Reads, Topology, WorkloadSection},
+    node::Node,
+    scenario::{Run, Scenario, ScenarioFuture},
+    topology::{ClientPlan, MachineConfig, Promise, Reads, Selection, Topology, WorkloadSection},
 };
 use mvm_text::{counted, listed, quoted};
 
@@ -27,6 +28,8 @@ use crate::{
 pub struct Request {
     /// The test's path, by which a run is repeated.
     pub test: String,
+    /// What the command line has added to that path.
+    pub selection: Selection,
     /// The program whose command `client` runs the built-in clients.
     pub program: PathBuf,
     pub kind: Option<DataModel>,
@@ -101,6 +104,7 @@ pub struct Spec {
     pub(crate) command: Vec<OsString>,
     pub(crate) level: Level,
     pub(crate) left_out: Vec<LeftOut>,
+    /// The servers, sorted.
     pub(crate) machines: Vec<String>,
     pub(crate) has_root_disk: bool,
 }
@@ -126,7 +130,11 @@ impl Spec {
                 .unwrap_or_else(|| section.faults.clone()),
             ..section.clone()
         };
-        let mut machines = Vec::from_iter(servers(topology).map(|machine| machine.name.clone()));
+        let mut machines = Vec::from_iter(
+            servers(topology, &section)
+                .iter()
+                .map(|machine| machine.name.clone()),
+        );
         machines.sort();
         let (kind, consistency) = (section.kind, section.consistency);
         let clients = section.clients_among(machines.len());
@@ -143,7 +151,7 @@ impl Spec {
         }
         let command = command(&mut section, &request)?;
         let left_out = match &request.source {
-            Source::Seed | Source::Hunt(_) => leave_out(&mut section.faults, topology)?,
+            Source::Seed | Source::Hunt(_) => leave_out(&mut section, topology)?,
             Source::Replay { faults, .. } => {
                 let mut names = faults.iter().flat_map(|fault| &fault.machines);
                 if let Some(name) = names.find(|name| !machines.contains(name)) {
@@ -155,8 +163,7 @@ impl Spec {
                 Vec::new()
             }
         };
-        let has_root_disk = topology
-            .machines
+        let has_root_disk = servers(topology, &section)
             .iter()
             .any(|machine| has_root_disk(machine, topology));
         Ok(Spec {
@@ -200,6 +207,11 @@ impl Spec {
             ClientPlan::BuiltIn(_) => Ok(None),
             ClientPlan::Program(_) => crate::crew::try_client(self).await,
         }
+    }
+
+    /// Returns the machines that clients use and that faults hit.
+    pub(crate) fn servers<'r>(&self, run: &'r Run) -> Vec<&'r Arc<Node>> {
+        self.machines.iter().map(|name| run.node(name)).collect()
     }
 
     /// Returns how the history is checked.
@@ -268,11 +280,16 @@ fn command(section: &mut WorkloadSection, request: &Request) -> Result<Vec<OsStr
 }
 
 /// Removes the kinds that the topology rules out, and returns them.
-fn leave_out(choice: &mut FaultChoice, topology: &Topology) -> Result<Vec<LeftOut>, SpecError> {
+fn leave_out(
+    section: &mut WorkloadSection,
+    topology: &Topology,
+) -> Result<Vec<LeftOut>, SpecError> {
+    let servers = servers(topology, section);
+    let choice = &mut section.faults;
     let is_all = choice.kinds == NemesisKind::ALL;
     let ruled_out = |kind: &NemesisKind| {
         let is_wanted = is_all || choice.named.contains(kind);
-        let reason = why_not(*kind, is_wanted, topology)?;
+        let reason = why_not(*kind, is_wanted, &servers, topology)?;
         Some(LeftOut {
             kind: *kind,
             reason,
@@ -283,16 +300,28 @@ fn leave_out(choice: &mut FaultChoice, topology: &Topology) -> Result<Vec<LeftOu
     Ok(left_out)
 }
 
-fn why_not(kind: NemesisKind, is_wanted: bool, topology: &Topology) -> Option<String> {
+fn why_not(
+    kind: NemesisKind,
+    is_wanted: bool,
+    servers: &[&MachineConfig],
+    topology: &Topology,
+) -> Option<String> {
     use NemesisKind::{Clock, Cpu, Hang, Kill, Pause, Stop};
     let needed = machines_needed(kind);
-    if servers(topology).count() < needed {
-        return Some(format!("the topology has fewer than {needed} machines"));
+    if servers.len() < needed {
+        let all = topology
+            .machines
+            .iter()
+            .filter(|machine| !machine.is_nat_router());
+        return Some(match all.count() == servers.len() {
+            true => format!("the topology has fewer than {needed} machines"),
+            false => format!("the workload has fewer than {needed} servers"),
+        });
     }
     if needed > 1 {
-        return (!has_links(topology)).then(|| "no two machines share a segment".to_owned());
+        return (!has_links(servers)).then(|| "no two machines share a segment".to_owned());
     }
-    let diskless = servers(topology).find(|machine| {
+    let diskless = servers.iter().find(|machine| {
         !has_root_disk(machine, topology) && !machine.data_disk && machine.disks_mib.is_empty()
     });
     let lacks = format!("{} has no disk (data_disk = true)", diskless?.name);
@@ -315,30 +344,23 @@ pub(crate) const fn machines_needed(kind: NemesisKind) -> usize {
     }
 }
 
-/// Returns the machines that run the system under test, which NAT routers do not.
-fn servers(topology: &Topology) -> impl Iterator<Item = &MachineConfig> {
-    let machines = topology.machines.iter();
-    machines.filter(|machine| !machine.is_nat_router())
+/// Returns the machines that run the system under test.
+fn servers<'t>(topology: &'t Topology, section: &WorkloadSection) -> Vec<&'t MachineConfig> {
+    topology
+        .machines
+        .iter()
+        .filter(|machine| section.is_server(machine))
+        .collect()
 }
 
-fn has_links(topology: &Topology) -> bool {
-    let mut members = topology.members().unwrap_or_default();
-    members.retain(|_, member| !member.config.is_nat_router());
-    let cards = members.values().flat_map(|member| {
-        member
-            .cards
-            .iter()
-            .map(|card| (card.segment, member.number))
-    });
-    let mut cards = Vec::from_iter(cards);
-    cards.sort_unstable();
-    cards
-        .windows(2)
-        .any(|pair| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1)
+fn has_links(servers: &[&MachineConfig]) -> bool {
+    let mut segments = Vec::from_iter(servers.iter().flat_map(|machine| &machine.segments));
+    segments.sort_unstable();
+    segments.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 fn has_root_disk(machine: &MachineConfig, topology: &Topology) -> bool {
-    machine.image.unwrap_or(topology.image.kind).has_root_disk()
+    machine.container().is_some() || machine.image.unwrap_or(topology.image.kind).has_root_disk()
 }
 
 #[cfg(test)]

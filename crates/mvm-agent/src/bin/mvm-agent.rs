@@ -13,11 +13,17 @@ const USAGE: &str = "usage:
   mvm-agent greet PORT MILLISECONDS
                         greets hosts as its input orders, and prints which ones it heard
   mvm-agent fault ORDER injects a fault into processes or files, and prints the result
+  mvm-agent container STEP
+                        prepares or runs the entrypoint of a container image
   mvm-agent watch --fd N  removes what was registered over pipe N when that pipe closes";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    // Before the next check: one of its steps is PID 1 of a namespace.
+    if let [mvm_agent::container::MODE, words @ ..] = words.as_slice() {
+        return daemon::container(words).into();
+    }
     // The kernel hands PID 1 the words of its command line that it does not know.
     if std::process::id() == 1 {
         daemon::run_as_init();

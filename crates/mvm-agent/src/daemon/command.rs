@@ -51,7 +51,7 @@ pub(super) enum Begun {
 /// Starts a command. `base` is added to its environment before the request's own variables.
 pub(super) fn begin(run: &Run, base: &[(&str, &str)]) -> Result<Begun, Failure> {
     let failed = |error: io::Error| failure(format!("run `{}`", run.program.name), &error);
-    let launch = Launch::new(&run.program, base)?;
+    let launch = Launch::command(&run.program, base)?;
     let (stdin, their_stdin) = match run.stdin {
         StdinSource::Null => launch::nothing().map(|nothing| (None, nothing)),
         StdinSource::Stream => launch::input().map(|(ours, theirs)| (Some(ours), theirs)),

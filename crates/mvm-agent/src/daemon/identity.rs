@@ -11,11 +11,14 @@ use rustix::time::{ClockId, Timespec, clock_settime};
 
 use super::at_hand::{AtHand, LOCALHOST_LINES, OpenFile};
 use super::work::{failure, refusal};
-use super::{layers, mounts, network, sys};
+use super::{container, layers, mounts, network, sys};
 use crate::boot::STATE_FOLDER;
+use crate::container::WHOLE_ROOT;
 use crate::protocol::{Failure, Identity, Interface};
 
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+pub(super) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// The file that takes its place.
+pub(super) const OWN_BOOT_ID: &str = "/run/mvm/boot_id";
 /// One that nothing is mounted over.
 const WHOLE_PROC: &str = "/run/mvm/proc";
 /// Gives another one at each reading.
@@ -39,11 +42,15 @@ pub(super) fn assume(
     }
     // First, so that nothing later draws from the randomness a sibling has too.
     reseed(entropy, at_hand)?;
-    // The files below are the machine's own from here on.
-    if let Some(planned) = &identity.layers {
-        layers::lay(planned)?;
-    }
     step("renew the boot id", renew_boot_id())?;
+    // The files below are the machine's own from here on.
+    match &identity.layers {
+        Some(planned) if planned.folders == [WHOLE_ROOT] => {
+            step("enter the container image", container::enter(planned))?
+        }
+        Some(planned) => layers::lay(planned)?,
+        None => {}
+    }
     let files = at_hand.and_then(|at_hand| at_hand.files.as_ref());
     step(
         "set the host name",
@@ -94,16 +101,16 @@ pub(super) fn assume(
 /// Siblings that were resumed from one snapshot have the kernel's boot id in common, and a machine that is resumed again has
 /// the one it had. It cannot be changed, so another file is put in its place.
 fn renew_boot_id() -> io::Result<()> {
-    let own = Path::new(STATE_FOLDER).join("boot_id");
-    if own.exists() {
+    let own = Path::new(OWN_BOOT_ID);
+    if own.exists() || container::is_entered() {
         return Ok(());
     }
     fs::create_dir_all(STATE_FOLDER)?;
-    fs::write(&own, fs::read(RANDOM_ID)?)?;
+    fs::write(own, fs::read(RANDOM_ID)?)?;
     // Where all are covered in part, the kernel lets users mount none of their own, as containers do.
     fs::create_dir_all(WHOLE_PROC)?;
     mount("proc", WHOLE_PROC, "proc", MountFlags::empty(), None)?;
-    mount_bind(&own, BOOT_ID)?;
+    mount_bind(own, BOOT_ID)?;
     Ok(())
 }
 

@@ -20,7 +20,8 @@ use rustix::io::{Errno, ioctl_fionbio};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Pid;
 
-use super::sys::{self, Leads, Order};
+use super::container;
+use super::sys::{self, Leads, Namespaces, Order};
 use super::work::failure;
 use crate::protocol::{Failure, Program};
 
@@ -43,6 +44,8 @@ pub(super) struct Launch {
     directory: CString,
     /// What its shell reads the command from. The program inherits it.
     _script: Option<Arc<OwnedFd>>,
+    /// The PID and mount namespaces of a container's entrypoint, which it joins.
+    namespaces: Option<Arc<[File; 2]>>,
 }
 
 /// What a program reads and writes: standard input, output and error.
@@ -90,6 +93,16 @@ impl Launch {
                 .collect::<Result<_, _>>()?,
             directory: CString::new(directory)?,
             _script: script,
+            namespaces: None,
+        })
+    }
+
+    /// Like [`Launch::new`]. In a container machine, the program runs among the entrypoint's processes, and ends with them.
+    pub(super) fn command(program: &Program, base: &[(&str, &str)]) -> Result<Self, Failure> {
+        let namespaces = container::namespaces_for(program).map(Arc::new);
+        Ok(Self {
+            namespaces,
+            ..Self::new(program, base)?
         })
     }
 
@@ -135,14 +148,30 @@ impl Launch {
     }
 
     fn spawn(&self, leads: Leads<'_>, streams: &Streams) -> io::Result<Pid> {
-        sys::spawn(&Order {
+        let order = Order {
             path: &self.path,
             words: &self.words,
             environment: &self.environment,
             directory: &self.directory,
             streams: streams.each_ref().map(AsFd::as_fd),
             leads,
-        })
+            namespaces: Namespaces::Same,
+        };
+        let Some([pids, mounts]) = self.namespaces.as_deref() else {
+            return sys::spawn(&order);
+        };
+        let namespaces = Namespaces::Join {
+            pids: pids.as_fd(),
+            mounts: mounts.as_fd(),
+        };
+        match sys::spawn(&Order {
+            namespaces,
+            ..order
+        }) {
+            // The entrypoint has ended meanwhile (pid_namespaces(7)).
+            Err(error) if error.raw_os_error() == Some(libc::ENOMEM) => sys::spawn(&order),
+            spawned => spawned,
+        }
     }
 }
 
@@ -191,10 +220,18 @@ pub(super) fn environment(
         .environment
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    let added = base.iter().copied().chain(own);
-    env::vars_os()
-        .chain(added.map(|(name, value)| (name.into(), value.into())))
-        .collect()
+    let of_image = container::is_entered().then(container::variables);
+    let of_image = of_image
+        .iter()
+        .flatten()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let added = base.iter().copied().chain(of_image).chain(own);
+    let added = added.map(|(name, value)| (name.into(), value.into()));
+    let mut all: BTreeMap<OsString, OsString> = env::vars_os().chain(added).collect();
+    if container::is_entered() {
+        container::add_tools(all.entry("PATH".into()).or_default());
+    }
+    all
 }
 
 fn is_shell(program: &str) -> bool {

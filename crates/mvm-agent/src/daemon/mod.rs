@@ -7,7 +7,8 @@
 //! ([`share`]) has a port and a thread of its own. As PID 1 the daemon first makes the system usable ([`init`]) and at the
 //! end stops it ([`shutdown`]).
 //!
-//! The program has three more modes. A lab runs [`greet`] in all machines to see which ones reach each other, and `fault`
+//! The program has four more modes. `container` runs the entrypoint of a container image.
+//! A lab runs [`greet`] in all machines to see which ones reach each other, and `fault`
 //! to signal processes, fill disks and damage files. [`watch`] runs on the host and cleans up after a killed runner.
 //!
 //! Uploads, downloads and the identity are done within the loop: while a disk hangs, a transfer to it holds
@@ -17,6 +18,7 @@ mod announce;
 mod at_hand;
 mod backlog;
 mod command;
+mod container;
 mod conversation;
 mod fault;
 mod follow;
@@ -51,6 +53,8 @@ use std::os::fd::OwnedFd;
 
 use rustix::io::ioctl_fionbio;
 
+#[doc(hidden)]
+pub use self::container::container;
 #[doc(hidden)]
 pub use self::fault::fault;
 pub use self::greet::greet;

@@ -225,7 +225,9 @@ fn change(
     for (address, prefix) in &interface.addresses {
         batch.add_address(index, *address, *prefix);
     }
-    if card.lacks_link_local {
+    // The stand-in for `eth0` has no IPv6. A container's identity only renames it.
+    let is_stand_in = card.mac == GATEWAY_MAC && interface.addresses.is_empty();
+    if card.lacks_link_local && !is_stand_in {
         let address = link_local(mac.unwrap_or(card.mac));
         batch.add_address(index, address.into(), LINK_LOCAL_PREFIX);
     }

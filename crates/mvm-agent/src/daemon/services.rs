@@ -13,9 +13,11 @@ use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process_group};
 
 use super::backlog::Backlog;
+use super::container;
 use super::launch::{self, Launch};
 use super::sys::{self, Leads};
 use super::work::{failure, refusal};
+use crate::container::RUN;
 use crate::protocol::{
     ExitStatus, Failure, Program, SERVICE_NAME_BYTES_MAX, SERVICES_MAX, ServiceInfo, ServiceState,
     WINDOW, is_service_name,
@@ -59,6 +61,8 @@ struct Service {
     backlog: Backlog,
     /// Another one has its name; it stays only as long as somebody follows it.
     replaced: bool,
+    /// The signal that ends all of its processes.
+    kill: i32,
 }
 
 impl Services {
@@ -119,6 +123,10 @@ impl Services {
             drained: false,
             backlog: Backlog::default(),
             replaced: false,
+            kill: match container::is_step(program, RUN) {
+                true => container::KILL,
+                false => libc::SIGKILL,
+            },
         });
         Ok(leader)
     }
@@ -244,7 +252,10 @@ impl Service {
         if self.group_gone {
             return Err(Errno::SRCH.into());
         }
-        sys::signal_group(self.leader, signal)
+        match signal {
+            libc::SIGKILL => sys::signal_group(self.leader, self.kill),
+            signal => sys::signal_group(self.leader, signal),
+        }
     }
 
     fn kill(&self) {

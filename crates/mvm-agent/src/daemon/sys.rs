@@ -1,17 +1,18 @@
 //! The few system calls for which `rustix` has no safe function. Nothing else in the crate is unsafe.
 #![expect(
     unsafe_code,
-    reason = "signalfd, starting programs with all that they are to be, signals by number, ioctls of the random device and of disks, packet addresses, the clocks' speed and adopting an inherited descriptor"
+    reason = "signalfd, starting programs with all that they are to be, signals and limits by number, ioctls of the random device and of disks, packet addresses, the clocks' speed and adopting an inherited descriptor"
 )]
 
 use std::convert::Infallible;
 use std::ffi::{CStr, CString};
 use std::io;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::OnceLock;
 
 use rustix::process::Pid;
+use rustix::thread::move_into_link_name_space;
 
 /// Lets children have no higher priority than the usual one: sched(7).
 const SCHED_RESET_ON_FORK: libc::c_int = 0x4000_0000;
@@ -65,6 +66,18 @@ pub(super) struct Order<'a> {
     /// What become its standard input, output and error; these are none of them here.
     pub(super) streams: [BorrowedFd<'a>; 3],
     pub(super) leads: Leads<'a>,
+    pub(super) namespaces: Namespaces<'a>,
+}
+
+/// The PID and mount namespaces of a program.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Namespaces<'a> {
+    Same,
+    New,
+    Join {
+        pids: BorrowedFd<'a>,
+        mounts: BorrowedFd<'a>,
+    },
 }
 
 /// What a program is the first member of.
@@ -82,6 +95,18 @@ pub(super) enum Leads<'a> {
 /// become the program. But of signals and memory only what is not as it is to be is touched: that is a quarter
 /// millisecond under an emulator.
 pub(super) fn spawn(order: &Order<'_>) -> io::Result<Pid> {
+    let Namespaces::Join { pids, .. } = order.namespaces else {
+        return clone(order);
+    };
+    // A process cannot change its PID namespace, only that of its next children.
+    let own = std::fs::File::open("/proc/self/ns/pid")?;
+    move_into_link_name_space(pids, None)?;
+    let spawned = clone(order);
+    move_into_link_name_space(own.as_fd(), None)?;
+    spawned
+}
+
+fn clone(order: &Order<'_>) -> io::Result<Pid> {
     const STACK_BYTES: usize = 32 * 1024;
     #[repr(align(16))]
     struct Stack([MaybeUninit<u8>; STACK_BYTES]);
@@ -104,7 +129,11 @@ pub(super) fn spawn(order: &Order<'_>) -> io::Result<Pid> {
     // more: the program has its own memory, or there is none.
     let pid = unsafe {
         let end = stack.0.as_mut_ptr().add(STACK_BYTES);
-        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+        let namespaces = match order.namespaces {
+            Namespaces::New => libc::CLONE_NEWPID | libc::CLONE_NEWNS,
+            Namespaces::Same | Namespaces::Join { .. } => 0,
+        };
+        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD | namespaces;
         libc::clone(prepare, end.cast(), flags, preparation.cast())
     };
     if pid < 0 {
@@ -145,6 +174,9 @@ impl Preparation<'_> {
         let order = self.order;
         // SAFETY: system calls alone, with numbers, and with texts and lists that end with a zero byte and a null pointer.
         unsafe {
+            if let Namespaces::Join { mounts, .. } = order.namespaces {
+                check(libc::setns(mounts.as_raw_fd(), libc::CLONE_NEWNS))?;
+            }
             match order.leads {
                 Leads::Group => check(libc::setpgid(0, 0))?,
                 Leads::Session(terminal) => {
@@ -236,6 +268,16 @@ pub(super) fn step_back() -> io::Result<()> {
         return Err(io::Error::last_os_error());
     }
     Ok(())
+}
+
+/// Sets a resource limit, by its number.
+pub(super) fn set_limit(resource: u32, soft: u64, hard: u64) -> io::Result<()> {
+    let limit = libc::rlimit {
+        rlim_cur: soft,
+        rlim_max: hard,
+    };
+    // SAFETY: the call reads the structure, and refuses numbers that are no resources.
+    check(unsafe { libc::setrlimit(resource, &raw const limit) })
 }
 
 /// Sends a signal, by its number, to a process group.

@@ -2,6 +2,7 @@
 //!
 //! Commands with pipes are [`super::command`]'s.
 
+use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,6 +14,7 @@ use rustix::process::{Pid, getuid};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
+use super::container;
 use super::launch::Launch;
 use super::services::Services;
 use super::sys::{self, Leads};
@@ -42,12 +44,14 @@ impl TerminalWork {
     /// else.
     pub(super) fn begin(run: &TerminalRun, base: &[(&str, &str)]) -> Result<Self, Failure> {
         let (mut program, as_login) = match &run.program {
+            // A login would replace the `PATH` of the image.
+            TerminalProgram::LoginShell if container::is_entered() => (container::shell(), false),
             TerminalProgram::LoginShell => (login_shell(), true),
             TerminalProgram::Program(program) => (program.clone(), false),
         };
         let term = ("TERM".to_owned(), run.term.clone());
         program.environment.push(term);
-        let mut launch = Launch::new(&program, base)?;
+        let mut launch = Launch::command(&program, base)?;
         if as_login {
             launch = launch.for_login();
         }
@@ -97,19 +101,34 @@ impl TerminalWork {
     }
 }
 
+/// Both ends of a new terminal.
+pub(super) struct Pair {
+    /// It does not block.
+    pub(super) ours: OwnedFd,
+    /// Open here too until the program has it: a terminal that nobody has open counts as hung up.
+    pub(super) theirs: OwnedFd,
+    pub(super) name: CString,
+}
+
+pub(super) fn open(size: WindowSize) -> io::Result<Pair> {
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let ours = openpt(flags)?;
+    unlockpt(&ours)?;
+    set_size(&ours, size)?;
+    ioctl_fionbio(&ours, true)?;
+    let (name, theirs) = (
+        ptsname(&ours, Vec::new())?,
+        ioctl_tiocgptpeer(&ours, flags)?,
+    );
+    Ok(Pair { ours, theirs, name })
+}
+
 /// Starts a program as the leader of a new session on a new terminal.
 fn start(launch: &Launch, size: WindowSize) -> io::Result<(OwnedFd, Pid)> {
-    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let terminal = openpt(flags)?;
-    unlockpt(&terminal)?;
-    set_size(&terminal, size)?;
-    ioctl_fionbio(&terminal, true)?;
-    let name = ptsname(&terminal, Vec::new())?;
-    // Open here too until the program has it: a terminal that nobody has open counts as hung up.
-    let theirs = ioctl_tiocgptpeer(&terminal, flags)?;
+    let Pair { ours, theirs, name } = open(size)?;
     let streams = [theirs.try_clone()?, theirs.try_clone()?, theirs];
     let leader = launch.start(Leads::Session(&name), &streams)?;
-    Ok((terminal, leader))
+    Ok((ours, leader))
 }
 
 fn set_size(terminal: &OwnedFd, size: WindowSize) -> io::Result<()> {

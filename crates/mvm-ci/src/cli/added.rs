@@ -3,14 +3,30 @@
 use std::collections::BTreeSet;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches as _};
+use mvm_lab::container::images::Source;
 
-use super::{LogsArgs, NewTokenArgs, NodeArgs, WorkerArgs};
+use super::{
+    ComposeFlags, ImageBuildArgs, LogsArgs, NewTokenArgs, NodeArgs, OneShotArgs, PullArgs,
+    ReplArgs, UpArgs, WorkerArgs,
+};
 
 /// A command line that uses one of them.
 #[derive(Debug)]
 pub(crate) enum Added {
     /// `worker`
     Worker(Box<WorkerArgs>),
+    /// `run`
+    Run(OneShotArgs),
+    /// `up`, which has flags for compose files
+    Up(UpArgs, ComposeFlags),
+    /// `repl`, which has them too
+    Repl(ReplArgs, ComposeFlags),
+    /// `image build`, which has them too
+    Build(ImageBuildArgs, ComposeFlags),
+    /// `image pull`
+    Pull(PullArgs),
+    /// `image prune --containers`
+    PruneContainers(Vec<Source>),
     /// `cluster ticket`
     Ticket(NodeArgs),
     /// `job logs --full`
@@ -27,6 +43,29 @@ impl Added {
         };
         Ok(Some(match (command, flags.subcommand()) {
             ("worker", _) => Self::Worker(Box::new(WorkerArgs::from_arg_matches(flags)?)),
+            ("run", _) => Self::Run(OneShotArgs::from_arg_matches(flags)?),
+            ("up", _) => Self::Up(
+                UpArgs::from_arg_matches(flags)?,
+                ComposeFlags::from_arg_matches(flags)?,
+            ),
+            ("repl", _) => Self::Repl(
+                ReplArgs::from_arg_matches(flags)?,
+                ComposeFlags::from_arg_matches(flags)?,
+            ),
+            ("image", Some(("build", build))) => Self::Build(
+                ImageBuildArgs::from_arg_matches(build)?,
+                ComposeFlags::from_arg_matches(build)?,
+            ),
+            ("image", Some(("pull", pull))) => Self::Pull(PullArgs::from_arg_matches(pull)?),
+            ("image", Some(("prune", prune))) if prune.contains_id("containers") => {
+                Self::PruneContainers(
+                    prune
+                        .get_many("containers")
+                        .unwrap_or_default()
+                        .cloned()
+                        .collect(),
+                )
+            }
             ("cluster", Some(("ticket", _))) => Self::Ticket(NodeArgs::from_arg_matches(flags)?),
             ("job", Some(("logs", logs))) if logs.get_flag("full") => Self::FullOutput(
                 NodeArgs::from_arg_matches(flags)?,

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "init", "test", "demo", "replay", "shrink", "report", "check",
         ],
     ),
-    ("Explore machines", &["repl", "up", "ssh", "console"]),
+    ("Explore machines", &["run", "repl", "up", "ssh", "console"]),
     ("Prepare the host", &["doctor", "image"]),
     (
         "Run the CI coordinator",

@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use clap::{
     Args, ValueEnum,
-    builder::{PathBufValueParser, TypedValueParser},
+    builder::{ArgPredicate, PathBufValueParser, TypedValueParser},
 };
 use mvm_text::path::expand_home;
 
@@ -72,7 +72,12 @@ pub enum AcceleratorArg {
 The variable QEMU_OPTS adds arguments to every machine's QEMU, for `mvm-ci test` too."
 )]
 pub struct UpArgs {
-    /// A topology file, or a folder with a topology.toml
+    /// A topology or compose file, or a folder with one
+    #[arg(
+        required = false,
+        required_unless_present = "files",
+        default_value_if("files", ArgPredicate::IsPresent, ".")
+    )]
     pub topology: PathBuf,
     /// Writes every event to standard output as a line of JSON
     #[arg(long)]

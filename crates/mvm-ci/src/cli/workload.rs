@@ -3,7 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{
-    ArgMatches, Args, Command, FromArgMatches, ValueEnum, builder::PossibleValue, error::ErrorKind,
+    ArgMatches, Args, Command, FromArgMatches, ValueEnum,
+    builder::{PossibleValue, PossibleValuesParser},
+    error::ErrorKind,
 };
 use mvm_check::checkers::DataModel;
 use mvm_lab::{
@@ -14,6 +16,7 @@ use mvm_text::{
     duration::{self, DurationError},
     listed, quoted,
 };
+use mvm_workload::clients;
 
 use super::{RunArgs, value::Choice};
 use crate::exit_codes::SHRINK_EXIT_CODES;
@@ -27,6 +30,15 @@ pub(crate) struct WorkloadFlags {
     /// Workload to run; overrides the topology
     #[arg(long, value_parser = kinds(), value_name = "KIND")]
     pub(crate) workload: Option<DataModel>,
+    /// Built-in client of the workload: etcd, redis, postgres or queue
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(clients::NAMES), hide_possible_values = true)]
+    pub(crate) client: Option<String>,
+    /// Port that clients use [default: the usual one of the client's system]
+    #[arg(long)]
+    pub(crate) port: Option<u16>,
+    /// Machines or services that clients use and faults hit, separated by commas [default: all but one-shot services]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) servers: Vec<String>,
     /// Fault kinds to inject, separated by commas; each occurs in the run
     #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1)]
     pub(crate) faults: Vec<String>,
@@ -46,6 +58,9 @@ impl WorkloadFlags {
     pub(crate) fn take(matches: &mut ArgMatches) -> Result<WorkloadFlags, clap::Error> {
         let flags = WorkloadFlags::from_arg_matches(matches)?;
         matches.remove_one::<DataModel>("workload");
+        matches.remove_one::<String>("client");
+        matches.remove_one::<u16>("port");
+        matches.remove_many::<String>("servers");
         matches.remove_many::<String>("faults");
         matches.remove_one::<Duration>("hunt");
         Ok(flags)
@@ -73,6 +88,15 @@ impl WorkloadFlags {
         if let Some(kind) = self.workload {
             words.extend(["--workload".to_owned(), kind.to_string()]);
         }
+        if let Some(client) = &self.client {
+            words.extend(["--client".to_owned(), client.clone()]);
+        }
+        if let Some(port) = self.port {
+            words.extend(["--port".to_owned(), port.to_string()]);
+        }
+        if !self.servers.is_empty() {
+            words.extend(["--servers".to_owned(), self.servers.join(",")]);
+        }
         if !self.faults.is_empty() {
             words.extend(["--faults".to_owned(), self.faults.join(",")]);
         }
@@ -94,7 +118,11 @@ impl WorkloadFlags {
             .faults
             .iter()
             .map(|word| FaultArg::from_str(word, false).ok());
-        self.hunt.is_none().then_some(WorkloadArgs {
+        let is_released = self.hunt.is_none()
+            && self.client.is_none()
+            && self.port.is_none()
+            && self.servers.is_empty();
+        is_released.then_some(WorkloadArgs {
             workload,
             faults: faults.collect::<Option<_>>()?,
             time: self.time,
@@ -232,8 +260,8 @@ impl From<&WorkloadArgs> for WorkloadFlags {
                 .map(|fault| fault.name().to_owned())
                 .collect(),
             time: arguments.time,
-            hunt: None,
             keep_going: arguments.keep_going,
+            ..WorkloadFlags::default()
         }
     }
 }

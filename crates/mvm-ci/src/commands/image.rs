@@ -7,31 +7,36 @@ use std::{
 };
 
 use mvm_lab::{
+    container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
-    script::topology_file,
     storage,
-    topology::{ImageKind, Topology},
+    topology::{Container, ImageKind, Selection},
 };
-use mvm_machine::cache::{Cache, Entry};
+use mvm_machine::cache::{Cache, Entry, Freed};
 use mvm_text::counted;
 use serde_json::json;
 
-use crate::{
-    cli::{ImageBuildArgs, ImageCommand, ImageListArgs, ImagePruneArgs},
-    scenarios::bring_program,
-};
+use super::workload;
+use crate::cli::{ImageBuildArgs, ImageCommand, ImageListArgs, ImagePruneArgs, PullArgs};
+
+/// An image to remove is not in the cache.
+#[derive(Debug, thiserror::Error)]
+#[error("could not find the image {0} in the cache; `mvm-ci image list` shows what it has")]
+pub(super) struct UnknownImage(Source);
 
 pub(super) async fn image(command: &ImageCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ImageCommand::Build(arguments) => build(arguments).await,
+        ImageCommand::Build(arguments) => build(arguments, &Selection::default()).await,
         ImageCommand::List(arguments) => list(&Cache::for_user()?, arguments),
         ImageCommand::Prune(arguments) => prune(&Cache::for_user()?, arguments),
     }
 }
 
-async fn build(arguments: &ImageBuildArgs) -> anyhow::Result<ExitCode> {
-    let mut topology = Topology::read(&topology_file(&arguments.topology))?;
-    bring_program(&mut topology, &std::env::current_exe()?);
+pub(super) async fn build(
+    arguments: &ImageBuildArgs,
+    selection: &Selection,
+) -> anyhow::Result<ExitCode> {
+    let topology = workload::read(&arguments.topology, selection)?.topology;
     let images = build_images(&topology).await?;
     let mut output = std::io::stdout().lock();
     for image in &images {
@@ -46,9 +51,10 @@ fn ready(image: &ReadyImage) -> String {
         true => "cached",
         false => "built",
     };
-    let kind = match image.contents.kind {
-        ImageKind::Minimal => "minimal".to_owned(),
-        ImageKind::Debian => format!("Debian {}", image.contents.suite),
+    let kind = match (image.contents.container(), image.contents.kind) {
+        (Some(container), _) => container.image,
+        (None, ImageKind::Minimal) => "minimal".to_owned(),
+        (None, ImageKind::Debian) => format!("Debian {}", image.contents.suite),
     };
     let machines = image.machines.join(", ");
     format!("{state:<9}  {}  {kind}, for {machines}", image.key.short())
@@ -57,14 +63,18 @@ fn ready(image: &ReadyImage) -> String {
 fn list(cache: &Cache, arguments: &ImageListArgs) -> anyhow::Result<ExitCode> {
     let mut output = std::io::stdout().lock();
     let entries = storage::entries(cache);
+    let containers = images::list(cache)?;
     for entry in &entries {
+        let containers = Vec::from_iter(images::of_entry(entry, &containers));
         if arguments.json {
-            writeln!(output, "{}", in_json(entry))?;
+            writeln!(output, "{}", in_json(entry, &containers))?;
         } else {
+            let names =
+                String::from_iter(containers.iter().map(|image| format!("  {}", image.source)));
             let in_use = if entry.in_use { "  in use" } else { "" };
             writeln!(
                 output,
-                "{:<14} {}  {:>9.1} MiB  used {} ago{in_use}",
+                "{:<14} {}  {:>9.1} MiB  used {} ago{in_use}{names}",
                 entry.shelf.name,
                 entry.key.short(),
                 mebibytes(entry.bytes),
@@ -93,7 +103,45 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> anyhow::Result<ExitCode> 
     let bytes_max = arguments
         .keep
         .map_or_else(storage::bytes_max, |gib| u64::from(gib) << 30);
-    let freed = storage::shrink(cache, bytes_max);
+    print_freed(storage::shrink(cache, bytes_max))
+}
+
+pub(super) async fn pull(arguments: PullArgs) -> anyhow::Result<ExitCode> {
+    for source in arguments.images {
+        let (cache, container) = (
+            Cache::for_user()?,
+            Container::new(from_here(&source)?.to_string()),
+        );
+        let pulled = tokio::task::spawn_blocking(move || {
+            images::obtain(&cache, &container, Freshness::Newest)
+        });
+        let (image, _root) = pulled.await??;
+        writeln!(std::io::stdout(), "{}  {source}", image.digest)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn prune_containers(named: &[Source]) -> anyhow::Result<ExitCode> {
+    let cache = Cache::for_user()?;
+    let (named, known) = (
+        named.iter().map(from_here).collect::<Result<Vec<_>, _>>()?,
+        images::list(&cache)?,
+    );
+    if let Some(unknown) = named
+        .iter()
+        .find(|source| known.iter().all(|image| image.source != **source))
+    {
+        return Err(UnknownImage(unknown.clone()).into());
+    }
+    print_freed(images::remove(&cache, &named)?)
+}
+
+/// Makes the path of an image on the command line absolute.
+pub(super) fn from_here(source: &Source) -> std::io::Result<Source> {
+    Ok(source.relative_to(&std::env::current_dir()?))
+}
+
+fn print_freed(freed: Freed) -> anyhow::Result<ExitCode> {
     writeln!(
         std::io::stdout(),
         "removed {}, {:.1} MiB",
@@ -103,15 +151,22 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-fn in_json(entry: &Entry) -> serde_json::Value {
+fn in_json(entry: &Entry, containers: &[&Image]) -> serde_json::Value {
     let used = entry.used.duration_since(UNIX_EPOCH).unwrap_or_default();
-    json!({
+    let mut value = json!({
         "shelf": entry.shelf.name,
         "key": entry.key.as_str(),
         "bytes": entry.bytes,
         "used_unix_s": used.as_secs(),
         "in_use": entry.in_use,
-    })
+    });
+    if !containers.is_empty() {
+        value["images"] = containers
+            .iter()
+            .map(|image| json!({ "name": image.source.to_string(), "digest": image.digest }))
+            .collect();
+    }
+    value
 }
 
 fn mebibytes(bytes: u64) -> f64 {

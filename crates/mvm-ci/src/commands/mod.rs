@@ -15,6 +15,7 @@ mod journal;
 mod latest;
 mod live;
 mod members;
+mod one_shot;
 mod output;
 mod progress;
 mod repl;
@@ -40,10 +41,11 @@ use std::{
 use clap::{CommandFactory, FromArgMatches};
 use mvm_client::{ClientError, OptionsError};
 use mvm_lab::{
+    container::images::ImageError,
     environment::UnfitError,
     runner::RunError,
     script::{PythonError, ScriptError},
-    topology::FileError as TopologyFileError,
+    topology::{FileError as TopologyFileError, TopologyError},
     verdict::Verdict,
 };
 use mvm_machine::cache::CacheError;
@@ -69,8 +71,9 @@ use self::{
 };
 use crate::{
     cli::{
-        Added, CheckFlags, Cli, Command, DemoArgs, FaultsConflict, FlowArgs, FlowCommand, InitArgs,
-        LogArgs, LogFormat, ReplayRunArgs, TestArgs, WorkloadFlags, with_grouped_help,
+        Added, CheckFlags, Cli, Command, ComposeFlags, DemoArgs, FaultsConflict, FlowArgs,
+        FlowCommand, InitArgs, LogArgs, LogFormat, ReplayRunArgs, TestArgs, WorkloadFlags,
+        with_grouped_help,
     },
     exit_codes::{self, USAGE},
 };
@@ -95,7 +98,11 @@ pub fn main() -> ExitCode {
             let mut flags = flags.clone();
             WorkloadFlags::take(&mut flags).and_then(|workload| {
                 let command = Command::Test(TestArgs::from_arg_matches(&flags)?);
-                Ok(run_with(Cli { command }, Some(workload)))
+                Ok(run_with(
+                    Cli { command },
+                    Some(workload),
+                    &ComposeFlags::from_arg_matches(&flags)?,
+                ))
             })
         }
         _ => Added::find(&matches).and_then(|added| match added {
@@ -108,10 +115,10 @@ pub fn main() -> ExitCode {
 
 /// Does what the command line says; errors are printed with their causes.
 pub fn run(cli: Cli) -> ExitCode {
-    run_with(cli, None)
+    run_with(cli, None, &ComposeFlags::default())
 }
 
-fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
+fn run_with(cli: Cli, workload: Option<WorkloadFlags>, compose: &ComposeFlags) -> ExitCode {
     match &cli.command {
         Command::Serve(arguments) => serve_log(&arguments.log),
         Command::Flow(FlowArgs {
@@ -149,15 +156,15 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
             Command::Demo(arguments) => demo::demo(arguments).await,
             Command::Test(arguments) => {
                 let workload = workload.unwrap_or_else(|| (&arguments.workload).into());
-                test::test(&arguments, &workload).await
+                test::test(&arguments, &workload, compose).await
             }
             Command::Report(arguments) => report::report(&arguments),
             Command::Replay(arguments) => replay::replay(arguments).await,
             Command::Shrink(arguments) => shrink::shrink(arguments).await,
             Command::Client(arguments) => workload::client(arguments).await,
             Command::Check(arguments) => check::check(&arguments.into()),
-            Command::Repl(arguments) => repl::repl(arguments).await,
-            Command::Up(arguments) => up::up(arguments).await,
+            Command::Repl(arguments) => repl::repl(arguments, compose).await,
+            Command::Up(arguments) => up::up(arguments, compose).await,
             Command::Ssh(arguments) => attach::ssh(arguments).await,
             Command::Console(arguments) => attach::console(arguments).await,
             Command::Generate(arguments) => generate::generate(&arguments),
@@ -171,11 +178,23 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>) -> ExitCode {
 fn run_added(added: Added) -> ExitCode {
     match &added {
         Added::Worker(arguments) => serve_log(&arguments.log),
+        Added::Run(_) | Added::Build(..) | Added::Pull(_) | Added::PruneContainers(_) => {
+            progress::log(Spinners::Allowed)
+        }
+        Added::Up(..) | Added::Repl(..) => progress::log(Spinners::Forbidden),
         Added::Ticket(_) | Added::FullOutput(..) | Added::LimitedToken(..) => client_log(),
     }
     execute(matches!(added, Added::Worker(_)), async {
         match added {
             Added::Worker(arguments) => worker::worker(*arguments).await,
+            Added::Run(arguments) => one_shot::run(arguments).await,
+            Added::Up(arguments, compose) => up::up(arguments, &compose).await,
+            Added::Repl(arguments, compose) => repl::repl(arguments, &compose).await,
+            Added::Build(arguments, compose) => {
+                image::build(&arguments, &compose.selection()).await
+            }
+            Added::Pull(arguments) => image::pull(arguments).await,
+            Added::PruneContainers(images) => image::prune_containers(&images),
             Added::Ticket(node) => cluster::ticket(&node).await,
             Added::FullOutput(node, arguments) => job::full_output(&node, &arguments).await,
             Added::LimitedToken(arguments, labels) => token::new(arguments, Some(&labels)),
@@ -306,6 +325,11 @@ fn hint(error: &anyhow::Error) -> Option<&str> {
     if let Some(RunError::Folder(_)) = error.downcast_ref() {
         return Some("--runs PATH creates run folders elsewhere");
     }
+    if let Some(PlanError::NoWorkload) = error.downcast_ref() {
+        return Some(
+            "--workload KIND --client NAME adds one, such as --workload register --client etcd",
+        );
+    }
     if error.is::<NoTest>() {
         return Some("--test DIR sets the path of the test on this host");
     }
@@ -340,7 +364,9 @@ fn code(error: &anyhow::Error) -> u8 {
         || error.is::<InitError>()
         || error.is::<NoTest>()
         || error.is::<NoRun>()
+        || error.is::<image::UnknownImage>()
         || error.is::<TopologyFileError>()
+        || error.is::<TopologyError>()
         || matches!(error.downcast_ref(), Some(ReportError::Read { .. }))
     {
         return USAGE;
@@ -362,7 +388,10 @@ fn code(error: &anyhow::Error) -> u8 {
     if error.is::<BadClient>() {
         return Verdict::Unknown.exit_code();
     }
-    if error.is::<UnfitError>() || error.is::<CacheError>() {
+    if error.is::<one_shot::NotRun>() {
+        return exit_codes::NOT_RUN;
+    }
+    if error.is::<UnfitError>() || error.is::<ImageError>() || error.is::<CacheError>() {
         return Verdict::Unfit.exit_code();
     }
     if error.is::<UnknownSchedule>() || error.is::<Hopeless>() {

@@ -30,7 +30,7 @@ use tracing_subscriber::{
 use super::live::{self, Above};
 
 const TICK: Duration = Duration::from_millis(120);
-const LINES: &str = "warn,mvm_machine::debian=info";
+const LINES: &str = "warn,mvm_machine::debian=info,mvm_lab::container=info";
 /// The phases of an image build are a status there.
 const LINES_BESIDE_SPINNERS: &str = "warn,mvm_machine::debian=info,mvm_machine::debian::phase=off";
 

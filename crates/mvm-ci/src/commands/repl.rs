@@ -8,19 +8,22 @@ use mvm_lab::{
     script::Prompt,
 };
 
-use super::{output, run};
-use crate::{cli::ReplArgs, scenarios::bring_program};
+use super::{output, run, workload};
+use crate::cli::{ComposeFlags, ReplArgs};
 
-pub(super) async fn repl(arguments: ReplArgs) -> anyhow::Result<ExitCode> {
-    let mut prompt = Prompt::load(&arguments.topology)?;
-    bring_program(&mut prompt.topology, &std::env::current_exe()?);
+pub(super) async fn repl(arguments: ReplArgs, compose: &ComposeFlags) -> anyhow::Result<ExitCode> {
+    let prompt = Prompt::of(workload::read(&arguments.topology, &compose.selection())?)?;
     let (lines, shown) = Sent::new();
     let listener = report::terminal(lines, run::colours(), None);
     let command = vec![
         "repl".to_owned(),
         arguments.topology.to_string_lossy().into_owned(),
     ];
-    let options = run::options(&arguments.run, command, listener);
+    let options = run::options(
+        &arguments.run,
+        [command, compose.words()].concat(),
+        listener,
+    );
     let report = runner::run(&prompt.scenario(shown), options).await?;
     run::tell_folder(false, &report)?;
     if let Some(message) = &report.message {

@@ -12,6 +12,7 @@ use mvm_lab::{
     runner::{self, Report},
     script,
     seed::Seed,
+    topology::Selection,
 };
 use mvm_text::quoted;
 use mvm_workload::{
@@ -61,10 +62,14 @@ pub(super) fn read(folder: &Path, test: Option<&Path>) -> Result<Record, SavedEr
 /// Loads the test of a run, with the faults and clients of that run.
 pub(super) fn load(record: &Record) -> anyhow::Result<Test> {
     let path = PathBuf::from(&record.test);
-    if !script::topology_file(&path).exists() {
+    if !script::topology_file(&path).exists() && record.selection.files.is_empty() {
         return Err(NoTest { path }.into());
     }
     let request = Request {
+        selection: Selection {
+            kind: Some(record.kind),
+            ..record.selection.clone()
+        },
         kind: Some(record.kind),
         time: Some(Duration::from_millis(record.time_ms)),
         clients: Some(record.clients),
@@ -75,7 +80,7 @@ pub(super) fn load(record: &Record) -> anyhow::Result<Test> {
         },
         ..Request::default()
     };
-    Test::load(&path, request, true)
+    Test::load(&path, request, true, &record.digests)
 }
 
 /// Runs what `record` describes.

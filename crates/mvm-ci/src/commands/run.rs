@@ -19,17 +19,7 @@ use crate::cli::{AcceleratorArg, RunArgs};
 
 /// The options of a run; `command` is what was asked of this program, less what `arguments` has.
 pub(super) fn options(arguments: &RunArgs, command: Vec<String>, listener: Listener) -> RunOptions {
-    let (accelerator, flag) = match arguments.accelerator {
-        AcceleratorArg::Auto => (AcceleratorRequest::Auto, None),
-        AcceleratorArg::Kvm => (
-            AcceleratorRequest::Only(Accelerator::Kvm),
-            Some("--accelerator=kvm"),
-        ),
-        AcceleratorArg::Tcg => (
-            AcceleratorRequest::Only(Accelerator::Tcg),
-            Some("--accelerator=tcg"),
-        ),
-    };
+    let (accelerator, flag) = accelerator(arguments.accelerator);
     let mut again: Vec<String> = std::env::args().take(1).collect();
     again.extend(command);
     if arguments.cold {
@@ -59,6 +49,21 @@ pub(super) fn options(arguments: &RunArgs, command: Vec<String>, listener: Liste
         },
         listeners: vec![listener],
         ..RunOptions::new(arguments.runs.runs.clone(), again)
+    }
+}
+
+/// Returns the request for an accelerator, and the flag that repeats it.
+pub(super) fn accelerator(wanted: AcceleratorArg) -> (AcceleratorRequest, Option<&'static str>) {
+    match wanted {
+        AcceleratorArg::Auto => (AcceleratorRequest::Auto, None),
+        AcceleratorArg::Kvm => (
+            AcceleratorRequest::Only(Accelerator::Kvm),
+            Some("--accelerator=kvm"),
+        ),
+        AcceleratorArg::Tcg => (
+            AcceleratorRequest::Only(Accelerator::Tcg),
+            Some("--accelerator=tcg"),
+        ),
     }
 }
 

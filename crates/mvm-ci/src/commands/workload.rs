@@ -1,13 +1,20 @@
 //! Loads tests that may have a workload, and runs the built-in clients.
 
-use std::{path::Path, process::ExitCode, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    process::ExitCode,
+    sync::{Arc, Mutex},
+};
 
 use anyhow::Context;
 use mvm_lab::{
+    container,
     scenario::Scenario,
-    script::{self, ScriptTest, Workload},
-    topology::Topology,
+    script::{ScriptTest, Workload},
+    topology::{Definition, Selection},
 };
+use mvm_text::listed;
 use mvm_workload::{
     PlanError, Scripted, clients,
     hunt::EPISODE,
@@ -16,7 +23,7 @@ use mvm_workload::{
 use tokio::sync::OnceCell;
 
 use crate::{
-    cli::{ClientArgs, WorkloadFlags},
+    cli::{ClientArgs, ComposeFlags, WorkloadFlags},
     scenarios::bring_program,
 };
 
@@ -44,27 +51,55 @@ impl From<Scenario> for Test {
 }
 
 impl Test {
-    /// Reads the test at a path: a script, which may run the topology's workload, or the workload alone. With `needs_workload`, it
-    /// is an error if there is none.
+    /// Reads the test at a path: a script, which may run the topology's workload; the workload alone; or containers with neither. With
+    /// `needs_workload`, it is an error if there is none. `digests` pins container images.
     pub(super) fn load(
         path: &Path,
         mut request: Request,
         needs_workload: bool,
+        digests: &BTreeMap<String, String>,
     ) -> anyhow::Result<Test> {
         let program = std::env::current_exe().context("could not find this program's own file")?;
-        let (name, mut topology, script) = script::read(path)?;
-        bring_program(&mut topology, &program);
-        let load_script = || {
-            let topology = topology.clone();
-            ScriptTest::load(path).map(|test| ScriptTest { topology, ..test })
-        };
-        let Some(section) = Topology::read_with_workload(&script::topology_file(path))?.1 else {
+        let mut test = read(path, &request.selection)?;
+        test.topology.pin_images(digests);
+        let images = BTreeSet::from_iter(
+            test.topology
+                .machines
+                .iter()
+                .filter_map(|machine| Some(machine.container()?.image)),
+        );
+        for image in images
+            .iter()
+            .filter(|image| !digests.is_empty() && !digests.contains_key(*image))
+        {
+            tracing::warn!(
+                "the original run did not use the image {image}, but {}; this is not the same test",
+                listed(digests.keys())
+            );
+        }
+        let (name, topology) = (test.name.clone(), test.topology.clone());
+        let has_script = test.script.is_file();
+        let Some(section) = test.workload.clone() else {
             anyhow::ensure!(!needs_workload, PlanError::NoWorkload);
-            return Ok(load_script()?.scenario().into());
+            let mut machines = topology.machines.iter();
+            let are_containers =
+                machines.all(|machine| machine.container().is_some() || machine.is_nat_router());
+            return Ok(
+                match are_containers && !has_script && topology.script.path.is_none() {
+                    true => container::scenario(name, topology).into(),
+                    false => ScriptTest::of(test)?.scenario().into(),
+                },
+            );
         };
-        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        (request.test, request.program) = (absolute.to_string_lossy().into_owned(), program);
-        request.has_script = script.is_file();
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        (request.test, request.program) = (absolute(path).to_string_lossy().into_owned(), program);
+        let Selection {
+            files, env_files, ..
+        } = &mut request.selection;
+        for file in files.iter_mut().chain(env_files) {
+            *file = absolute(file);
+        }
+        request.has_script = has_script;
         if let Source::Hunt(_) = request.source {
             request.time.get_or_insert(section.time.min(EPISODE));
         }
@@ -72,7 +107,7 @@ impl Test {
         let scenario = if request.has_script {
             let workload: Arc<dyn Workload> =
                 Arc::new(Scripted::with(topology.clone(), section, request));
-            load_script()?.scenario_with(Some(workload))
+            ScriptTest::of(test)?.scenario_with(Some(workload))
         } else {
             spec.clone().scenario(name, topology)
         };
@@ -99,9 +134,36 @@ impl Test {
     }
 }
 
+/// Reads the files of a test, prints their warnings, and gives its machines this program if they ask for it.
+pub(super) fn read(path: &Path, selection: &Selection) -> anyhow::Result<Definition> {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut test = Definition::read(path, selection)?;
+    for warning in &test.warnings {
+        // A shrink reads the files for each of its runs.
+        if PRINTED
+            .lock()
+            .is_ok_and(|mut printed| printed.insert(warning.clone()))
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+    bring_program(
+        &mut test.topology,
+        &std::env::current_exe().context("could not find this program's own file")?,
+    );
+    Ok(test)
+}
+
 /// Returns what the flags of `mvm-ci test` ask for.
-pub(super) fn request(flags: &WorkloadFlags) -> anyhow::Result<Request> {
+pub(super) fn request(flags: &WorkloadFlags, compose: &ComposeFlags) -> anyhow::Result<Request> {
     Ok(Request {
+        selection: Selection {
+            kind: flags.workload,
+            client: flags.client.clone(),
+            port: flags.port,
+            servers: flags.servers.clone(),
+            ..compose.selection()
+        },
         kind: flags.workload,
         faults: flags.choice()?,
         time: flags.time,

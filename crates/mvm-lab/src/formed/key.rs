@@ -8,6 +8,7 @@ use mvm_machine::{
 };
 
 use crate::{
+    container::content_key,
     node::Common,
     topology::{GuestContent, MachineConfig, Topology},
 };
@@ -36,6 +37,19 @@ pub(super) fn cluster_key(
         key = key
             .key(&environment.image(&member.image).key)
             .key(&machine_key(cache, member.config.clone())?);
+        if let Some((container, image)) = member
+            .config
+            .container()
+            .zip(environment.container(&member.image))
+        {
+            let (left_out, bytes_max) = (
+                common.left_out_of(&container),
+                member.data_disk_bytes().unwrap_or_default(),
+            );
+            key = key
+                .text(&image.digest)
+                .key(&content_key(cache, &container, &left_out, bytes_max)?);
+        }
     }
     if let Some(script) = script {
         key = key.key(&cache.file_key(script)?);
@@ -48,6 +62,11 @@ fn machine_key(cache: &Cache, mut config: MachineConfig) -> Result<ContentKey, F
         if let GuestContent::Host(path) = &mut file.content {
             *path = cache.file_key(path)?.as_str().into();
         }
+    }
+    if let Some(mut container) = config.container() {
+        // A replay has the same image under its digest, and a comment moves its line.
+        (container.digest, container.place) = (None, None);
+        config.set_container(container);
     }
     let key = ContentKey::of("machine");
     // Debug format: a key in the cache.

@@ -15,7 +15,7 @@ use mvm_text::{duration::show, quoted};
 use crate::{service::ServiceError, wait::WaitError};
 
 /// What was tried, in a [`NodeError::Impossible`] of a machine that does not start.
-pub(super) const START: &str = "start";
+pub(crate) const START: &str = "start";
 
 /// Why something could not be done with a machine.
 #[derive(Debug, thiserror::Error)]

@@ -19,7 +19,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::{
-        Arc, Mutex as StdMutex,
+        Arc, Mutex as StdMutex, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize},
     },
     time::Duration,
@@ -52,10 +52,12 @@ pub use self::{
     units::UnitState,
 };
 pub(crate) use self::{
+    error::START,
     faults::{Faults, Hit, Limiter, SavedFaults, Still, inject},
     start::copy_memory,
 };
 use crate::{
+    container::Contained,
     environment::Environment,
     event::{Event, MachineState, Recorder},
     journal::JOURNAL,
@@ -79,6 +81,8 @@ pub(crate) struct Common {
     pub(crate) environment: Arc<Environment>,
     pub(crate) network: Network,
     pub(crate) members: BTreeMap<String, Member>,
+    /// For containers that wait for others.
+    pub(crate) nodes: OnceLock<Vec<Weak<Node>>>,
     pub(crate) folder: RunFolder,
     pub(crate) recorder: Recorder,
     pub(crate) boot_timeout: Duration,
@@ -97,6 +101,7 @@ pub(crate) struct Common {
 pub struct Node {
     pub(crate) member: Member,
     pub(crate) common: Arc<Common>,
+    pub(crate) container: Option<Contained>,
     /// What it is made of when it starts next.
     pub(crate) spec: StdMutex<MachineSpec>,
     pub(crate) machine: Mutex<Option<Running>>,
@@ -188,15 +193,22 @@ impl Node {
             return Err(error);
         }
         let _shutting_down = self.shutting_down.lock().await;
-        let running = self.take(&mut *self.machine.lock().await);
-        let Some(running) = running else {
-            return Ok(());
-        };
         let enough = async {
             tokio::select! {
                 () = tokio::time::sleep(allowed) => {}
                 () = self.impatient.notified() => {}
             }
+        };
+        // It stays ready once it has been.
+        let mut enough = std::pin::pin!(futures_util::future::maybe_done(enough));
+        tokio::select! {
+            biased;
+            () = self.stop_container() => {}
+            () = &mut enough => {}
+        }
+        let running = self.take(&mut *self.machine.lock().await);
+        let Some(running) = running else {
+            return Ok(());
         };
         let stopped = running.power_off(enough).await;
         let exit = stopped.exit;
@@ -218,6 +230,14 @@ impl Node {
                     false => self.emulators_end(exit),
                 })
             }
+        }
+    }
+
+    /// Returns the path of the agent's program in the guest.
+    pub(crate) fn agent_path(&self) -> &'static str {
+        match self.container {
+            Some(_) => mvm_agent::container::AGENT,
+            None => mvm_agent::boot::INIT_PATH,
         }
     }
 
@@ -579,7 +599,7 @@ impl Node {
         }
     }
 
-    fn command_error(&self, command: &str, output: &Output) -> NodeError {
+    pub(crate) fn command_error(&self, command: &str, output: &Output) -> NodeError {
         let how = match output.status {
             ExitStatus::TimedOut => "did not end in time and was killed".to_owned(),
             status => format!("ended: {status}"),

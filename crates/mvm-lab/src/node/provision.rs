@@ -11,7 +11,7 @@ use crate::{
     journal::{self, JOURNAL},
     run_folder::shell_line,
     service::{Service, ServiceSpec},
-    topology::{GuestContent, GuestFile, MachineConfig, router_commands},
+    topology::{ADDED_PATH, GuestContent, GuestFile, MachineConfig, router_commands},
 };
 
 /// Where units of the machine's own go.
@@ -150,7 +150,8 @@ impl Node {
 
     /// The mount point of the machine's private disk.
     fn disk_folder(&self) -> String {
-        match self.member.image.kind.has_root_disk() {
+        match self.member.image.has_root_disk() {
+            true if self.container.is_some() => mvm_agent::container::DISK.to_owned(),
             true => DataDisk::layers().disk.target,
             false => DataDisk::mount().target,
         }
@@ -158,7 +159,9 @@ impl Node {
 
     async fn put_files(&self, kept: KeptFiles) -> Result<(), NodeError> {
         let files = self.member.config.provision.files.iter();
-        for (path, file) in files.filter(|(_, file)| !kept.leaves_alone(file)) {
+        for (path, file) in
+            files.filter(|(path, file)| *path != ADDED_PATH && !kept.leaves_alone(file))
+        {
             let content = match &file.content {
                 GuestContent::Text(text) => text.clone().into_bytes(),
                 GuestContent::Host(host) => {

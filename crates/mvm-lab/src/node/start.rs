@@ -21,10 +21,11 @@ use mvm_machine::{
 
 use super::{Node, NodeError, error::START};
 use crate::{
+    container,
     event::{Event, MachineState, Way, precise_ms},
     lock::lock,
     service::ServiceStart,
-    topology::{self, MemoryPlan},
+    topology::{self, Container, MemoryPlan},
 };
 
 /// How machines come up that were not running before.
@@ -73,8 +74,15 @@ impl Node {
     ///
     /// Errors, delays and stalls of disks wait until the lab has mounted the disks and provisioned the machine, and apply
     /// from just before its services start. If the start fails nevertheless, the error names them and the machine is off.
+    ///
+    /// The first start of a container machine includes the wait for its dependencies.
     #[boxed]
     pub async fn start(&self) -> Result<(), NodeError> {
+        self.start_with(container::Ordering::FirstStart).await
+    }
+
+    #[boxed]
+    pub(crate) async fn start_with(&self, ordering: container::Ordering) -> Result<(), NodeError> {
         let ended = self.shutting_down.lock().await;
         let mut machine = self.machine.lock().await;
         drop(ended);
@@ -94,6 +102,13 @@ impl Node {
         let calm = self.calm_disks();
         let (running, way) = self.bring_up().await?;
         let (agent, pid) = (running.agent().clone(), running.pid());
+        if self.container.is_some() {
+            // It must be there before the root changes, as it is in a snapshot.
+            agent
+                .mount_shared()
+                .await
+                .map_err(|source| self.agent_error(source))?;
+        }
         agent
             .configure(self.identity())
             .await
@@ -106,10 +121,11 @@ impl Node {
         let started = async {
             self.look_at_disks().await?;
             self.free_disks().await?;
+            self.set_up_container().await?;
             self.provision(was_on).await?;
             self.apply_before_services().await?;
             drop(calm);
-            self.start_services().await
+            self.start_services(was_on, ordering).await
         };
         let started = started.await;
         drop(starting);
@@ -119,12 +135,19 @@ impl Node {
         }
     }
 
-    async fn start_services(&self) -> Result<(), NodeError> {
+    async fn start_services(
+        &self,
+        was_on: bool,
+        ordering: container::Ordering,
+    ) -> Result<(), NodeError> {
         self.release_units().await?;
         self.apply_clock().await?;
         let services = self.member.config.services.iter();
         for service in services.filter(|service| service.start == ServiceStart::WithMachine) {
-            self.start_service(&service.name).await?;
+            match self.container.is_some() && service.name == Container::SERVICE {
+                true => self.start_container(was_on, ordering).await?,
+                false => self.start_service(&service.name).await?,
+            }
         }
         Ok(())
     }
@@ -135,7 +158,7 @@ impl Node {
         let mut programs = services
             .filter(|service| service.start == ServiceStart::WithMachine)
             .filter_map(|service| service.command.first());
-        let needs_disk = self.member.image.kind.has_root_disk()
+        let needs_disk = self.member.image.has_root_disk()
             || programs.any(|program| program.starts_with("/data/"));
         if needs_disk && self.data_disk_stalls() {
             let why =
@@ -349,11 +372,11 @@ impl Node {
             announce: known,
         });
         let gateway = self.member.config.gateway.then_some(Gateway);
-        let (mounts, layers) = match self.member.image.kind.has_root_disk() {
+        let (mounts, layers) = match self.member.image.has_root_disk() {
             true => (None, Some(Box::new(DataDisk::layers()))),
             false => (self.member.config.data_disk.then(DataDisk::mount), None),
         };
-        Identity {
+        let identity = Identity {
             hostname: self.name().to_owned(),
             machine_id: Some(self.member.machine_id()),
             interfaces: cards.chain(gateway.map(Gateway::interface)).collect(),
@@ -361,6 +384,10 @@ impl Node {
             name_servers: gateway.map(Gateway::name_servers).unwrap_or_default(),
             mounts: mounts.into_iter().collect(),
             layers,
+        };
+        match &self.container {
+            Some(container) => container.identity(identity),
+            None => identity,
         }
     }
 }

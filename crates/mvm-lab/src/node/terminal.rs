@@ -33,7 +33,7 @@ impl Node {
     }
 
     /// The agent of a machine that can answer.
-    pub(super) fn awake_agent(&self) -> Result<Agent, NodeError> {
+    pub(crate) fn awake_agent(&self) -> Result<Agent, NodeError> {
         let agent = self.agent()?;
         self.check_awake()?;
         Ok(agent)

@@ -45,7 +45,7 @@ const OF_BASH: [(&str, &str); 2] = [("PWD", FOLDER), ("SHLVL", "0")];
 /// With variables that begin like this bash does more than it is told to.
 const FOR_BASH: &str = "BASH_";
 /// What whoever logs in finds set. What is not, each shell would look up in the user database.
-const SESSION: [(&str, &str); 3] = [("HOME", "/root"), ("USER", "root"), ("SHELL", BASH)];
+const SESSION: [(&str, &str); 2] = [("HOME", "/root"), ("USER", "root")];
 /// Where they are run.
 pub(super) const FOLDER: &str = "/tmp";
 /// Scripts start services in machines without systemd by it as well.
@@ -179,13 +179,17 @@ impl Session<'_> {
     /// The shell for a script's command.
     fn shell(&self, node: &Node, command: &str) -> Result<Command, NodeError> {
         self.watch(node.name(), command);
-        let shell = self.program(node, BASH)?.arg("-c");
+        let shell = self.program(node, bash(node))?.arg("-c");
         Ok(shell.arg(format!("{STRICT}{command}")).arg(BASH_NAME))
     }
 
     /// A program, with what a script's commands find.
     fn program(&self, node: &Node, name: &str) -> Result<Command, NodeError> {
-        let mut program = node.agent()?.command(name).cwd(FOLDER);
+        let mut program = node
+            .agent()?
+            .command(name)
+            .cwd(FOLDER)
+            .env("SHELL", bash(node));
         for (name, value) in SESSION {
             program = program.env(name, value);
         }
@@ -211,7 +215,12 @@ impl Session<'_> {
         for half in lock(&self.firewalls).hear(machine, command) {
             self.warn(firewall::warning(&half), half);
         }
-        if shaping::concerns_eth0(command) && lock(&self.shaped).insert(machine.to_owned()) {
+        let container = self.run.node(machine).container.as_ref();
+        let is_real = container.is_some_and(|container| container.config.is_of_compose);
+        if !is_real
+            && shaping::concerns_eth0(command)
+            && lock(&self.shaped).insert(machine.to_owned())
+        {
             self.warn(shaping::warning(machine), machine.to_owned());
         }
     }
@@ -376,6 +385,14 @@ impl Session<'_> {
     fn command_started(&self, number: u64) -> Result<Arc<Started>, Refusal> {
         let started = lock(&self.started).get(&number).cloned();
         started.ok_or_else(|| Refusal::value(format!("no command was started as {number}")))
+    }
+}
+
+/// The bash of a machine. A container image need not have one.
+fn bash(node: &Node) -> &'static str {
+    match node.container {
+        Some(_) => mvm_agent::container::BASH,
+        None => BASH,
     }
 }
 

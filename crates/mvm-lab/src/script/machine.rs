@@ -27,6 +27,7 @@ use crate::{
     lock::lock,
     node::{Node, NodeError},
     run_folder::shell_line,
+    topology::container::dependencies,
     wait::{POLL_INTERVAL, Seen},
 };
 
@@ -296,6 +297,7 @@ impl Session<'_> {
             if let Some(error) = machine.node.take_lost() {
                 return Err(error.into());
             }
+            self.start_dependencies(machine).await?;
             let starting = Arc::clone(machine);
             self.finish(async move {
                 let _turn = turn;
@@ -358,7 +360,14 @@ impl Session<'_> {
 
     pub(super) async fn machine_verb(&self, machine: &Arc<Driven>, verb: MachineVerb) -> Done {
         match verb {
-            MachineVerb::Start { allow_reboot } => self.start(machine, allow_reboot).await,
+            MachineVerb::Start { allow_reboot } => {
+                self.start_dependencies(machine).await?;
+                self.start(machine, allow_reboot).await
+            }
+            MachineVerb::WaitUntilHealthy => {
+                self.up(machine).await?.wait_until_healthy().await?;
+                Ok(Value::Null)
+            }
             MachineVerb::Connect => self.up(machine).await.map(|_| Value::Null),
             MachineVerb::Shutdown => self.shutdown(machine, false).await,
             MachineVerb::WaitForShutdown { timeout } => {
@@ -535,6 +544,17 @@ impl Session<'_> {
             }
         });
         Ok(Value::Null)
+    }
+
+    /// Starts the machines that a container waits for at its first start, as `docker compose up` does.
+    async fn start_dependencies(&self, machine: &Driven) -> Result<(), Refusal> {
+        let node = &machine.node;
+        if node.container.is_some() && !node.known.load(Ordering::Relaxed) {
+            for name in dependencies(node.name(), &node.common.members) {
+                self.start(&self.machines[&name], false).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Pulls the cable of eth1, which the guest sees, or plugs it in. What is cut in the network is another matter.

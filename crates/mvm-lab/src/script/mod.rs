@@ -43,7 +43,7 @@ use self::python::Task;
 use crate::{
     lock::lock,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    topology::{FileError, Topology},
+    topology::{Definition, FileError, Selection, Topology},
 };
 
 /// The topology's file in a folder.
@@ -105,7 +105,19 @@ impl ScriptTest {
     ///
     /// If the topology or the script is not there or is wrong, with its line.
     pub fn load(path: &Path) -> Result<ScriptTest, ScriptError> {
-        let (name, topology, script) = read(path)?;
+        ScriptTest::of(Definition::read(path, &Selection::default())?)
+    }
+
+    /// [`ScriptTest::load`] for a test that has been read.
+    #[doc(hidden)]
+    pub fn of(
+        Definition {
+            name,
+            topology,
+            script,
+            ..
+        }: Definition,
+    ) -> Result<ScriptTest, ScriptError> {
         if !script.is_file() {
             return Err(ScriptError::NoScript { path: script });
         }
@@ -157,7 +169,19 @@ impl Prompt {
     ///
     /// If the topology is not there or is wrong, with its line; or if there is no Python.
     pub fn load(path: &Path) -> Result<Prompt, ScriptError> {
-        let (name, topology, script) = read(path)?;
+        Prompt::of(Definition::read(path, &Selection::default())?)
+    }
+
+    /// [`Prompt::load`] for a test that has been read.
+    #[doc(hidden)]
+    pub fn of(
+        Definition {
+            name,
+            topology,
+            script,
+            ..
+        }: Definition,
+    ) -> Result<Prompt, ScriptError> {
         python::look_for()?;
         Ok(Prompt {
             name,
@@ -186,13 +210,9 @@ impl Prompt {
     }
 }
 
-/// The topology's file that a path names: itself, or that of a folder.
+/// The topology's file that a path names: itself, or that of a folder. It may be a compose file.
 pub fn topology_file(path: &Path) -> PathBuf {
-    let path = test_at(path);
-    match path.is_dir() {
-        true => path.join(TOPOLOGY_FILE),
-        false => path.with_extension("toml"),
-    }
+    Definition::file(path)
 }
 
 /// Reads the topology of a test; returns it with the test's name and where its script would be.
@@ -201,42 +221,6 @@ pub fn topology_file(path: &Path) -> PathBuf {
 ///
 /// If the topology is not there or is wrong, with its line.
 pub fn read(path: &Path) -> Result<(String, Topology, PathBuf), FileError> {
-    let path = test_at(path);
-    let file = topology_file(path);
-    let script = match path.is_dir() {
-        true => path.join(SCRIPT_FILE),
-        false => path.with_extension("py"),
-    };
-    let topology = Topology::read(&file)?;
-    let script = match &topology.script.path {
-        Some(told) => file.with_file_name("").join(told),
-        None => script,
-    };
-    let script = std::path::absolute(&script).unwrap_or(script);
-    Ok((name_of(path), topology, script))
-}
-
-/// The test that a path names: one of the two files of a folder's test stands for the folder.
-fn test_at(path: &Path) -> &Path {
-    let files = [TOPOLOGY_FILE, SCRIPT_FILE];
-    let is_one = files.iter().any(|file| path.ends_with(file));
-    match path.parent() {
-        Some(folder) if is_one && files.iter().all(|file| folder.join(file).is_file()) => {
-            match folder.as_os_str().is_empty() {
-                true => Path::new("."),
-                false => folder,
-            }
-        }
-        _ => path,
-    }
-}
-
-fn name_of(path: &Path) -> String {
-    let absolute = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let name = absolute.file_stem().unwrap_or_default().to_string_lossy();
-    let plain = |character: char| match character {
-        'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' | '.' => character,
-        _ => '_',
-    };
-    name.chars().map(plain).collect()
+    let test = Definition::read(path, &Selection::default())?;
+    Ok((test.name, test.topology, test.script))
 }

@@ -117,6 +117,7 @@ pub(super) enum MachineVerb {
         arguments: String,
         user: Option<String>,
     },
+    WaitUntilHealthy,
     WaitForUnit {
         unit: String,
         user: Option<String>,
@@ -183,6 +184,7 @@ impl MachineVerb {
                 | MachineVerb::WaitStarted { .. }
                 | MachineVerb::WaitUntil { .. }
                 | MachineVerb::Systemctl { .. }
+                | MachineVerb::WaitUntilHealthy
                 | MachineVerb::WaitForUnit { .. }
                 | MachineVerb::WaitForPort { .. }
         )

@@ -212,6 +212,7 @@ impl TopologyError {
             TopologyError::BadCpus { name, .. } => machine(name, &["cpus"]),
             TopologyError::BadWord { name, bad } => {
                 let mut places = machine(name, &[bad.key, &bad.word]);
+                places.extend(machine(name, &["container", bad.key, &bad.word]));
                 // What all machines of a kind have.
                 places.push(["image", bad.key, &bad.word].map(str::to_owned).into());
                 places

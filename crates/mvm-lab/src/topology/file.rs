@@ -3,6 +3,7 @@
 //! Only the file's form is checked here; whether its machines make a topology is [`Topology::members`]' to say, which
 //! reading ends with.
 
+mod container;
 mod group;
 mod host_files;
 mod machine;
@@ -30,10 +31,10 @@ use self::{
     nat::NatWord,
 };
 use super::{
-    ImageContents, LinkPlan, MachineConfig, MemoryPlan, Region, Regions, SegmentConfig, Topology,
-    TopologyError,
+    Definition, ImageContents, LinkPlan, MachineConfig, MemoryPlan, Region, Regions, ScriptPlan,
+    SegmentConfig, Selection, Topology, TopologyError, compose,
     error::nearest,
-    workload::{FaultTable, KnownWorkload, WorkloadSection, WorkloadTable},
+    workload::{FaultTable, WorkloadSection, WorkloadTable},
 };
 
 /// Why a file is no topology.
@@ -93,7 +94,7 @@ fn asked(suggestion: &Option<String>) -> String {
 }
 
 impl Topology {
-    /// Reads a topology from a TOML file.
+    /// Reads a topology from a TOML file, or from a compose file.
     ///
     /// # Errors
     ///
@@ -107,11 +108,22 @@ impl Topology {
     pub fn read_with_workload(
         path: &Path,
     ) -> Result<(Topology, Option<WorkloadSection>), FileError> {
+        match compose::is_compose(path) {
+            true => Definition::read(path, &Selection::default())
+                .map(|test| (test.topology, test.workload)),
+            false => Topology::read_toml(path, &Selection::default()),
+        }
+    }
+
+    pub(super) fn read_toml(
+        path: &Path,
+        selection: &Selection,
+    ) -> Result<(Topology, Option<WorkloadSection>), FileError> {
         let text = mvm_text::read(path).map_err(|source| FileError::Read {
             path: path.to_owned(),
             source,
         })?;
-        Topology::parse_with_workload(&text, path)
+        Topology::parse_toml(&text, path, selection)
     }
 
     /// Reads a topology from TOML; `path` is what errors say of where it comes from.
@@ -129,6 +141,14 @@ impl Topology {
         text: &str,
         path: &Path,
     ) -> Result<(Topology, Option<WorkloadSection>), FileError> {
+        Topology::parse_toml(text, path, &Selection::default())
+    }
+
+    fn parse_toml(
+        text: &str,
+        path: &Path,
+        selection: &Selection,
+    ) -> Result<(Topology, Option<WorkloadSection>), FileError> {
         let deserializer = toml::Deserializer::parse(text)
             .map_err(|error| form_error(text, path, String::new(), &error))?;
         let mut file: TopologyFile =
@@ -140,8 +160,29 @@ impl Topology {
                 form_error(text, path, key, error.inner())
             })?;
         let folder = path.parent().unwrap_or(Path::new(""));
-        let workload = file.workload.take();
-        let workload = workload.map(|known| known.with(&file.faults, folder.to_owned()));
+        let refused_at = |keys: &[&str], problem: String| FileError::Form {
+            place: FilePlace::of(
+                text,
+                path,
+                &[keys.iter().map(ToString::to_string).collect()],
+            ),
+            problem,
+            suggestion: None,
+        };
+        if let Some((name, _)) = file
+            .machines
+            .iter()
+            .find(|(_, table)| table.lacks_container_image())
+        {
+            let problem = "this key needs a container image, such as image = \"postgres:17\"";
+            return Err(refused_at(
+                &["machines", name, "container"],
+                problem.to_owned(),
+            ));
+        }
+        let workload =
+            WorkloadTable::section(file.workload.take(), selection, &file.faults, folder);
+        let mut workload = workload.map_err(|problem| refused_at(&["workload"], problem))?;
         let (groups, nat_keys) = (file.groups(), file.nat_keys());
         let mut topology = Topology::from(file);
         for keys in nat_keys {
@@ -164,6 +205,11 @@ impl Topology {
             })?;
         }
         topology.find_host_files(folder);
+        if let Some(workload) = &mut workload {
+            let groups = groups.into_iter().map(|group| (group.name, group.machines));
+            let chosen = workload.choose_servers(&topology, &groups.collect());
+            chosen.map_err(|problem| refused_at(&["workload", "servers"], problem))?;
+        }
         topology.workload = workload.as_ref().and_then(WorkloadSection::released);
         topology.members().map_err(refused)?;
         host_files::check(&topology, text, path)?;
@@ -196,7 +242,7 @@ fn quoted_mode(problem: &str, told: &str) -> Option<String> {
 }
 
 /// The expected word that an unknown one is most like, as serde tells both: the first word in backquotes is unknown.
-fn suggestion(problem: &str) -> Option<String> {
+pub(super) fn suggestion(problem: &str) -> Option<String> {
     if !problem.starts_with("unknown ") {
         return None;
     }
@@ -231,8 +277,7 @@ struct TopologyFile {
     script: ScriptTable,
     /// The workload to run against the machines.
     #[serde(default)]
-    #[schemars(with = "Option<WorkloadTable>")]
-    workload: Option<KnownWorkload>,
+    workload: Option<WorkloadTable>,
     /// The faults to inject during the workload.
     #[serde(default)]
     faults: FaultTable,
@@ -269,7 +314,7 @@ struct ImageTable {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[serde(expecting = "a table such as { path = \"test.py\" }")]
-struct ScriptTable {
+pub(super) struct ScriptTable {
     /// The script's path, relative to this file. Default: test.py in a test folder, NAME.py beside NAME.toml.
     path: Option<PathBuf>,
     /// The time limit for the whole script, such as "10m". Default: 1h.
@@ -358,7 +403,7 @@ fn mtu<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Mtu, D::Error> {
     Mtu::new(u64::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
-fn duration_or_none<'de, D: Deserializer<'de>>(
+pub(super) fn duration_or_none<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Duration>, D::Error> {
     duration(deserializer).map(Some)
@@ -399,9 +444,17 @@ impl From<TopologyFile> for Topology {
         };
         topology.boot_timeout = file.boot_timeout.unwrap_or(topology.boot_timeout);
         topology.faults = (&file.faults).into();
-        topology.script.path = file.script.path;
-        topology.script.timeout = file.script.timeout.unwrap_or(topology.script.timeout);
+        topology.script = file.script.into();
         topology
+    }
+}
+
+impl From<ScriptTable> for ScriptPlan {
+    fn from(script: ScriptTable) -> ScriptPlan {
+        ScriptPlan {
+            path: script.path,
+            timeout: script.timeout.unwrap_or(ScriptPlan::default().timeout),
+        }
     }
 }
 

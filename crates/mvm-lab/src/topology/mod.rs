@@ -4,7 +4,11 @@
 //! Machines are numbered from 1 in the order of their names, as in the NixOS test driver; what follows from that for
 //! their cards is `card`'s. Starting them is `lab`'s work.
 
+mod added;
 mod card;
+mod compose;
+pub(crate) mod container;
+mod definition;
 mod error;
 mod file;
 mod image;
@@ -23,13 +27,16 @@ use std::{
 
 use mvm_machine::{cache::ContentKey, machine::Mtu};
 
-pub(crate) use self::nat::router_commands;
+#[doc(hidden)]
+pub use self::definition::{Definition, Selection};
+pub(crate) use self::{added::ADDED_PATH, nat::router_commands};
 use self::{
     card::card_name,
     provision::{bad_disabled_unit, bad_service},
 };
 pub use self::{
     card::{Card, CardAddress, CardAddressError},
+    container::{Condition, Container},
     error::TopologyError,
     file::{FileError, FilePlace, file_schema},
     image::{ImageContents, ImageKind},
@@ -64,6 +71,8 @@ const SCRIPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3600);
 const CARDS_MAX: usize = 8;
 /// As many again.
 const DISKS_MAX: usize = 8;
+/// A smaller one has no room for its file system's journal and the lab's own files.
+const DATA_DISK_MIB_MIN: u32 = 16;
 /// More than any test writes; QEMU's format ends at four times that.
 const DISK_MIB_MAX: u32 = 1 << 20;
 
@@ -224,7 +233,10 @@ impl Member {
                     Card::new(segment, mtu(segment), number, place, told(place))
                 })
                 .collect(),
-            image: image.of_machine(config.image, &config.packages),
+            image: match config.container() {
+                Some(container) => image.of_container(&container),
+                None => image.of_machine(config.image, &config.packages),
+            },
         }
     }
 
@@ -290,6 +302,13 @@ impl Topology {
         for machine in &mut self.machines {
             machine.provision.find_host_files(folder);
         }
+        self.change_containers(|container| {
+            if let Ok(source) = container.image.parse::<mvm_oci::Source>() {
+                container.image = source
+                    .relative_to(&definition::absolute(folder))
+                    .to_string();
+            }
+        });
     }
 
     /// The host's files that its machines are to have: the machine, the file's path in it, and the host's.
@@ -338,7 +357,7 @@ impl Topology {
         let mut members: BTreeMap<_, _> = numbered.collect();
         nat::connect(self, &mut members)?;
         for member in members.values() {
-            check_provision(member)?;
+            check_provision(member, &members)?;
         }
         check_addresses(&members)?;
         self.check_segments(&members)?;
@@ -368,14 +387,22 @@ impl Topology {
 
 /// What a machine's hosts file says of all machines, itself included.
 pub(crate) fn hosts(of: &Member, members: &BTreeMap<String, Member>) -> Vec<(IpAddr, String)> {
-    let cards = members
-        .iter()
-        .filter_map(|(name, member)| Some((name, member.card_for(of)?)));
-    cards
-        .flat_map(|(name, card)| {
-            [IpAddr::from(card.ipv4), card.ipv6.into()].map(|address| (address, name.clone()))
-        })
-        .collect()
+    if let Some(own) = of.config.container() {
+        return container::hosts(of, &own, members);
+    }
+    let mut lines = Vec::new();
+    for (name, member) in members {
+        let Some(card) = member.card_for(of) else {
+            continue;
+        };
+        let container = member.config.container().unwrap_or_default();
+        for name in [name].into_iter().chain(container.names()) {
+            lines.extend(
+                [IpAddr::from(card.ipv4), card.ipv6.into()].map(|address| (address, name.clone())),
+            );
+        }
+    }
+    lines
 }
 
 fn check_machine(config: &MachineConfig) -> Result<(), TopologyError> {
@@ -465,7 +492,10 @@ fn check_addresses(members: &BTreeMap<String, Member>) -> Result<(), TopologyErr
 }
 
 /// Checks what a machine is to have beside its image, and the names of what runs in it.
-fn check_provision(member: &Member) -> Result<(), TopologyError> {
+fn check_provision(
+    member: &Member,
+    members: &BTreeMap<String, Member>,
+) -> Result<(), TopologyError> {
     let MachineConfig {
         name,
         cpus,
@@ -485,7 +515,9 @@ fn check_provision(member: &Member) -> Result<(), TopologyError> {
     let bad_word = bad_service(services, member.image.kind)
         .or_else(|| bad_disabled_unit(disabled_units, member.image.kind))
         .or_else(|| provision.bad_word(&member.image))
-        .or_else(|| provision.bad_kept_file(member.image.kind, *data_disk));
+        .or_else(|| provision.bad_kept_file(&member.image, *data_disk))
+        .or_else(|| container::bad_word(member, members))
+        .or_else(|| bad_data_disk(&member.config));
     match bad_word {
         Some(bad) => Err(TopologyError::BadWord {
             name,
@@ -493,6 +525,17 @@ fn check_provision(member: &Member) -> Result<(), TopologyError> {
         }),
         None => Ok(()),
     }
+}
+
+fn bad_data_disk(config: &MachineConfig) -> Option<BadWord> {
+    let mib = config.added().data_disk_mib?;
+    (!(DATA_DISK_MIB_MIN..=DISK_MIB_MAX).contains(&mib)).then(|| BadWord {
+        key: "data_disk_mib",
+        what: "the disk size",
+        word: mib.to_string(),
+        rule: "it must be 16 to 1048576 MiB",
+        meant: None,
+    })
 }
 
 /// Refuses names that are the same to somebody, in the order in which they are given.

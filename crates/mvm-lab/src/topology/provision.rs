@@ -244,8 +244,9 @@ impl Provision {
     }
 
     /// Finds a file that is to keep its changes where the machine loses them.
-    pub(super) fn bad_kept_file(&self, kind: ImageKind, data_disk: bool) -> Option<BadWord> {
-        let naming = match (kind.has_root_disk(), data_disk) {
+    pub(super) fn bad_kept_file(&self, image: &ImageContents, data_disk: bool) -> Option<BadWord> {
+        let naming = match (image.has_root_disk(), data_disk) {
+            _ if image.is_container() => return None,
             (true, _) => &KEPT_ON_ROOT_DISK,
             (false, true) => &KEPT_ON_DATA_DISK,
             (false, false) => &KEPT_WITHOUT_DISK,

@@ -3,7 +3,11 @@
 
 mod section;
 
-use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use mvm_check::checkers::DataModel;
 pub use mvm_check::checkers::{ConsistencyLevel as Promise, WorkloadKind};
@@ -14,12 +18,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
 pub use self::section::WorkloadSection;
-use super::file::duration;
+use super::{Selection, file::duration};
 
 const CLIENTS: RangeInclusive<u16> = 1..=100;
 const CLIENTS_DEFAULT: u16 = 10;
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
 const SETUP_DEFAULT: Duration = Duration::from_secs(300);
+/// The ports on which the systems of the built-in clients listen by default.
+const PORTS: [(&str, u16); 4] = [
+    ("etcd", 2379),
+    ("redis", 6379),
+    ("postgres", 5432),
+    ("queue", 3020),
+];
 const EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
 
 /// Which server answers reads.
@@ -142,21 +153,24 @@ impl From<&FaultTable> for FaultPlan {
 }
 
 /// The `workload` section.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[serde(expecting = "a table such as { kind = \"register\", client = \"etcd\", port = 2379 }")]
 pub(super) struct WorkloadTable {
     /// The workload to run.
-    #[serde(deserialize_with = "kind")]
-    #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES))]
-    kind: DataModel,
+    #[serde(default, deserialize_with = "kind")]
+    #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES), !default)]
+    kind: Option<DataModel>,
     /// A client that comes with mvm-ci: etcd, redis, postgres or queue.
     client: Option<String>,
     /// A client of your own: a program and its arguments, started in the folder of this file.
     #[serde(default)]
     program: Vec<String>,
-    /// The port of the machines that clients use.
-    port: u16,
+    /// The port of the machines that clients use. Default: the usual one of a built-in client's system.
+    port: Option<u16>,
+    /// The machines or groups that clients use and that faults hit. Default: all but one-shot containers.
+    #[serde(default)]
+    servers: Vec<String>,
     /// More ports that clients can reach.
     #[serde(default)]
     ports: Vec<u16>,
@@ -183,66 +197,77 @@ pub(super) struct WorkloadTable {
     setup: Option<Duration>,
 }
 
-/// A workload with one kind of client.
-#[derive(Deserialize)]
-#[serde(try_from = "WorkloadTable")]
-pub(super) struct KnownWorkload(WorkloadSection);
-
-impl KnownWorkload {
-    /// Adds what the file says elsewhere.
-    pub(super) fn with(self, faults: &FaultTable, folder: PathBuf) -> WorkloadSection {
-        WorkloadSection {
-            faults: faults.kinds.clone().unwrap_or_default(),
-            every: faults.every.unwrap_or(self.0.every),
-            recovery: faults.recovery.unwrap_or(self.0.recovery),
-            folder,
-            ..self.0
-        }
-    }
-}
-
-impl TryFrom<WorkloadTable> for KnownWorkload {
-    type Error = String;
-
-    fn try_from(table: WorkloadTable) -> Result<KnownWorkload, String> {
-        let client = match (table.client, table.program.is_empty()) {
-            (Some(name), true) => ClientPlan::BuiltIn(name),
-            (None, false) => ClientPlan::Program(table.program),
-            (Some(_), false) => return Err("client and program are mutually exclusive".to_owned()),
-            (None, true) => {
+impl WorkloadTable {
+    /// Joins a file's section, if it has one, with its faults and with what the command line says instead.
+    pub(super) fn section(
+        table: Option<WorkloadTable>,
+        selection: &Selection,
+        faults: &FaultTable,
+        folder: &Path,
+    ) -> Result<Option<WorkloadSection>, String> {
+        let Some(table) =
+            table.or_else(|| selection.client.as_ref().map(|_| WorkloadTable::default()))
+        else {
+            return Ok(None);
+        };
+        let client = match (&selection.client, table.client, table.program.is_empty()) {
+            (_, Some(_), false) => {
+                return Err("client and program are mutually exclusive".to_owned());
+            }
+            (Some(name), ..) => ClientPlan::BuiltIn(name.clone()),
+            (None, Some(name), true) => ClientPlan::BuiltIn(name),
+            (None, None, false) => ClientPlan::Program(table.program),
+            (None, None, true) => {
                 return Err(
                     "client is missing: client = \"etcd\", or program = [\"python3\", \"client.py\"]"
                         .to_owned(),
                 );
             }
         };
-        if table.port == 0 || table.ports.contains(&0) {
+        let kind = selection.kind.or(table.kind);
+        let kind = kind
+            .ok_or("the workload's kind is missing: kind = \"register\", or --workload register")?;
+        let usual_port = PORTS
+            .into_iter()
+            .find(|(name, _)| client == ClientPlan::BuiltIn((*name).to_owned()));
+        let port = selection
+            .port
+            .or(table.port)
+            .or(usual_port.map(|(_, port)| port));
+        let port = port.ok_or("the workload's port is missing; only the clients etcd, redis, postgres and queue have a default")?;
+        if port == 0 || table.ports.contains(&0) {
             return Err("0 is not a port: it must be 1 to 65535".to_owned());
         }
         let usual = FaultPlan::default();
-        Ok(KnownWorkload(WorkloadSection {
-            kind: table.kind,
+        Ok(Some(WorkloadSection {
+            kind,
             client,
-            port: table.port,
+            port,
             ports: table.ports,
+            servers: match selection.servers.is_empty() {
+                true => table.servers,
+                false => selection.servers.clone(),
+            },
             consistency: table.consistency,
             reads: table.reads,
             at_least_once: table.at_least_once,
             clients: table.clients,
             time: table.time.unwrap_or(TIME_DEFAULT),
             setup: table.setup.unwrap_or(SETUP_DEFAULT),
-            folder: PathBuf::new(),
-            faults: FaultChoice::default(),
-            every: usual.every,
-            recovery: usual.recovery,
+            folder: folder.to_owned(),
+            faults: faults.kinds.clone().unwrap_or_default(),
+            every: faults.every.unwrap_or(usual.every),
+            recovery: faults.recovery.unwrap_or(usual.recovery),
         }))
     }
 }
 
-fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
+fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<DataModel>, D::Error> {
     let name = String::deserialize(deserializer)?;
     let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
-    WorkloadSection::kind_named(&name).ok_or_else(unknown)
+    WorkloadSection::kind_named(&name)
+        .map(Some)
+        .ok_or_else(unknown)
 }
 
 fn kinds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<FaultChoice>, D::Error> {

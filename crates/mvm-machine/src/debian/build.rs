@@ -26,6 +26,7 @@ use crate::{
     elf::find_program,
     files::{self, FileError, Naming},
     kernel::Kernel,
+    packer::{self, PACKER},
     process::{Exit, Keeper, PathGuard},
 };
 
@@ -39,7 +40,6 @@ pub struct Tool {
 }
 
 const BUILDER: &str = "mmdebstrap";
-const PACKER: &str = "sqfstar";
 /// All of them, the builder first.
 pub const BUILD_TOOLS: [Tool; 2] = [
     Tool {
@@ -51,8 +51,6 @@ pub const BUILD_TOOLS: [Tool; 2] = [
         package: "squashfs-tools",
     },
 ];
-/// What lz4 unpacks costs an emulated guest the least of all that kernels know.
-const COMPRESSOR: &str = "lz4";
 /// What is done to a root at last.
 const SCRIPT: &str = "customize.sh";
 /// Copies with the usual modes, whatever those of the files are and our umask is.
@@ -374,10 +372,8 @@ impl Build<'_> {
     ) -> Result<(), DebianError> {
         let (builder_said, packer_said) = (Said::new()?, Said::new()?);
         let (packed, archive) = io::pipe().naming("make a pipe for", target)?;
-        let mut command = Command::new(PACKER);
+        let mut command = packer::command(&[], target);
         command
-            .args(["-comp", COMPRESSOR, "-quiet", "-no-progress"])
-            .arg(target)
             .stdin(packed)
             .stdout(packer_said.writer()?)
             .stderr(packer_said.writer()?);

@@ -10,7 +10,7 @@ use super::{
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 17] = [
+const OTHERS: [&str; 19] = [
     "server",
     "token",
     "flow_server",
@@ -22,6 +22,8 @@ const OTHERS: [&str; 17] = [
     "cache",
     "cache_gib",
     "guests",
+    "image_engines",
+    "registry_mirrors",
     "seed",
     "python",
     "engine",

@@ -3,7 +3,7 @@
 //! A paused server accepts connections and never responds, and a deposed leader may still claim its role. So a round does not need all
 //! responses, and the newest term wins. Requests outlive their round, which keeps the connections to slow servers.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::{
     task::JoinSet,
@@ -78,12 +78,22 @@ impl<P: Probe> Survey<P> {
     /// Surveys the machines for which `address` returns one.
     pub(super) fn of<'a>(place: &Place, address: impl Fn(&str) -> Option<&'a String>) -> Survey<P> {
         let others = place.nodes.keys().filter(|machine| **machine != place.node);
+        // Machines that are no servers, such as those of sentinels, are known only by their addresses, and under several names.
+        let more = place
+            .addresses
+            .keys()
+            .filter_map(|guest| Some(guest.rsplit_once(':')?.0));
+        let mut known = BTreeSet::new();
         let servers = std::iter::once(&place.node)
             .chain(others)
+            .map(String::as_str)
+            .chain(more)
             .filter_map(|machine| {
                 Some(Server {
-                    machine: machine.clone(),
-                    address: address(machine)?.clone(),
+                    machine: machine.to_owned(),
+                    address: address(machine)
+                        .filter(|address| known.insert(*address))?
+                        .clone(),
                     id: None,
                     connection: None,
                     is_asked: false,

@@ -299,6 +299,41 @@ fn on_disks(victims: &[Victim], fault: impl Fn(String, String) -> Fault) -> Vec<
     victims.iter().flat_map(of).collect()
 }
 
+/// Forms a bridge or a ring of `servers` alone. The lab would count all machines, and might leave the servers connected.
+pub(crate) fn among(fault: Fault, servers: &[String]) -> Vec<Fault> {
+    match fault {
+        Fault::Network {
+            fault: NetworkFault::Bridge { machine },
+            ..
+        } => {
+            let mut first =
+                Vec::from_iter(servers.iter().filter(|name| **name != machine).cloned());
+            let second = first.split_off(first.len() / 2);
+            vec![NetworkFault::BridgeBetween { first, second }.into()]
+        }
+        Fault::Network {
+            fault: NetworkFault::MajoritiesRing,
+            ..
+        } => {
+            let (count, majority) = (servers.len(), servers.len() / 2 + 1);
+            let cuts = servers.iter().enumerate().flat_map(|(place, receiver)| {
+                // It hears a majority that has itself in the middle.
+                let unheard = servers
+                    .iter()
+                    .cycle()
+                    .skip(place + majority / 2 + 1)
+                    .take(count - majority);
+                one_way(
+                    &Vec::from_iter(unheard.cloned()),
+                    std::slice::from_ref(receiver),
+                )
+            });
+            cuts.collect()
+        }
+        fault => vec![fault],
+    }
+}
+
 fn one_way(senders: &[String], receivers: &[String]) -> Vec<Fault> {
     let pairs = senders
         .iter()

@@ -14,7 +14,7 @@ mod windows;
 
 pub use self::{action::Action, planned::Planned};
 pub(crate) use self::{
-    action::{Layer, Victim},
+    action::{Layer, Victim, among},
     planner::{Planner, Shape},
     roles::Roles,
 };

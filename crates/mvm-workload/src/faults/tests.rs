@@ -228,3 +228,27 @@ fn a_machine_keeps_its_part_during_its_fault() {
         (Target::One, None)
     );
 }
+
+#[test]
+fn bridges_and_rings_are_made_of_servers_alone() {
+    use mvm_lab::fault::NetworkFault;
+    let cuts = |fault: NetworkFault| among(fault.into(), &names(3));
+    let (first, second) = (vec!["n1".to_owned()], vec!["n3".to_owned()]);
+    assert_eq!(
+        cuts(NetworkFault::Bridge {
+            machine: "n2".to_owned()
+        }),
+        [NetworkFault::BridgeBetween { first, second }.into()]
+    );
+    let one_way = |(from, to): (&str, &str)| {
+        NetworkFault::OneWay {
+            from: from.to_owned(),
+            to: to.to_owned(),
+        }
+        .into()
+    };
+    assert_eq!(
+        cuts(NetworkFault::MajoritiesRing),
+        [("n3", "n1"), ("n1", "n2"), ("n2", "n3")].map(one_way)
+    );
+}

@@ -18,7 +18,7 @@ use tokio::{runtime::Handle, time::sleep};
 use crate::{
     coverage::LeftOut,
     failed_service::FailedService,
-    faults::{Action, Planned, Victim},
+    faults::{Action, Planned, Victim, among},
 };
 
 /// A server that takes longer to listen, and longer than twice any before it, may be waiting for its peers.
@@ -38,6 +38,8 @@ pub(super) struct Injection {
 /// The machines of a run under faults.
 pub(crate) struct Machines<'r> {
     run: &'r Run,
+    /// Those that run the system under test. Others, such as a load balancer, get no faults of their own.
+    nodes: Vec<&'r Arc<Node>>,
     port: u16,
     boots_slowly: bool,
     /// The server of each machine, or why it was not found.
@@ -66,16 +68,23 @@ struct State {
 impl<'r> Machines<'r> {
     /// Finds the server that listens on `port` in each machine.
     #[boxed]
-    pub(crate) async fn new(run: &'r Run, port: u16, boots_slowly: bool) -> Machines<'r> {
-        let servers = run.nodes().map(|node| async move {
+    pub(crate) async fn new(
+        run: &'r Run,
+        nodes: Vec<&'r Arc<Node>>,
+        port: u16,
+        boots_slowly: bool,
+    ) -> Machines<'r> {
+        let servers = nodes.iter().map(|node| async move {
             let server = node.server(port).await.map_err(|error| error.to_string());
             (node.name().to_owned(), server)
         });
+        let servers = join_all(servers).await.into_iter().collect();
         Machines {
             run,
+            nodes,
             port,
             boots_slowly,
-            servers: join_all(servers).await.into_iter().collect(),
+            servers,
             earlier: run.lab.faults().iter().map(|fault| fault.id).collect(),
             state: Mutex::default(),
         }
@@ -122,7 +131,7 @@ impl<'r> Machines<'r> {
     /// The same after the faults. Either server may have started late, or another may have won the port after a restart.
     #[boxed]
     pub(crate) async fn wrong_server_now(&self) -> Option<String> {
-        let nodes = self.run.nodes();
+        let nodes = self.nodes.iter();
         let declaring = nodes.filter(|node| !node.member().config.services.is_empty());
         let found = declaring.map(|node| async move {
             let reached = node.server(self.port).await.ok()?;
@@ -160,6 +169,10 @@ impl<'r> Machines<'r> {
             "{machine} has two servers for port {port}, and clients reach {reached} instead of {meant}; \
              if a package starts its own server, configure that one, or list it in disabled_units"
         )
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.nodes.len()
     }
 
     /// Returns whether the lab can start the server of a machine.
@@ -203,7 +216,7 @@ impl<'r> Machines<'r> {
     fn before(&self, fault: &Planned) {
         let mut state = self.state();
         if state.guards.is_empty() {
-            state.guards = self.run.nodes().map(|node| node.guard()).collect();
+            state.guards = self.nodes.iter().map(|node| node.guard()).collect();
         }
         if fault.action.damages() {
             state.damaged.extend(fault.machines.iter().cloned());
@@ -221,7 +234,17 @@ impl<'r> Machines<'r> {
         let faults = fault
             .action
             .faults(&self.victims(fault), &Vec::from_iter(others.cloned()));
-        self.inject_each(faults).await
+        if self.count() == self.run.nodes().count() {
+            return self.inject_each(faults).await;
+        }
+        let servers = Vec::from_iter(self.servers.keys().cloned());
+        self.inject_each(
+            faults
+                .into_iter()
+                .flat_map(|fault| among(fault, &servers))
+                .collect(),
+        )
+        .await
     }
 
     /// Damages a file that the server has open now, and crashes its machine, so that it must read the file again.
@@ -431,7 +454,7 @@ impl<'r> Machines<'r> {
         // A machine cannot start on a disk that stalls.
         let guards = std::mem::take(&mut self.state().guards);
         let mut results = join_all(guards.into_iter().map(Guard::put_back)).await;
-        self.state().guards = self.run.nodes().map(|node| node.guard()).collect();
+        self.state().guards = self.nodes.iter().map(|node| node.guard()).collect();
         let reverted = self.revert(&self.own_faults()).await;
         results.push(self.start_servers().await);
         reverted?;
@@ -444,7 +467,7 @@ impl<'r> Machines<'r> {
 
     /// Starts the machines and servers that have ended by themselves, as a supervisor would.
     pub(crate) async fn start_servers(&self) -> Result<(), NodeError> {
-        let started = self.run.nodes().map(|node| async move {
+        let started = self.nodes.iter().map(|node| async move {
             let listens = node.is_listening(self.port).await.unwrap_or(false);
             if self.revive(node, !listens).await?
                 && self.state().reported.insert(node.name().to_owned())
@@ -472,8 +495,8 @@ impl Drop for Machines<'_> {
             let _ = self.run.network().revert(id);
         }
         let nodes = self
-            .run
-            .nodes()
+            .nodes
+            .iter()
             .map(|node| (Arc::clone(node), self.server(node.name()).cloned()));
         let nodes = Vec::from_iter(nodes);
         // If the run ends, too, so does this, and the machines with it.

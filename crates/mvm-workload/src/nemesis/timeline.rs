@@ -286,7 +286,7 @@ impl<'a> Nemesis<'a> {
                 if let Some(error) = error {
                     self.run
                         .note(format!("could inject only a part of {fault}: {error}"));
-                    fault.narrow(&missed, self.run.nodes().count());
+                    fault.narrow(&missed, self.machines.count());
                 }
                 if fault.until_failover {
                     *deposed = Some(fault.machines.clone());

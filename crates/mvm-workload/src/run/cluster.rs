@@ -137,12 +137,16 @@ async fn forward(run: &Run, spec: &Spec) -> Outcome<(Addresses, Vec<Forward>)> {
                 .await?;
             let address = forward.local_addr().to_string();
             let known = node.member().cards.iter().map(|card| card.ipv4.to_string());
-            for guest in known.chain([node.name().to_owned()]) {
+            let container = node.member().config.container().unwrap_or_default();
+            for guest in known
+                .chain([node.name().to_owned()])
+                .chain(container.names().cloned())
+            {
                 addresses
                     .by_guest
                     .insert(format!("{guest}:{port}"), address.clone());
             }
-            if place == 0 {
+            if place == 0 && spec.machines.iter().any(|server| server == node.name()) {
                 addresses.machines.push((node.name().to_owned(), address));
             }
             forwards.push(forward);

@@ -28,6 +28,7 @@ pub(super) fn of(spec: &Spec) -> String {
     serde_json::json!([
         section.kind,
         section.port,
+        spec.machines,
         section.consistency,
         words,
         contents

@@ -47,7 +47,12 @@ impl End {
 pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
     let cluster = Cluster::start(run, spec).await?;
     let launcher = Launcher::new(spec, cluster.addresses.clone(), run.folder.path());
-    let finding = Machines::new(run, spec.section.port, cluster.boots_slowly);
+    let finding = Machines::new(
+        run,
+        spec.servers(run),
+        spec.section.port,
+        cluster.boots_slowly,
+    );
     let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;
     let observer = match observer {
         Ok(observer) => observer,

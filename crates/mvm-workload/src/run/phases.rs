@@ -1,6 +1,9 @@
 //! The steps of a run between its set-up and its check.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use async_recursion::async_recursion as boxed;
 use mvm_lab::{
@@ -66,6 +69,8 @@ impl<'a> Phases<'a> {
         let record = Record {
             version: record::VERSION,
             test: spec.request.test.clone(),
+            selection: spec.request.selection.clone(),
+            digests: BTreeMap::new(),
             seed: run.network().seed().0,
             kind: section.kind,
             clients: spec.clients,

@@ -10,6 +10,7 @@ use mvm_lab::{
     AgentError,
     node::{Node, NodeError},
     scenario::{Failure, Outcome, Run},
+    topology::Container,
 };
 use mvm_text::{duration::show, listed};
 use tokio::{sync::watch, time::sleep};
@@ -30,7 +31,12 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
     let routers = run.lab.routers().map(|router| start_if_off(router));
     try_join_all(routers).await?;
     let closed = &Closed::default();
-    let started = run.nodes().map(|node| start(node, port, allowed, closed));
+    let started = run.nodes().map(|node| async move {
+        match spec.machines.iter().any(|server| server == node.name()) {
+            true => start(node, port, allowed, closed).await,
+            false => start_other(node).await,
+        }
+    });
     let text = || {
         let closed = closed.borrow();
         let Some(seen) = closed.values().next() else {
@@ -49,11 +55,32 @@ async fn start_if_off(node: &Node) -> Outcome {
     Ok(())
 }
 
+/// Starts a machine that is no server. Faults must not begin while a one-shot container still sets the system up.
+async fn start_other(node: &Node) -> Outcome {
+    start_if_off(node).await?;
+    if node
+        .member()
+        .config
+        .container()
+        .is_some_and(|container| container.is_one_shot())
+    {
+        node.wait_until_healthy().await?;
+    }
+    Ok(())
+}
+
 async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed<'r>) -> Outcome {
     start_if_off(node).await?;
     let (name, began) = (node.name(), Instant::now());
+    let is_container = node.member().config.container().is_some();
     let mut seen = String::new();
     while seen.is_empty() || began.elapsed() < allowed {
+        if is_container
+            && !seen.is_empty()
+            && node.service_ended(Container::SERVICE).await.is_some()
+        {
+            break;
+        }
         closed.send_modify(|closed| drop(closed.insert(name, seen)));
         let attempt = allowed.saturating_sub(began.elapsed()).min(ATTEMPT);
         seen = match node.wait_for_open_port(port, attempt).await {
@@ -66,6 +93,16 @@ async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed
                 return Ok(waited?);
             }
         };
+    }
+    if is_container {
+        let state = match node.service_ended(Container::SERVICE).await {
+            Some(how) => format!("its container has ended ({how})"),
+            None => format!("its container has run for {}", show(allowed)),
+        };
+        return Err(unknown(format!(
+            "nothing listens on port {port} of {name}, and {state}; if it is not a server, name the servers with --servers or in the workload{}",
+            node.last_output()
+        )));
     }
     Err(unknown(format!(
         "nothing listens on port {port} of {name}, which [workload] names, after {}{seen}",

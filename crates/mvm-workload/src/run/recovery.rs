@@ -137,7 +137,7 @@ impl<'a> Recovery<'a> {
             show(round(allowed))
         );
         let is_dispensable =
-            failovers.were_seen() && self.run.nodes().count() > 2 && state.writes_outside(&excused);
+            failovers.were_seen() && self.machines.count() > 2 && state.writes_outside(&excused);
         let doubt = if starved > STARVED {
             format!(
                 "machines waited for a host CPU for {:.0} % of that time; use a quieter host, or a longer recovery in [faults]",

@@ -9,9 +9,10 @@ use glob::Pattern;
 
 use super::paths::is_skipped;
 use super::process::{self, Process};
+use crate::daemon::container::is_container_machine;
 
 /// Folders for logs and for files that need not outlast a restart.
-const NOT_DATA: [&str; 4] = ["/var/log", "/var/tmp", "/run", "/tmp"];
+const NOT_DATA: [&str; 4] = ["/var/log", "/run", "/var/tmp", "/tmp"];
 /// The types of tmpfs and ramfs (statfs(2)).
 const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 /// The link of a descriptor has this permission if the descriptor is open for writing.
@@ -55,12 +56,19 @@ fn beside(files: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
 /// Whether a path names a regular file on a disk, in a folder that may hold data.
 fn is_stored(path: &Path) -> bool {
     let device = |folder: &Path| fs::metadata(folder).ok().map(|folder| folder.dev());
+    // All of a container's root is on its disk, and some images keep their data in `/tmp`.
+    let is_container = is_container_machine();
+    let not_data = if is_container {
+        &NOT_DATA[..2]
+    } else {
+        &NOT_DATA
+    };
     path.is_absolute()
         && !is_skipped(path)
-        && !NOT_DATA.iter().any(|folder| path.starts_with(folder))
+        && !not_data.iter().any(|folder| path.starts_with(folder))
         && fs::symlink_metadata(path).is_ok_and(|file| file.is_file())
         // Changes of a machine's root stay in memory.
-        && path.parent().and_then(device) != device(Path::new("/"))
+        && (is_container || path.parent().and_then(device) != device(Path::new("/")))
         && rustix::fs::statfs(path).is_ok_and(|system| !IN_MEMORY.contains(&(system.f_type as u32)))
 }
 

@@ -11,7 +11,13 @@ use glob::Pattern;
 use super::about;
 
 /// Folders whose files are not stored data, or are the lab's second view of files.
-const SKIPPED: [&str; 4] = ["/dev", "/proc", "/sys", crate::boot::STATE_FOLDER];
+const SKIPPED: [&str; 5] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    crate::boot::STATE_FOLDER,
+    crate::container::OURS,
+];
 /// The names of the lab's own files on a disk begin with this.
 const OWN_FILES: &str = ".mvm-ci-";
 /// An error lists this many entries of a folder.

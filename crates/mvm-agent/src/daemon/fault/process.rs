@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::daemon::container::SUPERVISOR;
 use crate::fault::ProcessId;
 
 /// The kernel appends this to the path of a program whose file was removed or replaced.
@@ -69,6 +70,11 @@ impl Status {
         self.flags & KERNEL_THREAD != 0
     }
 
+    /// Whether it runs the entrypoint of a container, which has a process group of its own.
+    pub(super) fn is_supervisor(&self) -> bool {
+        self.name.as_bytes() == SUPERVISOR.to_bytes()
+    }
+
     fn parse(stat: &str) -> Option<Status> {
         // The name may contain spaces and parentheses.
         let (pid, rest) = stat.split_once(" (")?;
@@ -90,12 +96,15 @@ impl Status {
     }
 }
 
-/// Lists all processes except PID 1, the agent and the kernel's threads.
+/// Lists all processes except PID 1, the agent and the kernel's threads. The reaper of a container belongs to the container.
 pub(super) fn list() -> io::Result<Vec<Process>> {
     let agent = fs::read_link("/proc/self/exe")?;
     let processes = pids()?.filter(|pid| *pid != 1).filter_map(read);
+    let is_in_container = |process: &Process| {
+        Status::of(process.status.parent).is_some_and(|parent| parent.is_supervisor())
+    };
     Ok(processes
-        .filter(|process| process.program != agent)
+        .filter(|process| process.program != agent || is_in_container(process))
         .collect())
 }
 

@@ -192,14 +192,14 @@ fn script(process: &Process) -> Option<&str> {
     None
 }
 
-/// Whether a process is in the process group of a service, or descends from a process that is.
+/// Whether a process is in the process group of a service, or descends from a process that is, such as a container's supervisor.
 pub(super) fn is_in_service(process: &Process, group: i32, all: &[Process]) -> bool {
     let parent = |child: &&Process| {
         let mut all = all.iter();
         all.find(|parent| parent.status.id.pid == child.status.parent)
     };
     let mut lineage = std::iter::successors(Some(process), parent).take(all.len());
-    lineage.any(|process| process.status.group == group)
+    lineage.any(|process| process.status.group == group || process.status.parent == group)
 }
 
 /// Returns the unit that a service's name stands for: `redis` is `redis-server.service` on Debian.

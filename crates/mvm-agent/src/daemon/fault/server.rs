@@ -123,10 +123,13 @@ fn unowned_selector(process: &Process, port: u16, all: &[Process]) -> String {
 
 /// Returns whether a service or unit has processes, and whether its port listens.
 pub(super) fn life(owner: &Owner, port: u16) -> io::Result<Life> {
+    let is_container = matches!(owner, Owner::Group(group) if Status::of(*group).is_some_and(|leader| leader.is_supervisor()));
     let statuses = process::pids()?.filter_map(Status::of);
     let members = statuses
         .filter(|status| !status.has_ended())
         .filter(|status| match owner {
+            // Its PID 1 is the last process of a container to end.
+            Owner::Group(group) if is_container => status.parent == *group,
             Owner::Group(group) => status.group == *group,
             Owner::Unit(unit) => {
                 !status.is_of_kernel() && process::units_of(status.id.pid).contains(unit)

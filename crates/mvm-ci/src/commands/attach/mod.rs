@@ -36,8 +36,16 @@ pub(super) enum AttachError {
 
 pub(super) async fn ssh(arguments: SshArgs) -> anyhow::Result<ExitCode> {
     let client = connect(&arguments.lab).await?;
-    let machine = arguments.machine;
     let command = (!arguments.command.is_empty()).then(|| arguments.command.join(" "));
+    Ok(shell(client, arguments.machine, command).await?)
+}
+
+/// Runs a shell line, or a login shell, with this program's input and output, and returns its exit code.
+pub(super) async fn shell(
+    client: Client,
+    machine: String,
+    command: Option<String>,
+) -> Result<ExitCode, AttachError> {
     let stream = stream();
     let request = match stream {
         Stream::Terminal => Request::Terminal {
@@ -48,8 +56,7 @@ pub(super) async fn ssh(arguments: SshArgs) -> anyhow::Result<ExitCode> {
         },
         Stream::Pipes => Request::Command { machine, command },
     };
-    let attached = client.attach(&request).await.map_err(AttachError::from)?;
-    Ok(relay::relay(attached, stream).await?)
+    relay::relay(client.attach(&request).await?, stream).await
 }
 
 pub(super) async fn console(arguments: ConsoleArgs) -> anyhow::Result<ExitCode> {
@@ -59,6 +66,11 @@ pub(super) async fn console(arguments: ConsoleArgs) -> anyhow::Result<ExitCode> 
     };
     let attached = client.attach(&request).await.map_err(AttachError::from)?;
     Ok(relay::relay(attached, stream()).await?)
+}
+
+/// Returns whether [`shell`] gives its command a terminal.
+pub(super) fn has_terminal() -> bool {
+    stream() == Stream::Terminal
 }
 
 fn stream() -> Stream {

@@ -7,18 +7,12 @@ mod junit_file;
 mod list;
 mod suite;
 
-use std::{path::Path, process::ExitCode, sync::Arc};
+use std::{collections::BTreeMap, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::Context;
 use mvm_lab::{
-    interrupts::Interrupts,
-    report::Junit,
-    runner::RunError,
-    scenario::Scenario,
-    script::{self, TOPOLOGY_FILE},
-    seed::Seed,
-    verdict::Verdict,
-    warm,
+    interrupts::Interrupts, report::Junit, runner::RunError, scenario::Scenario, script,
+    seed::Seed, verdict::Verdict, warm,
 };
 use mvm_text::quoted;
 use mvm_workload::{PlanError, hunt::Hunt, spec::Source};
@@ -33,7 +27,7 @@ use super::{
     workload::{self, Test},
 };
 use crate::{
-    cli::{TestArgs, WorkloadFlags},
+    cli::{ComposeFlags, TestArgs, WorkloadFlags},
     scenarios,
     shipped::{self, Shipped},
 };
@@ -57,13 +51,17 @@ pub(super) struct NothingLeft {
     filter: String,
 }
 
-pub(super) async fn test(arguments: &TestArgs, flags: &WorkloadFlags) -> anyhow::Result<ExitCode> {
+pub(super) async fn test(
+    arguments: &TestArgs,
+    flags: &WorkloadFlags,
+    compose: &ComposeFlags,
+) -> anyhow::Result<ExitCode> {
     if arguments.list {
         let is_all =
             arguments.scenarios.is_empty() && arguments.filter.is_none() && !flags.is_used();
         return match is_all {
             true => list::scenarios(),
-            false => list::tests(&chosen(arguments, flags)?),
+            false => list::tests(&chosen(arguments, flags, compose)?),
         };
     }
     // Before the runs, which may take long, so that a path that cannot be written is refused at once.
@@ -73,7 +71,7 @@ pub(super) async fn test(arguments: &TestArgs, flags: &WorkloadFlags) -> anyhow:
         .map(JunitFile::create)
         .transpose()?;
     let junit = file.as_ref().map(|_| Junit::default());
-    let ran = run_all(arguments, flags, junit.clone()).await;
+    let ran = run_all(arguments, flags, compose, junit.clone()).await;
     if let (Some(file), Some(junit)) = (file, junit) {
         if let Err(error) = &ran {
             junit.add_unbegun(junit_file::COMMAND, &with_causes(error));
@@ -100,10 +98,11 @@ pub(super) async fn test(arguments: &TestArgs, flags: &WorkloadFlags) -> anyhow:
 async fn run_all(
     arguments: &TestArgs,
     flags: &WorkloadFlags,
+    compose: &ComposeFlags,
     junit: Option<Junit>,
 ) -> anyhow::Result<(Vec<Done>, usize)> {
     let interrupts = Interrupts::listen().context("could not listen for signals")?;
-    let chosen = chosen(arguments, flags)?;
+    let chosen = chosen(arguments, flags, compose)?;
     let planned = chosen.len() * arguments.repeat.get();
     let pool = match arguments.warm {
         0 => None,
@@ -112,6 +111,7 @@ async fn run_all(
     let suite = Suite {
         arguments,
         flags,
+        compose,
         pool: pool.clone(),
         junit,
     };
@@ -144,12 +144,16 @@ impl From<Scenario> for Runnable {
 }
 
 /// What the command line names; the regression scenarios where it names none. One that cannot be read hides no other.
-fn chosen(arguments: &TestArgs, flags: &WorkloadFlags) -> anyhow::Result<Vec<Chosen>> {
+fn chosen(
+    arguments: &TestArgs,
+    flags: &WorkloadFlags,
+    compose: &ComposeFlags,
+) -> anyhow::Result<Vec<Chosen>> {
     let program = &std::env::current_exe().context("could not find this program's own file")?;
     flags.choice()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {
-        match choose(program, name, arguments, flags) {
+        match choose(program, name, arguments, flags, compose) {
             Err(error) if error.is::<UnknownScenario>() => return Err(error),
             scenario => chosen.push((name.clone(), scenario.map_err(Arc::new))),
         }
@@ -177,11 +181,12 @@ fn choose(
     name: &str,
     arguments: &TestArgs,
     flags: &WorkloadFlags,
+    compose: &ComposeFlags,
 ) -> anyhow::Result<Runnable> {
     let path = Path::new(name);
     let mut known = scenarios::all(program);
     if let Some(position) = known.iter().position(|scenario| scenario.name == name)
-        && !path.join(TOPOLOGY_FILE).is_file()
+        && !(path.is_dir() && script::topology_file(path).is_file())
     {
         // Built-in scenarios have no workload, and flags for one must not pass unnoticed.
         anyhow::ensure!(!flags.is_used(), PlanError::NoWorkload);
@@ -207,7 +212,7 @@ fn choose(
     };
     let path = unpacked.as_deref().unwrap_or(path);
     if path.exists() || path.with_extension("toml").is_file() {
-        let mut request = workload::request(flags)?;
+        let mut request = workload::request(flags, compose)?;
         let mut hunt = None;
         if flags.hunt.is_some() {
             let seed = arguments
@@ -217,7 +222,7 @@ fn choose(
             let shared = Arc::new(Hunt::new(seed.0));
             (request.source, hunt) = (Source::Hunt(Arc::clone(&shared)), Some((shared, seed)));
         }
-        let test = Test::load(path, request, flags.is_used())?;
+        let test = Test::load(path, request, flags.is_used(), &BTreeMap::new())?;
         return Ok(Runnable { test, hunt });
     }
     let known = known.iter().map(|scenario| scenario.name.to_string());

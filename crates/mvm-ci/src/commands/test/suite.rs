@@ -27,7 +27,7 @@ use super::{
     Chosen, Runnable, Unbegun,
     hunt::Episodes,
 };
-use crate::cli::{TestArgs, WorkloadFlags};
+use crate::cli::{ComposeFlags, TestArgs, WorkloadFlags};
 
 /// A cluster keeps about two processors busy.
 const PROCESSORS_PER_RUN: usize = 2;
@@ -36,6 +36,7 @@ const PROCESSORS_PER_RUN: usize = 2;
 pub(super) struct Suite<'a> {
     pub(super) arguments: &'a TestArgs,
     pub(super) flags: &'a WorkloadFlags,
+    pub(super) compose: &'a ComposeFlags,
     pub(super) pool: Option<Arc<Pool>>,
     pub(super) junit: Option<Junit>,
 }
@@ -170,6 +171,7 @@ impl Suite<'_> {
         if self.arguments.warm > 0 {
             command.extend(["--warm".to_owned(), self.arguments.warm.to_string()]);
         }
+        command.extend(self.compose.words());
         command.extend(self.flags.words());
         let options = self.options(command, told_as, self.listener(told_as, jobs));
         let report = runner::run(&test.scenario, options).await?;

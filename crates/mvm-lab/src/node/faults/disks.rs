@@ -128,7 +128,7 @@ impl Node {
 
     /// Whether the disk that has the machine's root stalls.
     pub(super) fn root_disk_stalls(&self) -> bool {
-        self.member.image.kind.has_root_disk() && self.data_disk_stalls()
+        self.member.image.has_root_disk() && self.data_disk_stalls()
     }
 
     pub(in crate::node) fn data_disk_stalls(&self) -> bool {

@@ -306,7 +306,7 @@ impl Node {
     }
 
     /// Returns the error for a fault that is refused. `what` stands before the word "machine".
-    pub(in crate::node) fn impossible(&self, what: &'static str, why: String) -> NodeError {
+    pub(crate) fn impossible(&self, what: &'static str, why: String) -> NodeError {
         NodeError::Impossible {
             machine: self.name().to_owned(),
             what,

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use mvm_agent::{
-    boot::INIT_PATH,
-    fault::{Answer, Order},
-};
+use mvm_agent::fault::{Answer, Order};
 
 use crate::node::{Node, NodeError};
 
@@ -20,7 +17,7 @@ impl Node {
         order: &Order,
     ) -> Result<Answer, NodeError> {
         let order = serde_json::to_string(order).expect("orders serialize");
-        let command = self.awake_agent()?.command(INIT_PATH);
+        let command = self.awake_agent()?.command(self.agent_path());
         let command = command.args(["fault", &order]).timeout(ORDER_ALLOWED);
         let output = command.output().await;
         let output = output.map_err(|source| self.agent_error(source))?;

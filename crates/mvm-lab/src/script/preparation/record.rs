@@ -130,6 +130,7 @@ fn machine_role(verb: &MachineVerb) -> Role<'static> {
         | Verb::Execute { .. }
         | Verb::WaitUntil { .. }
         | Verb::Systemctl { .. }
+        | Verb::WaitUntilHealthy
         | Verb::WaitForUnit { .. }
         | Verb::Unit { .. }
         | Verb::WaitForPort { .. }

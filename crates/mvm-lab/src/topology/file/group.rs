@@ -13,13 +13,14 @@ use minijinja::{
 };
 use serde::Serialize;
 
-use crate::topology::{GuestContent, MachineConfig, Member};
+use crate::topology::{ADDED_PATH, GuestContent, MachineConfig, Member};
 
 /// The instructions that one template may run: plenty for nested loops over the largest group.
 const FUEL: u64 = 5_000_000;
 
 /// The machines of one table, in the order of their numbers.
 pub(super) struct Group {
+    pub(super) name: String,
     pub(super) machines: Vec<String>,
 }
 
@@ -43,6 +44,7 @@ impl Group {
     pub(super) fn new(name: &str, count: u8) -> Group {
         let machines = (1..=count).map(|number| format!("{name}{number}"));
         Group {
+            name: name.to_owned(),
             machines: machines.collect(),
         }
     }
@@ -138,7 +140,7 @@ fn render_strings(
     machine: &mut MachineConfig,
     render: impl Fn(&str) -> Result<String, Error>,
 ) -> Result<(), TemplateError> {
-    let name = &machine.name;
+    let (name, container) = (&machine.name, machine.container());
     let replace = |text: &mut String, keys: &[&str]| {
         *text = render(text).map_err(|error| TemplateError {
             keys: Vec::from_iter(
@@ -152,7 +154,11 @@ fn render_strings(
         Ok(())
     };
     let provision = &mut machine.provision;
-    for (path, file) in &mut provision.files {
+    for (path, file) in provision
+        .files
+        .iter_mut()
+        .filter(|(path, _)| *path != ADDED_PATH)
+    {
         match &mut file.content {
             GuestContent::Text(text) => replace(text, &["files", path, "text"])?,
             GuestContent::Host(host) => {
@@ -175,6 +181,22 @@ fn render_strings(
         for (variable, text) in &mut service.environment {
             replace(text, &["services", &service.name, "environment", variable])?;
         }
+    }
+    if let Some(mut container) = container {
+        let commands = [
+            ("entrypoint", &mut container.entrypoint),
+            ("command", &mut container.command),
+            ("healthcheck", &mut container.health.command),
+        ];
+        for (key, command) in commands {
+            for word in command.iter_mut().flatten() {
+                replace(word, &["container", key])?;
+            }
+        }
+        for (name, _) in &mut container.names {
+            replace(name, &["container", "names"])?;
+        }
+        machine.set_container(container);
     }
     Ok(())
 }

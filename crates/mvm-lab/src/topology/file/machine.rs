@@ -7,9 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::super::{
-    CardAddress, FileOwner, GuestContent, GuestFile, ImageKind, MACHINES_MAX, MEMORY_MIB_DEFAULT,
-    MachineConfig, Provision, Route, SEGMENT_DEFAULT,
+    CardAddress, Container, FileOwner, GuestContent, GuestFile, ImageKind, MACHINES_MAX,
+    MEMORY_MIB_DEFAULT, MachineConfig, Provision, Route, SEGMENT_DEFAULT,
 };
+use super::container::{ContainerTable, ImageWord};
 use crate::service::{ServiceSpec, ServiceStart};
 
 /// What a file may be read and written by that says nothing else.
@@ -24,8 +25,8 @@ pub(super) struct MachineTable {
     #[serde(deserialize_with = "count")]
     #[schemars(range(min = 1, max = 250))]
     pub(super) count: Option<u8>,
-    /// Memory in MiB.
-    memory_mib: u32,
+    /// Memory in MiB. Default: 256, or 1024 with a container image.
+    memory_mib: Option<u32>,
     /// The number of CPUs.
     cpus: u8,
     /// The segment number of each network interface, from eth1 upward.
@@ -40,10 +41,15 @@ pub(super) struct MachineTable {
     gateway: bool,
     /// Whether the machine has a private disk at /data, kept across crashes.
     data_disk: bool,
+    /// The size of the private disk in MiB; implies `data_disk`. Default: 1024, or 4096 with a Debian or container image.
+    data_disk_mib: Option<u32>,
     /// More disks by size in MiB, /dev/vdb and up: empty when a run begins, kept across crashes.
     disks_mib: Vec<u32>,
-    /// The machine's image kind; overrides `image.kind`.
-    image: Option<KindWord>,
+    /// "minimal" or "debian", which override `image.kind`; or a container image: "postgres:17", "oci:DIR" or "archive:FILE".
+    #[schemars(with = "Option<String>")]
+    image: Option<ImageWord>,
+    /// How the container image is run.
+    container: Option<ContainerTable>,
     /// Packages for this machine, in addition to those of `image` if it has the same kind.
     packages: Vec<String>,
     /// Programs that the agent runs, by name.
@@ -67,15 +73,17 @@ impl Default for MachineTable {
     fn default() -> MachineTable {
         MachineTable {
             count: None,
-            memory_mib: MEMORY_MIB_DEFAULT,
+            memory_mib: None,
             cpus: 1,
             segments: vec![SEGMENT_DEFAULT],
             addresses: BTreeMap::new(),
             routes: BTreeMap::new(),
             gateway: false,
             data_disk: false,
+            data_disk_mib: None,
             disks_mib: Vec::new(),
             image: None,
+            container: None,
             packages: Vec::new(),
             services: BTreeMap::new(),
             files: BTreeMap::new(),
@@ -237,9 +245,19 @@ impl MachineTable {
             .collect();
         let files = self.files.into_iter();
         let units = self.units.into_iter();
-        MachineConfig {
+        let (kind, container) = match self.image {
+            Some(ImageWord::Container(image)) => {
+                (None, Some(self.container.unwrap_or_default().of(image)))
+            }
+            Some(ImageWord::Kind(kind)) => (Some(kind), None),
+            None => (None, None),
+        };
+        let usual_memory = container
+            .as_ref()
+            .map_or(MEMORY_MIB_DEFAULT, |_| Container::MEMORY_MIB);
+        let mut config = MachineConfig {
             name,
-            memory_mib: self.memory_mib,
+            memory_mib: self.memory_mib.unwrap_or(usual_memory),
             cpus: self.cpus,
             segments: self.segments,
             addresses: addresses
@@ -252,7 +270,7 @@ impl MachineTable {
             data_disk: self.data_disk,
             disks_mib: self.disks_mib,
             services: services.collect(),
-            image: self.image.map(ImageKind::from),
+            image: kind,
             packages: self.packages,
             aliases: self.aliases,
             disabled_units: self.disabled_units,
@@ -263,7 +281,19 @@ impl MachineTable {
                 users: self.users,
                 environment: self.environment,
             },
+        };
+        if let Some(container) = container {
+            config = config.with_container(container);
         }
+        match self.data_disk_mib {
+            Some(mib) => config.with_data_disk_mib(mib),
+            None => config,
+        }
+    }
+
+    /// Returns whether it has the key `container`, but no container image.
+    pub(super) fn lacks_container_image(&self) -> bool {
+        self.container.is_some() && !matches!(self.image, Some(ImageWord::Container(_)))
     }
 }
 

@@ -15,7 +15,7 @@ use toml::{
 pub struct FilePlace {
     /// The file.
     pub path: PathBuf,
-    /// The line, from 1.
+    /// The line, from 1; 0 for a mistake of the whole file.
     pub line: usize,
     /// The key, such as `machines.node1.memory_mib`; empty where there is none.
     pub key: String,
@@ -23,7 +23,10 @@ pub struct FilePlace {
 
 impl fmt::Display for FilePlace {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}:{}", self.path.display(), self.line)?;
+        match self.line {
+            0 => write!(formatter, "{}", self.path.display())?,
+            line => write!(formatter, "{}:{line}", self.path.display())?,
+        }
         match self.key.is_empty() {
             true => Ok(()),
             false => write!(formatter, ": {}", self.key),

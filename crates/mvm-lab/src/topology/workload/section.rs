@@ -1,11 +1,13 @@
 //! All that a topology file says about its workload. [`WorkloadPlan`] and [`FaultPlan`] were released, and have only a part of it.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use mvm_check::checkers::DataModel;
 use mvm_fault::FaultChoice;
+use mvm_text::{listed, quoted};
 
 use super::{CLIENTS_DEFAULT, ClientPlan, FaultPlan, Promise, Reads, WorkloadKind, WorkloadPlan};
+use crate::topology::{MachineConfig, Topology};
 
 /// The models that workloads have, in the order of [`WorkloadSection::KIND_NAMES`], each with its released kind.
 const KINDS: [(DataModel, Option<WorkloadKind>); 8] = [
@@ -27,6 +29,8 @@ pub struct WorkloadSection {
     pub client: ClientPlan,
     pub port: u16,
     pub ports: Vec<u16>,
+    /// The machines that clients use and that faults hit. If it is empty, these are all but NAT routers and one-shot containers.
+    pub servers: Vec<String>,
     pub consistency: Promise,
     pub reads: Reads,
     pub at_least_once: bool,
@@ -77,6 +81,53 @@ impl WorkloadSection {
         self.clients.unwrap_or(usual)
     }
 
+    /// Returns whether a machine runs the system under test.
+    pub fn is_server(&self, machine: &MachineConfig) -> bool {
+        match self.servers.is_empty() {
+            true => {
+                !machine.is_nat_router()
+                    && !machine
+                        .container()
+                        .is_some_and(|container| container.is_one_shot())
+            }
+            false => self.servers.contains(&machine.name),
+        }
+    }
+
+    /// Replaces the groups among the servers by their machines, and refuses unknown names.
+    pub(in crate::topology) fn choose_servers(
+        &mut self,
+        topology: &Topology,
+        groups: &BTreeMap<String, Vec<String>>,
+    ) -> Result<(), String> {
+        let machines = topology
+            .machines
+            .iter()
+            .filter(|machine| !machine.is_nat_router());
+        let known = Vec::from_iter(machines.map(|machine| &machine.name));
+        for name in std::mem::take(&mut self.servers) {
+            match groups.get(&name) {
+                Some(group) => self.servers.extend_from_slice(group),
+                None if known.contains(&&name) => self.servers.push(name),
+                None => {
+                    return Err(format!(
+                        "could not find the server {}; there are {}",
+                        quoted(&name),
+                        listed(known)
+                    ));
+                }
+            }
+        }
+        match topology
+            .machines
+            .iter()
+            .any(|machine| self.is_server(machine))
+        {
+            true => Ok(()),
+            false => Err("the workload has no server".to_owned()),
+        }
+    }
+
     /// Widens the released types. They do not say whether a fault kind was named, so none is required.
     pub fn from_released(plan: &WorkloadPlan, faults: &FaultPlan) -> WorkloadSection {
         let choice = match faults.kinds == FaultPlan::default().kinds {
@@ -88,6 +139,7 @@ impl WorkloadSection {
             client: plan.client.clone(),
             port: plan.port,
             ports: plan.ports.clone(),
+            servers: Vec::new(),
             consistency: plan.consistency,
             reads: plan.reads,
             at_least_once: plan.at_least_once,

@@ -293,6 +293,10 @@ class Machine:
         """Waits until a unit is active; fails early if it failed, or is inactive with no pending job."""
         self._wait("wait_for_unit", unit=unit, user=user, timeout=left(timeout))
 
+    def wait_until_healthy(self) -> None:
+        """Waits until the machine's container passes its health check, or a one-shot container has exited with 0."""
+        self._wait("wait_until_healthy")
+
     def get_unit_info(self, unit: str, user: Optional[str] = None) -> Dict[str, str]:
         return dict(self._ask("unit", unit=unit, user=user)["properties"])
 

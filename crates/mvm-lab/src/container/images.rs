@@ -1,0 +1,161 @@
+//! Container images in the cache, and the digests that a run has used.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    sync::Mutex,
+    time::{Duration, Instant},
+};
+
+use mvm_machine::{
+    cache::{Cache, Entry, Freed},
+    container::{ROOTS, Root, RootError},
+    status::Status,
+};
+pub use mvm_oci::{Image, Source};
+use mvm_oci::{Options, SourceError, Store};
+
+use crate::{
+    lock::lock,
+    topology::{Container, container::Build},
+};
+
+/// The file of a run folder that has the digest of each image, by its name.
+pub const DIGESTS: &str = "images.json";
+/// The cache's folder for names, manifests and downloads.
+const STORE: &str = "container-images";
+const LOG_EVERY: Duration = Duration::from_secs(5);
+
+/// An image could not be obtained.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error(transparent)]
+    Name(#[from] SourceError),
+    #[error(transparent)]
+    Pull(#[from] mvm_oci::Error),
+    #[error(
+        "{place}: the image {image} is not built, and mvm-ci builds none. Run `docker compose build` first, or set `image` to archive:FILE or oci:DIR"
+    )]
+    NotBuilt { place: String, image: String },
+    #[error("{place}: {source}")]
+    At {
+        place: String,
+        source: mvm_oci::Error,
+    },
+    #[error(transparent)]
+    Root(#[from] RootError),
+    #[error("could not start the thread that pulls images: {0}")]
+    Runtime(#[source] io::Error),
+}
+
+/// Whether a name that was resolved before is resolved again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    Cached,
+    Newest,
+}
+
+/// Finds the image of a container and its root in the cache, or pulls it. Blocks.
+pub fn obtain(
+    cache: &Cache,
+    container: &Container,
+    freshness: Freshness,
+) -> Result<(Image, Root), ImageError> {
+    let source: Source = container.image.parse()?;
+    let status = Status::new(format_args!("looking for the image {source}"));
+    let mut options = Options::from_env();
+    options.is_local_only = container.build == Build::Unnamed;
+    let logged = Mutex::new(Instant::now());
+    let store = Store::with_options(cache.root().join(STORE), options).on_progress(move |text| {
+        status.set(text);
+        // For logs without a terminal.
+        let mut logged = lock(&logged);
+        if logged.elapsed() > LOG_EVERY {
+            tracing::info!("{text}");
+            *logged = Instant::now();
+        }
+    });
+    // A runtime of its own outlives that of a run that is interrupted.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(ImageError::Runtime)?;
+    let image = runtime.block_on(async {
+        match (&container.digest, freshness) {
+            (Some(digest), _) => store.resolve_digest(&source, digest).await,
+            (None, Freshness::Cached) => store.resolve(&source).await,
+            (None, Freshness::Newest) => store.refresh(&source).await,
+        }
+    });
+    let image = image.map_err(|error| explain(error, container))?;
+    let root = Root::obtain(cache, &image.root_key(), |stream| {
+        tracing::info!("importing {source} (first use only)");
+        runtime
+            .block_on(store.write_root(&image, stream))
+            .map_err(|error| match error.is_output() {
+                true => io::ErrorKind::BrokenPipe.into(),
+                false => io::Error::other(error),
+            })
+    })?;
+    Ok((image, root))
+}
+
+fn explain(error: mvm_oci::Error, container: &Container) -> ImageError {
+    let Some(place) = container.place.clone() else {
+        return error.into();
+    };
+    match container.build != Build::No && error.is_missing() {
+        true => ImageError::NotBuilt {
+            place,
+            image: container.image.clone(),
+        },
+        false => ImageError::At {
+            place,
+            source: error,
+        },
+    }
+}
+
+/// Lists the images whose root is this entry of the cache.
+pub fn of_entry<'i>(entry: &Entry, images: &'i [Image]) -> impl Iterator<Item = &'i Image> {
+    images
+        .iter()
+        .filter(|image| entry.shelf == ROOTS && Root::key(&image.root_key()) == entry.key)
+}
+
+/// Lists the images that have been resolved.
+pub fn list(cache: &Cache) -> Result<Vec<Image>, ImageError> {
+    Ok(Store::new(cache.root().join(STORE)).list()?)
+}
+
+/// Removes these images, or all if none is named, except those in use. A root stays while another image has it.
+pub fn remove(cache: &Cache, named: &[Source]) -> Result<Freed, ImageError> {
+    let (images, mut freed) = (list(cache)?, Freed::default());
+    let is_meant = |image: &Image| named.is_empty() || named.contains(&image.source);
+    let mut in_use = Vec::new();
+    for entry in cache.entries(&[ROOTS]) {
+        let owners = Vec::from_iter(of_entry(&entry, &images));
+        if !named.is_empty() && (owners.is_empty() || !owners.iter().copied().all(is_meant)) {
+            continue;
+        }
+        if cache.remove(ROOTS, &entry.key) {
+            freed.entries += 1;
+            freed.bytes += entry.bytes;
+        } else {
+            in_use.extend(owners);
+        }
+    }
+    let keep =
+        |image: &Image| !is_meant(image) || in_use.iter().any(|used| used.source == image.source);
+    freed.bytes += Store::new(cache.root().join(STORE)).prune(keep)?;
+    Ok(freed)
+}
+
+/// Reads the digests of a run folder. A run without containers has none.
+pub fn read_digests(folder: &Path) -> io::Result<BTreeMap<String, String>> {
+    match std::fs::read(folder.join(DIGESTS)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        text => Ok(serde_json::from_slice(&text?)?),
+    }
+}

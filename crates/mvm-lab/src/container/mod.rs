@@ -1,0 +1,95 @@
+//! Container machines on the host's side: their images, what their agent is told, and when they are ready.
+//!
+//! [`crate::topology::Container`] describes one, and `mvm_agent::container` runs it in the guest.
+
+mod copies;
+pub mod images;
+mod plan;
+mod ready;
+mod start;
+mod stopwatch;
+mod verdict;
+
+use std::{
+    net::IpAddr,
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use mvm_agent::{
+    boot::GATEWAY_MAC,
+    client::{Identity, Interface},
+    container::{AGENT, EXEC, MODE, RESOLVER, RUN},
+};
+use mvm_machine::data_disk::DataDisk;
+use mvm_oci::Image;
+use tokio::sync::Mutex;
+
+pub use self::verdict::scenario;
+pub(crate) use self::{copies::content_key, start::Ordering};
+use crate::topology::Container;
+
+/// Returns the shell line that runs a machine's entrypoint on the shell's own streams. On a terminal, it takes the shell's place.
+pub fn entrypoint_line(has_terminal: bool) -> String {
+    format!(
+        "exec {AGENT} {MODE} {}",
+        if has_terminal { EXEC } else { RUN }
+    )
+}
+
+/// The container of a machine.
+pub(crate) struct Contained {
+    pub(crate) config: Container,
+    image: Arc<Image>,
+    /// Whether it became healthy after its last start, once a dependent has waited for that. Locked during the wait.
+    became_healthy: Mutex<Option<bool>>,
+    /// Whether its health check has run since its last start.
+    was_checked: AtomicBool,
+}
+
+impl Contained {
+    pub(crate) fn new(config: Container, image: Arc<Image>) -> Contained {
+        Contained {
+            config,
+            image,
+            became_healthy: Mutex::default(),
+            was_checked: AtomicBool::default(),
+        }
+    }
+
+    /// Changes the identity of a machine into what an image expects.
+    pub(crate) fn identity(&self, mut identity: Identity) -> Identity {
+        identity.layers = Some(Box::new(DataDisk::container_layers()));
+        identity.machine_id = None;
+        if let Some(hostname) = &self.config.hostname {
+            identity.hostname.clone_from(hostname);
+        }
+        if identity.name_servers.is_empty() {
+            identity.name_servers.push(RESOLVER.into());
+        }
+        if !self.config.is_of_compose || identity.interfaces.is_empty() {
+            return identity;
+        }
+        for (interface, number) in identity.interfaces.iter_mut().zip(0..) {
+            interface.name = Some(format!("eth{number}"));
+        }
+        // Programs find their own address by the default route. A route through that address leads nowhere.
+        let first = &mut identity.interfaces[0];
+        first.gateways.extend(
+            first
+                .addresses
+                .iter()
+                .map(|(address, _)| *address)
+                .find(IpAddr::is_ipv4),
+        );
+        let stand_in = Interface {
+            mac: GATEWAY_MAC,
+            address: None,
+            name: Some("dummy0".to_owned()),
+            addresses: Vec::new(),
+            gateways: Vec::new(),
+            announce: false,
+        };
+        identity.interfaces.insert(0, stand_in);
+        identity
+    }
+}

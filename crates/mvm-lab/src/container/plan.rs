@@ -1,0 +1,308 @@
+//! Joins the configuration of an image with what the topology says instead, by Docker's rules.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use mvm_agent::container::{Mount, Plan, Process, Source};
+use mvm_machine::cache::ContentKey;
+use mvm_oci::Config;
+use mvm_text::quoted;
+
+use crate::topology::{
+    Container, MachineConfig,
+    container::{self, Content},
+};
+
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const STOP_GRACE: Duration = Duration::from_secs(10);
+/// Docker's defaults.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const START_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_RETRIES: u32 = 3;
+/// The standard signals in the order of their numbers, from 1.
+const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP TTIN TTOU URG \
+                       XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+const SIGRTMIN: i32 = 34;
+const SIGRTMAX: i32 = 64;
+
+/// A health check with all defaults applied.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Check {
+    pub(super) command: Vec<String>,
+    pub(super) interval: Duration,
+    /// The time from the start to the first check.
+    pub(super) delay: Duration,
+    pub(super) timeout: Duration,
+    /// After this time, Docker calls a container unhealthy whose check has never passed.
+    pub(super) allowed: Duration,
+}
+
+/// Returns what the agent is told, or why the image cannot be run.
+pub(super) fn plan(
+    machine: &MachineConfig,
+    container: &Container,
+    image: &Config,
+) -> Result<Plan, String> {
+    let command = command(container, image);
+    if command.is_empty() {
+        return Err(format!(
+            "the image {} has neither an entrypoint nor a command; give it a command",
+            container.image
+        ));
+    }
+    let signal = container
+        .stop_signal
+        .as_ref()
+        .or(image.stop_signal.as_ref())
+        .map_or("TERM", String::as_str);
+    let directory = container
+        .working_dir
+        .as_ref()
+        .filter(|directory| !directory.is_empty());
+    let is_dns = |port: &String| port.split('/').next() == Some("53");
+    let serves_dns = container.ports.iter().any(|port| port.number == 53)
+        || image.exposed_ports.iter().any(is_dns);
+    Ok(Plan {
+        entrypoint: Process {
+            command,
+            environment: environment(machine, container, image),
+            user: container
+                .user
+                .clone()
+                .filter(|user| !user.is_empty())
+                .unwrap_or_else(|| image.user.clone()),
+            groups: container.groups.clone(),
+            directory: absolute(directory.unwrap_or(&image.working_dir)),
+        },
+        options: container.options.clone(),
+        mounts: mounts(container, image),
+        stop_signal: signal_number(signal)
+            .ok_or_else(|| format!("its stop signal {} is not a signal", quoted(signal)))?,
+        stop_grace: stop_grace(container),
+        has_shared_folder: !container.lacks_shared_folder,
+        has_resolver: !machine.gateway && !serves_dns,
+    })
+}
+
+pub(super) fn command(container: &Container, image: &Config) -> Vec<String> {
+    let (entrypoint, command) = match &container.entrypoint {
+        // `entrypoint: [""]` removes it.
+        Some(own) => (if own == &[""] { &[][..] } else { own }, &[][..]),
+        None => (&image.entrypoint[..], &image.cmd[..]),
+    };
+    [entrypoint, container.command.as_deref().unwrap_or(command)].concat()
+}
+
+pub(super) fn stop_grace(container: &Container) -> Duration {
+    container.stop_grace.unwrap_or(STOP_GRACE)
+}
+
+pub(super) fn check(container: &Container, image: &Config) -> Option<Check> {
+    let (own, theirs) = (&container.health, image.healthcheck.as_ref());
+    let command = own
+        .command
+        .as_ref()
+        .or(theirs.map(|check| &check.command))?;
+    let is_set = |time: &Duration| !time.is_zero();
+    let interval = own
+        .interval
+        .filter(is_set)
+        .or(theirs.and_then(|check| check.interval))
+        .unwrap_or(CHECK_INTERVAL);
+    let retries = own
+        .retries
+        .filter(|count| *count > 0)
+        .or(theirs.and_then(|check| check.retries));
+    let start_period = own
+        .start_period
+        .or(theirs.and_then(|check| check.start_period));
+    let start_interval = own
+        .start_interval
+        .filter(is_set)
+        .or(theirs.and_then(|check| check.start_interval));
+    (!command.is_empty()).then(|| Check {
+        delay: start_period
+            .filter(is_set)
+            .map_or(interval, |_| start_interval.unwrap_or(START_INTERVAL)),
+        command: command.clone(),
+        interval,
+        timeout: own
+            .timeout
+            .filter(is_set)
+            .or(theirs.and_then(|check| check.timeout))
+            .unwrap_or(CHECK_TIMEOUT),
+        allowed: interval
+            .saturating_mul(retries.unwrap_or(CHECK_RETRIES))
+            .saturating_add(start_period.unwrap_or_default()),
+    })
+}
+
+fn environment(
+    machine: &MachineConfig,
+    container: &Container,
+    image: &Config,
+) -> BTreeMap<String, String> {
+    let hostname = container.hostname.as_ref().unwrap_or(&machine.name);
+    let usual = [("PATH", PATH), ("HOSTNAME", hostname)]
+        .into_iter()
+        .chain(container.options.tty.then_some(("TERM", "xterm")));
+    let variables = usual.chain(
+        image
+            .env
+            .iter()
+            .filter_map(|variable| variable.split_once('=')),
+    );
+    let mut all =
+        BTreeMap::from_iter(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    all.extend(machine.provision.environment.clone());
+    for (name, value) in container.environment.clone() {
+        match value {
+            Some(value) => all.insert(name, value),
+            None => all.remove(&name),
+        };
+    }
+    all
+}
+
+fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
+    let mut all = container.mounts.clone();
+    for target in image.volumes.iter().map(|target| absolute(target)) {
+        if target != "/" && all.iter().all(|mount| absolute(&mount.target) != target) {
+            let content = Content::Volume {
+                name: None,
+                is_empty: false,
+            };
+            all.push(container::Mount {
+                target,
+                read_only: false,
+                content,
+            });
+        }
+    }
+    let convert = |mount: &container::Mount| Mount {
+        target: absolute(&mount.target),
+        read_only: mount.read_only,
+        source: match mount.content {
+            Content::Volume { is_empty, .. } => Source::Volume {
+                key: key(mount),
+                is_empty,
+            },
+            Content::Host(_) | Content::NewFolder(_) => Source::Copy {
+                key: key(mount),
+                owner: None,
+            },
+            Content::Text { owner, .. } => Source::Copy {
+                key: key(mount),
+                owner: Some(owner),
+            },
+            Content::Memory { bytes, mode } => Source::Memory { bytes, mode },
+        },
+    };
+    let mut mounts = Vec::from_iter(all.iter().map(convert));
+    mounts.sort_by_key(|mount| Path::new(&mount.target).components().count());
+    mounts
+}
+
+/// Names a mount's folder on the private disk.
+pub(super) fn key(mount: &container::Mount) -> String {
+    let key = match &mount.content {
+        Content::Volume {
+            name: Some(name), ..
+        } => ContentKey::of("volume").text(name),
+        Content::Host(path) | Content::NewFolder(path) => {
+            ContentKey::of("copy").text(&path.to_string_lossy())
+        }
+        Content::Volume { name: None, .. } | Content::Text { .. } | Content::Memory { .. } => {
+            ContentKey::of("target").text(&mount.target)
+        }
+    };
+    key.finish().short().to_owned()
+}
+
+/// Returns a path of the image from its root, without a slash at its end.
+pub(super) fn absolute(path: &str) -> String {
+    format!("/{}", path.trim_matches('/'))
+}
+
+/// Reads `SIGTERM`, `term`, `15` or `SIGRTMIN+3`.
+fn signal_number(name: &str) -> Option<i32> {
+    let name = name.to_ascii_uppercase();
+    let name = name.trim_start_matches("SIG");
+    let offset = |text: &str| {
+        if text.is_empty() {
+            Some(0)
+        } else {
+            text.parse::<i8>().ok().map(i32::from)
+        }
+    };
+    let number = match (name.strip_prefix("RTMIN"), name.strip_prefix("RTMAX")) {
+        (Some(text), _) => SIGRTMIN + offset(text)?,
+        (_, Some(text)) => SIGRTMAX + offset(text)?,
+        _ => SIGNALS
+            .split(' ')
+            .zip(1..)
+            .find(|(known, _)| *known == name)
+            .map(|(_, number)| number)
+            .or(name.parse().ok())?,
+    };
+    (1..=SIGRTMAX).contains(&number).then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn an_own_entrypoint_drops_the_command_of_the_image() {
+        let mut image = Config::default();
+        (image.entrypoint, image.cmd) = (words("entry"), words("serve -v"));
+        for (entrypoint, given, expected) in [
+            (None, None, "entry serve -v"),
+            (None, Some("check"), "entry check"),
+            (None, Some(""), "entry"),
+            (Some("sh"), None, "sh"),
+            (Some(""), Some("ls /"), "ls /"),
+        ] {
+            let container = Container {
+                entrypoint: entrypoint.map(words),
+                command: given.map(words),
+                ..Container::new("x")
+            };
+            assert_eq!(command(&container, &image), words(expected));
+        }
+    }
+
+    #[test]
+    fn signals_are_read_as_images_write_them() {
+        let read = [
+            "SIGINT",
+            "quit",
+            "15",
+            "SIGRTMIN+3",
+            "SIGWINCH",
+            "SIGSYS",
+            "SIGNAL",
+            "0",
+            "RTMAX+1",
+        ]
+        .map(signal_number);
+        assert_eq!(
+            read,
+            [
+                Some(2),
+                Some(3),
+                Some(15),
+                Some(37),
+                Some(28),
+                Some(31),
+                None,
+                None,
+                None
+            ]
+        );
+    }
+}

@@ -1,0 +1,357 @@
+//! Waits until a container is healthy, has completed, or, without a health check, has shown that it stays up.
+
+use std::{fmt, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_agent::{
+    client::{AgentError, ExitStatus},
+    container::{PID_FILE, Restart},
+};
+use mvm_machine::status::Status;
+use mvm_text::duration::show;
+use tokio::time::sleep;
+
+use super::{
+    Contained,
+    plan::{self, Check},
+    stopwatch::{SLOWDOWN, Stopwatch},
+};
+use crate::{
+    node::{Node, NodeError},
+    run_folder::shell_line,
+    topology::{Container, container::Hook},
+    wait::WaitError,
+};
+
+// All these times are on a `Stopwatch`.
+
+/// The least time to become healthy, whatever the check says.
+const HEALTHY_ALLOWED_MIN: Duration = Duration::from_secs(30);
+/// The longest pause between two health checks.
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
+const COMPLETION_ALLOWED: Duration = Duration::from_secs(300);
+/// Without a health check, a container must stay up for this long once it listens, or for this long if it does not.
+const LISTENING: Duration = Duration::from_secs(3);
+const RUNNING: Duration = Duration::from_secs(15);
+/// The time for that.
+const STAYING_ALLOWED: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+const LINES_SHOWN: usize = 15;
+const TABLE_BYTES_MAX: u64 = 16 << 20;
+/// The state of a socket that listens, in `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+const WAIT: &str = "wait for the container of";
+
+/// How far a container is known to work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Healthy,
+    Completed,
+    Listening(u16),
+    Running,
+}
+
+impl fmt::Display for Readiness {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Readiness::Healthy => formatter.write_str("is healthy"),
+            Readiness::Completed => formatter.write_str("exited with 0"),
+            Readiness::Listening(port) => {
+                write!(formatter, "has no health check, and listens on port {port}")
+            }
+            Readiness::Running => {
+                formatter.write_str("has no health check, and is only known to keep running")
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Waits until the machine's container is healthy, or has exited with 0 if it may. Without a health check, it must stay up.
+    ///
+    /// # Errors
+    ///
+    /// If it exits otherwise or is not healthy in time, with its last output; if the machine runs no container, or is off.
+    #[boxed]
+    pub async fn wait_until_healthy(&self) -> Result<(), NodeError> {
+        self.wait_until_ready(None).await.map(drop)
+    }
+
+    /// `earlier` is what the container had reached before its machine started again. It must reach that again.
+    pub(super) async fn wait_until_ready(
+        &self,
+        earlier: Option<Readiness>,
+    ) -> Result<Readiness, NodeError> {
+        let Contained { config, image, .. } = self.contained()?;
+        let check = plan::check(config, &image.config);
+        if config.is_one_shot || earlier == Some(Readiness::Completed) {
+            return self
+                .wait_until_completed()
+                .await
+                .map(|()| Readiness::Completed);
+        }
+        let Some(check) = check else {
+            return self.wait_until_it_stays(config, earlier).await;
+        };
+        // A one-shot service often has the image of a server, and with it the server's check.
+        let readiness = self
+            .wait_for_check(&check, earlier.is_none() && config.may_complete())
+            .await?;
+        // One good check says little about an entrypoint that is restarted all the time.
+        if readiness == Readiness::Healthy && config.options.restart != Restart::Never {
+            self.wait_until_it_stays(config, None).await?;
+        }
+        Ok(readiness)
+    }
+
+    pub(super) async fn wait_until_completed(&self) -> Result<(), NodeError> {
+        let _status = Status::new(format_args!("waiting for {} to exit", self.name()));
+        let mut watch = Stopwatch::start(self.common.nodes());
+        while !self.has_completed(true).await? {
+            if watch.read() > COMPLETION_ALLOWED {
+                return Err(self.too_late(&watch, "exit", "it is still running").await);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn wait_for_check(
+        &self,
+        check: &Check,
+        may_complete: bool,
+    ) -> Result<Readiness, NodeError> {
+        let _status = Status::new(format_args!(
+            "waiting for {} to become healthy",
+            self.name()
+        ));
+        let nodes = self.common.nodes();
+        let own = nodes
+            .iter()
+            .filter(|node| node.name() == self.name())
+            .cloned()
+            .collect();
+        // Checks are paced by this machine alone, and the time limit by all, since it may be waiting for others.
+        let (mut pace, mut watch) = (Stopwatch::start(own), Stopwatch::start(nodes));
+        let hook = Hook {
+            command: check.command.clone(),
+            ..Hook::default()
+        };
+        let pause = check.interval.min(CHECK_PAUSE_MAX);
+        // The first check is as late as Docker's. An earlier one might meet a temporary server that only initialises the data.
+        let was_checked = &self.contained()?.was_checked;
+        let mut due = if was_checked.load(Relaxed) {
+            Duration::ZERO
+        } else {
+            check.delay
+        };
+        let mut seen = "its entrypoint keeps exiting".to_owned();
+        while !self.has_completed(may_complete).await? {
+            let is_last = watch.read() > check.allowed.max(HEALTHY_ALLOWED_MIN);
+            if (pace.read() >= due || is_last) && self.entrypoint_pid().await?.is_some() {
+                let allowed = check
+                    .timeout
+                    .max(HEALTHY_ALLOWED_MIN)
+                    .saturating_mul(SLOWDOWN);
+                let mut probe = std::pin::pin!(self.run_in_container(&hook, allowed));
+                let limit = pace.read().saturating_add(check.timeout.max(LISTENING));
+                let output = loop {
+                    tokio::select! {
+                        output = &mut probe => break Some(output?),
+                        () = sleep(LOOK_EVERY) => watch.read(),
+                    };
+                    if pace.read() > limit {
+                        break None;
+                    }
+                };
+                was_checked.store(true, Relaxed);
+                seen = match output {
+                    Some(output) if output.success() => return Ok(Readiness::Healthy),
+                    Some(output) => self
+                        .command_error(&shell_line(&check.command), &output)
+                        .to_string(),
+                    None => format!(
+                        "its health check did not end within {}",
+                        show(check.timeout)
+                    ),
+                };
+                due = pace.read() + pause;
+            }
+            if is_last {
+                return Err(self.too_late(&watch, "become healthy", &seen).await);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(Readiness::Completed)
+    }
+
+    async fn wait_until_it_stays(
+        &self,
+        config: &Container,
+        earlier: Option<Readiness>,
+    ) -> Result<Readiness, NodeError> {
+        let _status = Status::new(format_args!(
+            "watching {}, which has no health check",
+            self.name()
+        ));
+        let had_listened = matches!(earlier, Some(Readiness::Listening(_)));
+        let declared = Vec::from_iter(
+            config
+                .ports
+                .iter()
+                .filter(|port| !port.is_udp)
+                .map(|port| port.number),
+        );
+        let mut watch = Stopwatch::start(self.common.nodes());
+        // The entrypoint's process and whether it listens, and since when that is so.
+        let (mut state, mut since) = ((None, false), Duration::ZERO);
+        while !self
+            .has_completed(!had_listened && config.may_complete())
+            .await?
+        {
+            let mut ports = self.listening_ports().await?.into_iter();
+            let port = ports.find(|port| declared.is_empty() || declared.contains(port));
+            let (now, seen) = (watch.read(), (self.entrypoint_pid().await?, port.is_some()));
+            if seen != state {
+                (state, since) = (seen, now);
+            }
+            match (state.0, port) {
+                (Some(_), Some(port)) if now - since >= LISTENING => {
+                    return Ok(Readiness::Listening(port));
+                }
+                (Some(_), None) if now - since >= RUNNING && !had_listened => {
+                    return Ok(Readiness::Running);
+                }
+                (Some(_), None) if now - since >= STAYING_ALLOWED => {
+                    return Err(self
+                        .too_late(&watch, "listen again", "it runs, and does not listen")
+                        .await);
+                }
+                // A container that has just come up gets the time to show that it stays.
+                _ if since > STAYING_ALLOWED => {
+                    return Err(self
+                        .too_late(&watch, "stay up", "its entrypoint keeps exiting")
+                        .await);
+                }
+                _ => sleep(LOOK_EVERY).await,
+            }
+        }
+        Ok(Readiness::Completed)
+    }
+
+    /// Returns whether the entrypoint has exited with 0. Any other end is an error, and that one too unless it `may`.
+    pub(super) async fn has_completed(&self, may: bool) -> Result<bool, NodeError> {
+        let Contained { config, image, .. } = self.contained()?;
+        self.awake_agent()?;
+        let how = match self.service_ended(Container::SERVICE).await {
+            None if self.services.lock().await.contains_key(Container::SERVICE) => {
+                return Ok(false);
+            }
+            None if config.runs_once => return Ok(true),
+            None => {
+                return Err(self.impossible(
+                    WAIT,
+                    format!("its service {} is stopped", Container::SERVICE),
+                ));
+            }
+            Some(how) if may && how == ExitStatus::Code(0).to_string() => return Ok(true),
+            Some(how) if how == ExitStatus::Code(0).to_string() => {
+                format!("{how}, but a server must stay in the foreground")
+            }
+            Some(how) => how,
+        };
+        let error = NodeError::Command {
+            machine: self.name().to_owned(),
+            command: shell_line(&plan::command(config, &image.config)),
+            how: format!("ended: {how}"),
+            output: self.last_output(),
+        };
+        Err(self.unless_out_of_memory(error).await)
+    }
+
+    async fn too_late(&self, watch: &Stopwatch, goal: &str, seen: &str) -> NodeError {
+        let (elapsed, observation) = (watch.elapsed(), format!("{seen}{}", self.last_output()));
+        if watch.was_mostly_busy() {
+            let why = format!(
+                "it did not {goal} within {:.0}, but machines were busy for most of that time, so it may only be slow: {observation}",
+                show(elapsed)
+            );
+            return self.impossible(WAIT, why);
+        }
+        let source = WaitError {
+            condition: format!("the container {goal}"),
+            elapsed,
+            allowed: elapsed,
+            observation,
+        };
+        self.unless_out_of_memory(NodeError::Wait {
+            machine: self.name().to_owned(),
+            source,
+        })
+        .await
+    }
+
+    /// The size of a machine is often our default, so a lack of memory is no fault of the software. Nor is a machine that is gone.
+    async fn unless_out_of_memory(&self, error: NodeError) -> NodeError {
+        match self.read_file("/proc/vmstat").await {
+            Err(lost) => lost,
+            Ok(Some(counts))
+                if counts
+                    .lines()
+                    .any(|line| line.starts_with("oom_kill ") && line != "oom_kill 0") =>
+            {
+                let mib = self.member.config.memory_mib;
+                self.impossible(WAIT, format!("it ran out of its {mib} MiB of memory; give it a larger memory_mib\n  {error}"))
+            }
+            Ok(_) => error,
+        }
+    }
+
+    /// Returns the end of the entrypoint's log, as the end of a message.
+    #[doc(hidden)]
+    pub fn last_output(&self) -> String {
+        let log = std::fs::read(self.service_log(Container::SERVICE)).unwrap_or_default();
+        let log = String::from_utf8_lossy(&log[log.len().saturating_sub(LINES_SHOWN * 400)..]);
+        let lines = Vec::from_iter(log.lines());
+        match &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
+            [] => "\n  the container printed nothing".to_owned(),
+            last => format!(
+                "\n  the container's last output:\n    {}",
+                last.join("\n    ")
+            ),
+        }
+    }
+
+    /// Returns the process id of the entrypoint, unless it waits for a restart or has ended.
+    pub(super) async fn entrypoint_pid(&self) -> Result<Option<u32>, NodeError> {
+        Ok(self
+            .read_file(PID_FILE)
+            .await?
+            .and_then(|pid| pid.parse().ok()))
+    }
+
+    async fn listening_ports(&self) -> Result<Vec<u16>, NodeError> {
+        let mut ports = Vec::new();
+        for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
+            let table = self.read_file(table).await?.unwrap_or_default();
+            ports.extend(table.lines().filter_map(|line| {
+                match Vec::from_iter(line.split_ascii_whitespace())[..] {
+                    [_, local, _, LISTEN, ..] => {
+                        u16::from_str_radix(local.rsplit(':').next()?, 16).ok()
+                    }
+                    _ => None,
+                }
+            }));
+        }
+        ports.sort_unstable();
+        Ok(ports)
+    }
+
+    async fn read_file(&self, path: &str) -> Result<Option<String>, NodeError> {
+        match self.awake_agent()?.download(path, TABLE_BYTES_MAX).await {
+            Ok((content, _)) => Ok(Some(String::from_utf8_lossy(&content).into_owned())),
+            Err(AgentError::Guest { .. }) => Ok(None),
+            Err(source) => Err(self.agent_error(source)),
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Starts and stops the container of a machine: its mounts, its dependencies, its entrypoint and its hooks.
+
+use std::{
+    io::{self, Write},
+    path::PathBuf,
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::try_join_all;
+use mvm_agent::{
+    client::{Event as CommandEvent, ExitStatus, Output},
+    container::{AGENT, COPY, EXEC, MODE, Process, SET_UP},
+};
+use tokio::{sync::mpsc, time::sleep};
+
+use super::{Contained, copies, plan};
+use crate::{
+    event::Event,
+    node::{Common, Node, NodeError, START},
+    run_folder::shell_line,
+    topology::{
+        Condition, Container,
+        container::{Content, Hook, Mount},
+    },
+    wait::POLL_INTERVAL,
+};
+
+/// For a step that may copy a volume's first files, and for a hook.
+const STEP_ALLOWED: Duration = Duration::from_secs(15 * 60);
+/// Machines that are started together begin within this time.
+const TOGETHER: Duration = Duration::from_secs(10);
+/// The default folder of runs. Like the folder of this run, it changes with each run, and is never copied.
+const RUNS: &str = "mvm-ci-runs";
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Whether a container waits for its dependencies when its machine starts again. At the first start, it always does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ordering {
+    /// It does not, as under Docker's restart policies.
+    FirstStart,
+    /// It does, but starts anyway if they do not get ready, since members of a cluster may now need each other.
+    EveryStart,
+}
+
+impl Common {
+    /// Returns all machines of the lab.
+    pub(super) fn nodes(&self) -> Vec<Arc<Node>> {
+        self.nodes
+            .get()
+            .into_iter()
+            .flatten()
+            .filter_map(Weak::upgrade)
+            .collect()
+    }
+
+    /// Returns the folders that are left out of a container's copies.
+    pub(crate) fn left_out_of(&self, container: &Container) -> Vec<PathBuf> {
+        let sources = container
+            .mounts
+            .iter()
+            .filter_map(|mount| match &mount.content {
+                Content::Host(source) => Some(source.join(RUNS)),
+                _ => None,
+            });
+        let own = [
+            self.folder.path().with_file_name(""),
+            self.folder.path().to_owned(),
+            self.environment.cache.root().to_owned(),
+        ];
+        sources.chain(own).collect()
+    }
+}
+
+impl Node {
+    /// Sends the agent the plan, and the copies that the disk lacks. The volumes are mounted after that.
+    pub(crate) async fn set_up_container(&self) -> Result<(), NodeError> {
+        let Some(Contained {
+            config,
+            image,
+            became_healthy,
+            was_checked,
+        }) = &self.container
+        else {
+            return Ok(());
+        };
+        was_checked.store(false, Relaxed);
+        // A dependent that holds the lock waits for this start.
+        if let Ok(mut became_healthy) = became_healthy.try_lock() {
+            *became_healthy = None;
+        }
+        let plan = plan::plan(&self.member.config, config, &image.config)
+            .map_err(|why| self.impossible(START, why))?;
+        let plan = serde_json::to_vec(&plan).expect("plans serialize");
+        let mut missing = self.send_plan(&plan).await?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        for mount in &config.mounts {
+            if let Some(place) = missing.iter().position(|key| *key == plan::key(mount)) {
+                self.copy(config, mount, &missing.swap_remove(place))
+                    .await?;
+            }
+        }
+        self.send_plan(&plan).await.map(drop)
+    }
+
+    /// Returns the keys of the missing copies.
+    async fn send_plan(&self, plan: &[u8]) -> Result<Vec<String>, NodeError> {
+        let command = self
+            .agent()?
+            .command(AGENT)
+            .args([MODE, SET_UP])
+            .stdin_bytes(plan);
+        let output = command
+            .timeout(STEP_ALLOWED)
+            .output()
+            .await
+            .map_err(|source| self.agent_error(source))?;
+        match output.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout)
+                .lines()
+                .map(str::to_owned)
+                .collect()),
+            false => Err(self.impossible(START, complaint(&output.stderr, output.status))),
+        }
+    }
+
+    #[boxed]
+    async fn copy(&self, config: &Container, mount: &Mount, key: &str) -> Result<(), NodeError> {
+        let (sender, mut chunks) = mpsc::channel(4);
+        let (content, left_out) = (mount.content.clone(), self.common.left_out_of(config));
+        let bytes_max = self.member.data_disk_bytes().unwrap_or_default();
+        let packing = tokio::task::spawn_blocking(move || {
+            copies::archive(
+                &content,
+                &left_out,
+                bytes_max,
+                io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender)),
+            )
+        });
+        let failed = |source| self.agent_error(source);
+        let command = self
+            .agent()?
+            .command(AGENT)
+            .args([MODE, COPY, key])
+            .stdin_piped();
+        let mut running = command.spawn().await.map_err(failed)?;
+        let mut input = running.take_stdin().expect("standard input is piped");
+        while let Some(chunk) = chunks.recv().await {
+            if !input.write_all(&chunk).await.map_err(failed)? {
+                break;
+            }
+        }
+        drop(chunks);
+        let refused = |why: String| {
+            self.impossible(
+                START,
+                format!("could not copy the files for {}: {why}", mount.target),
+            )
+        };
+        if let Err(error) = packing
+            .await
+            .unwrap_or_else(|error| Err(io::Error::other(error)))
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            // Before its input ends, so that the guest does not keep half of a copy.
+            drop(running);
+            return Err(refused(error.to_string()));
+        }
+        drop(input);
+        let mut said = Vec::new();
+        while let Some(event) = running.next_event().await.map_err(failed)? {
+            match event {
+                CommandEvent::Stderr(bytes) => said.extend(bytes),
+                CommandEvent::Exit(status) if !status.success() => {
+                    return Err(refused(complaint(&said, status)));
+                }
+                CommandEvent::Exit(_) | CommandEvent::Stdout(_) | CommandEvent::StdoutClosed => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the dependencies, starts the entrypoint and runs the hooks.
+    #[boxed]
+    pub(crate) async fn start_container(
+        &self,
+        was_on: bool,
+        ordering: Ordering,
+    ) -> Result<(), NodeError> {
+        let Some(Contained { config, .. }) = self
+            .container
+            .as_ref()
+            .filter(|container| !(was_on && container.config.runs_once))
+        else {
+            return Ok(());
+        };
+        if !was_on || ordering == Ordering::EveryStart {
+            let waits = config
+                .depends_on
+                .iter()
+                .map(|(other, condition)| async move {
+                    match self.wait_for_dependency(other, *condition, was_on).await {
+                        Err(_) if was_on => {
+                            let text =
+                                format!("{} starts although {other} is not ready", self.name());
+                            self.common.recorder.record(Event::Note { text });
+                            Ok(())
+                        }
+                        waited => waited,
+                    }
+                });
+            try_join_all(waits).await?;
+        }
+        self.start_service(Container::SERVICE).await?;
+        // Docker's restart policies run no hooks either.
+        for hook in config.post_start.iter().filter(|_| !was_on) {
+            while self.entrypoint_pid().await?.is_none()
+                && self.service_ended(Container::SERVICE).await.is_none()
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+            let output = self.run_in_container(hook, STEP_ALLOWED).await?;
+            if !output.success() {
+                return Err(self.command_error(&shell_line(&hook.command), &output));
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_dependency(
+        &self,
+        name: &str,
+        condition: Condition,
+        was_on: bool,
+    ) -> Result<(), NodeError> {
+        let nodes = self.common.nodes();
+        let other = nodes
+            .iter()
+            .find(|node| node.name() == name)
+            .ok_or_else(|| self.off())?;
+        let container = other.contained()?;
+        if was_on && container.config.runs_once {
+            return Ok(());
+        }
+        let mut absent = Instant::now();
+        while !other.services.lock().await.contains_key(Container::SERVICE) {
+            if other.starting.load(Relaxed) > 0 {
+                absent = Instant::now();
+            } else if absent.elapsed() > TOGETHER {
+                return Err(self.impossible(
+                    START,
+                    format!("it depends on {name}, whose container has not been started"),
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        match condition {
+            Condition::Started => Ok(()),
+            Condition::Completed => other.wait_until_completed().await,
+            Condition::Healthy => {
+                let Some(check) = plan::check(&container.config, &container.image.config) else {
+                    return Err(self.impossible(
+                        START,
+                        format!("it waits for {name} to be healthy, which has no health check"),
+                    ));
+                };
+                let mut became_healthy = container.became_healthy.lock().await;
+                match *became_healthy {
+                    Some(true) => Ok(()),
+                    Some(false) if was_on => Err(other.off()),
+                    Some(false) | None => {
+                        let waited = other.wait_for_check(&check, false).await;
+                        *became_healthy = Some(waited.is_ok());
+                        waited.map(drop)
+                    }
+                }
+            }
+        }
+    }
+
+    /// Stops the entrypoint with its stop signal, before a shutdown ends all other processes.
+    pub(crate) async fn stop_container(&self) {
+        if let Some(container) = &self.container {
+            // The guest keeps this time itself. A machine that is off has nothing to stop.
+            let grace = plan::stop_grace(&container.config).saturating_add(TOGETHER);
+            let _ = self.stop_service(Container::SERVICE, grace).await;
+        }
+    }
+
+    /// Runs a command beside the entrypoint, by default as its user and in its working directory.
+    pub(super) async fn run_in_container(
+        &self,
+        hook: &Hook,
+        allowed: Duration,
+    ) -> Result<Output, NodeError> {
+        let Contained { config, image, .. } = self.contained()?;
+        let entrypoint = plan::plan(&self.member.config, config, &image.config)
+            .map_err(|why| self.impossible(START, why))?
+            .entrypoint;
+        let process = Process {
+            command: hook.command.clone(),
+            environment: hook.environment.clone(),
+            user: hook.user.clone().unwrap_or(entrypoint.user),
+            directory: hook
+                .working_dir
+                .as_deref()
+                .map_or(entrypoint.directory, plan::absolute),
+            groups: entrypoint.groups,
+        };
+        let process = serde_json::to_string(&process).expect("processes serialize");
+        let command = self
+            .awake_agent()?
+            .command(AGENT)
+            .args([MODE, EXEC, &process]);
+        command
+            .timeout(allowed)
+            .output()
+            .await
+            .map_err(|source| self.agent_error(source))
+    }
+
+    pub(super) fn contained(&self) -> Result<&Contained, NodeError> {
+        let why = || {
+            self.impossible(
+                "wait for the container of",
+                "it runs no container image".to_owned(),
+            )
+        };
+        self.container.as_ref().ok_or_else(why)
+    }
+}
+
+/// Returns what a step of the agent has printed, or else how it ended.
+fn complaint(stderr: &[u8], status: ExitStatus) -> String {
+    match String::from_utf8_lossy(stderr)
+        .trim()
+        .replace("mvm-ci: ", "")
+    {
+        said if said.is_empty() => status.to_string(),
+        said => said,
+    }
+}
+
+/// Hands what a thread writes to a task.
+struct Chunks(mpsc::Sender<Vec<u8>>);
+
+impl Write for Chunks {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0
+            .blocking_send(bytes.to_vec())
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,90 @@
+//! The test of containers that have neither a script nor a workload: all get ready, and again after a power loss of all.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures_util::future::try_join_all;
+
+use super::{Ordering, ready::Readiness};
+use crate::{
+    node::Node,
+    scenario::{Failure, Outcome, Run, Scenario},
+    topology::Topology,
+    verdict::Verdict,
+};
+
+type Reached = BTreeMap<String, Readiness>;
+
+/// Returns that test for a topology of container machines.
+pub fn scenario(name: String, topology: Topology) -> Scenario {
+    Scenario {
+        name: name.into(),
+        about: "the services become healthy, also after a power loss".into(),
+        topology,
+        prepare: None,
+        run: Box::new(|run| Box::pin(steps(run))),
+    }
+}
+
+async fn steps(run: &Run) -> Outcome {
+    try_join_all(run.lab.routers().map(|router| router.start())).await?;
+    let first = run
+        .step("start the services", start_all(run, &Reached::new()))
+        .await?;
+    let machines = Vec::from_iter(run.nodes().map(|node| node.name()));
+    run.step("cut the power of all machines", async {
+        Ok(run.power_loss(&machines).await?)
+    })
+    .await?;
+    run.step("start the services again", start_all(run, &first))
+        .await
+        .map(drop)
+}
+
+async fn start_all(run: &Run, earlier: &Reached) -> Outcome<Reached> {
+    // No time limit begins before the last one has started: members of a cluster may need each other to be healthy.
+    try_join_all(
+        run.nodes()
+            .map(|node| node.start_with(Ordering::EveryStart)),
+    )
+    .await?;
+    let ready = run
+        .nodes()
+        .map(|node| wait(run, node, earlier.get(node.name()).copied()));
+    let reached = Reached::from_iter(try_join_all(ready).await?);
+    let mut has_subject = false;
+    // One may have ended while others were awaited.
+    for node in run.nodes() {
+        let (config, readiness) = (&node.contained()?.config, reached[node.name()]);
+        let may_complete = readiness == Readiness::Completed
+            || readiness == Readiness::Running && config.may_complete();
+        has_subject |= !node.has_completed(may_complete).await? || config.is_one_shot;
+    }
+    match has_subject {
+        true => Ok(reached),
+        false => Err(Failure {
+            verdict: Verdict::Unknown,
+            message: "every service has exited with 0, so no server was tested; a server must stay in the foreground, and a service that is \
+                      meant to exit needs x-mvm-ci: {one_shot: true}"
+                .to_owned(),
+        }),
+    }
+}
+
+async fn wait(
+    run: &Run,
+    node: &Arc<Node>,
+    earlier: Option<Readiness>,
+) -> Outcome<(String, Readiness)> {
+    let readiness = node.wait_until_ready(earlier).await.map_err(|error| {
+        let mut failure = Failure::from(error);
+        if earlier == Some(Readiness::Completed) && failure.verdict == Verdict::Failed {
+            failure.message += "\n  it exited with 0 before the power loss; if it must not run twice, give its service x-mvm-ci: {once: true}";
+        }
+        failure
+    })?;
+    match earlier.is_some() && node.contained()?.config.runs_once {
+        true => run.note(format!("{} does not run again", node.name())),
+        false => run.note(format!("{} {readiness}", node.name())),
+    }
+    Ok((node.name().to_owned(), readiness))
+}
