@@ -2,10 +2,12 @@
 //!
 //! What is measured, and the goals, are known by the measuring program: a bench target without cargo's harness,
 //! which prints one line of JSON per measurement on stdout ([`Sample`]) and measures each thing once per run.
-//! `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
+//! `containers`, `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
 
+mod containers;
 mod faults;
 mod hunt;
+mod memory;
 mod run;
 mod workload;
 
@@ -160,7 +162,7 @@ impl Program {
                 target: "workers",
                 profile: "bench",
             }],
-            Subject::Hunt | Subject::Workload => &[],
+            Subject::Containers | Subject::Hunt | Subject::Workload => &[],
         }
     }
 
@@ -187,6 +189,10 @@ impl Program {
 pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow::Result<()> {
     let mut peer = None;
     match options.subject {
+        Subject::Containers => {
+            let samples = containers::samples(runner, &options).await?;
+            return report("containers", samples, options.json.as_deref());
+        }
         Subject::Hunt => return hunt::hunt(runner, &options).await,
         Subject::Workload => {
             let samples = workload::samples(runner, &options).await?;

@@ -90,7 +90,7 @@ async fn measure(
     })
 }
 
-fn read_lines<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Vec<T>> {
+pub(super) fn read_lines<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Vec<T>> {
     let lines: Result<_, _> = run::read(file)?.lines().map(serde_json::from_str).collect();
     lines.with_context(|| format!("could not parse {}", file.display()))
 }
@@ -139,7 +139,7 @@ impl Figures {
     }
 }
 
-fn sample(name: &str, unit: &str, value: f64) -> Sample {
+pub(super) fn sample(name: &str, unit: &str, value: f64) -> Sample {
     Sample {
         name: name.to_owned(),
         unit: unit.to_owned(),

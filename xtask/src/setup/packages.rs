@@ -23,6 +23,8 @@ pub(crate) enum Purpose {
     FullTier,
     /// Two of the tests.
     BrowserTest,
+    /// `bench containers`.
+    ContainersBench,
     /// `bench disks`.
     DisksBench,
     /// `bench fabric`.
@@ -193,6 +195,12 @@ const PACKAGES: &[Package] = &[
         "chromium",
         "chromium",
         "requests from browser pages to a node are not tested, nor is the report of a run",
+    ),
+    package(
+        Purpose::ContainersBench,
+        "umoci",
+        "umoci",
+        "container images cannot be made, nor their import compared with its peer",
     ),
     package(
         Purpose::DisksBench,

@@ -16,6 +16,9 @@ use crate::test::process;
 /// Time for a part to stop its machines before it is killed.
 const GRACE: Duration = Duration::from_secs(30);
 
+/// The step of a workload that fails for an anomaly.
+const VIOLATION: &str = "NOT OK  check the history";
+
 /// The result of a part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -105,6 +108,7 @@ fn outcome(expected: Expected, status: ExitStatus, output: &str) -> Outcome {
         Expected::OneTest => (0, "test result: ok. 1 passed;".to_owned()),
         Expected::TestOf(module) => (0, format!("test {module}")),
         Expected::Verdict(verdict) => (i32::from(verdict == "failed"), format!("{verdict} in ")),
+        Expected::Violation => (1, "failed in ".to_owned()),
     };
     if status.code() != Some(code) {
         return Outcome::Failed(format!("{status}, expected {code}"));
@@ -114,6 +118,11 @@ fn outcome(expected: Expected, status: ExitStatus, output: &str) -> Outcome {
     }
     if !output.lines().any(|line| line.starts_with(&proof)) {
         return Outcome::Failed(format!("no test ran: no line begins with `{proof}`"));
+    }
+    if matches!(expected, Expected::Violation) && !output.contains(VIOLATION) {
+        return Outcome::Failed(format!(
+            "it failed for another reason: no line has `{VIOLATION}`"
+        ));
     }
     Outcome::Passed
 }
@@ -139,6 +148,13 @@ mod tests {
         check(failed, 1, "failed in 47.3 s", true);
         check(failed, 1, "could not read the topology", false);
         check(failed, 0, "passed in 47.3 s", false);
+    }
+
+    #[test]
+    fn only_an_anomaly_is_a_violation() {
+        let output = |step: &str| format!("   0.02 s  NOT OK  {step}\nfailed in 47.3 s");
+        check(Expected::Violation, 1, &output("check the history"), true);
+        check(Expected::Violation, 1, &output("heal and recover"), false);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 
 use super::scenarios::{BUILT_IN, Build, FOLDERS};
-use crate::cargo::{cargo, in_root, root};
+use crate::cargo::{cargo, in_root, root, target};
 use crate::test::programs::Test;
 
 /// Only a hang takes this long, even with emulated machines and an image to build first.
@@ -37,6 +37,8 @@ pub(super) enum Expected {
     TestOf(&'static str),
     /// This verdict of `mvm-ci test`.
     Verdict(&'static str),
+    /// The verdict "failed" because of an anomaly in a history. A service that does not start also fails a test, but shows nothing.
+    Violation,
 }
 
 /// Returns all parts in the order in which they run. `program` is mvm-ci, which puts its run folders into `runs`.
@@ -100,11 +102,15 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
 }
 
 fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, build: Build) -> Part {
-    let mut test = in_root(program);
+    let mut test = match build {
+        Build::Containers => with_registry(program),
+        Build::Nothing | Build::Hiqlite | Build::P2p | Build::Packages => in_root(program),
+    };
     // With more jobs, which are the default on large hosts, lines may have a prefix before the verdict.
     test.args(["test", name, "--jobs", "1", "--runs"]).arg(runs);
     let (builds, limit) = match build {
         Build::Nothing => (Vec::new(), TEST_LIMIT),
+        Build::Containers => (vec![images()], TEST_LIMIT),
         Build::Hiqlite => (vec![hiqlite()], LONG_LIMIT),
         Build::P2p => (vec![relay(), with_p2p()], LONG_LIMIT),
         Build::Packages => {
@@ -116,9 +122,24 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
         name: name.to_owned(),
         builds,
         test,
-        expected: Expected::Verdict(verdict),
+        expected: match verdict {
+            "failed" => Expected::Violation,
+            _ => Expected::Verdict(verdict),
+        },
         limit,
     }
+}
+
+fn images() -> Command {
+    let mut command = in_root("scenarios/containers/images/build.sh");
+    command.arg(target().join("containers"));
+    command
+}
+
+fn with_registry(program: &Path) -> Command {
+    let mut command = in_root("scenarios/containers/with-registry.sh");
+    command.arg(target().join("containers")).arg(program);
+    command
 }
 
 fn hiqlite() -> Command {

@@ -4,6 +4,8 @@
 #[derive(Clone, Copy)]
 pub(super) enum Build {
     Nothing,
+    /// Container images, which a registry on loopback serves during the test.
+    Containers,
     Hiqlite,
     /// mvm-ci with the feature `p2p`, and a relay.
     P2p,
@@ -24,6 +26,9 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("redis-sentinel", "passed", Build::Nothing),
     // Its script passes only if the checker finds a violation.
     ("redis-workload", "passed", Build::Nothing),
+    ("containers/etcd", "passed", Build::Containers),
+    ("containers/postgres-java", "passed", Build::Containers),
+    ("containers/redis", "failed", Build::Containers),
     ("hiqlite", "passed", Build::Hiqlite),
     ("p2p", "passed", Build::P2p),
     ("install-bookworm", "passed", Build::Packages),
