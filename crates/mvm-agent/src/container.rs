@@ -11,7 +11,7 @@
 //! | [`EXEC`] `[PROCESS]` | becomes the entrypoint, or another [`Process`], in the current namespaces |
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -52,8 +52,10 @@ pub struct Plan {
     pub stop_signal: i32,
     /// The time between the stop signal and `SIGKILL`.
     pub stop_grace: Duration,
-    /// Whether [`RESOLVER`] answers from `/etc/hosts`.
+    /// Whether [`RESOLVER`] answers from `/etc/hosts` and `records`.
     pub has_resolver: bool,
+    /// The names of several machines. The hosts file lacks them, since glibc would take only their first lines.
+    pub records: Vec<(IpAddr, String)>,
     /// Whether the shared directory is mounted in the image's `/tmp`.
     pub has_shared_folder: bool,
 }

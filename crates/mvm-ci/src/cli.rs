@@ -421,7 +421,19 @@ mod tests {
             .get_arguments()
             .filter(|flag| flag.get_help_heading() == Some("Workloads"));
         let names: Vec<&str> = listed.map(|flag| flag.get_id().as_str()).collect();
-        assert_eq!(names, ["workload", "faults", "time", "hunt", "keep_going"]);
+        assert_eq!(
+            names,
+            [
+                "workload",
+                "client",
+                "port",
+                "servers",
+                "faults",
+                "time",
+                "hunt",
+                "keep_going"
+            ]
+        );
     }
 
     #[test]

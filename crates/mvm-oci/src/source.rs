@@ -55,7 +55,14 @@ impl Source {
                 path,
                 env::home_dir().as_deref(),
             ));
-            *path = path::absolute(&joined).unwrap_or(joined);
+            // The same image must have the same name, however its folder is reached.
+            let absolute = path::absolute(&joined).unwrap_or(joined);
+            let real =
+                |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+            let has_dots = absolute
+                .components()
+                .any(|part| part == path::Component::ParentDir);
+            *path = real(&absolute).filter(|_| has_dots).unwrap_or(absolute);
         }
         source
     }

@@ -15,6 +15,7 @@ use mvm_machine::{
 };
 pub use mvm_oci::{Image, Source};
 use mvm_oci::{Options, SourceError, Store};
+use mvm_text::listed;
 
 use crate::{
     lock::lock,
@@ -143,6 +144,10 @@ pub fn remove(cache: &Cache, named: &[Source]) -> Result<Freed, ImageError> {
             freed.entries += 1;
             freed.bytes += entry.bytes;
         } else {
+            tracing::warn!(
+                "an image is in use, and stays: {}",
+                listed(owners.iter().map(|image| &image.source))
+            );
             in_use.extend(owners);
         }
     }

@@ -59,9 +59,6 @@ pub(super) fn plan(
         .working_dir
         .as_ref()
         .filter(|directory| !directory.is_empty());
-    let is_dns = |port: &String| port.split('/').next() == Some("53");
-    let serves_dns = container.ports.iter().any(|port| port.number == 53)
-        || image.exposed_ports.iter().any(is_dns);
     Ok(Plan {
         entrypoint: Process {
             command,
@@ -80,8 +77,17 @@ pub(super) fn plan(
             .ok_or_else(|| format!("its stop signal {} is not a signal", quoted(signal)))?,
         stop_grace: stop_grace(container),
         has_shared_folder: !container.lacks_shared_folder,
-        has_resolver: !machine.gateway && !serves_dns,
+        has_resolver: has_resolver(machine, container, image),
+        records: Vec::new(),
     })
+}
+
+/// A machine with a gateway has the gateway's DNS server, and ours would take the port from an image's own.
+pub(super) fn has_resolver(machine: &MachineConfig, container: &Container, image: &Config) -> bool {
+    let is_dns = |port: &String| port.split('/').next() == Some("53");
+    !machine.gateway
+        && container.ports.iter().all(|port| port.number != 53)
+        && !image.exposed_ports.iter().any(is_dns)
 }
 
 pub(super) fn command(container: &Container, image: &Config) -> Vec<String> {

@@ -33,7 +33,7 @@ const COMPLETION_ALLOWED: Duration = Duration::from_secs(300);
 /// Without a health check, a container must stay up for this long once it listens, or for this long if it does not.
 const LISTENING: Duration = Duration::from_secs(3);
 const RUNNING: Duration = Duration::from_secs(15);
-/// The time for that.
+/// The time to stop restarting, and to open a port that is declared or was open before.
 const STAYING_ALLOWED: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LINES_SHOWN: usize = 15;
@@ -209,8 +209,16 @@ impl Node {
             .has_completed(!had_listened && config.may_complete())
             .await?
         {
-            let mut ports = self.listening_ports().await?.into_iter();
-            let port = ports.find(|port| declared.is_empty() || declared.contains(port));
+            let open = self.listening_ports().await?;
+            // A declared port gets more time, unless the server evidently has another.
+            let enough = if declared.is_empty() || !open.is_empty() {
+                RUNNING
+            } else {
+                STAYING_ALLOWED
+            };
+            let port = open
+                .into_iter()
+                .find(|port| declared.is_empty() || declared.contains(port));
             let (now, seen) = (watch.read(), (self.entrypoint_pid().await?, port.is_some()));
             if seen != state {
                 (state, since) = (seen, now);
@@ -219,7 +227,7 @@ impl Node {
                 (Some(_), Some(port)) if now - since >= LISTENING => {
                     return Ok(Readiness::Listening(port));
                 }
-                (Some(_), None) if now - since >= RUNNING && !had_listened => {
+                (Some(_), None) if now - since >= enough && !had_listened => {
                     return Ok(Readiness::Running);
                 }
                 (Some(_), None) if now - since >= STAYING_ALLOWED => {

@@ -1,7 +1,9 @@
 //! Starts and stops the container of a machine: its mounts, its dependencies, its entrypoint and its hooks.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write},
+    net::IpAddr,
     path::PathBuf,
     sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
@@ -11,7 +13,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_agent::{
     client::{Event as CommandEvent, ExitStatus, Output},
-    container::{AGENT, COPY, EXEC, MODE, Process, SET_UP},
+    container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP},
 };
 use tokio::{sync::mpsc, time::sleep};
 
@@ -22,7 +24,8 @@ use crate::{
     run_folder::shell_line,
     topology::{
         Condition, Container,
-        container::{Content, Hook, Mount},
+        container::{Content, Hook, Mount, shared_names},
+        hosts,
     },
     wait::POLL_INTERVAL,
 };
@@ -33,7 +36,10 @@ const STEP_ALLOWED: Duration = Duration::from_secs(15 * 60);
 const TOGETHER: Duration = Duration::from_secs(10);
 /// The default folder of runs. Like the folder of this run, it changes with each run, and is never copied.
 const RUNS: &str = "mvm-ci-runs";
+const NAMESPACES_POLL: Duration = Duration::from_millis(20);
 const CHUNK_BYTES: usize = 256 * 1024;
+
+type Lines = Vec<(IpAddr, String)>;
 
 /// Whether a container waits for its dependencies when its machine starts again. At the first start, it always does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +98,10 @@ impl Node {
         }
         let plan = plan::plan(&self.member.config, config, &image.config)
             .map_err(|why| self.impossible(START, why))?;
+        let plan = Plan {
+            records: self.hosts_and_records().1,
+            ..plan
+        };
         let plan = serde_json::to_vec(&plan).expect("plans serialize");
         let mut missing = self.send_plan(&plan).await?;
         if missing.is_empty() {
@@ -104,6 +114,21 @@ impl Node {
             }
         }
         self.send_plan(&plan).await.map(drop)
+    }
+
+    /// Returns the lines of the machine's hosts file, and those that only a container's DNS server has.
+    pub(crate) fn hosts_and_records(&self) -> (Lines, Lines) {
+        let shared = match &self.container {
+            Some(Contained { config, image, .. })
+                if plan::has_resolver(&self.member.config, config, &image.config) =>
+            {
+                shared_names(config, &self.common.members)
+            }
+            _ => BTreeSet::new(),
+        };
+        hosts(&self.member, &self.common.members)
+            .into_iter()
+            .partition(|(_, name)| !shared.contains(name))
     }
 
     /// Returns the keys of the missing copies.
@@ -217,17 +242,25 @@ impl Node {
         self.start_service(Container::SERVICE).await?;
         // Docker's restart policies run no hooks either.
         for hook in config.post_start.iter().filter(|_| !was_on) {
-            while self.entrypoint_pid().await?.is_none()
-                && self.service_ended(Container::SERVICE).await.is_none()
-            {
-                sleep(POLL_INTERVAL).await;
-            }
             let output = self.run_in_container(hook, STEP_ALLOWED).await?;
             if !output.success() {
                 return Err(self.command_error(&shell_line(&hook.command), &output));
             }
         }
         Ok(())
+    }
+
+    /// Waits until the entrypoint has its namespaces, so that the next command joins them.
+    pub(crate) async fn wait_for_namespaces(&self) {
+        let begun = async {
+            while matches!(self.entrypoint_pid().await, Ok(None))
+                && self.service_ended(Container::SERVICE).await.is_none()
+            {
+                sleep(NAMESPACES_POLL).await;
+            }
+        };
+        // An entrypoint that is restarted all the time may never be seen.
+        let _ = tokio::time::timeout(TOGETHER, begun).await;
     }
 
     async fn wait_for_dependency(

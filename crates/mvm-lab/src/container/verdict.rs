@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::try_join_all;
+use mvm_text::listed;
 
 use super::{Ordering, ready::Readiness};
 use crate::{
+    event::Event,
     node::Node,
     scenario::{Failure, Outcome, Run, Scenario},
     topology::Topology,
@@ -85,6 +87,21 @@ async fn wait(
     match earlier.is_some() && node.contained()?.config.runs_once {
         true => run.note(format!("{} does not run again", node.name())),
         false => run.note(format!("{} {readiness}", node.name())),
+    }
+    let ports = node
+        .contained()?
+        .config
+        .ports
+        .iter()
+        .filter(|port| !port.is_udp);
+    let ports = Vec::from_iter(ports.map(|port| port.number));
+    if readiness == Readiness::Running && !ports.is_empty() {
+        let text = format!(
+            "{} listens on none of its declared ports: {}",
+            node.name(),
+            listed(ports)
+        );
+        run.recorder.record(Event::Warning { text });
     }
     Ok((node.name().to_owned(), readiness))
 }

@@ -67,7 +67,7 @@ use crate::{
     run_folder::RunFolder,
     service::{Place, Service, ServiceError, ServiceSpec},
     shared,
-    topology::{Member, MemoryPlan},
+    topology::{Container, Member, MemoryPlan},
     wait::{self, Seen},
 };
 
@@ -377,6 +377,10 @@ impl Node {
         let started = Service::start(place, &spec).await;
         let service = started.map_err(|source| self.start_error(&spec, source))?;
         services.insert(name.to_owned(), service);
+        drop(services);
+        if self.container.is_some() && name == Container::SERVICE {
+            self.wait_for_namespaces().await;
+        }
         Ok(())
     }
 

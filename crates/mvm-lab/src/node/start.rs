@@ -25,7 +25,7 @@ use crate::{
     event::{Event, MachineState, Way, precise_ms},
     lock::lock,
     service::ServiceStart,
-    topology::{self, Container, MemoryPlan},
+    topology::{Container, MemoryPlan},
 };
 
 /// How machines come up that were not running before.
@@ -380,7 +380,7 @@ impl Node {
             hostname: self.name().to_owned(),
             machine_id: Some(self.member.machine_id()),
             interfaces: cards.chain(gateway.map(Gateway::interface)).collect(),
-            hosts: topology::hosts(&self.member, &self.common.members),
+            hosts: self.hosts_and_records().0,
             name_servers: gateway.map(Gateway::name_servers).unwrap_or_default(),
             mounts: mounts.into_iter().collect(),
             layers,

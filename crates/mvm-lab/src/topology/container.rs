@@ -1,6 +1,11 @@
 //! A machine that runs a container image, as a topology describes it. [`crate::container`] runs it.
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    path::PathBuf,
+    time::Duration,
+};
 
 use mvm_agent::container::{AGENT, LIMITS, MODE, Options, RUN};
 use mvm_oci::Source;
@@ -297,6 +302,31 @@ pub(super) fn hosts(
         }
     }
     lines
+}
+
+/// Returns the names that several machines have in common, as replicas do, unless this machine overrides them.
+pub(crate) fn shared_names(
+    own: &Container,
+    members: &BTreeMap<String, Member>,
+) -> BTreeSet<String> {
+    let (mut seen, mut shared) = (BTreeSet::new(), BTreeSet::new());
+    for container in members
+        .values()
+        .filter_map(|member| member.config.container())
+    {
+        let names = BTreeSet::from_iter(container.names().cloned());
+        shared.extend(names.intersection(&seen).cloned());
+        seen.extend(names);
+    }
+    let overridden = own
+        .hosts
+        .iter()
+        .map(|(_, name)| name)
+        .chain(own.links.iter().map(|(name, _)| name));
+    for name in overridden.chain(&own.hostname) {
+        shared.remove(name);
+    }
+    shared
 }
 
 /// Finds what a machine cannot have because it is a container machine.

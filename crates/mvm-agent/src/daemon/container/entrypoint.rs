@@ -35,7 +35,10 @@ pub(super) fn supervise(plan: &Plan) -> io::Result<u8> {
     let mut supervisor = Supervisor {
         plan,
         signals: sys::signal_fd(&[libc::SIGCHLD, libc::SIGTERM, KILL])?,
-        resolver: plan.has_resolver.then(Resolver::bind).transpose()?,
+        resolver: plan
+            .has_resolver
+            .then(|| Resolver::bind(&plan.records))
+            .transpose()?,
         is_stopping: false,
     };
     let (mut delay, mut restarts) = (RESTART_DELAY, 0);
@@ -93,10 +96,6 @@ impl Supervisor<'_> {
             (None, None) => ([stdin(), stdout(), stderr()], Leads::Group),
         };
         let pid = spawn(INIT, streams, leads, Namespaces::New)?;
-        // Readers see all of the number or no file.
-        let begun = format!("{PID_FILE}.new");
-        fs::write(&begun, pid.as_raw_nonzero().to_string())?;
-        fs::rename(begun, PID_FILE)?;
         let output = terminal.as_ref().map(|terminal| &terminal.ours);
         let mut kill_at = None;
         let code = loop {
@@ -116,7 +115,8 @@ impl Supervisor<'_> {
             }
         };
         while output.is_some_and(relay) {}
-        fs::remove_file(PID_FILE)?;
+        // It is missing if the entrypoint was killed at once.
+        let _ = fs::remove_file(PID_FILE);
         Ok(code)
     }
 
@@ -140,6 +140,8 @@ impl Supervisor<'_> {
 
 /// Runs as PID 1 of the new namespaces: mounts their `/proc`, and becomes the entrypoint or its reaper.
 pub(super) fn init(plan: &Plan) -> io::Result<u8> {
+    // This `/proc` is still the machine's.
+    let pid = fs::read_link("/proc/self")?;
     mount_change(
         "/proc",
         MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
@@ -158,6 +160,10 @@ pub(super) fn init(plan: &Plan) -> io::Result<u8> {
             mount_remount("/", MountFlags::BIND | MountFlags::RDONLY, ""),
         )?;
     }
+    // Commands join the namespaces from now on. They see all of the number or no file.
+    let begun = format!("{PID_FILE}.new");
+    fs::write(&begun, pid.as_os_str().as_encoded_bytes())?;
+    fs::rename(begun, PID_FILE)?;
     if !plan.options.init {
         return process::exec(plan, &plan.entrypoint);
     }

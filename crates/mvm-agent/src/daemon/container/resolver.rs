@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use super::trying;
@@ -20,30 +20,38 @@ const SAME_NAME: [u8; 2] = [0xc0, 12];
 const CLASS_AND_LIFETIME: [u8; 6] = [0, 1, 0, 0, 2, 88];
 const NO_SUCH_NAME: u8 = 3;
 
-pub(super) struct Resolver(UdpSocket);
+pub(super) struct Resolver {
+    socket: UdpSocket,
+    /// More lines for the hosts file.
+    more: String,
+}
 
 impl Resolver {
-    pub(super) fn bind() -> io::Result<Resolver> {
+    pub(super) fn bind(records: &[(IpAddr, String)]) -> io::Result<Resolver> {
         let socket = trying("start the DNS server", UdpSocket::bind((RESOLVER, 53)))?;
         socket.set_nonblocking(true)?;
-        Ok(Resolver(socket))
+        let more = records
+            .iter()
+            .map(|(address, name)| format!("\n{address} {name}"))
+            .collect();
+        Ok(Resolver { socket, more })
     }
 
     pub(super) fn socket(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.socket.as_fd()
     }
 
     /// Answers a query, if one has arrived.
     pub(super) fn answer(&self) {
         let mut query = [0; MESSAGE_BYTES_MAX];
-        if let Ok((count, client)) = self.0.recv_from(&mut query)
+        if let Ok((count, client)) = self.socket.recv_from(&mut query)
             && let Some(response) = respond(
                 &query[..count],
-                &fs::read_to_string("/etc/hosts").unwrap_or_default(),
+                &(fs::read_to_string("/etc/hosts").unwrap_or_default() + &self.more),
             )
         {
             // The client asks again.
-            let _ = self.0.send_to(&response, client);
+            let _ = self.socket.send_to(&response, client);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Makes the image the root of the machine, and gives the kernel the settings that images expect.
 //!
 //! ```text
-//!   /        overlay: /.mvm/run/mvm/disk/root/upper over the image
+//!   /        overlay: a folder of the private disk over the image
 //!   /.mvm    the initramfs, with the agent, the tools and the private disk
 //! ```
 

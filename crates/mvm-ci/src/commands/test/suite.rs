@@ -243,6 +243,7 @@ mod tests {
             panic!("this is no test");
         };
         let suite = Suite {
+            compose: &ComposeFlags::default(),
             arguments: &arguments,
             flags: &WorkloadFlags::default(),
             pool: None,

@@ -163,3 +163,18 @@ fn a_server_that_exits_with_0_does_not_pass() {
         &["must stay in the foreground"],
     );
 }
+
+#[test]
+fn the_name_of_replicas_has_all_their_addresses() {
+    let project = project(
+        "services: { web: { image: archive:image.tar, command: httpd -f -p 80, scale: 2 } }",
+    );
+    let script = "start_all()
+web_2.wait_for_open_port(80)
+web_1.fail('grep \" web$\" /etc/hosts')
+assert web_1.wait_until_succeeds('nslookup -type=a web').count('Address: 192.168.1.') == 2
+web_1.succeed('nc web 80 </dev/null')
+";
+    project.write("test.py", script);
+    project.check(&["test", "."], 0);
+}

@@ -3,7 +3,9 @@ start_all()
 web.wait_until_healthy()
 
 with subtest("commands run among the entrypoint's processes, also without a shell"):
-    assert "sleep" in bare.succeed("cat /proc/1/cmdline")
+    # The agent, which is their parent, is outside of the PID namespace.
+    assert bare.succeed("echo $PPID") == "0\n"
+    bare.wait_until_succeeds("grep -q sleep /proc/1/cmdline", timeout=60)
     assert bare.succeed("test ! -e /bin/sh && cat <(echo one) | tr a-z A-Z") == "ONE\n"
     assert 40 < int(bare.succeed("df -m /tmp | awk 'NR == 2 { print $2 }'")) <= 64
     assert bare.succeed("wget -q -O - http://www.example/seed") == "from the image\n"

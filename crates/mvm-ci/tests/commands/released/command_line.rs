@@ -173,7 +173,10 @@ impl Told<'_> {
     /// The first thing that is not as it was.
     fn change(&self, now: &Arg) -> Option<String> {
         let written = now.to_string();
-        if value(self.written) != value(&written) {
+        // An argument that has become optional takes all that it took.
+        let is_now_optional =
+            now.is_positional() && self.written.replace('<', "[").replace('>', "]") == written;
+        if value(self.written) != value(&written) && !is_now_optional {
             return Some(format!("is {written}"));
         }
         if let Some(short) = self.short()

@@ -1,3 +1,5 @@
+//! Compose files as topologies, and what a container machine cannot have.
+
 use super::*;
 use crate::topology::{Container, hosts};
 

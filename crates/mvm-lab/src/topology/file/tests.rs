@@ -176,7 +176,7 @@ fn a_slip_is_found_at_its_line_and_key() {
     check_refused(
         "[machines.node1]\nmemory_mb = 1\n",
         "topology.toml:2: machines.node1.memory_mb: unknown field `memory_mb`, expected one of \
-         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `data_disk`, `disks_mib`, `image`, `packages`, `services`, `files`, `units`, \
+         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
          `disabled_units`, `users`, `environment`, `aliases`; did you mean \"memory_mib\"?",
     );
     check_refused(
@@ -187,7 +187,7 @@ fn a_slip_is_found_at_its_line_and_key() {
     check_refused(
         "[machines.node1]\nzzz = 1\n",
         "topology.toml:2: machines.node1.zzz: unknown field `zzz`, expected one of \
-         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `data_disk`, `disks_mib`, `image`, `packages`, `services`, `files`, `units`, \
+         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
          `disabled_units`, `users`, `environment`, `aliases`",
     );
     check_refused(
