@@ -77,6 +77,16 @@ impl Node {
         self.wait_until_ready(None).await.map(drop)
     }
 
+    /// Returns whether the machine runs a container that has a health check.
+    #[doc(hidden)]
+    pub fn has_health_check(&self) -> bool {
+        self.container
+            .as_ref()
+            .is_some_and(|Contained { config, image, .. }| {
+                plan::check(config, &image.config).is_some()
+            })
+    }
+
     /// `earlier` is what the container had reached before its machine started again. It must reach that again.
     pub(super) async fn wait_until_ready(
         &self,

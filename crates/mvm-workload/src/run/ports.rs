@@ -45,7 +45,14 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
         let (allowed, machines) = (show(allowed), listed(closed.keys()));
         format!("waiting up to {allowed} for port {port} of {machines}{seen}")
     };
-    noted(run, text, try_join_all(started)).await.map(drop)
+    noted(run, text, try_join_all(started)).await?;
+    // A server may listen long before its cluster can fail over. A script has waited for what it needs.
+    let checked = spec
+        .servers(run)
+        .into_iter()
+        .filter(|node| node.has_health_check() && !spec.request.has_script);
+    try_join_all(checked.map(|node| node.wait_until_healthy())).await?;
+    Ok(())
 }
 
 async fn start_if_off(node: &Node) -> Outcome {

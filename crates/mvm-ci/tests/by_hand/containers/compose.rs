@@ -178,3 +178,22 @@ web_1.succeed('nc web 80 </dev/null')
     project.write("test.py", script);
     project.check(&["test", "."], 0);
 }
+
+#[test]
+fn a_replay_asks_for_the_digest_and_the_client_of_its_run() {
+    let project = project("services: { app: { image: archive:image.tar } }");
+    let record = json!({
+        "version": 2, "test": project.path(), "selection": { "client": "etcd" },
+        "seed": 1, "kind": "register", "clients": 2, "time_ms": 1000, "faults": [],
+    });
+    let (image, digest) = (
+        format!("archive:{}/image.tar", project.path().display()),
+        format!("sha256:{}", "1".repeat(64)),
+    );
+    project.write("run/workload.json", &record.to_string());
+    project.write("run/images.json", &json!({ image: digest }).to_string());
+    assert_has(
+        &project.check(&["replay", "run"], 4),
+        &["does not have", &digest],
+    );
+}

@@ -1,10 +1,14 @@
 //! `mvm-ci run`.
 
-use std::{io::Write as _, process::Stdio};
+use std::{
+    io::Write as _,
+    process::{Command, Stdio},
+};
 
 use serde_json::json;
 
 use super::{Project, assert_has};
+use crate::pty::Pty;
 
 const RUN: [&str; 5] = ["run", "--image", "archive:image.tar", "--memory-mib", "256"];
 
@@ -51,4 +55,23 @@ fn what_cannot_run_has_the_exit_codes_of_docker() {
         &project.check(&["run", "--image", "oci:nowhere", "--", "true"], 125),
         &["nowhere"],
     );
+}
+
+#[test]
+fn an_image_without_a_shell_has_a_terminal() {
+    let project = Project::new(&json!({}));
+    project.image("image.tar", "sleep", &json!({}));
+    let mut base = Command::new("setsid");
+    base.current_dir(project.path());
+    let program = [
+        &[env!("CARGO_BIN_EXE_mvm-ci")],
+        &RUN[..],
+        &["--", "/.mvm/tools/bash"],
+    ]
+    .concat();
+    let mut terminal = Pty::start(base, &program);
+    terminal.see("# ");
+    terminal.type_in("test -t 0 && echo terminal $((6 * 7)); exit 5\n");
+    terminal.see("terminal 42");
+    assert_eq!(terminal.end().code, Some(5));
 }
