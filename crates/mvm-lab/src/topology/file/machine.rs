@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Display, path::PathBuf, str::FromStr};
 
 use mvm_text::quoted;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::super::{
@@ -26,6 +26,7 @@ pub(super) struct MachineTable {
     #[schemars(range(min = 1, max = 250))]
     pub(super) count: Option<u8>,
     /// Memory in MiB. Default: 256, or 1024 with a container image.
+    #[schemars(with = "u32", extend("default" = MEMORY_MIB_DEFAULT))]
     memory_mib: Option<u32>,
     /// The number of CPUs.
     cpus: u8,
@@ -46,7 +47,7 @@ pub(super) struct MachineTable {
     /// More disks by size in MiB, /dev/vdb and up: empty when a run begins, kept across crashes.
     disks_mib: Vec<u32>,
     /// "minimal" or "debian", which override `image.kind`; or a container image: "postgres:17", "oci:DIR" or "archive:FILE".
-    #[schemars(with = "Option<String>")]
+    #[schemars(schema_with = "image_schema")]
     image: Option<ImageWord>,
     /// How the container image is run.
     container: Option<ContainerTable>,
@@ -196,6 +197,11 @@ enum UnitValue {
     Number(i64),
     Switch(bool),
     Many(Vec<String>),
+}
+
+fn image_schema(generator: &mut SchemaGenerator) -> Schema {
+    let kind = generator.subschema_for::<KindWord>();
+    json_schema!({ "anyOf": [kind, { "type": "string" }, { "type": "null" }] })
 }
 
 fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u8>, D::Error> {
