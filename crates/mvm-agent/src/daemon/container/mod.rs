@@ -36,7 +36,7 @@ pub fn container(words: &[&str]) -> u8 {
         [INIT] => plan().and_then(|plan| entrypoint::init(&plan)),
         [EXEC] => plan().and_then(|plan| process::exec(&plan, &plan.entrypoint)),
         [EXEC, other] => {
-            plan().and_then(|plan| process::exec(&plan, &serde_json::from_str(other)?))
+            plan().and_then(|plan| process::exec(&plan, &serde_json::from_slice(other.as_bytes())?))
         }
         _ => Err(io::Error::other("unknown arguments")),
     };
@@ -47,9 +47,8 @@ pub fn container(words: &[&str]) -> u8 {
 }
 
 fn set_up() -> io::Result<()> {
-    let text = io::read_to_string(io::stdin())?;
-    let plan: Plan = serde_json::from_str(&text)?;
-    fs::write(PLAN_FILE, text)?;
+    fs::write(PLAN_FILE, io::read_to_string(io::stdin())?)?;
+    let plan = plan()?;
     let missing = volumes::missing_copies(&plan);
     if missing.is_empty() {
         volumes::mount_all(&plan)?;
