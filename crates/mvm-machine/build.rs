@@ -1,5 +1,5 @@
 //! Brings the static guest agent: built with a nested cargo, so that using this crate needs nothing built before, or the one that
-//! `MVM_AGENT_BINARY` names, for packagers who build it themselves.
+//! `MVM_AGENT_BINARY` names, for packagers who build it themselves. Also builds the stepper.
 
 use std::{
     env, fs, io,
@@ -30,6 +30,44 @@ fn main() {
         None => built_agent(),
     };
     println!("cargo::rustc-env={GIVEN}={}", binary.display());
+    let stepper = built_stepper();
+    println!("cargo::rustc-env=MVM_STEPPER_LIBRARY={}", stepper.display());
+}
+
+/// The stepper has no dependencies, so the compiler alone builds it.
+fn built_stepper() -> PathBuf {
+    let sources = Path::new(&variable("DEP_MVM_STEPPER_SOURCES")).join("src");
+    println!("cargo::rerun-if-changed={}", sources.display());
+    let library = Path::new(&variable("OUT_DIR")).join("libmvm_stepper.so");
+    let mut command = Command::new(variable("RUSTC"));
+    command
+        .args([
+            "--edition=2024",
+            "--crate-type=cdylib",
+            "--crate-name=mvm_stepper",
+        ])
+        .args([
+            "--cfg",
+            r#"feature="preload""#,
+            "--target",
+            &variable("TARGET"),
+        ])
+        .args(["-Copt-level=s", "-Clto", "-Cpanic=abort", "-Cstrip=symbols"])
+        .args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
+        .arg(format!(
+            "--remap-path-prefix={}=mvm-stepper",
+            sources.display()
+        ))
+        .arg(sources.join("lib.rs"))
+        .arg("-o")
+        .arg(&library);
+    let status = command.status();
+    let built = status.as_ref().is_ok_and(|status| status.success());
+    assert!(
+        built,
+        "could not build the stepper: {command:?} gave {status:?}"
+    );
+    library
 }
 
 fn given_agent(given: &Path) -> PathBuf {

@@ -113,7 +113,7 @@ pub(crate) struct BenchOptions {
     /// `queue` only: up to a million jobs in the queue, which takes a quarter of an hour more each time
     #[arg(long)]
     pub(crate) large: bool,
-    /// `containers`, `hunt` and `workload` only: run this mvm-ci instead of building one
+    /// `containers`, `deterministic`, `hunt` and `workload` only: run this mvm-ci instead of building one
     #[arg(long, value_name = "PATH")]
     pub(crate) program: Option<PathBuf>,
     #[command(flatten)]
@@ -163,6 +163,8 @@ pub(crate) enum Subject {
     Cluster,
     /// A cached container image to its running entrypoint, beside a minimal machine; and a first import, beside `umoci unpack`
     Containers,
+    /// Processor time per operation of the etcd workload with and without `--deterministic`, and an hour of three idle machines
+    Deterministic,
     /// Disks as machines see them, beside a raw file that QEMU opens itself
     Disks,
     /// The switch, forwarding frames, between guests too, and cutting a link, beside `vde_switch`, which is installed

@@ -65,8 +65,8 @@ pub(crate) async fn format(runner: &mut Runner) -> anyhow::Result<()> {
 
 /// The command that lints the workspace.
 pub(crate) fn clippy() -> Command {
-    // With the feature, so that its code is linted too. The build of the tests covers the code that is used without it.
-    let mut command = cargo(["clippy", "--features", "mvm-ci/p2p"]);
+    // With the features, so that their code is linted too. The build of the tests covers the code that is used without them.
+    let mut command = cargo(["clippy", "--features", "mvm-ci/p2p,mvm-stepper/preload"]);
     command.args(&CLIPPY[1..]);
     // Clippy runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
     command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));

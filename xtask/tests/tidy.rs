@@ -23,7 +23,7 @@ const GUESTS: &str = "guests";
 const FUZZ: &str = "fuzz";
 
 /// The arrows between the crates: who may depend on whom. Anything not named here may not.
-const ARROWS: [(&str, &[&str]); 22] = [
+const ARROWS: [(&str, &[&str]); 24] = [
     (
         "mvm-ci",
         &[
@@ -47,6 +47,7 @@ const ARROWS: [(&str, &[&str]); 22] = [
         &[
             "mvm-machine",
             "mvm-check",
+            "mvm-clock",
             "mvm-disk",
             "mvm-fabric",
             "mvm-fault",
@@ -57,7 +58,16 @@ const ARROWS: [(&str, &[&str]); 22] = [
             "mvm-text",
         ],
     ),
-    ("mvm-machine", &["mvm-agent", "mvm-disk", "mvm-text"]),
+    (
+        "mvm-machine",
+        &[
+            "mvm-agent",
+            "mvm-clock",
+            "mvm-disk",
+            "mvm-stepper",
+            "mvm-text",
+        ],
+    ),
     (
         "mvm-node",
         &[
@@ -75,18 +85,27 @@ const ARROWS: [(&str, &[&str]); 22] = [
     ("mvm-check", &["mvm-text"]),
     ("mvm-compose", &["mvm-text"]),
     ("mvm-oci", &["mvm-text"]),
-    ("mvm-disk", &["mvm-fault"]),
+    ("mvm-clock", &[]),
+    ("mvm-stepper", &[]),
+    ("mvm-disk", &["mvm-clock", "mvm-fault"]),
     ("mvm-exec", &[]),
-    ("mvm-fabric", &[]),
+    ("mvm-fabric", &["mvm-clock"]),
     ("mvm-fault", &["mvm-text"]),
     ("mvm-flow", &["mvm-text"]),
-    ("mvm-agent", &[]),
+    ("mvm-agent", &["mvm-clock"]),
     ("mvm-report", &["mvm-fault"]),
     ("mvm-p2p", &[]),
     ("mvm-text", &[]),
     (
         "mvm-workload",
-        &["mvm-lab", "mvm-check", "mvm-machine", "mvm-text"],
+        &[
+            "mvm-lab",
+            "mvm-agent",
+            "mvm-check",
+            "mvm-clock",
+            "mvm-machine",
+            "mvm-text",
+        ],
     ),
     ("mvm-yardstick", &[]),
     // Only its tests: see below.
@@ -94,7 +113,9 @@ const ARROWS: [(&str, &[&str]); 22] = [
 ];
 
 /// The crates of the lab, which must stay quick to build.
-const LAB: [&str; 6] = [
+const LAB: [&str; 8] = [
+    "mvm-clock",
+    "mvm-stepper",
     "mvm-fault",
     "mvm-fabric",
     "mvm-disk",
@@ -389,7 +410,9 @@ fn unshared_settings(name: &str, manifest: &Table) -> Vec<String> {
         complaints.push(format!("{name}: lints.workspace = true is missing"));
     }
     for key in ["version", "edition", "rust-version", "license", "publish"] {
-        if !inherits(manifest["package"].get(key)) {
+        // The stepper runs inside QEMU, whose licence accepts MIT.
+        let is_exempt = (name, key) == ("mvm-stepper", "license");
+        if !is_exempt && !inherits(manifest["package"].get(key)) {
             complaints.push(format!("{name}: {key}.workspace = true is missing"));
         }
     }

@@ -32,7 +32,7 @@ const CHECKS: [&str; 7] = [
     // `ruff.toml` names the files that it leaves out.
     "ruff check --no-cache",
     "mypy --strict --cache-dir=/dev/null packaging crates/mvm-lab/tests/scripts/public.py crates/mvm-ci/templates/workload",
-    "cd crates/mvm-lab/src/script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/workload.py",
+    "cd crates/mvm-lab/src/script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
 ];
 
 fn root() -> PathBuf {

@@ -29,6 +29,11 @@ pub const GATEWAY_MAC: [u8; 6] = [0x52, 0x54, 0x00, 0x67, 0x77, 0x00];
 /// else. The accelerator probe boots such a guest and measures how long it takes.
 pub const PROBE_WORD: &str = "mvm.probe";
 
+/// The word on the kernel command line of a guest without any source of randomness. The agent then seeds the kernel with constant bytes,
+/// so that nothing waits for entropy until the host sends some.
+#[doc(hidden)]
+pub const DETERMINISTIC_WORD: &str = "mvm.deterministic";
+
 /// The console line by which the probe tells the agent's reset from that of a kernel panic.
 #[doc(hidden)]
 pub const PROBE_ANSWER: &str = "mvm-agent: the probe guest has booted";

@@ -97,11 +97,12 @@ pub enum Command {
     /// Boots three machines, breaks their cluster in several ways, and prints a verdict
     Demo(DemoArgs),
     /// Runs tests in real virtual machines
-    #[command(args = ComposeFlags::arguments())]
+    #[command(arg = added::deterministic(), args = ComposeFlags::arguments())]
     Test(TestArgs),
     /// Regenerates the HTML report of a run
     Report(ReportArgs),
-    /// Repeats a workload run with the same faults
+    /// Repeats a deterministic run exactly, or a workload run with the same faults
+    #[command(arg = added::until())]
     Replay(ReplayRunArgs),
     /// Searches for a smaller fault schedule with which a workload run still fails
     Shrink(ShrinkArgs),

@@ -8,8 +8,9 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use mvm_clock::Instant;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::net::SendFlags;
@@ -106,6 +107,11 @@ impl Client {
             handshake,
             output: Output::default(),
         }
+    }
+
+    /// Whether its last turn ended before its socket was empty.
+    pub(crate) fn wants_unread_input(&self) -> bool {
+        self.interest.input && rustix::io::ioctl_fionread(&self.end).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Whether the other side of the connection is closed.

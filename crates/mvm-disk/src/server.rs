@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
@@ -104,6 +105,30 @@ impl Server {
             shared,
             thread: Some(thread),
         })))
+    }
+
+    /// Makes a server without a thread, which serves only in [`Server::step`].
+    ///
+    /// # Errors
+    ///
+    /// If the kernel gives no descriptor.
+    #[doc(hidden)]
+    pub fn stepped() -> Result<Server, ServerError> {
+        let shared = Arc::new(Shared::new().map_err(refused)?);
+        let thread = None;
+        Ok(Server(Arc::new(Handle { shared, thread })))
+    }
+
+    /// Returns whether it was made by [`Server::stepped`].
+    #[doc(hidden)]
+    pub fn is_stepped(&self) -> bool {
+        self.0.thread.is_none()
+    }
+
+    /// Serves all disks in order, without waiting. Returns the time until the next delayed answer is due.
+    #[doc(hidden)]
+    pub fn step(&self) -> Option<Duration> {
+        self.0.shared.step()
     }
 
     /// Serves a disk, as the export `name`.

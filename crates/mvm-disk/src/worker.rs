@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use mvm_clock::Instant;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::io::Errno;
@@ -121,6 +122,23 @@ impl Shared {
                 due = [due, served.next_due()].into_iter().flatten().min();
             }
         }
+    }
+
+    /// One round for a server without a thread.
+    pub(crate) fn step(&self) -> Option<Duration> {
+        let mut state = self.lock();
+        for (number, served) in &mut state.disks {
+            self.serve(*number, served);
+            while served
+                .client
+                .as_ref()
+                .is_some_and(Client::wants_unread_input)
+            {
+                self.serve(*number, served);
+            }
+        }
+        let due = state.disks.values().filter_map(Served::next_due).min()?;
+        Some(due - Instant::now())
     }
 
     fn serve(&self, number: u32, served: &mut Served) {

@@ -20,7 +20,9 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+use mvm_clock::{Instant, unix_time};
 
 use self::buffer::Buffer;
 use crate::pcapng::{Section, UnixNanos};
@@ -324,7 +326,7 @@ fn write(shared: &Shared, mut file: File) -> io::Result<()> {
     Ok(())
 }
 
-/// The host's wall clock as it was once, going on by itself, so that it cannot be set back.
+/// The lab's wall clock as it was once, going on by itself, so that it cannot be set back.
 #[derive(Debug)]
 struct WallClock {
     started: Instant,
@@ -333,11 +335,10 @@ struct WallClock {
 
 impl WallClock {
     fn start() -> WallClock {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
         WallClock {
             started: Instant::now(),
             // A host that believes to be before 1970 has no better time; the number lasts until 2554.
-            start: since.unwrap_or_default().as_nanos() as UnixNanos,
+            start: unix_time().as_nanos() as UnixNanos,
         }
     }
 

@@ -9,10 +9,10 @@ mod tap;
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -107,15 +107,20 @@ impl SwitchOptions {
 #[derive(Debug)]
 pub struct Switch {
     commands: Commands,
-    /// `None` only while dropping.
+    /// `None` while dropping, and for a switch that is stepped.
     thread: Option<JoinHandle<()>>,
+    /// What a switch that is stepped has instead.
+    stepped: Option<Arc<Mutex<Worker>>>,
 }
 
-/// The way to the thread of a switch, which it does not keep going.
+/// The way to the worker of a switch, which it does not keep going.
 #[derive(Clone, Debug)]
-struct Commands {
-    sender: Sender<Command>,
-    wake: Arc<OwnedFd>,
+enum Commands {
+    Thread {
+        sender: Sender<Command>,
+        wake: Arc<OwnedFd>,
+    },
+    Stepped(Weak<Mutex<Worker>>),
 }
 
 impl Switch {
@@ -138,17 +143,41 @@ impl Switch {
         Switch::launch(segment, |worker| worker)
     }
 
+    /// Makes a switch without a thread, which moves frames only in [`Switch::step`].
+    ///
+    /// # Errors
+    ///
+    /// If the kernel gives no descriptors.
+    #[doc(hidden)]
+    pub fn stepped(options: SwitchOptions) -> io::Result<Switch> {
+        let segment = Segment::new(options.limits, options.seed);
+        let worker = Worker::new(segment, wake()?, mpsc::channel().1)?;
+        let worker = Arc::new(Mutex::new(worker));
+        Ok(Switch {
+            commands: Commands::Stepped(Arc::downgrade(&worker)),
+            thread: None,
+            stepped: Some(worker),
+        })
+    }
+
+    /// Reads all ports in order, and writes what is due. Returns the time until the next frame in flight is.
+    #[doc(hidden)]
+    pub fn step(&self) -> Option<Duration> {
+        self.call(Worker::step).ok().flatten()
+    }
+
     /// Starts the thread over a segment, with its worker as `prepare` makes it.
     fn launch(segment: Segment, prepare: impl FnOnce(Worker) -> Worker) -> io::Result<Switch> {
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+        let wake = wake()?;
         let (sender, receiver) = mpsc::channel();
         let worker = prepare(Worker::new(segment, Arc::clone(&wake), receiver)?);
         let thread = std::thread::Builder::new()
             .name("mvm-fabric".to_owned())
             .spawn(|| worker.run())?;
         Ok(Switch {
-            commands: Commands { sender, wake },
+            commands: Commands::Thread { sender, wake },
             thread: Some(thread),
+            stepped: None,
         })
     }
 
@@ -203,7 +232,7 @@ impl Switch {
         self.call(move |worker| {
             worker.segment.links().check_port(port)?;
             worker.detach(port);
-            Ok(Instant::now())
+            Ok(mvm_clock::Instant::now().into())
         })?
     }
 
@@ -236,6 +265,11 @@ impl Switch {
     }
 }
 
+fn wake() -> io::Result<Arc<OwnedFd>> {
+    let flags = EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK;
+    Ok(Arc::new(eventfd(0, flags)?))
+}
+
 impl Commands {
     /// As [`Switch::call`].
     fn call<T, A>(&self, action: A) -> Result<T, Stopped>
@@ -253,9 +287,17 @@ impl Commands {
     }
 
     fn send(&self, command: Command) -> Result<(), Stopped> {
-        self.sender.send(command).map_err(|_| Stopped)?;
-        // Fails only if the counter is at its maximum, and then the thread is awake.
-        let _ = rustix::io::write(&self.wake, &1_u64.to_ne_bytes());
+        match self {
+            Commands::Thread { sender, wake } => {
+                sender.send(command).map_err(|_| Stopped)?;
+                // Fails only if the counter is at its maximum, and then the thread is awake.
+                let _ = rustix::io::write(wake, &1_u64.to_ne_bytes());
+            }
+            Commands::Stepped(worker) => {
+                let worker = worker.upgrade().ok_or(Stopped)?;
+                command(&mut worker.lock().unwrap_or_else(PoisonError::into_inner));
+            }
+        }
         Ok(())
     }
 }
@@ -263,6 +305,7 @@ impl Commands {
 impl Drop for Switch {
     /// Stops the thread and waits for its end; all connections are closed.
     fn drop(&mut self) {
+        self.stepped = None;
         // Fails only if the thread has ended, which is what is wanted.
         let _ = self.commands.send(Box::new(Worker::stop));
         if let Some(thread) = self.thread.take()

@@ -150,6 +150,18 @@ impl Worker {
         }
     }
 
+    /// Does one round without waiting. Returns the time until the next frame in flight is due.
+    pub(crate) fn step(&mut self) -> Option<Duration> {
+        self.drain();
+        self.deliver_due();
+        for port in self.segment.ports() {
+            if !self.sendable(port).is_empty() {
+                self.unblock(port);
+            }
+        }
+        Some(self.segment.next_due()?.saturating_sub(self.clock.now()))
+    }
+
     /// Adds a port with a new connection and gives the machine's end of it.
     pub(crate) fn attach(
         &mut self,

@@ -118,6 +118,7 @@ fn run(
         &topology,
         None,
         options,
+        None,
         async |run| caught(steps(run)).await,
     ));
     runtime.shutdown_timeout(SHUTDOWN_ALLOWED);

@@ -89,7 +89,7 @@ pub struct Environment {
     pub(crate) qemu: PathBuf,
     pub(crate) qemu_key: ContentKey,
     pub(crate) qemu_version: String,
-    pub(crate) kernel_release: String,
+    pub(crate) kernel: Arc<Kernel>,
     /// What machines boot, by what it holds.
     images: BTreeMap<ImageContents, Arc<Image>>,
     containers: Containers,
@@ -120,14 +120,14 @@ impl Environment {
         let contents: BTreeSet<_> = members.into_values().map(|member| member.image).collect();
         let (kernel_path, boot_timeout) = (options.kernel.clone(), topology.boot_timeout);
         let preparing = move || prepare_files(kernel_path, contents, boot_timeout);
-        let prepared = tokio::task::spawn_blocking(preparing).await;
+        let prepared = mvm_clock::blocking(preparing).await;
         let prepared = prepared.map_err(|error| UnfitError::Thread(io::Error::other(error)))??;
         let Prepared {
             cache,
             qemu,
             qemu_key,
             qemu_version,
-            kernel_release,
+            kernel,
             images,
             containers,
             leases,
@@ -149,7 +149,7 @@ impl Environment {
             qemu,
             qemu_key: with_options(qemu_key, &options.qemu_options),
             qemu_version,
-            kernel_release,
+            kernel: Arc::new(kernel),
             images,
             accelerator,
             warm: options.warm.clone(),
@@ -211,17 +211,16 @@ struct Prepared {
     qemu: PathBuf,
     qemu_key: ContentKey,
     qemu_version: String,
-    kernel_release: String,
+    kernel: Kernel,
     images: BTreeMap<ImageContents, Arc<Image>>,
     containers: Containers,
     leases: Vec<Lease>,
 }
 
-fn prepare_files(
+/// Finds the cache and QEMU, and obtains the kernel. Blocks.
+pub(crate) fn find_tools(
     kernel_path: Option<PathBuf>,
-    contents: BTreeSet<ImageContents>,
-    boot_timeout: Duration,
-) -> Result<Prepared, UnfitError> {
+) -> Result<(Cache, host::Qemu, Kernel), UnfitError> {
     let cache = Cache::for_user()?;
     let view = HostView::of_this_host(cache.root().to_owned());
     let qemu = host::find_qemu(&view).map_err(|finding| UnfitError::Host {
@@ -229,6 +228,15 @@ fn prepare_files(
     })?;
     let source = kernel_path.map_or(KernelSource::Distribution, KernelSource::Path);
     let kernel = Kernel::obtain(&cache, &source)?;
+    Ok((cache, qemu, kernel))
+}
+
+fn prepare_files(
+    kernel_path: Option<PathBuf>,
+    contents: BTreeSet<ImageContents>,
+    boot_timeout: Duration,
+) -> Result<Prepared, UnfitError> {
+    let (cache, qemu, kernel) = find_tools(kernel_path)?;
     let (mut images, mut containers, mut leases) = (BTreeMap::new(), Containers::new(), Vec::new());
     let mut resolved = Resolved::new();
     for contents in contents {
@@ -251,7 +259,7 @@ fn prepare_files(
         qemu: qemu.path,
         qemu_key,
         qemu_version: qemu.version.to_string(),
-        kernel_release: kernel.release().to_owned(),
+        kernel,
         images,
         containers,
         leases,
@@ -281,7 +289,7 @@ pub async fn build_images(topology: &Topology) -> Result<Vec<ReadyImage>, UnfitE
         machines.entry(member.image).or_default().push(name);
     }
     let boot_timeout = topology.boot_timeout;
-    let built = tokio::task::spawn_blocking(move || build_each(machines, boot_timeout)).await;
+    let built = mvm_clock::blocking(move || build_each(machines, boot_timeout)).await;
     built.map_err(|error| UnfitError::Thread(io::Error::other(error)))?
 }
 

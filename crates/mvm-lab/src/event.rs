@@ -11,9 +11,10 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use mvm_clock::Instant;
 use mvm_fault::{Fault, FaultId};
 use serde::{Deserialize, Serialize};
 
@@ -370,8 +371,13 @@ impl Recorder {
     }
 
     /// Returns the instant the run's clock counts from.
-    pub fn origin(&self) -> Instant {
-        self.origin
+    pub fn origin(&self) -> std::time::Instant {
+        self.origin.into()
+    }
+
+    /// Returns the time on the run's clock.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.origin.elapsed()
     }
 
     /// Has what consoles say from now on be part of the log, or not.

@@ -315,7 +315,11 @@ impl Lab {
 /// One more than there are processors, since each waits for us in between. Many at once would share caches that hold the
 /// work of few.
 fn resumed_at_once() -> usize {
-    available_parallelism().map_or(2, usize::from) + 1
+    match mvm_clock::is_simulated() {
+        // The host must not show in the run.
+        true => Semaphore::MAX_PERMITS,
+        false => available_parallelism().map_or(2, usize::from) + 1,
+    }
 }
 
 /// Names the machines that use memory like this one: as large, of the same image, and running the same.

@@ -32,6 +32,8 @@ pub mod scenario;
 pub mod scratch;
 pub mod script;
 pub mod seed;
+#[doc(hidden)]
+pub mod simulation;
 pub mod storage;
 pub mod verdict;
 pub mod warm;

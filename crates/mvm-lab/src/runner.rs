@@ -1,12 +1,15 @@
 //! Runs one scenario from the host's inspection to the verdict, and leaves nothing behind but its folder.
 
 use std::{
+    convert::Infallible,
     path::PathBuf,
     sync::Arc,
-    time::{Instant, SystemTime, UNIX_EPOCH},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::Instant;
+use mvm_machine::stepping::Conductor;
 use mvm_text::quoted;
 
 use crate::{
@@ -21,6 +24,7 @@ use crate::{
     run_folder::{RunFolder, RunFolderError, VerdictFile, shell_line},
     scenario::{Failure, Outcome, Preparation, Run, Scenario},
     seed::{SEED_VARIABLE, Seed, SeedError},
+    simulation::{Plan, Witness},
     topology::Topology,
     verdict::Verdict,
 };
@@ -120,9 +124,19 @@ pub enum RunError {
 /// Random choices are made from a seed, which is noted: [`SEED_VARIABLE`] with that seed makes them again.
 #[boxed(?Send)]
 pub async fn run(scenario: &Scenario, options: RunOptions) -> Result<Report, RunError> {
+    run_with(scenario, options, None).await
+}
+
+/// [`run`]; with a plan, on a thread that is on virtual time.
+#[boxed(?Send)]
+pub(crate) async fn run_with(
+    scenario: &Scenario,
+    options: RunOptions,
+    plan: Option<Plan>,
+) -> Result<Report, RunError> {
     let (name, topology) = (&scenario.name, &scenario.topology);
     let preparation = scenario.prepare.as_ref();
-    run_steps(name, topology, preparation, options, async |run| {
+    run_steps(name, topology, preparation, options, plan, async |run| {
         (scenario.run)(run).await
     })
     .await
@@ -134,10 +148,11 @@ pub(crate) async fn run_steps(
     topology: &Topology,
     preparation: Option<&Preparation>,
     options: RunOptions,
+    plan: Option<Plan>,
     steps: impl AsyncFnOnce(&Run) -> Outcome,
 ) -> Result<Report, RunError> {
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
-    let begun = Begun::new(name, options)?;
+    let begun = Begun::new(name, options, plan)?;
     let (run, outcome) = tokio::select! {
         // A step may fail because of the signal, as a prompt does whose terminal is gone.
         biased;
@@ -157,10 +172,11 @@ struct Begun {
     command: Vec<String>,
     folder: RunFolder,
     recorder: Recorder,
+    witness: Option<Witness>,
 }
 
 impl Begun {
-    fn new(scenario: &str, mut options: RunOptions) -> Result<Begun, RunError> {
+    fn new(scenario: &str, mut options: RunOptions, plan: Option<Plan>) -> Result<Begun, RunError> {
         let started = Instant::now();
         let seed = match options.seed {
             Some(seed) => seed,
@@ -196,7 +212,9 @@ impl Begun {
         recorder.record(Event::Note {
             text: format!("seed {seed}; {SEED_VARIABLE}={seed} repeats its random choices"),
         });
+        let witness = plan.map(|plan| Witness::begin(plan, seed, &folder, &recorder));
         Ok(Begun {
+            witness: witness.transpose()?,
             started,
             scenario: scenario.to_owned(),
             options,
@@ -224,10 +242,27 @@ impl Begun {
             }
             steps(&run).await
         };
-        let outcome = steps.await;
+        let outcome = {
+            // They are kept, so that their faults stay in force.
+            let mut steps = std::pin::pin!(steps);
+            tokio::select! {
+                biased;
+                never = self.stop_early(&run) => match never {},
+                outcome = &mut steps => outcome,
+            }
+        };
         // Other runs must not wait for a cluster that did not form, while its machines stay.
         run.formed.end();
         (Some(run), outcome)
+    }
+
+    /// Lets the machines of a replay stay once it has reached the time at which it is to stop.
+    async fn stop_early(&self, run: &Run) -> Infallible {
+        if let Some(witness) = &self.witness {
+            witness.stopped().await;
+            tell_attaching(run, &Ok(()));
+        }
+        std::future::pending().await
     }
 
     /// Looks at the host and builds the lab; returns it with the preparation that is still to be done.
@@ -246,13 +281,17 @@ impl Begun {
         })?;
         self.recorder.record(Event::Environment {
             qemu: environment.qemu_version.clone(),
-            kernel: environment.kernel_release.clone(),
+            kernel: environment.kernel.release().to_owned(),
             accelerator: environment.accelerator.to_string(),
         });
         self.folder
             .write_digests(&environment.digests())
             .map_err(|error| Failure::trouble(&error))?;
+        if let Some(witness) = &self.witness {
+            witness.note_environment(&environment, topology).await?;
+        }
         let stage = Stage {
+            witness: self.witness.as_ref(),
             scenario: &self.scenario,
             environment: Arc::new(environment),
             start: options.start,
@@ -262,7 +301,7 @@ impl Begun {
             recorder: &self.recorder,
         };
         Ok(match (preparation, options.start) {
-            (Some(preparation), StartBy::Snapshot) => {
+            (Some(preparation), StartBy::Snapshot) if self.witness.is_none() => {
                 let run = prepared::prepared(&stage, topology, preparation).await?;
                 (run, None)
             }
@@ -278,12 +317,19 @@ impl Begun {
         mut outcome: Outcome,
         mut interrupts: Interrupts,
     ) -> Result<Report, RunError> {
+        if let Some(witness) = &self.witness {
+            outcome = witness.conclude(outcome);
+        }
         if let Some(run) = run {
+            let conductor = Conductor::current();
             if self.options.stay.applies_to(&outcome) {
+                conductor.iter().for_each(Conductor::release);
                 tell_attaching(&run, &outcome);
                 let _ = interrupts.next().await;
             }
+            let _attendance = conductor.and_then(|conductor| conductor.attend());
             tokio::select! {
+                biased;
                 () = run.end() => {}
                 name = interrupts.next() => outcome = outcome.and(Err(interrupted(name))),
             }
@@ -374,6 +420,7 @@ pub(crate) struct Stage<'a> {
     pub(crate) seed: Seed,
     pub(crate) folder: &'a RunFolder,
     pub(crate) recorder: &'a Recorder,
+    witness: Option<&'a Witness>,
 }
 
 impl Stage<'_> {
@@ -398,6 +445,7 @@ impl Stage<'_> {
             recorder: self.recorder.clone(),
             background: Background::default(),
             formed: Formed::new(self.scenario),
+            witness: self.witness.cloned(),
         })
     }
 }

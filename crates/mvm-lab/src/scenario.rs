@@ -1,6 +1,8 @@
 //! A scenario: a topology and steps on it, each reported with its name and duration.
 
-use std::{borrow::Cow, error::Error, future::Future, pin::Pin, sync::Arc, time::Instant};
+use std::{borrow::Cow, error::Error, future::Future, pin::Pin, sync::Arc};
+
+use mvm_clock::Instant;
 
 use crate::{
     background::Background,
@@ -12,6 +14,7 @@ use crate::{
     network::{Network, NetworkError},
     node::{Node, NodeError},
     run_folder::RunFolder,
+    simulation::Witness,
     topology::Topology,
     verdict::Verdict,
     wait::WaitError,
@@ -137,6 +140,8 @@ pub struct Run {
     pub control: Option<Control>,
     pub(crate) recorder: Recorder,
     pub(crate) formed: Formed,
+    /// Only a deterministic run has one.
+    pub(crate) witness: Option<Witness>,
 }
 
 impl Run {
@@ -178,7 +183,7 @@ impl Run {
     }
 
     /// Returns the moment from which the run's events are timed.
-    pub fn began(&self) -> Instant {
+    pub fn began(&self) -> std::time::Instant {
         self.recorder.origin()
     }
 

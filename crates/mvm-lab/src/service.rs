@@ -5,17 +5,21 @@
 
 use std::{
     collections::BTreeMap,
+    fs::File,
     io,
+    io::Write,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use mvm_agent::client::{
     Agent, AgentError, ChannelEnd, FollowedService, ServiceCommand, ServiceEvent,
 };
+use mvm_clock::Watched;
 use mvm_machine::console::{Console, LineSplitter};
 use mvm_text::{listed, quoted};
-use tokio::{fs::File, io::AsyncWriteExt, sync::watch, task::JoinHandle};
+use tokio::task::JoinHandle;
 
 use crate::{
     event::{Event, Line, Recorder, ServiceState},
@@ -116,7 +120,7 @@ pub(crate) struct Place {
 pub(crate) struct Service {
     name: String,
     agent: Agent,
-    ended: watch::Receiver<Option<String>>,
+    ended: Arc<Watched<Option<String>>>,
     /// Returns how much of the output is in the log.
     task: Option<JoinHandle<u64>>,
 }
@@ -156,7 +160,7 @@ impl Service {
                 service: name.to_owned(),
                 source,
             })?;
-        let log = open_log(&place.log, name).await?;
+        let log = open_log(&place.log, name)?;
         let hearing = match place.is_journal {
             false => None,
             true => {
@@ -164,7 +168,8 @@ impl Service {
                 Some(opened.map_err(log_error(place.console.path(), name))?)
             }
         };
-        let (publish, ended) = watch::channel(None);
+        let ended = Arc::default();
+        let publish = Ending(Arc::clone(&ended));
         let agent = place.agent.clone();
         let task = tokio::spawn(write_down(
             place,
@@ -184,7 +189,7 @@ impl Service {
 
     /// Returns how the service ended, `None` while it runs.
     pub(crate) fn ended(&self) -> Option<String> {
-        self.ended.borrow().clone()
+        self.ended.get().filter(|how| how != UNFOLLOWED)
     }
 
     /// Ends the service: `SIGTERM`, and `SIGKILL` after `grace`. Returns how it ended.
@@ -192,7 +197,7 @@ impl Service {
         self.signal(SIGTERM).await;
         // As systemd does: a stopped process could not handle the first signal.
         self.signal(SIGCONT).await;
-        if tokio::time::timeout(grace, self.wait()).await.is_err() {
+        if mvm_clock::timeout(grace, self.wait()).await.is_err() {
             self.signal(SIGKILL).await;
         }
         self.wait().await
@@ -207,7 +212,7 @@ impl Service {
     /// Waits until the rest of a lost service's output is in its log. Cancel safe.
     pub(crate) async fn lost(&self) {
         // The channel of a machine that is gone closes at once; a hang would be the lab's own fault.
-        let _ = tokio::time::timeout(LOST_ALLOWED, self.wait()).await;
+        let _ = mvm_clock::timeout(LOST_ALLOWED, self.wait()).await;
     }
 
     /// Returns how much of the output is in the log, after the conversation was ended in order.
@@ -226,11 +231,24 @@ impl Service {
     }
 
     async fn wait(&self) -> String {
-        let mut ended = self.ended.clone();
-        let how = ended.wait_for(Option::is_some).await;
-        how.ok()
-            .and_then(|how| how.clone())
-            .unwrap_or_else(|| "its task was ended".to_owned())
+        self.ended
+            .wait_for(Option::is_some)
+            .await
+            .unwrap_or_default()
+    }
+}
+
+/// What waiters hear if a service's task ends before the service.
+const UNFOLLOWED: &str = "its task was ended";
+
+/// Where a service's task tells how it ended.
+struct Ending(Arc<Watched<Option<String>>>);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.0.modify(|how| {
+            how.get_or_insert_with(|| UNFOLLOWED.to_owned());
+        });
     }
 }
 
@@ -242,8 +260,8 @@ impl Drop for Service {
     }
 }
 
-async fn open_log(path: &Path, service: &str) -> Result<File, ServiceError> {
-    let opened = File::options().create(true).append(true).open(path).await;
+fn open_log(path: &Path, service: &str) -> Result<File, ServiceError> {
+    let opened = File::options().create(true).append(true).open(path);
     opened.map_err(log_error(path, service))
 }
 
@@ -262,7 +280,7 @@ async fn write_down(
     mut followed: FollowedService,
     mut log: File,
     hearing: Option<Hearing>,
-    publish: watch::Sender<Option<String>>,
+    publish: Ending,
 ) -> u64 {
     let mut lines = Lines {
         place: &place,
@@ -272,9 +290,6 @@ async fn write_down(
     };
     let ended = copy(&mut followed, &mut log, &mut lines).await;
     lines.end().await;
-    if let Err(error) = log.flush().await {
-        tracing::warn!(%error, "could not write a service's log");
-    }
     let (state, how) = match ended {
         Ok(how) => (ServiceState::Ended(how.clone()), how),
         // The service lives on and somebody else will follow it.
@@ -289,7 +304,7 @@ async fn write_down(
         service,
         state,
     });
-    publish.send_replace(Some(how));
+    publish.0.set(Some(how));
     followed.offset()
 }
 
@@ -343,9 +358,9 @@ async fn copy(
                 let missing = offset.saturating_sub(expected);
                 if missing > 0 {
                     let gap = format!("\n[{missing} bytes of output were dropped]\n");
-                    write(log, gap.as_bytes()).await;
+                    write(log, gap.as_bytes());
                 }
-                write(log, &bytes).await;
+                write(log, &bytes);
                 lines.push(&bytes).await;
                 expected = offset + bytes.len() as u64;
             }
@@ -355,8 +370,8 @@ async fn copy(
     Ok(ended)
 }
 
-async fn write(log: &mut File, bytes: &[u8]) {
-    if let Err(error) = log.write_all(bytes).await {
+fn write(log: &mut File, bytes: &[u8]) {
+    if let Err(error) = log.write_all(bytes) {
         tracing::warn!(%error, "could not write a service's log");
     }
 }

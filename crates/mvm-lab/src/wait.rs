@@ -2,8 +2,8 @@
 
 use std::{future::Future, time::Duration};
 
+use mvm_clock::{Instant, sleep};
 use mvm_text::duration::show;
-use tokio::time::{Instant, sleep};
 
 /// How often conditions are polled that are quick to look at.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -69,7 +69,7 @@ where
             sleep(pause(looking.elapsed(), left)).await;
         }
     };
-    match tokio::time::timeout(allowed, polling).await {
+    match mvm_clock::timeout(allowed, polling).await {
         Ok(result) => Ok(result),
         Err(_) => Err(WaitError {
             condition: condition.to_owned(),

@@ -25,6 +25,10 @@ pub struct BootToken {
 /// reason not to boot.
 #[boxed]
 pub async fn acquire(folder: &Path) -> Option<BootToken> {
+    mvm_clock::on_host(wait_for_token(folder)).await
+}
+
+async fn wait_for_token(folder: &Path) -> Option<BootToken> {
     loop {
         match try_acquire(folder) {
             Ok(Some(token)) => return Some(token),

@@ -8,6 +8,7 @@ mod live;
 
 use std::{
     collections::VecDeque,
+    fs::File,
     io::Write,
     path::PathBuf,
     sync::{Arc, Mutex},
@@ -15,16 +16,14 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
-use tokio::{
-    fs::File,
-    io::{AsyncReadExt, AsyncWriteExt, BufWriter},
-    net::UnixStream,
-    sync::mpsc,
-};
+use tokio::{io::AsyncReadExt, sync::mpsc};
 
 pub use self::live::{Listener, Said};
 use self::live::{Live, Typed};
-use crate::recording::{Move, Recording};
+use crate::{
+    machine::Stream,
+    recording::{Move, Recording},
+};
 
 /// Lines kept in memory for error messages.
 const TAIL_LINES: usize = 200;
@@ -123,7 +122,9 @@ impl Console {
     }
 
     fn stamped(&self, lines: &[String]) -> String {
-        let stamp = self.origin.elapsed().as_secs_f64();
+        let stamp = mvm_clock::Instant::from(self.origin)
+            .elapsed()
+            .as_secs_f64();
         let stamped = lines.iter().map(|line| format!("[{stamp:10.3}] {line}\n"));
         stamped.collect()
     }
@@ -135,21 +136,17 @@ impl Console {
     /// Opens the file that the recording is appended to.
     #[boxed]
     pub async fn open(&self) -> std::io::Result<OpenConsole> {
-        let file = File::options()
-            .create(true)
-            .append(true)
-            .open(&self.path)
-            .await?;
+        let file = File::options().create(true).append(true).open(&self.path)?;
         Ok(OpenConsole {
             console: self.clone(),
-            file: BufWriter::new(file),
+            file,
         })
     }
 
     /// Appends what arrives on `stream` until it closes.
     pub(crate) async fn record(
         &self,
-        stream: UnixStream,
+        stream: impl Stream + 'static,
     ) -> std::io::Result<Recording<OpenConsole>> {
         let console = self.open().await?;
         let typed = Typed::plug_into(&self.live);
@@ -168,12 +165,13 @@ impl Console {
 /// A console whose file is open.
 pub struct OpenConsole {
     console: Console,
-    file: BufWriter<File>,
+    /// Written at once: another thread would decide in which order the tasks of a simulation continue.
+    file: File,
 }
 
 impl OpenConsole {
-    async fn take(&mut self, splitter: &mut LineSplitter, bytes: &[u8]) {
-        self.keep(splitter.push(bytes)).await;
+    fn take(&mut self, splitter: &mut LineSplitter, bytes: &[u8]) {
+        self.keep(splitter.push(bytes));
         self.console.lock().begun = splitter.begun();
     }
 
@@ -181,10 +179,10 @@ impl OpenConsole {
     pub async fn say(&mut self, lines: Vec<String>) {
         let heard: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
         self.console.live.say(heard.as_bytes());
-        self.keep(lines).await;
+        self.keep(lines);
     }
 
-    async fn keep(&mut self, lines: Vec<String>) {
+    fn keep(&mut self, lines: Vec<String>) {
         if lines.is_empty() {
             return;
         }
@@ -192,7 +190,7 @@ impl OpenConsole {
             lines.iter().for_each(|line| on_line(line));
         }
         let text = self.console.stamped(&lines);
-        if let Err(error) = write_through(&mut self.file, text.as_bytes()).await {
+        if let Err(error) = self.file.write_all(text.as_bytes()) {
             self.console.not_recorded(&error);
         }
         let tail = &mut self.console.lock().tail;
@@ -205,41 +203,38 @@ impl OpenConsole {
 /// Records until the stream closes, and passes on what is typed. What was kept at one place goes along to the next,
 /// stamped when it gets there.
 async fn record(
-    mut stream: UnixStream,
+    stream: impl Stream,
     mut console: OpenConsole,
     mut typed: Typed,
     mut moves: mpsc::Receiver<Move<OpenConsole>>,
 ) {
-    let (mut said, mut heard) = stream.split();
+    let (mut said, mut heard) = tokio::io::split(stream);
     let mut splitter = LineSplitter::default();
     let mut buffer = [0; 4096];
     loop {
         tokio::select! {
-            read = said.read(&mut buffer) => match read {
-                Ok(read @ 1..) => {
-                    console.console.live.say(&buffer[..read]);
-                    console.take(&mut splitter, &buffer[..read]).await;
-                }
-                Ok(0) | Err(_) => break,
-            },
+            biased;
             () = typed.write_to(&mut heard) => {}
             Some(Move { target, moved }) = moves.recv() => {
                 let before = console.console.tail(TAIL_LINES);
                 console = target;
                 typed = Typed::plug_into(&console.console.live);
-                console.keep(before).await;
+                console.keep(before);
                 // Whoever asked for it may have given up.
                 let _ = moved.send(());
             }
+            // Last, so that a guest that never stops printing cannot keep the others from their turn.
+            read = said.read(&mut buffer) => match read {
+                Ok(read @ 1..) => {
+                    console.console.live.say(&buffer[..read]);
+                    console.take(&mut splitter, &buffer[..read]);
+                }
+                Ok(0) | Err(_) => break,
+            },
         }
     }
-    console.keep(splitter.finish().into_iter().collect()).await;
+    console.keep(splitter.finish().into_iter().collect());
     console.console.lock().begun.clear();
-}
-
-async fn write_through(file: &mut BufWriter<File>, text: &[u8]) -> std::io::Result<()> {
-    file.write_all(text).await?;
-    file.flush().await
 }
 
 /// Cuts bytes into printable lines.
@@ -307,6 +302,8 @@ fn skip_escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) {
 
 #[cfg(test)]
 mod tests {
+    use tokio::{io::AsyncWriteExt, net::UnixStream};
+
     use super::*;
 
     #[track_caller]

@@ -26,6 +26,7 @@ use crate::{
     descriptors,
     elf::find_program,
     files::{self, FileError, Naming},
+    stepping::Conductor,
 };
 
 /// Empty file systems, by size.
@@ -33,6 +34,7 @@ pub const DATA_DISKS: Shelf = Shelf {
     name: "data-disks",
     unused_max: Some(Duration::from_secs(14 * 24 * 3600)),
 };
+const FIXED_UUID: &str = "6d766d2d-6369-4000-8000-000000000001";
 const TEMPLATE_NAME: &str = "ext4.img";
 /// The serial number by which a guest finds its private disk.
 const DATA_SERIAL: &str = "data";
@@ -95,9 +97,14 @@ impl Drop for Served {
 }
 
 /// Starts a server for disks, and makes room for the files that it will have open. It ends with its last disk.
+///
+/// On virtual time, it returns the conductor's server.
 pub fn serve() -> Result<Server, DataDiskError> {
     descriptors::make_room();
-    Ok(Server::start()?)
+    Ok(match Conductor::current() {
+        Some(conductor) => conductor.disks()?,
+        None => Server::start()?,
+    })
 }
 
 impl DataDisk {
@@ -128,9 +135,14 @@ impl DataDisk {
         name: &str,
         bytes: u64,
     ) -> Result<(DataDisk, Lease), DataDiskError> {
-        let key = ContentKey::of("ext4 template 1").number(bytes).finish();
+        let is_fixed = server.is_stepped();
+        let kind = match is_fixed {
+            true => "fixed ext4 template 1",
+            false => "ext4 template 1",
+        };
+        let key = ContentKey::of(kind).number(bytes).finish();
         let lease = cache.lease_entry::<DataDiskError>(DATA_DISKS, &key, |place| {
-            format(&place.join(TEMPLATE_NAME), bytes)
+            format(&place.join(TEMPLATE_NAME), bytes, is_fixed)
         })?;
         let template = Layer::raw(&lease.path().join(TEMPLATE_NAME))?;
         let chain = Chain::new(bytes, vec![template])?;
@@ -282,22 +294,24 @@ fn place(path: &Path) -> (&Path, String) {
     (folder.unwrap_or(Path::new(".")), name.into_owned())
 }
 
-fn format(path: &Path, bytes: u64) -> Result<(), DataDiskError> {
+/// With `is_fixed`, the same mke2fs writes the same bytes each time.
+fn format(path: &Path, bytes: u64, is_fixed: bool) -> Result<(), DataDiskError> {
     let formatter: PathBuf = find_program("mke2fs").map_err(|_| DataDiskError::NoFormatter)?;
     files::create(path)?.set_len(bytes).naming("size", path)?;
-    let output = Command::new(formatter)
-        // Without reserved blocks; tables are initialised lazily so that the image stays sparse.
-        .args([
-            "-q",
-            "-t",
-            "ext4",
-            "-m",
-            "0",
-            "-E",
-            "lazy_itable_init=1,lazy_journal_init=1",
-            "-L",
-            "data",
-        ])
+    let mut command = Command::new(formatter);
+    // Tables are initialised lazily so that the image stays sparse.
+    let mut extended = "lazy_itable_init=1,lazy_journal_init=1".to_owned();
+    if is_fixed {
+        let time = mvm_clock::EPOCH.as_secs().to_string();
+        command
+            .args(["-U", FIXED_UUID])
+            .env("E2FSPROGS_FAKE_TIME", time);
+        // Whether the host's file system can discard would otherwise show in the result.
+        extended += &format!(",nodiscard,hash_seed={FIXED_UUID}");
+    }
+    let output = command
+        // Without reserved blocks.
+        .args(["-q", "-t", "ext4", "-m", "0", "-E", &extended, "-L", "data"])
         .arg(path)
         .output()
         .naming("run mke2fs on", path)?;

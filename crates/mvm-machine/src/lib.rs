@@ -40,6 +40,8 @@ pub mod pool;
 pub mod process;
 pub mod qmp;
 pub mod snapshot;
+#[doc(hidden)]
+pub mod stepping;
 
 mod build_machine;
 mod qemu;

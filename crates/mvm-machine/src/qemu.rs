@@ -6,12 +6,13 @@
 
 use std::{ffi::OsString, os::fd::RawFd, path::Path};
 
-use mvm_agent::boot::{PORT_NAME, SHARED_PORT_NAME};
+use mvm_agent::boot::{DETERMINISTIC_WORD, PORT_NAME, SHARED_PORT_NAME};
 
 use crate::{
     debian::ROOT_SERIAL,
     image::SHARED_SERIAL,
     machine::{Accelerator, Gateway, MacAddress, MachineSpec, Memory, Mtu},
+    stepping::SHIFT,
 };
 
 /// The descriptors QEMU inherits, by what is behind them.
@@ -25,6 +26,8 @@ pub(crate) struct Descriptors {
     pub(crate) nics: Vec<RawFd>,
     /// One per private disk of the specification, in its order.
     pub(crate) disks: Vec<Export>,
+    /// Only for a stepped machine: one per file of [`read_only_files`].
+    pub(crate) served_files: Option<Vec<Export>>,
 }
 
 /// Where QEMU finds a disk.
@@ -55,6 +58,12 @@ const TRANSLATED_MIB_MIN: u32 = 32;
 /// from its users' memory: QEMU keeps a table of addresses more for it, to be filled anew at each change of process. Programs
 /// start a twentieth sooner without.
 const TCG_PROCESSOR: &str = "max,-erms,-fsrm,-smap,-smep";
+/// The state of QEMU's random generator is not saved with a machine, so a stepped guest has no access to it.
+const STEPPED_PROCESSOR: &str = ",-rdrand,-rdseed";
+/// Kernel parameters for stepped guests. Their time stamp counter counts virtual nanoseconds.
+const STEPPED_KERNEL_PARAMETERS: [&str; 2] = ["tsc_early_khz=1000000", DETERMINISTIC_WORD];
+/// [`mvm_clock::EPOCH`], on the guest's own clock.
+const STEPPED_RTC: &str = "base=2027-01-01T00:00:00,clock=vm";
 /// A network card that neither boots from its network nor has its driver announce it after a migration: a machine does that
 /// itself, once it knows who it is. With such announcements on offer, QEMU 7.2 dies when the driver of a resumed machine resets
 /// its card, as newer kernels do at power-off.
@@ -106,6 +115,9 @@ pub(crate) fn arguments(
     start: Start,
     descriptors: &Descriptors,
 ) -> Vec<OsString> {
+    let is_stepped = descriptors.served_files.is_some();
+    // A stepped guest's requests reach its devices at once, not when a descriptor is polled.
+    let virtio = if is_stepped { ",ioeventfd=off" } else { "" };
     let mut line = Line::default();
     line.option("-name", &spec.name);
     line.flag("-nodefaults");
@@ -128,8 +140,14 @@ pub(crate) fn arguments(
         Accelerator::Tcg => {
             let translated_mib = (spec.memory_mib / TRANSLATED_SHARE).max(TRANSLATED_MIB_MIN);
             line.option("-accel", format!("tcg,tb-size={translated_mib}"));
-            line.option("-cpu", TCG_PROCESSOR);
+            let less = if is_stepped { STEPPED_PROCESSOR } else { "" };
+            line.option("-cpu", format!("{TCG_PROCESSOR}{less}"));
         }
+    }
+    if is_stepped {
+        line.option("-icount", format!("shift={SHIFT},sleep=off"));
+        line.option("-rtc", STEPPED_RTC);
+        line.option("-seed", "1");
     }
     line.option("-smp", spec.cpus.to_string());
     line.option("-m", format!("{}M", spec.memory_mib));
@@ -147,9 +165,11 @@ pub(crate) fn arguments(
             line.path("-object", &prefix, file);
         }
     }
-    if start == Start::Incoming {
-        // Stopped when loaded, so that several machines can go on together.
+    if start == Start::Incoming || is_stepped {
+        // Stopped at first, so that several machines can go on together.
         line.flag("-S");
+    }
+    if start == Start::Incoming {
         line.option("-incoming", "defer");
     }
     line.option("-action", "reboot=shutdown,panic=shutdown");
@@ -158,6 +178,9 @@ pub(crate) fn arguments(
     let mut parameters = KERNEL_PARAMETERS.to_vec();
     if spec.accelerator == Accelerator::Tcg {
         parameters.extend(TCG_KERNEL_PARAMETERS);
+    }
+    if is_stepped {
+        parameters.extend(STEPPED_KERNEL_PARAMETERS);
     }
     if !spec.image.has_systemd() {
         parameters.extend(MINIMAL_KERNEL_PARAMETERS);
@@ -176,7 +199,7 @@ pub(crate) fn arguments(
     );
     line.option("-mon", "chardev=monitor,mode=control");
     // The first one is for a console, which there is none of.
-    line.option("-device", "virtio-serial-pci,max_ports=3");
+    line.option("-device", format!("virtio-serial-pci,max_ports=3{virtio}"));
     line.option(
         "-chardev",
         format!("socket,id=agent,fd={}", descriptors.agent),
@@ -193,27 +216,26 @@ pub(crate) fn arguments(
         "-device",
         format!("virtserialport,chardev=shared,name={SHARED_PORT_NAME}"),
     );
-    line.option("-device", "virtio-rng-pci");
+    if !is_stepped {
+        line.option("-device", "virtio-rng-pci");
+    }
 
     for (name, drive) in drives(spec) {
-        let cache = match drive {
+        let cache = match (drive, &descriptors.served_files) {
             // Nobody writes them, so no lock is needed, and many machines share them.
-            Drive::ReadOnly(path) => {
+            (Drive::ReadOnly(_, path), None) => {
                 let prefix =
                     format!("if=none,id={name},format=raw,readonly=on,file.locking=off,file=");
                 line.path("-drive", &prefix, path);
                 ""
             }
+            (Drive::ReadOnly(place, _), Some(served)) => {
+                line.export(&name, served.get(place), "read-only=on");
+                ""
+            }
             // Nothing may lie above the server, which would then not see what the guest writes.
-            Drive::Private(place) => {
-                let export = descriptors.disks.get(place).cloned().unwrap_or_default();
-                let (descriptor, export) = (export.descriptor, export.name.replace(',', ",,"));
-                line.option(
-                    "-blockdev",
-                    format!(
-                        "driver=nbd,node-name={name},server.type=fd,server.str={descriptor},export={export},discard=unmap"
-                    ),
-                );
+            (Drive::Private(place), _) => {
+                line.export(&name, descriptors.disks.get(place), "discard=unmap");
                 // The guest flushes what must last.
                 ",write-cache=on"
             }
@@ -221,7 +243,7 @@ pub(crate) fn arguments(
         // A full disk of the host is the guest's error, not a machine that waits for somebody to make room.
         line.option(
             "-device",
-            format!("virtio-blk-pci,drive={name}{cache},werror=report,serial={name}"),
+            format!("virtio-blk-pci,drive={name}{cache},werror=report,serial={name}{virtio}"),
         );
     }
     if spec.gateway.is_some() {
@@ -244,7 +266,7 @@ pub(crate) fn arguments(
         );
         line.option(
             "-device",
-            format!("{CARD},netdev=net{index},mac={mac}{mtu}"),
+            format!("{CARD},netdev=net{index},mac={mac}{mtu}{virtio}"),
         );
     }
     // Last, since of some options QEMU takes the last.
@@ -256,21 +278,28 @@ pub(crate) fn arguments(
 
 /// What is behind a disk of the guest.
 enum Drive<'a> {
-    /// A file that many machines read.
-    ReadOnly(&'a Path),
+    /// A file that many machines read, and its place among those.
+    ReadOnly(usize, &'a Path),
     /// The private disk at this place of the specification.
     Private(usize),
 }
 
-/// All disks with what QEMU calls them, in the order in which the guest's kernel names them.
-fn drives(spec: &MachineSpec) -> Vec<(String, Drive<'_>)> {
-    let read_only = [
+/// The files of the image that are disks, with what QEMU calls them.
+pub(crate) fn read_only_files(spec: &MachineSpec) -> impl Iterator<Item = (&'static str, &Path)> {
+    let files = [
         (SHARED_SERIAL, &spec.image.shared),
         (ROOT_SERIAL, &spec.image.root),
     ];
-    let read_only = read_only
+    files
         .into_iter()
-        .filter_map(|(name, disk)| Some((name.to_owned(), Drive::ReadOnly(disk.as_ref()?))));
+        .filter_map(|(name, file)| Some((name, file.as_deref()?)))
+}
+
+/// All disks with what QEMU calls them, in the order in which the guest's kernel names them.
+fn drives(spec: &MachineSpec) -> Vec<(String, Drive<'_>)> {
+    let read_only = read_only_files(spec).enumerate();
+    let read_only =
+        read_only.map(|(place, (name, file))| (name.to_owned(), Drive::ReadOnly(place, file)));
     let private = spec.private_disks().enumerate();
     let private = private.map(|(place, (name, _))| (name, Drive::Private(place)));
     let mut drives: Vec<_> = read_only.chain(private).collect();
@@ -316,6 +345,16 @@ impl Line {
     fn option(&mut self, name: &str, value: impl AsRef<str>) {
         self.flag(name);
         self.arguments.push(value.as_ref().into());
+    }
+
+    /// Adds a disk that a server of ours has.
+    fn export(&mut self, name: &str, export: Option<&Export>, access: &str) {
+        let export = export.cloned().unwrap_or_default();
+        let (descriptor, export) = (export.descriptor, export.name.replace(',', ",,"));
+        self.option(
+            "-blockdev",
+            format!("driver=nbd,node-name={name},server.type=fd,server.str={descriptor},export={export},{access}"),
+        );
     }
 
     /// Adds an option that ends in a path; in a key list QEMU reads a doubled comma as a comma.
@@ -366,6 +405,7 @@ mod tests {
 
     fn line(spec: &MachineSpec) -> String {
         let descriptors = Descriptors {
+            served_files: None,
             console: 10,
             monitor: 11,
             agent: 12,

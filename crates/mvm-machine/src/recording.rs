@@ -47,7 +47,7 @@ impl<T: Send + 'static> Recording<T> {
         // A task gives its result only once.
         if !self.task.is_finished() {
             // Whether it ended in time only decides how complete the recording is.
-            let _ = tokio::time::timeout(allowed, &mut self.task).await;
+            let _ = mvm_clock::timeout(allowed, &mut self.task).await;
         }
     }
 }

@@ -1,5 +1,7 @@
 //! A client's process: requests and responses as lines, with a time limit for each. `preflight` diagnoses clients that do not work.
 
+mod guest;
+
 use std::{
     ffi::OsString,
     fmt,
@@ -10,16 +12,20 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
+use mvm_clock::timeout;
 use mvm_machine::process::{Child, Exit, Keeper, ProcessError};
 use mvm_text::{duration::show, quoted};
 use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader},
     net::unix::pipe,
-    time::timeout,
 };
 
+use self::guest::GuestProcess;
 use crate::protocol::Answer;
 
+/// Python buffers its output to a pipe, and `flush=True` is easy to forget.
+const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 /// The limit of a response.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How long a client that has closed its output may take to exit.
@@ -38,6 +44,8 @@ pub(crate) enum StartError {
     Process(#[from] ProcessError),
     #[error("could not prepare the client: {0}")]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Agent(#[from] mvm_agent::client::AgentError),
 }
 
 /// Why a request has no response.
@@ -100,17 +108,41 @@ impl fmt::Display for Ending {
 
 /// A running client. Dropping it kills the process, and all that it started.
 pub(crate) struct Program {
-    child: Child,
-    /// `None` once it is closed.
-    input: Option<pipe::Sender>,
-    output: BufReader<pipe::Receiver>,
+    process: Process,
+    output: BufReader<Box<dyn AsyncRead + Send + Sync + Unpin>>,
     log: PathBuf,
     /// The length of the log when this process started. Earlier processes wrote that part.
     log_start: u64,
     has_responded: bool,
 }
 
+enum Process {
+    Host {
+        child: Child,
+        /// `None` once it is closed.
+        input: Option<pipe::Sender>,
+    },
+    Guest(GuestProcess),
+}
+
 impl Program {
+    /// Starts a client in the clients' machine, and appends its standard error to `log`.
+    pub(crate) async fn start_in(
+        command: mvm_agent::client::Command,
+        log: &Path,
+    ) -> Result<Program, StartError> {
+        let stderr = File::options().create(true).append(true).open(log)?;
+        let log_start = stderr.metadata()?.len();
+        let (process, output) = GuestProcess::start(command.env(UNBUFFERED, "1"), stderr).await?;
+        Ok(Program {
+            process: Process::Guest(process),
+            output: BufReader::new(Box::new(output)),
+            log: log.to_owned(),
+            log_start,
+            has_responded: false,
+        })
+    }
+
     /// Starts a client in a folder, and appends its standard error to `log`.
     pub(crate) fn start(
         command: &[OsString],
@@ -127,8 +159,7 @@ impl Program {
         let mut command = Command::new(program);
         command
             .args(arguments)
-            // Python buffers its output to a pipe, and `flush=True` is easy to forget.
-            .env("PYTHONUNBUFFERED", "1")
+            .env(UNBUFFERED, "1")
             .stdin(theirs_in)
             .stdout(theirs_out)
             .stderr(stderr);
@@ -136,9 +167,11 @@ impl Program {
             command.current_dir(folder);
         }
         Ok(Program {
-            child: Keeper::get()?.spawn(command, Vec::new())?,
-            input: Some(pipe::Sender::from_owned_fd(ours_in.into())?),
-            output: BufReader::new(pipe::Receiver::from_owned_fd(ours_out.into())?),
+            process: Process::Host {
+                child: Keeper::get()?.spawn(command, Vec::new())?,
+                input: Some(pipe::Sender::from_owned_fd(ours_in.into())?),
+            },
+            output: BufReader::new(Box::new(pipe::Receiver::from_owned_fd(ours_out.into())?)),
             log: log.to_owned(),
             log_start,
             has_responded: false,
@@ -172,11 +205,11 @@ impl Program {
     }
 
     /// Output since the last response. It would be taken for the next response, and shift all later ones.
-    fn unasked(&self) -> Vec<u8> {
+    fn unasked(&mut self) -> Vec<u8> {
         let mut unasked = self.output.buffer().to_vec();
         let mut more = [0; SHOWN];
-        let count = self.output.get_ref().try_read(&mut more).unwrap_or(0);
-        unasked.extend_from_slice(&more[..count]);
+        let read = self.output.get_mut().read(&mut more).now_or_never();
+        unasked.extend_from_slice(&more[..read.and_then(Result::ok).unwrap_or(0)]);
         unasked
     }
 
@@ -198,8 +231,14 @@ impl Program {
 
     /// Sends a request without waiting for its response.
     pub(crate) async fn send(&mut self, line: &str) -> io::Result<()> {
-        let input = self.input.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        input.write_all(format!("{line}\n").as_bytes()).await
+        let line = format!("{line}\n");
+        match &mut self.process {
+            Process::Host { input: None, .. } => Err(io::ErrorKind::BrokenPipe.into()),
+            Process::Host {
+                input: Some(input), ..
+            } => input.write_all(line.as_bytes()).await,
+            Process::Guest(process) => process.write(line.as_bytes()).await,
+        }
     }
 
     /// Appends the next piece of output, and returns its length: 0 at the end. Cancel safe.
@@ -209,17 +248,27 @@ impl Program {
 
     /// How many bytes of requests the client has not read yet; `None` if that is unknown.
     pub(crate) fn unread_bytes(&self) -> Option<u64> {
-        rustix::io::ioctl_fionread(self.input.as_ref()?).ok()
+        match &self.process {
+            Process::Host { input, .. } => rustix::io::ioctl_fionread(input.as_ref()?).ok(),
+            Process::Guest(_) => None,
+        }
     }
 
     pub(crate) fn close_input(&mut self) {
-        self.input = None;
+        match &mut self.process {
+            Process::Host { input, .. } => *input = None,
+            Process::Guest(process) => process.close_input(),
+        }
     }
 
     /// Describes the end of a client that has closed a pipe.
     pub(crate) async fn ending(&self) -> Ending {
+        let exit = match &self.process {
+            Process::Host { child, .. } => timeout(END_ALLOWED, child.wait()).await.ok(),
+            Process::Guest(process) => timeout(END_ALLOWED, process.wait()).await.ok().flatten(),
+        };
         Ending {
-            exit: timeout(END_ALLOWED, self.child.wait()).await.ok(),
+            exit,
             last_lines: last_lines(&self.log, self.log_start).unwrap_or_default(),
         }
     }

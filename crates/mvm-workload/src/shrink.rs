@@ -147,6 +147,8 @@ pub struct Search<F = Fault> {
     /// The logarithm of how much likelier the candidate is to fail often than seldom.
     evidence: f64,
     step: Step,
+    /// Whether a case has the same outcome in every run.
+    is_exact: bool,
 }
 
 impl<F: Timed> Search<F> {
@@ -161,7 +163,23 @@ impl<F: Timed> Search<F> {
             tally: Tally::default(),
             evidence: 0.0,
             step: Step::First,
+            is_exact: false,
         }
+    }
+
+    /// Begins with a case that failed in a deterministic run. One run decides each candidate, and nothing is measured.
+    #[doc(hidden)]
+    pub fn exact(case: Case<F>) -> Search<F> {
+        let once = Tally { runs: 1, failed: 1 };
+        let mut search = Search {
+            best_tally: once,
+            original: once,
+            is_exact: true,
+            ..Search::new(case)
+        };
+        let size = search.best.faults.len().div_ceil(2);
+        search.begin(Step::Remove { size, at: 0 });
+        search
     }
 
     /// What to run next; nothing when the search is over.
@@ -233,11 +251,11 @@ impl<F: Timed> Search<F> {
             false => ((1.0 - often) / (1.0 - seldom)).ln(),
         };
         let enough = ((1.0 - ERROR_MAX) / ERROR_MAX).ln();
-        if self.evidence >= enough {
+        if self.evidence >= enough || self.is_exact && failed {
             self.best = self.candidate.clone();
             self.best_tally = self.tally;
             self.go_on(true);
-        } else if self.evidence <= -enough || self.tally.runs >= RUNS_MAX {
+        } else if self.evidence <= -enough || self.tally.runs >= RUNS_MAX || self.is_exact {
             self.go_on(false);
         }
     }
@@ -324,6 +342,7 @@ impl<F: Timed> Search<F> {
                     };
                     break;
                 }
+                Step::Measure if self.is_exact => Step::Done,
                 Step::First | Step::Measure | Step::Done => break,
             };
         }

@@ -209,6 +209,14 @@ impl Spec {
         }
     }
 
+    /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed alone, not on the episodes before it.
+    pub(crate) fn source(&self) -> &Source {
+        match &self.request.source {
+            Source::Hunt(_) if mvm_clock::is_simulated() => &Source::Seed,
+            source => source,
+        }
+    }
+
     /// Returns the machines that clients use and that faults hit.
     pub(crate) fn servers<'r>(&self, run: &'r Run) -> Vec<&'r Arc<Node>> {
         self.machines.iter().map(|name| run.node(name)).collect()

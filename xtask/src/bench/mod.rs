@@ -2,9 +2,10 @@
 //!
 //! What is measured, and the goals, are known by the measuring program: a bench target without cargo's harness,
 //! which prints one line of JSON per measurement on stdout ([`Sample`]) and measures each thing once per run.
-//! `containers`, `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
+//! `containers`, `deterministic`, `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
 
 mod containers;
+mod deterministic;
 mod faults;
 mod hunt;
 mod memory;
@@ -162,7 +163,7 @@ impl Program {
                 target: "workers",
                 profile: "bench",
             }],
-            Subject::Containers | Subject::Hunt | Subject::Workload => &[],
+            Subject::Containers | Subject::Deterministic | Subject::Hunt | Subject::Workload => &[],
         }
     }
 
@@ -192,6 +193,10 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
         Subject::Containers => {
             let samples = containers::samples(runner, &options).await?;
             return report("containers", samples, options.json.as_deref());
+        }
+        Subject::Deterministic => {
+            let samples = deterministic::samples(runner, &options).await?;
+            return report("deterministic", samples, options.json.as_deref());
         }
         Subject::Hunt => return hunt::hunt(runner, &options).await,
         Subject::Workload => {

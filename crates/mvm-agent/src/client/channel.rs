@@ -4,7 +4,7 @@
 //! Everything here is synchronous and under one lock; waiting is done with wakers. One stream is read from
 //! one place and written from one place at a time, so that one waker each is enough.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -51,7 +51,7 @@ pub(super) enum Inbound {
 #[derive(Debug, Default)]
 struct State {
     queue: Vec<Queued>,
-    streams: HashMap<StreamId, Slot>,
+    streams: BTreeMap<StreamId, Slot>,
     opened: u32,
     /// Somebody asked to end the conversation.
     parting: bool,

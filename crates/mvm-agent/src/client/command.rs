@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use tokio::time::Instant;
+use mvm_clock::Instant;
 
 use super::Agent;
 use super::channel::{Inbound, SendError, Sender, Stream};
@@ -395,10 +395,7 @@ impl Running {
         });
         match deadline {
             None => next.await.map(Some),
-            Some(deadline) => tokio::time::timeout_at(deadline, next)
-                .await
-                .ok()
-                .transpose(),
+            Some(deadline) => mvm_clock::timeout_at(deadline, next).await.ok().transpose(),
         }
     }
 

@@ -16,6 +16,8 @@ use crate::wire::{self, Decoder};
 /// know the conversation; without it, a call waiting on such a guest would wait for ever. Who waits for nothing says
 /// nothing: a hundred idle guests would wake up two hundred times a second.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
+/// The same on virtual time, where a long wait costs only what the guests do during it.
+const KEEP_ALIVE_INTERVAL_SIMULATED: Duration = Duration::from_secs(30);
 
 /// How long a dropped client may take to write its last words.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -74,14 +76,16 @@ where
         packets: vec![wire::DELIMITER],
     };
     let end = tokio::select! {
-        end = read(&mut reader, incoming, &rest, shared) => end,
-        end = write(&mut writer, &mut outgoing, shared) => end,
+        biased;
+        // Reading is last, so that a guest that never stops sending cannot keep the others from their turn.
         () = shared.finished() => ChannelEnd::Dropped,
+        end = write(&mut writer, &mut outgoing, shared) => end,
+        end = read(&mut reader, incoming, &rest, shared) => end,
     };
     if matches!(end, ChannelEnd::Dropped) {
         // The writer above may have been stopped in the middle of a packet, whose rest would be missing:
         // what `outgoing` still holds begins where it stopped.
-        let _ = tokio::time::timeout(FAREWELL_TIMEOUT, outgoing.flush(&mut writer, shared)).await;
+        let _ = mvm_clock::timeout(FAREWELL_TIMEOUT, outgoing.flush(&mut writer, shared)).await;
     }
     end
 }
@@ -113,14 +117,15 @@ async fn write<W: AsyncWrite + Unpin>(
     outgoing: &mut Outgoing,
     shared: &Shared,
 ) -> ChannelEnd {
+    let interval = match mvm_clock::is_simulated() {
+        true => KEEP_ALIVE_INTERVAL_SIMULATED,
+        false => KEEP_ALIVE_INTERVAL,
+    };
     loop {
         if let Err(end) = outgoing.flush(writer, shared).await {
             return end;
         }
-        if tokio::time::timeout(KEEP_ALIVE_INTERVAL, shared.queued())
-            .await
-            .is_err()
-            && shared.awaits_something()
+        if mvm_clock::timeout(interval, shared.queued()).await.is_err() && shared.awaits_something()
         {
             outgoing.frame(NO_STREAM, &ToGuest::KeepAlive, &[]);
         }

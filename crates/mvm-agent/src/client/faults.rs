@@ -1,7 +1,8 @@
 //! A guest that is made to fail: its clock is wrong, its memory short, its processes are killed.
 
 use async_recursion::async_recursion as boxed;
-use std::time::{Duration, Instant, SystemTime};
+use mvm_clock::Instant;
+use std::time::Duration;
 
 use super::error::AgentError;
 use super::{Agent, unexpected_reply};
@@ -36,15 +37,14 @@ impl Agent {
     pub async fn clock_ahead_us(&self) -> Result<i64, AgentError> {
         let (mut shortest, mut ahead_us) = (Duration::MAX, 0);
         for _ in 0..CLOCK_LOOKS {
-            let (begin, now) = (Instant::now(), SystemTime::now());
+            let (begin, now) = (Instant::now(), mvm_clock::unix_time());
             let reply = self.ask(Request::ReadClock, "the time", self.patience);
             let Reply::Clock { since_epoch } = reply.await? else {
                 return Err(unexpected_reply());
             };
             let trip = begin.elapsed();
             if trip < shortest {
-                let host = now.duration_since(SystemTime::UNIX_EPOCH);
-                let host = host.unwrap_or_default() + trip / 2;
+                let host = now + trip / 2;
                 shortest = trip;
                 ahead_us = microseconds(since_epoch).saturating_sub(microseconds(host));
             }

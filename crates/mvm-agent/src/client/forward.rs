@@ -5,14 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncWriteExt, copy, split};
+use mvm_clock::sleep;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::sleep;
 
 use super::Agent;
 use super::error::AgentError;
+use crate::protocol::ACCEPT_ADDRESS;
 
 /// How many connections one forwarded port carries at once; more wait in the host's accept queue.
 const CONNECTIONS_MAX: usize = 256;
@@ -53,6 +54,37 @@ impl Forward {
         Ok(Forward { local_addr, task })
     }
 
+    /// Forwards as [`Forward::listen`] does, from a port of the loopback of the guest `from` instead of the host's.
+    #[doc(hidden)]
+    pub fn listen_in(
+        from: Agent,
+        port: u16,
+        guest: SocketAddr,
+        agent: impl Fn() -> Option<Agent> + Send + 'static,
+    ) -> Forward {
+        // The guest listens before it hears of any later request.
+        let first = from.begin_dial((ACCEPT_ADDRESS, port).into());
+        let task = tokio::spawn(async move {
+            let (mut next, mut connections) = (first, JoinSet::new());
+            while let Ok(waiting) = next {
+                let accepted = waiting.established().await;
+                // It fails once the guest is gone.
+                next = from.begin_dial((ACCEPT_ADDRESS, port).into());
+                while connections.try_join_next().is_some() {}
+                let (Ok(connection), Some(agent)) = (accepted, agent()) else {
+                    continue;
+                };
+                connections.spawn(async move {
+                    if let Err(error) = relay(connection, &agent, guest, &Notify::new()).await {
+                        tracing::debug!(%guest, %error, "a forwarded connection failed");
+                    }
+                });
+            }
+        });
+        let local_addr = (Ipv4Addr::LOCALHOST, port).into();
+        Forward { local_addr, task }
+    }
+
     /// Where it listens on the host.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
@@ -82,7 +114,7 @@ async fn accept(listener: TcpListener, agent: impl Fn() -> Option<Agent>, guest:
         while connections.try_join_next().is_some() {}
         while connections.len() >= CONNECTIONS_MAX {
             crowded.notify_waiters();
-            let _ = tokio::time::timeout(ROOM_INTERVAL, connections.join_next()).await;
+            let _ = mvm_clock::timeout(ROOM_INTERVAL, connections.join_next()).await;
         }
         connections.spawn(serve(connection, agent(), guest, Arc::clone(&crowded)));
     }
@@ -106,7 +138,7 @@ async fn serve(
 }
 
 async fn relay(
-    connection: &mut TcpStream,
+    connection: impl AsyncRead + AsyncWrite,
     agent: &Agent,
     guest: SocketAddr,
     crowded: &Notify,
@@ -117,7 +149,7 @@ async fn relay(
         false => agent.begin_dial(guest),
     };
     let (mut from_guest, mut to_guest) = split(dialed.map_err(io::Error::other)?);
-    let (mut from_client, mut to_client) = connection.split();
+    let (mut from_client, mut to_client) = split(connection);
     let requests = async {
         match copy(&mut from_client, &mut to_guest).await {
             Ok(_) => to_guest.shutdown().await,
@@ -136,13 +168,15 @@ async fn relay(
     };
     tokio::pin!(requests, responses);
     tokio::select! {
-            sent = &mut requests => sent?,
-            received = &mut responses => {
-     received?;
-     return requests.await;
-    }
+        biased;
+        sent = &mut requests => sent?,
+        received = &mut responses => {
+            received?;
+            return requests.await;
         }
+    }
     tokio::select! {
+        biased;
         received = responses => received,
         () = abandoned => Err(io::Error::other("its client has left")),
     }

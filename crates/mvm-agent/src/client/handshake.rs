@@ -4,7 +4,7 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 
@@ -43,11 +43,12 @@ where
     let bytes_received = AtomicU64::new(0);
     let answer = async {
         tokio::select! {
+            biased;
             error = greet(&mut writer, nonce, &greetings) => Err(error),
             answer = listen(&mut reader, &mut decoder, nonce, &bytes_received) => answer,
         }
     };
-    let (back, rest) = match tokio::time::timeout(timeout, answer).await {
+    let (back, rest) = match mvm_clock::timeout(timeout, answer).await {
         Ok(answer) => answer?,
         Err(_) => {
             return Err(AgentError::NoAnswer {
@@ -99,7 +100,7 @@ async fn greet<W: AsyncWrite + Unpin>(
             return AgentError::Closed(ChannelEnd::Io(Arc::new(error)));
         }
         greetings.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(HELLO_INTERVAL).await;
+        mvm_clock::sleep(HELLO_INTERVAL).await;
     }
 }
 
@@ -133,11 +134,11 @@ async fn listen<R: AsyncRead + Unpin>(
 /// A number no other conversation has had. It tells conversations apart and guards nothing, so the
 /// standard library's randomly seeded hasher is good enough.
 pub(super) fn fresh_nonce() -> Nonce {
+    if let Some(number) = mvm_clock::seeded_number() {
+        return Nonce(number);
+    }
     let mut hasher = RandomState::new().build_hasher();
     hasher.write_u32(std::process::id());
-    let now = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    hasher.write_u128(now.as_nanos());
+    hasher.write_u128(mvm_clock::unix_time().as_nanos());
     Nonce(hasher.finish())
 }

@@ -1,8 +1,9 @@
 //! The guest as a machine: who it is, what time it has, its randomness, its end.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::Instant;
 
 use super::Agent;
 use super::error::AgentError;
@@ -68,9 +69,7 @@ impl Agent {
             // The message travels for a part of its round trip, half of it as a guess.
             let travel = best / 2;
             let begin = Instant::now();
-            let since_epoch = SystemTime::now()
-                .duration_since(SystemTime::UNIX_EPOCH)
-                .unwrap_or_default();
+            let since_epoch = mvm_clock::unix_time();
             let request = Request::SetClock {
                 since_epoch: shifted(since_epoch + travel, ahead_us),
             };
@@ -182,9 +181,13 @@ fn shifted(time: Duration, by_us: i64) -> Duration {
 }
 
 /// Randomness for the guest; less of it, down to none, where the host has no `/dev/urandom`: the guest
-/// refuses none.
+/// refuses none. In a simulation it comes from the seed.
 fn host_entropy() -> Vec<u8> {
     use std::io::Read;
+    if mvm_clock::is_simulated() {
+        let bytes = std::iter::from_fn(mvm_clock::seeded_number).flat_map(u64::to_le_bytes);
+        return bytes.take(ENTROPY_BYTES).collect();
+    }
     let mut entropy = Vec::with_capacity(ENTROPY_BYTES);
     if let Ok(source) = std::fs::File::open("/dev/urandom") {
         // A short read only means less randomness.

@@ -22,9 +22,10 @@ mod tcp;
 mod terminal;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::Instant;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::channel::{Shared, Stream};
@@ -160,7 +161,7 @@ impl Agent {
         timeout: Duration,
     ) -> Result<Reply, AgentError> {
         let mut stream = self.open(request)?;
-        match tokio::time::timeout(timeout, stream.reply()).await {
+        match mvm_clock::timeout(timeout, stream.reply()).await {
             Ok(reply) => reply,
             Err(_) => Err(AgentError::Unresponsive {
                 operation,

@@ -107,7 +107,7 @@ impl Agent {
     ) -> Result<FollowedService, AgentError> {
         let name = name.into();
         let mut stream = self.open(Request::FollowService { name, offset })?;
-        let first = tokio::time::timeout(self.patience, stream.next()).await;
+        let first = mvm_clock::timeout(self.patience, stream.next()).await;
         match first.map_err(|_| AgentError::Unresponsive {
             operation: "the request to follow a service",
             waited: self.patience,

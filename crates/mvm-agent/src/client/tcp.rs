@@ -65,14 +65,7 @@ impl Agent {
     /// [`AgentError::Guest`] when the connection was not accepted, among others.
     #[boxed]
     pub async fn dial(&self, address: SocketAddr) -> Result<DialedStream, AgentError> {
-        let mut dialed = self.begin_dial(address)?;
-        loop {
-            match dialed.stream.next().await? {
-                Inbound::Started => return Ok(dialed),
-                Inbound::Done(_) => return Err(unexpected_reply()),
-                Inbound::Following(_) | Inbound::Data(..) | Inbound::End | Inbound::Exited(_) => {}
-            }
-        }
+        self.begin_dial(address)?.established().await
     }
 
     /// Opens a connection without waiting for the guest. It can be written at once; a refusal is the error of its first read.
@@ -122,6 +115,19 @@ pub struct DialedStream {
     unread: Vec<u8>,
     taken: usize,
     eof: bool,
+}
+
+impl DialedStream {
+    /// Waits until the guest has the connection.
+    pub(super) async fn established(mut self) -> Result<DialedStream, AgentError> {
+        loop {
+            match self.stream.next().await? {
+                Inbound::Started => return Ok(self),
+                Inbound::Done(_) => return Err(unexpected_reply()),
+                Inbound::Following(_) | Inbound::Data(..) | Inbound::End | Inbound::Exited(_) => {}
+            }
+        }
+    }
 }
 
 impl AsyncRead for DialedStream {

@@ -41,7 +41,7 @@ impl Agent {
             term: options.term,
             size: options.size,
         }))?;
-        let first = tokio::time::timeout(self.patience, stream.next()).await;
+        let first = mvm_clock::timeout(self.patience, stream.next()).await;
         match first.map_err(|_| AgentError::Unresponsive {
             operation: "the request for a terminal",
             waited: self.patience,

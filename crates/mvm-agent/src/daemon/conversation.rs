@@ -8,6 +8,7 @@ use std::time::Instant;
 use rustix::event::PollFd;
 use rustix::process::Pid;
 
+use super::accept::Ports;
 use super::at_hand::AtHand;
 use super::command::{self, Begun};
 use super::follow::Follow;
@@ -22,8 +23,8 @@ use super::wall_clock::{self, WallClock};
 use super::work::{Credit, Input, Kind, Outlet, Progress, Work, refusal};
 use super::{identity, release, server::Authority};
 use crate::protocol::{
-    ExitStatus, Failure, Frame, MachineEnd, Nonce, Reply, Request, Run, STREAMS_MAX, StreamId,
-    ToGuest, ToHost,
+    ACCEPT_ADDRESS, ExitStatus, Failure, Frame, MachineEnd, Nonce, Reply, Request, Run,
+    STREAMS_MAX, StreamId, ToGuest, ToHost,
 };
 
 /// The conversation the host opened last. Dropping it kills its commands.
@@ -35,6 +36,7 @@ pub(super) struct Conversation {
     last_stream: u32,
     streams: BTreeMap<StreamId, Slot>,
     served: Option<Served>,
+    ports: Ports,
 }
 
 struct Slot {
@@ -81,6 +83,7 @@ impl Conversation {
             last_stream: 0,
             streams: BTreeMap::new(),
             served: None,
+            ports: Ports::default(),
         }
     }
 
@@ -256,6 +259,9 @@ impl Conversation {
                 port,
                 timeout,
             } => Opened::Work(Box::new(PortWait::begin(host, port, timeout, now))),
+            Request::Dial(address) if address.ip() == ACCEPT_ADDRESS => {
+                Opened::Work(Box::new(self.ports.accept(address.port())?))
+            }
             Request::Dial(address) => Opened::Work(Box::new(Dial::begin(address)?)),
             Request::Configure { identity, entropy } => {
                 self.authority.check_owner("configure the machine")?;

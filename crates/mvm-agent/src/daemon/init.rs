@@ -14,8 +14,8 @@ use rustix::termios::tcdrain;
 
 use super::at_hand::{AtHand, OpenFiles};
 use super::netlink::Netlink;
-use super::{mounts, network, new_root, shutdown};
-use crate::boot::{BOOT_PLAN_PATH, BootPlan, PROBE_ANSWER, PROBE_WORD};
+use super::{mounts, network, new_root, shutdown, sys};
+use crate::boot::{BOOT_PLAN_PATH, BootPlan, DETERMINISTIC_WORD, PROBE_ANSWER, PROBE_WORD};
 
 /// The links in `/dev` that the kernel leaves to init, and their targets.
 const DESCRIPTOR_LINKS: [(&str, &str); 4] = [
@@ -29,9 +29,13 @@ const DESCRIPTOR_LINKS: [(&str, &str); 4] = [
 /// still ask why. Returns what an identity takes, if all of it is there.
 pub(super) fn prepare() -> Option<AtHand> {
     attempt("mount /proc", mount_virtual("proc", "/proc", ""));
-    if fs::read_to_string("/proc/cmdline")
-        .is_ok_and(|line| line.split_ascii_whitespace().any(|word| word == PROBE_WORD))
-    {
+    let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    let is_told = |wanted| {
+        command_line
+            .split_ascii_whitespace()
+            .any(|word| word == wanted)
+    };
+    if is_told(PROBE_WORD) {
         console(PROBE_ANSWER);
         // A reset discards what the serial port has not sent yet.
         attempt(
@@ -42,6 +46,11 @@ pub(super) fn prepare() -> Option<AtHand> {
     }
     attempt("mount /sys", mount_virtual("sysfs", "/sys", ""));
     attempt("mount /dev", mount_virtual("devtmpfs", "/dev", "mode=0755"));
+    if is_told(DETERMINISTIC_WORD) {
+        let pool = File::options().write(true).open("/dev/urandom");
+        let seeded = pool.and_then(|pool| sys::add_entropy(&pool, &[0; 64]));
+        attempt("seed the kernel's random pool", seeded);
+    }
     for (link, target) in DESCRIPTOR_LINKS {
         attempt(&format!("create {link}"), symlink(target, link));
     }

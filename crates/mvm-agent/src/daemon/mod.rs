@@ -14,6 +14,7 @@
 //! Uploads, downloads and the identity are done within the loop: while a disk hangs, a transfer to it holds
 //! up everything else. Commands do not.
 
+mod accept;
 mod announce;
 mod at_hand;
 mod backlog;

@@ -277,16 +277,23 @@ impl Dial {
         };
         let socket = begin_connect(address)
             .map_err(|errno| failure(format!("connect to {address}"), &errno.into()))?;
-        let (connected, output_closed, input_closed) = (false, false, false);
         Ok(Self {
+            may_search,
+            ..Self::over(socket, address)
+        })
+    }
+
+    /// Relays a socket that is connected to `address`, or is connecting.
+    pub(super) fn over(socket: OwnedFd, address: SocketAddr) -> Self {
+        Self {
             address,
             socket,
-            may_search,
-            connected,
+            may_search: false,
+            connected: false,
             pending: InputQueue::default(),
-            output_closed,
-            input_closed,
-        })
+            output_closed: false,
+            input_closed: false,
+        }
     }
 
     /// Whether the connection is established by now. Only a refusal costs a search for the server's address.

@@ -33,6 +33,11 @@ pub const VERSION: u16 = 8;
 #[doc(hidden)]
 pub const ANY_ADDRESS: &str = "*";
 
+/// The address of a [`Request::Dial`] that waits for a connection to that port of the guest's loopback instead. The guest listens there
+/// from the first such request to the end of the conversation.
+#[doc(hidden)]
+pub const ACCEPT_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::BROADCAST;
+
 /// How much a side may send on one stream before the other grants more, in [`cost`] units.
 pub const WINDOW: u32 = 256 * 1024;
 

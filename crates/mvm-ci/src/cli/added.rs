@@ -1,13 +1,13 @@
 //! Subcommands and flags that the released types of the command line cannot hold. Those types name them in their attributes.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches as _};
 use mvm_lab::container::images::Source;
 
 use super::{
     ComposeFlags, ImageBuildArgs, LogsArgs, NewTokenArgs, NodeArgs, OneShotArgs, PullArgs,
-    ReplArgs, UpArgs, WorkerArgs,
+    ReplArgs, ReplayRunArgs, UpArgs, WorkerArgs,
 };
 
 /// A command line that uses one of them.
@@ -23,6 +23,8 @@ pub(crate) enum Added {
     Repl(ReplArgs, ComposeFlags),
     /// `image build`, which has them too
     Build(ImageBuildArgs, ComposeFlags),
+    /// `replay --until`
+    ReplayUntil(ReplayRunArgs, Duration),
     /// `image pull`
     Pull(PullArgs),
     /// `image prune --containers`
@@ -52,6 +54,10 @@ impl Added {
                 ReplArgs::from_arg_matches(flags)?,
                 ComposeFlags::from_arg_matches(flags)?,
             ),
+            ("replay", _) => match flags.get_one("until") {
+                Some(until) => Self::ReplayUntil(ReplayRunArgs::from_arg_matches(flags)?, *until),
+                None => return Ok(None),
+            },
             ("image", Some(("build", build))) => Self::Build(
                 ImageBuildArgs::from_arg_matches(build)?,
                 ComposeFlags::from_arg_matches(build)?,
@@ -103,4 +109,20 @@ pub(super) fn label() -> Arg {
         .action(ArgAction::Append)
         .value_delimiter(',')
         .help("Limits a worker's token to jobs that need no other labels than these [default: any job]")
+}
+
+pub(super) fn deterministic() -> Arg {
+    Arg::new("deterministic")
+        .long("deterministic")
+        .action(ArgAction::SetTrue)
+        .help_heading(None)
+        .help("Runs on virtual time, so that the same seed gives the same run on a quiet or a busy host; always emulated")
+}
+
+pub(super) fn until() -> Arg {
+    Arg::new("until")
+        .long("until")
+        .value_name("TIME")
+        .value_parser(mvm_text::duration::parse)
+        .help("Stops a deterministic run at this virtual time, such as 41.2s, and keeps its machines for `mvm-ci ssh`")
 }

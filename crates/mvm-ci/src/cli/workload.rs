@@ -51,6 +51,9 @@ pub(crate) struct WorkloadFlags {
     /// Continues injecting faults after the first violation
     #[arg(long)]
     pub(crate) keep_going: bool,
+    /// `--deterministic`, which scripts may have, too.
+    #[arg(skip)]
+    pub(crate) deterministic: bool,
 }
 
 impl WorkloadFlags {

@@ -11,6 +11,7 @@ use mvm_machine::{
     image::Image,
     kernel::Kernel,
     snapshot::{self, Known},
+    stepping::{self, probe::Probed},
 };
 use serde::Serialize;
 
@@ -24,6 +25,8 @@ struct Report<'a> {
     survey: &'a Survey,
     /// The command that installs all packages that are missing; null if no package would help.
     install: Option<String>,
+    /// Whether this QEMU can run `--deterministic`; null until QEMU and a kernel are here.
+    deterministic: Option<&'a Probed>,
 }
 
 pub(super) async fn doctor(arguments: DoctorArgs) -> anyhow::Result<ExitCode> {
@@ -43,17 +46,33 @@ pub(super) async fn doctor(arguments: DoctorArgs) -> anyhow::Result<ExitCode> {
             ));
         }
     }
+    let deterministic = match &cache {
+        Some(cache) => probe_determinism(cache, &view).await,
+        None => None,
+    };
     let installer = Installer::of_this_user(&view);
     let mut output = std::io::stdout().lock();
     let written = if arguments.json {
         let report = Report {
             survey: &found,
+            deterministic: deterministic.as_ref(),
             install: installer.command_for(&found),
         };
         output::json_line(&mut output, &report)
     } else {
         let table = found.table(|_, text| text.to_owned());
-        write!(output, "{table}{}", installer.conclusion(&found))
+        let deterministic = match &deterministic {
+            Some(Probed::Deterministic) => {
+                "works: two runs of a probe guest were identical".to_owned()
+            }
+            Some(Probed::Unfit(why)) => format!("does not work with this QEMU: {why}"),
+            None => "is checked once QEMU and a kernel are here".to_owned(),
+        };
+        write!(
+            output,
+            "{table}\n--deterministic {deterministic}\n{}",
+            installer.conclusion(&found)
+        )
     };
     output::unless_closed(written)?;
     let fit = found.blocking().next().is_none();
@@ -119,4 +138,9 @@ async fn probe(cache: &Cache, view: &HostView) -> Option<accelerator::Choice> {
     let scratch = mvm_lab::scratch::folder().ok()?;
     let version = qemu.version.to_string();
     Some(accelerator::choose(cache, &qemu.path, &version, &image, scratch.path()).await)
+}
+
+async fn probe_determinism(cache: &Cache, view: &HostView) -> Option<Probed> {
+    let (qemu, kernel) = (host::find_qemu(view).ok()?, Kernel::cached(cache)?);
+    Some(stepping::probe::probe(cache, &qemu.path, &kernel).await)
 }

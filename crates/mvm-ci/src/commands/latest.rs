@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_lab::{run_folder::shell_line, verdict::Verdict};
+use mvm_lab::{run_folder::shell_line, simulation::RECORD, verdict::Verdict};
 use mvm_text::quoted;
 use mvm_workload::saved::SAVED;
 use serde_json::Value;
@@ -30,9 +30,9 @@ pub(super) fn run_folder(
     fits: fn(&Path) -> bool,
 ) -> anyhow::Result<PathBuf> {
     let runs = match named {
-        _ if is_workload(named) => return Ok(named.to_owned()),
+        _ if can_be_replayed(named) => return Ok(named.to_owned()),
         _ if named == LATEST => &arguments.runs.runs,
-        _ if workload_runs(named).next().is_some() => named,
+        _ if runs_in(named).next().is_some() => named,
         _ => return Ok(named.to_owned()),
     };
     let latest = latest_failed(runs, fits).ok_or_else(|| NoRun(runs.to_owned()))?;
@@ -42,19 +42,19 @@ pub(super) fn run_folder(
 }
 
 fn latest_failed(runs: &Path, fits: fn(&Path) -> bool) -> Option<PathBuf> {
-    workload_runs(runs)
+    runs_in(runs)
         .filter(|folder| has_failed(folder) && fits(folder) && !folder.join(CANDIDATE).exists())
         .max_by_key(|folder| (start_ms(folder), folder.clone()))
 }
 
-fn workload_runs(runs: &Path) -> impl Iterator<Item = PathBuf> {
+fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(runs).into_iter().flatten().flatten();
     let folders = entries.map(|entry| entry.path());
-    folders.filter(|folder| is_workload(folder))
+    folders.filter(|folder| can_be_replayed(folder))
 }
 
-fn is_workload(folder: &Path) -> bool {
-    folder.join(SAVED).exists()
+fn can_be_replayed(folder: &Path) -> bool {
+    folder.join(SAVED).exists() || folder.join(RECORD).exists()
 }
 
 /// Only the verdict counts: a script may expect a violation, or fail without one.

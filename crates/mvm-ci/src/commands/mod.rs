@@ -5,6 +5,7 @@ mod check;
 mod cluster;
 mod connect;
 mod demo;
+mod deterministic;
 mod doctor;
 mod flow;
 mod generate;
@@ -45,6 +46,7 @@ use mvm_lab::{
     environment::UnfitError,
     runner::RunError,
     script::{PythonError, ScriptError},
+    simulation::{OriginalError, SimulationError},
     topology::{FileError as TopologyFileError, TopologyError},
     verdict::Verdict,
 };
@@ -96,7 +98,8 @@ pub fn main() -> ExitCode {
         // `Command::Test` cannot hold all of its flags either.
         Some(("test", flags)) => {
             let mut flags = flags.clone();
-            WorkloadFlags::take(&mut flags).and_then(|workload| {
+            WorkloadFlags::take(&mut flags).and_then(|mut workload| {
+                workload.deterministic = flags.get_flag("deterministic");
                 let command = Command::Test(TestArgs::from_arg_matches(&flags)?);
                 Ok(run_with(
                     Cli { command },
@@ -159,7 +162,7 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>, compose: &ComposeFlags) -
                 test::test(&arguments, &workload, compose).await
             }
             Command::Report(arguments) => report::report(&arguments),
-            Command::Replay(arguments) => replay::replay(arguments).await,
+            Command::Replay(arguments) => replay::replay(arguments, None).await,
             Command::Shrink(arguments) => shrink::shrink(arguments).await,
             Command::Client(arguments) => workload::client(arguments).await,
             Command::Check(arguments) => check::check(&arguments.into()),
@@ -181,7 +184,9 @@ fn run_added(added: Added) -> ExitCode {
         Added::Run(_) | Added::Build(..) | Added::Pull(_) | Added::PruneContainers(_) => {
             progress::log(Spinners::Allowed)
         }
-        Added::Up(..) | Added::Repl(..) => progress::log(Spinners::Forbidden),
+        Added::Up(..) | Added::Repl(..) | Added::ReplayUntil(..) => {
+            progress::log(Spinners::Forbidden)
+        }
         Added::Ticket(_) | Added::FullOutput(..) | Added::LimitedToken(..) => client_log(),
     }
     execute(matches!(added, Added::Worker(_)), async {
@@ -193,6 +198,7 @@ fn run_added(added: Added) -> ExitCode {
             Added::Build(arguments, compose) => {
                 image::build(&arguments, &compose.selection()).await
             }
+            Added::ReplayUntil(arguments, until) => replay::replay(arguments, Some(until)).await,
             Added::Pull(arguments) => image::pull(arguments).await,
             Added::PruneContainers(images) => image::prune_containers(&images),
             Added::Ticket(node) => cluster::ticket(&node).await,
@@ -364,6 +370,8 @@ fn code(error: &anyhow::Error) -> u8 {
         || error.is::<InitError>()
         || error.is::<NoTest>()
         || error.is::<NoRun>()
+        || error.is::<OriginalError>()
+        || error.is::<deterministic::Refusal>()
         || error.is::<image::UnknownImage>()
         || error.is::<TopologyFileError>()
         || error.is::<TopologyError>()
@@ -382,6 +390,14 @@ fn code(error: &anyhow::Error) -> u8 {
     if let Some(error) = error.downcast_ref::<RunError>() {
         return match error {
             RunError::Seed(_) => USAGE,
+            _ => Verdict::Unknown.exit_code(),
+        };
+    }
+    if let Some(error) = error.downcast_ref::<SimulationError>() {
+        return match error {
+            SimulationError::Refused(_) => USAGE,
+            SimulationError::Qemu { .. } | SimulationError::Unfit(_) => Verdict::Unfit.exit_code(),
+            SimulationError::Interrupted(_) => Verdict::Interrupted.exit_code(),
             _ => Verdict::Unknown.exit_code(),
         };
     }

@@ -1,4 +1,4 @@
-//! `mvm-ci replay`: repeats the run of a workload with the faults that it saved.
+//! `mvm-ci replay`: repeats a deterministic run exactly, or the run of a workload with the faults that it saved.
 
 use std::{
     path::{Path, PathBuf},
@@ -7,11 +7,11 @@ use std::{
 };
 
 use mvm_lab::{
-    event::Listener,
     report,
-    runner::{self, Report},
+    runner::{self, Report, RunOptions},
     script,
     seed::Seed,
+    simulation::Original,
     topology::Selection,
 };
 use mvm_text::quoted;
@@ -21,8 +21,12 @@ use mvm_workload::{
     spec::{Request, Source},
 };
 
-use super::{latest, run, workload::Test};
-use crate::cli::{ReplayRunArgs, RunArgs};
+use super::{
+    deterministic::{self, Recipe, Refusal},
+    latest, run,
+    workload::Test,
+};
+use crate::cli::ReplayRunArgs;
 
 /// A run cannot be repeated without its test.
 #[derive(Debug, thiserror::Error)]
@@ -31,21 +35,35 @@ pub(super) struct NoTest {
     path: PathBuf,
 }
 
-pub(super) async fn replay(mut arguments: ReplayRunArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn replay(
+    mut arguments: ReplayRunArgs,
+    until: Option<Duration>,
+) -> anyhow::Result<ExitCode> {
     arguments.folder =
         latest::run_folder(&arguments.folder, &arguments.run, arguments.json, |_| true)?;
-    let record = read(&arguments.folder, arguments.test.as_deref())?;
+    let (folder, path) = (&arguments.folder, arguments.test.as_deref());
     let listener = match arguments.json {
         true => report::json_lines(std::io::stdout()),
         false => report::terminal(std::io::stdout(), run::colours(), run::live()),
     };
-    let folder = arguments.folder.to_string_lossy().into_owned();
-    let mut command = vec!["replay".to_owned(), folder];
-    if arguments.test.is_some() {
-        command.extend(["--test".to_owned(), record.test.clone()]);
+    let mut command = vec!["replay".to_owned(), folder.to_string_lossy().into_owned()];
+    if let Some(path) = path {
+        command.extend(["--test".to_owned(), path.to_string_lossy().into_owned()]);
     }
-    load(&record)?.try_client().await?;
-    let report = again(&record, command, &arguments.run, listener).await?;
+    let mut options = run::options(&arguments.run, command, listener);
+    let report = if let Some(original) = Original::read(folder)? {
+        let recipe = Recipe::read(&original, folder)?;
+        let test = recipe.load(folder, path)?;
+        test.try_client().await?;
+        recipe.apply(&mut options);
+        options.seed = Some(original.seed());
+        deterministic::run(&test, options, Some(original), until).await?
+    } else {
+        let record = read(folder, path)?;
+        anyhow::ensure!(until.is_none(), Refusal::NotDeterministic);
+        load(&record)?.try_client().await?;
+        again(&record, options, None).await?
+    };
     run::tell_folder(arguments.json, &report)?;
     Ok(ExitCode::from(report.verdict.exit_code()))
 }
@@ -62,9 +80,7 @@ pub(super) fn read(folder: &Path, test: Option<&Path>) -> Result<Record, SavedEr
 /// Loads the test of a run, with the faults and clients of that run.
 pub(super) fn load(record: &Record) -> anyhow::Result<Test> {
     let path = PathBuf::from(&record.test);
-    if !script::topology_file(&path).exists() && record.selection.files.is_empty() {
-        return Err(NoTest { path }.into());
-    }
+    check_test(&path, &record.selection)?;
     let request = Request {
         selection: Selection {
             kind: Some(record.kind),
@@ -83,14 +99,27 @@ pub(super) fn load(record: &Record) -> anyhow::Result<Test> {
     Test::load(&path, request, true, &record.digests)
 }
 
-/// Runs what `record` describes.
+/// Refuses a test that is not there.
+pub(super) fn check_test(path: &Path, selection: &Selection) -> Result<(), NoTest> {
+    match script::topology_file(path).exists() || !selection.files.is_empty() {
+        true => Ok(()),
+        false => Err(NoTest {
+            path: path.to_owned(),
+        }),
+    }
+}
+
+/// Runs what `record` describes: deterministically if there is the recipe of such a run.
 pub(super) async fn again(
     record: &Record,
-    command: Vec<String>,
-    arguments: &RunArgs,
-    listener: Listener,
+    mut options: RunOptions,
+    recipe: Option<&Recipe>,
 ) -> anyhow::Result<Report> {
-    let mut options = run::options(arguments, command, listener);
     options.seed = Some(Seed(record.seed));
-    Ok(runner::run(&load(record)?.scenario, options).await?)
+    let test = load(record)?;
+    let Some(recipe) = recipe else {
+        return Ok(runner::run(&test.scenario, options).await?);
+    };
+    recipe.apply(&mut options);
+    deterministic::run(&test, options, None, None).await
 }

@@ -12,6 +12,7 @@ use mvm_lab::{
     interrupts::Interrupts,
     run_folder::shell_line,
     runner::{self, Report},
+    simulation::Original,
     verdict::Verdict,
 };
 use mvm_machine::status::Status;
@@ -23,7 +24,7 @@ use mvm_workload::{
     shrink::{self, MEASURED_RUNS, Search, Tally},
 };
 
-use super::{latest, replay, run};
+use super::{deterministic::Recipe, latest, replay, run};
 use crate::cli::ShrinkArgs;
 
 type Case = shrink::Case<Planned>;
@@ -49,6 +50,8 @@ enum Ending {
 struct Shrinker<'a> {
     arguments: &'a ShrinkArgs,
     record: Record,
+    /// Of a deterministic run. Its candidates are deterministic, too.
+    recipe: Option<Recipe>,
     broken: Broken,
     search: Search<Planned>,
     ending: Ending,
@@ -61,10 +64,19 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode
     let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.broken.is_some());
     arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
     let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
+    let original = Original::read(&arguments.folder)?;
+    let recipe = original
+        .map(|original| Recipe::read(&original, &arguments.folder))
+        .transpose()?;
+    let search = match recipe {
+        Some(_) => Search::exact,
+        None => Search::new,
+    };
     let mut shrinker = Shrinker {
+        recipe,
         arguments: &arguments,
         broken: record.broken.ok_or(NotFailed)?,
-        search: Search::new(Case {
+        search: search(Case {
             faults: record.faults.clone(),
             clients: record.clients,
         }),
@@ -108,7 +120,8 @@ impl Shrinker<'_> {
             ));
             let left = allowed.saturating_sub(began.elapsed());
             // The end of the time is kept for measuring the result.
-            let is_late = left <= (last_took * MEASURED_RUNS).min(allowed / 3);
+            let is_late =
+                self.recipe.is_none() && left <= (last_took * MEASURED_RUNS).min(allowed / 3);
             if self.search.is_searching()
                 && (left.is_zero() || is_late && self.search.is_reproduced())
             {
@@ -132,7 +145,13 @@ impl Shrinker<'_> {
             if report.verdict == Verdict::Interrupted {
                 self.ending = Ending::Interrupted;
             }
-            unknown = if failed.is_none() { unknown + 1 } else { 0 };
+            // A deterministic run would come to no verdict again.
+            let may_differ = self.recipe.is_none() || self.ending == Ending::Interrupted;
+            unknown = if failed.is_none() && may_differ {
+                unknown + 1
+            } else {
+                0
+            };
             if unknown % UNKNOWN_MAX > 0 {
                 continue;
             }
@@ -172,7 +191,8 @@ impl Shrinker<'_> {
             ..self.record.clone()
         };
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
-        let report = replay::again(&record, command, &self.arguments.run, Box::new(|_| {})).await?;
+        let options = run::options(&self.arguments.run, command, Box::new(|_| {}));
+        let report = replay::again(&record, options, self.recipe.as_ref()).await?;
         fs::write(report.folder.join(latest::CANDIDATE), "")?;
         // A script may expect the failure: then it passes with it, and not without.
         let failed = match (
@@ -206,7 +226,9 @@ impl Shrinker<'_> {
         let (case, Tally { runs, failed }) = self.search.best();
         let ending = match self.ending {
             _ if !is_orderly => "the search ended with an error",
-            Ending::Finished if self.search.measured().is_none() && failed < 2 => {
+            Ending::Finished
+                if self.recipe.is_none() && self.search.measured().is_none() && failed < 2 =>
+            {
                 "the run fails too rarely to be shrunk"
             }
             Ending::Finished => "the search finished",
@@ -216,6 +238,9 @@ impl Shrinker<'_> {
             Ending::Interrupted => "the search was interrupted",
         };
         let rate = match self.search.measured() {
+            _ if self.recipe.is_some() => {
+                "it is deterministic, so it fails in every replay".to_owned()
+            }
             Some(_) => format!(
                 "it failed in {failed} of {}",
                 counted(runs, "fresh run", "fresh runs")

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
     sync::{Arc, Mutex},
 };
@@ -11,7 +11,7 @@ use anyhow::Context;
 use mvm_lab::{
     container,
     scenario::Scenario,
-    script::{ScriptTest, Workload},
+    script::{self, ScriptTest, Workload},
     topology::{Definition, Selection},
 };
 use mvm_text::listed;
@@ -22,6 +22,7 @@ use mvm_workload::{
 };
 use tokio::sync::OnceCell;
 
+use super::deterministic::Recipe;
 use crate::{
     cli::{ClientArgs, ComposeFlags, WorkloadFlags},
     scenarios::bring_program,
@@ -34,7 +35,11 @@ pub(super) struct BadClient(String);
 
 /// A test that can be run.
 pub(super) struct Test {
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Arc<Scenario>,
+    /// How to load it again. A built-in scenario has none.
+    pub(super) recipe: Option<Recipe>,
+    /// Its topology or compose files, and its script.
+    pub(super) files: Vec<PathBuf>,
     workload: Option<Spec>,
     tried: OnceCell<Result<(), String>>,
 }
@@ -43,7 +48,9 @@ impl From<Scenario> for Test {
     fn from(scenario: Scenario) -> Test {
         let tried = OnceCell::new();
         Test {
-            scenario,
+            scenario: Arc::new(scenario),
+            recipe: None,
+            files: Vec::new(),
             workload: None,
             tried,
         }
@@ -79,30 +86,42 @@ impl Test {
         }
         let (name, topology) = (test.name.clone(), test.topology.clone());
         let has_script = test.script.is_file();
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let Selection {
+            files, env_files, ..
+        } = &mut request.selection;
+        for file in files.iter_mut().chain(env_files.iter_mut()) {
+            *file = absolute(file);
+        }
+        let own = [script::topology_file(path), test.script.clone()];
+        let files = Vec::from_iter(
+            own.iter()
+                .chain(&*files)
+                .chain(&*env_files)
+                .filter(|file| file.is_file())
+                .cloned(),
+        );
         let Some(section) = test.workload.clone() else {
             anyhow::ensure!(!needs_workload, PlanError::NoWorkload);
             let mut machines = topology.machines.iter();
             let are_containers =
                 machines.all(|machine| machine.container().is_some() || machine.is_nat_router());
-            return Ok(
-                match are_containers && !has_script && topology.script.path.is_none() {
-                    true => container::scenario(name, topology).into(),
-                    false => ScriptTest::of(test)?.scenario().into(),
-                },
-            );
+            let scenario = match are_containers && !has_script && topology.script.path.is_none() {
+                true => container::scenario(name, topology),
+                false => ScriptTest::of(test)?.scenario(),
+            };
+            return Ok(Test {
+                recipe: Some(Recipe::of(path, &request)),
+                files,
+                ..scenario.into()
+            });
         };
-        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         (request.test, request.program) = (absolute(path).to_string_lossy().into_owned(), program);
-        let Selection {
-            files, env_files, ..
-        } = &mut request.selection;
-        for file in files.iter_mut().chain(env_files) {
-            *file = absolute(file);
-        }
         request.has_script = has_script;
         if let Source::Hunt(_) = request.source {
             request.time.get_or_insert(section.time.min(EPISODE));
         }
+        let recipe = Some(Recipe::of(path, &request));
         let spec = Spec::new(&topology, &section, request.clone())?;
         let scenario = if request.has_script {
             let workload: Arc<dyn Workload> =
@@ -112,6 +131,8 @@ impl Test {
             spec.clone().scenario(name, topology)
         };
         Ok(Test {
+            recipe,
+            files,
             workload: Some(spec),
             ..scenario.into()
         })

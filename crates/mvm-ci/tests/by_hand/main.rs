@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod containers;
+mod deterministic;
 mod endings;
 mod images;
 mod init;

@@ -221,7 +221,7 @@ impl Switch {
     {
         self.call(|worker| {
             let answer = worker.segment.change(change)?;
-            Ok((answer, Instant::now()))
+            Ok((answer, mvm_clock::Instant::now().into()))
         })?
     }
 }

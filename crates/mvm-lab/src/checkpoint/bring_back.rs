@@ -1,11 +1,9 @@
 //! Bringing all machines back from a checkpoint.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Instant,
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use futures_util::future::try_join_all;
+use mvm_clock::Instant;
 use mvm_fabric::Switch;
 use mvm_machine::{
     machine::{Loaded, MachineSpec, Memory, SavedState},
@@ -33,6 +31,7 @@ pub(super) async fn bring_back(
     checkpoint: &Arc<Checkpoint>,
     wall: WallClock,
 ) -> Result<(), CheckpointError> {
+    super::check_host_time()?;
     let brought = replace_all(lab, checkpoint, wall).await;
     if brought.is_err() {
         end_all(lab).await;

@@ -452,6 +452,18 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
+/// Refuses checkpoints in a deterministic run.
+fn check_host_time() -> Result<(), CheckpointError> {
+    match mvm_clock::is_simulated() {
+        false => Ok(()),
+        true => Err(CheckpointError::Io {
+            what: "use the checkpoints in",
+            path: CHECKPOINTS.name.into(),
+            source: std::io::Error::other("a deterministic run has none"),
+        }),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

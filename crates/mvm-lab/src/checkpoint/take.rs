@@ -80,6 +80,7 @@ pub(super) async fn take(
     label: &Label,
     after: After,
 ) -> Result<Checkpoint, CheckpointError> {
+    super::check_host_time()?;
     let name = &label.name;
     let environment = &lab.common.environment;
     let cache = environment.cache.clone();
@@ -221,7 +222,7 @@ async fn keep_all(
     let nodes = subjects.iter().map(|subject| subject.node);
     let _calm: Vec<_> = nodes.map(Node::calm_disks).collect();
     let stopped = Instant::now();
-    let clock_ms = precise_ms(lab.common.recorder.origin().elapsed());
+    let clock_ms = precise_ms(lab.common.recorder.elapsed());
     try_join_all(parted(subjects).map(|(node, parted)| async {
         parted.stop().await.map_err(|source| monitor(node, source))
     }))

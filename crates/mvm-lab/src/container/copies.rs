@@ -130,6 +130,7 @@ fn children(folder: &Found) -> io::Result<Vec<Found>> {
             });
         }
     }
+    children.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(children)
 }
 

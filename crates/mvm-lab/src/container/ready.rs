@@ -7,9 +7,9 @@ use mvm_agent::{
     client::{AgentError, ExitStatus},
     container::{PID_FILE, Restart},
 };
+use mvm_clock::sleep;
 use mvm_machine::status::Status;
 use mvm_text::duration::show;
-use tokio::time::sleep;
 
 use super::{
     Contained,
@@ -167,6 +167,7 @@ impl Node {
                 let limit = pace.read().saturating_add(check.timeout.max(LISTENING));
                 let output = loop {
                     tokio::select! {
+                        biased;
                         output = &mut probe => break Some(output?),
                         () = sleep(LOOK_EVERY) => watch.read(),
                     };

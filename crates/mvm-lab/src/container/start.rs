@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
     path::PathBuf,
     sync::{Arc, Weak, atomic::Ordering::Relaxed},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
@@ -15,7 +15,8 @@ use mvm_agent::{
     client::{Event as CommandEvent, ExitStatus, Output},
     container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP},
 };
-use tokio::{sync::mpsc, time::sleep};
+use mvm_clock::{Instant, on_host, sleep};
+use tokio::sync::mpsc;
 
 use super::{Contained, copies, plan};
 use crate::{
@@ -157,6 +158,7 @@ impl Node {
         let (sender, mut chunks) = mpsc::channel(4);
         let (content, left_out) = (mount.content.clone(), self.common.left_out_of(config));
         let bytes_max = self.member.data_disk_bytes().unwrap_or_default();
+        // It runs beside the guest, and is only awaited on the host.
         let packing = tokio::task::spawn_blocking(move || {
             copies::archive(
                 &content,
@@ -173,7 +175,7 @@ impl Node {
             .stdin_piped();
         let mut running = command.spawn().await.map_err(failed)?;
         let mut input = running.take_stdin().expect("standard input is piped");
-        while let Some(chunk) = chunks.recv().await {
+        while let Some(chunk) = on_host(chunks.recv()).await {
             if !input.write_all(&chunk).await.map_err(failed)? {
                 break;
             }
@@ -185,7 +187,7 @@ impl Node {
                 format!("could not copy the files for {}: {why}", mount.target),
             )
         };
-        if let Err(error) = packing
+        if let Err(error) = on_host(packing)
             .await
             .unwrap_or_else(|error| Err(io::Error::other(error)))
             && error.kind() != io::ErrorKind::BrokenPipe
@@ -260,7 +262,7 @@ impl Node {
             }
         };
         // An entrypoint that is restarted all the time may never be seen.
-        let _ = tokio::time::timeout(TOGETHER, begun).await;
+        let _ = mvm_clock::timeout(TOGETHER, begun).await;
     }
 
     async fn wait_for_dependency(

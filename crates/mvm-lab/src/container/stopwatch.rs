@@ -1,11 +1,8 @@
 //! Measures waits for containers, so that the times of images and compose files also hold under emulation and on a busy host.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use mvm_clock::Instant;
 
 use crate::node::Node;
 
@@ -40,6 +37,10 @@ impl Stopwatch {
         self.read += passed;
         let (mut busy, mut wanted) = (Duration::ZERO, BTreeMap::new());
         for node in &self.nodes {
+            if let Some(time) = node.virtual_processor_time() {
+                wanted.insert(node.name().into(), time);
+                continue;
+            }
             match node.machine.try_lock() {
                 Ok(machine) => {
                     wanted.extend(machine.iter().flat_map(|running| threads(running.pid())))

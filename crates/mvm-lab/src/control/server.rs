@@ -10,11 +10,17 @@ use std::{
     },
 };
 
-use mvm_machine::process::{Keeper, PathGuard};
+use mvm_machine::{
+    process::{Keeper, PathGuard},
+    stepping::Conductor,
+};
 use mvm_text::quoted;
 use tokio::{
     io::BufReader,
-    net::{UnixListener, UnixStream},
+    net::{
+        UnixListener, UnixStream,
+        unix::{OwnedReadHalf, OwnedWriteHalf},
+    },
     task::{JoinHandle, JoinSet},
 };
 
@@ -180,6 +186,24 @@ async fn serve(listener: UnixListener, machines: Arc<Machines>) {
     }
 }
 
+/// Serves a session. The machines of a deterministic run take none until the run has stopped for it, and then run while one lasts.
+async fn attend<S: session::Session>(
+    start: impl Future<Output = Result<S, Refusal>>,
+    reader: BufReader<OwnedReadHalf>,
+    writer: OwnedWriteHalf,
+) -> io::Result<()> {
+    let attendance = Conductor::current().map(|conductor| conductor.attend());
+    let started = match attendance {
+        Some(None) => Err(Refusal {
+            kind: RefusalKind::Failed,
+            message: "could not attach: that would change this deterministic run; use `mvm-ci replay RUN --until TIME` or --pause-on-failure"
+                .to_owned(),
+        }),
+        _ => start.await,
+    };
+    session::serve(started, reader, writer).await
+}
+
 async fn converse(stream: UnixStream, machines: Arc<Machines>) {
     let (reader, mut writer) = stream.into_split();
     let mut reader = BufReader::new(reader);
@@ -195,14 +219,15 @@ async fn converse(stream: UnixStream, machines: Arc<Machines>) {
                 term,
             })) => {
                 let start = session::Terminal::start(&machines, &machine, command, size, term);
-                session::serve(start.await, reader, writer).await
+                attend(start, reader, writer).await
             }
             Ok(Some(Request::Command { machine, command })) => {
                 let start = session::Command::start(&machines, &machine, command);
-                session::serve(start.await, reader, writer).await
+                attend(start, reader, writer).await
             }
             Ok(Some(Request::Console { machine })) => {
-                session::serve(session::Console::start(&machines, &machine), reader, writer).await
+                let start = async { session::Console::start(&machines, &machine) };
+                attend(start, reader, writer).await
             }
             Ok(None) => Ok(()),
             Err(error) => {

@@ -43,7 +43,8 @@ pub(crate) struct Store {
 impl Store {
     /// Computes the cluster's key. Returns `None` with `--cold`, and after a warning if an input cannot be read.
     pub(crate) async fn open(run: &Run, script: Option<&Path>) -> Option<Store> {
-        if run.lab.common.start == StartBy::ColdBoot {
+        // A deterministic run forms its own cluster, from its own seed.
+        if run.lab.common.start == StartBy::ColdBoot || mvm_clock::is_simulated() {
             return None;
         }
         let script = script.map(Path::to_owned);

@@ -6,8 +6,9 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::sleep;
 use mvm_fault::{FLAP_PHASE_MIN, Fault, FaultId, NetworkFault};
-use tokio::{task::AbortHandle, time::sleep};
+use tokio::task::AbortHandle;
 
 use super::{
     Network, NetworkError, Shared,

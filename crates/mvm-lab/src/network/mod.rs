@@ -43,7 +43,7 @@ use mvm_fabric::{
     AttachError, ChangeError, Link, LinkError, Links, Scope, Stopped, Switch, SwitchOptions, Vlan,
 };
 use mvm_fault::FaultId;
-use mvm_machine::descriptors;
+use mvm_machine::{descriptors, stepping::Conductor};
 
 use crate::{
     event::Recorder,
@@ -100,6 +100,17 @@ struct Shared {
     recorder: Recorder,
 }
 
+/// On virtual time, the conductor moves its frames instead of a thread.
+fn start_switch(options: SwitchOptions) -> std::io::Result<Arc<Switch>> {
+    let Some(conductor) = Conductor::current() else {
+        return Switch::start_with(options).map(Arc::new);
+    };
+    let switch = Arc::new(Switch::stepped(options)?);
+    let device = Arc::downgrade(&switch);
+    conductor.add_device(move || device.upgrade()?.step());
+    Ok(switch)
+}
+
 impl Network {
     /// Starts a switch with one port per card, nothing plugged in, linked as `segments` say.
     pub(crate) fn connect<'a>(
@@ -113,7 +124,7 @@ impl Network {
             seed: seed.0,
             ..SwitchOptions::DEFAULT
         };
-        let switch = Switch::start_with(options).map_err(ConnectError::Start)?;
+        let switch = start_switch(options).map_err(ConnectError::Start)?;
         let mut machines = Vec::new();
         for member in members {
             let machine = &member.config.name;
@@ -141,7 +152,7 @@ impl Network {
             .map(|(number, config)| (*number, config.links.clone()));
         let network = Network {
             shared: Arc::new(Shared {
-                switch: Mutex::new(Arc::new(switch)),
+                switch: Mutex::new(switch),
                 wiring: Arc::new(Wiring::new(machines, &plans.collect())?),
                 captures: Mutex::default(),
                 ledger: Mutex::default(),

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::timeout;
 use mvm_machine::{
     machine::{Running, Stopped},
     process::Exit,
     qmp::QmpError,
 };
-use tokio::time::timeout;
 
 use super::{Node, NodeError};
 use crate::{

@@ -195,7 +195,8 @@ impl Node {
         let _shutting_down = self.shutting_down.lock().await;
         let enough = async {
             tokio::select! {
-                () = tokio::time::sleep(allowed) => {}
+                biased;
+                () = mvm_clock::sleep(allowed) => {}
                 () = self.impatient.notified() => {}
             }
         };
@@ -355,6 +356,11 @@ impl Node {
     /// connections are open.
     #[boxed]
     pub async fn forward(&self, local: SocketAddr, port: u16) -> Result<Forward, NodeError> {
+        if mvm_clock::is_simulated() {
+            let why =
+                "in a deterministic run, programs of the host cannot reach the machines".to_owned();
+            return Err(self.impossible("forward a port of", why));
+        }
         let agent = Arc::clone(&self.agent);
         let guest = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
         let listening = Forward::listen(local, guest, move || lock(&agent).clone());
@@ -465,6 +471,17 @@ impl Node {
         Ok(machine.as_ref().ok_or_else(|| self.off())?.pid())
     }
 
+    /// In a deterministic run, returns for how much virtual time the machine has executed instructions, unless it is off or starting.
+    #[doc(hidden)]
+    pub fn virtual_processor_time(&self) -> Option<Duration> {
+        let machine = self
+            .machine
+            .try_lock()
+            .ok()
+            .filter(|_| mvm_clock::is_simulated())?;
+        machine.as_ref()?.brake().processor_time().ok()
+    }
+
     /// Returns the file a service's output goes to.
     pub fn service_log(&self, name: &str) -> PathBuf {
         self.common.folder.service_log(self.name(), name)
@@ -517,7 +534,12 @@ impl Node {
         let disks = self.private_disks();
         let disks = faults::watch(events, machine.clone(), recorder.clone(), disks);
         let mut beside = JoinSet::new();
-        beside.spawn(shared::serve(running.share(), machine, folder, recorder));
+        beside.spawn(shared::serve(
+            running.share_stream(),
+            machine,
+            folder,
+            recorder,
+        ));
         beside.spawn(disks);
         *lock(&self.beside) = beside;
         *lock(&self.agent) = Some(running.agent().clone());

@@ -165,7 +165,7 @@ impl Node {
             let content = match &file.content {
                 GuestContent::Text(text) => text.clone().into_bytes(),
                 GuestContent::Host(host) => {
-                    let read = tokio::fs::read(host).await;
+                    let read = mvm_clock::on_host(tokio::fs::read(host)).await;
                     read.map_err(|source| NodeError::File {
                         machine: self.name().to_owned(),
                         path: host.clone(),

@@ -5,11 +5,11 @@ use std::{
     os::fd::OwnedFd,
     path::PathBuf,
     sync::atomic::{AtomicUsize, Ordering},
-    time::Instant,
 };
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Identity, Interface};
+use mvm_clock::{Instant, on_host};
 use mvm_machine::{
     boot_tokens,
     data_disk::DataDisk,
@@ -198,6 +198,12 @@ impl Node {
             }
             match self.wake().await {
                 Ok(running) => return Ok((running, Way::Resumed)),
+                Err(error) if mvm_clock::is_simulated() => {
+                    let why = format!(
+                        "{error}\n  a cold boot would be another run; --cold asks for that"
+                    );
+                    return Err(self.impossible(START, why));
+                }
                 Err(error) => self.common.recorder.record(Event::Warning {
                     text: format!("machine {} is booted cold: {error}", self.name()),
                 }),
@@ -234,7 +240,11 @@ impl Node {
     /// Boots the machine; waits for one of the host's boot tokens first.
     async fn boot(&self) -> Result<Running, NodeError> {
         self.entered(MachineState::Waiting);
-        let _token = boot_tokens::acquire(&self.common.environment.tokens()).await;
+        // Time stands still while a simulation waits for a token, so its other machines would never give theirs back.
+        let _token = match mvm_clock::is_simulated() {
+            true => None,
+            false => boot_tokens::acquire(&self.common.environment.tokens()).await,
+        };
         let sockets = self.plug_in()?;
         self.entered(MachineState::Booting);
         let mut spec = self.next_spec();
@@ -301,7 +311,7 @@ impl Node {
             MemoryPlan::Shared => Ok(None),
             MemoryPlan::Own => {
                 let file = self.scratch_file("ram");
-                match tokio::fs::remove_file(&file).await {
+                match on_host(tokio::fs::remove_file(&file)).await {
                     Err(source) if source.kind() != io::ErrorKind::NotFound => {
                         Err(NodeError::Memory { file, source })
                     }
@@ -395,7 +405,7 @@ impl Node {
 /// Begins a machine's own memory as a copy of a frozen one.
 pub(crate) async fn copy_memory(frozen: PathBuf, file: PathBuf) -> Result<(), NodeError> {
     let (source, target) = (frozen, file.clone());
-    let copied = tokio::task::spawn_blocking(move || files::copy_sparse(&source, &target)).await;
+    let copied = mvm_clock::blocking(move || files::copy_sparse(&source, &target)).await;
     let copied = copied.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     copied.map_err(|error| NodeError::Memory {
         file,

@@ -6,13 +6,13 @@
 
 use std::{
     sync::{Arc, Mutex as StdMutex, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use mvm_agent::client::{AgentError, Command, Event as CommandEvent, ExitStatus, Running};
+use mvm_clock::{Instant, Watched};
 use mvm_machine::console::Console;
 use serde_json::{Value, json};
-use tokio::sync::watch;
 
 use super::{
     firewall,
@@ -76,7 +76,7 @@ impl Ended {
 /// A command that runs beside the script.
 pub(super) struct Started {
     output: StdMutex<Vec<u8>>,
-    ended: watch::Sender<Option<Ended>>,
+    ended: Watched<Option<Ended>>,
     kill: tokio::sync::Notify,
 }
 
@@ -339,7 +339,7 @@ impl Session<'_> {
         let running = running.map_err(|source| node.agent_error(source))?;
         let started = Arc::new(Started {
             output: StdMutex::default(),
-            ended: watch::Sender::new(None),
+            ended: Watched::default(),
             kill: tokio::sync::Notify::new(),
         });
         let collected = Collected::new(node, &self.run.recorder);
@@ -352,13 +352,9 @@ impl Session<'_> {
     }
 
     pub(super) async fn wait_started(&self, number: u64, timeout: Limit) -> Done {
-        let mut ended = self.command_started(number)?.ended.subscribe();
-        let over = ended.wait_for(Option::is_some);
-        match tokio::time::timeout(timeout.get(), over).await {
-            Ok(ended) => {
-                let ended = ended.ok().and_then(|ended| ended.clone());
-                Ok(ended.unwrap_or_default().told())
-            }
+        let started = self.command_started(number)?;
+        match mvm_clock::timeout(timeout.get(), started.ended.wait_for(Option::is_some)).await {
+            Ok(ended) => Ok(ended.unwrap_or_default().told()),
             Err(_elapsed) => Err(Refusal::assertion(format!(
                 "the command did not end within {}",
                 mvm_text::duration::show(timeout.get())
@@ -368,7 +364,7 @@ impl Session<'_> {
 
     pub(super) fn started_runs(&self, number: u64) -> Done {
         let started = self.command_started(number)?;
-        Ok(started.ended.borrow().is_none().into())
+        Ok(started.ended.get().is_none().into())
     }
 
     pub(super) fn started_output(&self, number: u64) -> Done {
@@ -419,6 +415,11 @@ async fn attend(mut running: Running, mut collected: Collected, started: Arc<Sta
     let mut stdout_open = true;
     while stdout_open || status.is_none() {
         tokio::select! {
+            biased;
+            () = started.kill.notified() => {
+                // A channel that is closed shows with the next event.
+                let _ = running.kill();
+            }
             event = running.next_event() => match event {
                 Ok(Some(CommandEvent::Stdout(bytes))) => {
                     keep(&mut lock(&started.output), &bytes);
@@ -429,17 +430,14 @@ async fn attend(mut running: Running, mut collected: Collected, started: Arc<Sta
                 Ok(Some(CommandEvent::Exit(exit))) => status = Some(exit),
                 Ok(None) | Err(_) => break,
             },
-            () = started.kill.notified() => {
-                // A channel that is closed shows with the next event.
-                let _ = running.kill();
-            }
         }
     }
     let status = status.unwrap_or(ExitStatus::Signal(9));
-    started.ended.send_replace(Some(collected.ended(status)));
+    started.ended.set(Some(collected.ended(status)));
     tokio::select! {
-        () = follow(running, collected) => {}
+        biased;
         // What is dropped is killed.
         () = started.kill.notified() => {}
+        () = follow(running, collected) => {}
     }
 }

@@ -38,6 +38,10 @@ const FILES: &[(&str, &str)] = &[
     ("repl.py", include_str!("python/mvm_ci_driver/repl.py")),
     ("script.py", include_str!("python/mvm_ci_driver/script.py")),
     (
+        "simulation.py",
+        include_str!("python/mvm_ci_driver/simulation.py"),
+    ),
+    (
         "waiting.py",
         include_str!("python/mvm_ci_driver/waiting.py"),
     ),

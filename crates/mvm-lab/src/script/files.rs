@@ -1,15 +1,19 @@
 //! Files and folders between the host and a machine.
 
 use std::{
-    fs::Permissions,
+    fs::{DirEntry, Permissions},
     io,
     os::unix::fs::PermissionsExt,
     path::{Component, Path, PathBuf},
     sync::Arc,
 };
 
+use mvm_clock::on_host;
 use serde_json::Value;
-use tokio::{fs::OpenOptions, io::AsyncWriteExt};
+use tokio::{
+    fs::OpenOptions,
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+};
 
 use super::{
     commands::FOLDER,
@@ -38,7 +42,7 @@ impl Session<'_> {
     ) -> Done {
         let node = self.up(machine).await?;
         let source = Path::new(source);
-        let found = tokio::fs::metadata(source).await;
+        let found = on_host(tokio::fs::metadata(source)).await;
         let is_folder = found.map_err(|error| unreadable(source, &error))?.is_dir();
         let target = place(node, source, target).await?;
         if !is_folder {
@@ -48,16 +52,11 @@ impl Session<'_> {
         let mut folders = vec![(source.to_owned(), target)];
         while let Some((folder, place)) = folders.pop() {
             make_folder_in(node, &folder, &place).await?;
-            let mut entries = tokio::fs::read_dir(&folder)
-                .await
-                .map_err(|error| unreadable(&folder, &error))?;
-            while let Some(entry) = entries
-                .next_entry()
-                .await
-                .map_err(|error| unreadable(&folder, &error))?
-            {
-                let path = entry.path();
-                let name = entry.file_name();
+            let listed = std::fs::read_dir(&folder).and_then(Iterator::collect);
+            let mut entries: Vec<DirEntry> = listed.map_err(|error| unreadable(&folder, &error))?;
+            entries.sort_by_key(DirEntry::file_name);
+            for entry in entries {
+                let (path, name) = (entry.path(), entry.file_name());
                 let place = format!("{place}/{}", name.to_string_lossy());
                 match path.is_dir() {
                     true => folders.push((path, place)),
@@ -134,12 +133,14 @@ async fn download(node: &Node, path: &str, place: &Path) -> Result<(), Refusal> 
         file.write_all(&content).await?;
         file.flush().await
     };
-    written.await.map_err(|error| unwritable(place, &error))
+    on_host(written)
+        .await
+        .map_err(|error| unwritable(place, &error))
 }
 
 /// Makes a folder in a machine, unless it is there, with the permissions that it has on the host.
 async fn make_folder_in(node: &Node, folder: &Path, place: &str) -> Result<(), Refusal> {
-    let found = tokio::fs::metadata(folder).await;
+    let found = on_host(tokio::fs::metadata(folder)).await;
     let mode = found
         .map_err(|error| unreadable(folder, &error))?
         .permissions()
@@ -152,17 +153,25 @@ async fn make_folder_in(node: &Node, folder: &Path, place: &str) -> Result<(), R
 }
 
 async fn make_folder(place: &Path) -> Result<(), Refusal> {
-    let made = tokio::fs::create_dir_all(place).await;
+    let made = on_host(tokio::fs::create_dir_all(place)).await;
     made.map_err(|error| unwritable(place, &error))
 }
 
 async fn upload(node: &Node, source: &Path, target: &str) -> Result<(), Refusal> {
     let opened = async {
-        let file = tokio::fs::File::open(source).await?;
+        let mut file = tokio::fs::File::open(source).await?;
         let mode = file.metadata().await?.permissions().mode() & MODE_BITS;
-        io::Result::Ok((file, mode))
+        if !mvm_clock::is_simulated() {
+            return io::Result::Ok((Box::new(file) as Box<dyn AsyncRead + Send + Unpin>, mode));
+        }
+        // Reads of the host must be over before the guest runs.
+        let mut content = Vec::new();
+        file.read_to_end(&mut content).await?;
+        Ok((Box::new(io::Cursor::new(content)), mode))
     };
-    let (file, mode) = opened.await.map_err(|error| unreadable(source, &error))?;
+    let (file, mode) = on_host(opened)
+        .await
+        .map_err(|error| unreadable(source, &error))?;
     let uploaded = node.agent()?.upload_from(target, mode, file).await;
     let uploaded: Result<(), NodeError> = uploaded.map_err(|error| node.agent_error(error));
     Ok(uploaded?)

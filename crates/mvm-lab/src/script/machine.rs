@@ -7,10 +7,11 @@ use std::{
         Arc, Mutex as StdMutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
+use mvm_clock::Instant;
 use mvm_fault::Fault;
 use mvm_machine::qmp::QmpEvent;
 use mvm_text::duration::show;
@@ -131,7 +132,7 @@ impl Driven {
                 }
             }
         };
-        match tokio::time::timeout(wait, next).await {
+        match mvm_clock::timeout(wait, next).await {
             Ok(Some(event)) => event.message,
             Ok(None) => {
                 // Its machine is gone; the next one has events of its own.
@@ -258,7 +259,7 @@ impl Driven {
         let end = machine.as_ref().map(|running| running.end());
         Box::pin(async move {
             match end {
-                Some(end) => tokio::time::timeout(END_ALLOWED, end).await.is_ok(),
+                Some(end) => mvm_clock::timeout(END_ALLOWED, end).await.is_ok(),
                 None => true,
             }
         })
@@ -274,7 +275,7 @@ impl Session<'_> {
     /// vain.
     pub(super) async fn another_missing(&self, machine: &Arc<Driven>) -> Refusal {
         let began = Instant::now();
-        tokio::time::sleep(MISSING_BORNE).await;
+        mvm_clock::sleep(MISSING_BORNE).await;
         loop {
             let others = self.machines.values();
             let missing = others
@@ -286,7 +287,7 @@ impl Session<'_> {
                     machine.node.name()
                 ));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            mvm_clock::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -315,7 +316,7 @@ impl Session<'_> {
             if machine.node.is_on().await {
                 return Ok(&machine.node);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            mvm_clock::sleep(POLL_INTERVAL).await;
         }
         self.up(machine).await
     }
@@ -379,7 +380,7 @@ impl Session<'_> {
                     machine.node.take_lost();
                     Ok(Value::Null)
                 };
-                match tokio::time::timeout(timeout.get(), ended).await {
+                match mvm_clock::timeout(timeout.get(), ended).await {
                     Ok(ended) => ended,
                     Err(_elapsed) => Err(Refusal::assertion(format!(
                         "machine {} was not off within {}",

@@ -14,6 +14,7 @@
 //! How scripts are written is told by `docs/scripts.md`.
 
 mod commands;
+mod conversation;
 mod driver;
 mod faults;
 mod files;

@@ -28,7 +28,7 @@ use tokio::{
 };
 
 use super::{
-    Workload, driver,
+    Workload, conversation, driver,
     preparation::{Attempt, Preparation},
     session::Session,
     wire::End,
@@ -47,6 +47,8 @@ use crate::{
 const PYTHON_VARIABLE: &str = path_variable::PYTHON;
 /// The variable by which the Python side finds its end of the conversation.
 const ENGINE_VARIABLE: &str = "MVM_CI_ENGINE";
+/// In a deterministic run, the variable with its seed.
+const SEED_VARIABLE: &str = "MVM_CI_ENGINE_SEED";
 /// The oldest Python that runs scripts.
 const VERSION_MIN: (u32, u32) = (3, 9);
 /// How long Python may take to end when its script has, and its last lines to arrive.
@@ -159,6 +161,7 @@ pub(super) async fn run_script(
     loop {
         let attempt = preparation.next_attempt().await;
         let outcome = tokio::select! {
+            biased;
             outcome = self::run(run, task(), Some(allowed), workload, Some(&attempt)) => Some(outcome),
             () = attempt.abandoned() => None,
         };
@@ -186,7 +189,7 @@ pub(super) async fn run(
     let started = Python::start(run, task, &quiet).map_err(|error| Failure::trouble(&error))?;
     let allowed = allowed.unwrap_or(Duration::MAX);
     let session = Session::new(run, workload, attempt);
-    let outcome = match tokio::time::timeout(allowed, started.attend(&session)).await {
+    let outcome = match mvm_clock::timeout(allowed, started.attend(&session, allowed)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Err(Failure::broken(format!(
             "the script did not end within {allowed} and was stopped",
@@ -226,6 +229,9 @@ impl Python {
         driver::write(folder.path())?;
         let (engine, theirs) = pair()?;
         let mut python = command(folder.path());
+        if mvm_clock::is_simulated() {
+            python.env(SEED_VARIABLE, run.network().seed().to_string());
+        }
         python.env(ENGINE_VARIABLE, theirs.as_raw_fd().to_string());
         let mut output = Vec::new();
         let mut shown = None;
@@ -254,13 +260,20 @@ impl Python {
     }
 
     /// Answers it until its script is over or it ends.
-    async fn attend(mut self, session: &Session<'_>) -> Outcome {
+    async fn attend(mut self, session: &Session<'_>, allowed: Duration) -> Outcome {
         let mut telling = JoinSet::new();
         for lines in self.output.drain(..) {
             telling.spawn(lines);
         }
+        let serving = async {
+            match mvm_clock::is_simulated() {
+                true => conversation::serve_in_turns(session, self.engine, allowed).await,
+                false => conversation::serve(session, self.engine, self.shown).await,
+            }
+        };
         let served = tokio::select! {
-            served = session.serve(self.engine, self.shown) => served,
+            biased;
+            served = serving => served,
             // A child of its own may keep the conversation open.
             _ = self.child.wait() => Ok(None),
         };
@@ -269,7 +282,9 @@ impl Python {
             telling.join_all().await;
         };
         // Threads of a script that is over, and children that hold its output open, are not waited for.
-        let _ = tokio::time::timeout(LAST_WORDS_ALLOWED, last_words).await;
+        let _ =
+            mvm_clock::on_host(async { mvm_clock::timeout(LAST_WORDS_ALLOWED, last_words).await })
+                .await;
         match served.map_err(|error| Failure::trouble(&error))? {
             Some(finished) if finished.end == End::Passed => match session.failed_start() {
                 Some(error) => Err(error.into()),
@@ -307,7 +322,17 @@ fn program() -> OsString {
 /// is written beside sources.
 fn command(folder: &Path) -> Command {
     let mut command = Command::new(program());
-    command.args(["-I", "-B", "-X", "utf8"]).arg(folder);
+    if mvm_clock::is_simulated() {
+        // As -I does, which would also ignore the variable that fixes the order of sets.
+        let names = std::env::vars_os().map(|(name, _)| name);
+        for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"PYTHON")) {
+            command.env_remove(name);
+        }
+        command.env("PYTHONHASHSEED", "0").arg("-s");
+    } else {
+        command.arg("-I");
+    }
+    command.args(["-B", "-X", "utf8"]).arg(folder);
     command
 }
 

@@ -1,23 +1,12 @@
-//! One conversation with the Python side: requests are read, carried out side by side, and answered.
+//! A script's view of a run: what its requests do. How they travel is in `conversation`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, Mutex as StdMutex, atomic::AtomicU64},
-    time::Instant,
 };
 
-use futures_util::{
-    StreamExt,
-    future::{AbortHandle, Abortable, Aborted},
-    stream::FuturesUnordered,
-};
-use serde::Serialize;
-use serde_json::{Value, json};
-use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
-    net::{UnixStream, unix::OwnedWriteHalf},
-    sync::mpsc::UnboundedReceiver,
-};
+use mvm_clock::Instant;
+use serde_json::Value;
 
 use super::{
     Workload,
@@ -25,7 +14,7 @@ use super::{
     firewall::Firewalls,
     machine::Driven,
     preparation::Attempt,
-    wire::{Answer, Ask, Done, End, Line, MachineTold, Refusal, TestVerb, Told, World},
+    wire::{Ask, Done, End, MachineTold, Refusal, TestVerb, World},
 };
 use crate::{
     event::{Event, StepOutcome, milliseconds},
@@ -35,9 +24,6 @@ use crate::{
     scenario::Run,
     verdict::Verdict,
 };
-
-/// A script is ours to run, but what it sends is bounded all the same: a line holds one command.
-const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// What a script said last.
 #[derive(Debug)]
@@ -92,62 +78,9 @@ impl<'r> Session<'r> {
         }
     }
 
-    /// Answers until the other side says that it is done or closes; returns what it said last, if it did. Lines that are to
-    /// be shown there are sent along.
-    pub(super) async fn serve(
-        &self,
-        stream: UnixStream,
-        mut shown: Option<UnboundedReceiver<String>>,
-    ) -> std::io::Result<Option<Finished>> {
-        let (reader, mut writer) = stream.into_split();
-        let mut reader = BufReader::new(reader);
-        let mut line = Vec::new();
-        let mut at_work = FuturesUnordered::new();
-        let mut calls: HashMap<u64, AbortHandle> = HashMap::new();
-        while lock(&self.finished).is_none() {
-            tokio::select! {
-                read = reader.read_until(b'\n', &mut line) => {
-                    if read? == 0 {
-                        break;
-                    }
-                    if line.len() > LINE_BYTES_MAX {
-                        return Err(std::io::Error::other("a request is too long"));
-                    }
-                    match serde_json::from_slice(&line).map_err(std::io::Error::other)? {
-                        Line::Cancel { cancel } => {
-                            if let Some(call) = calls.remove(&cancel) {
-                                call.abort();
-                            }
-                        }
-                        Line::Request { id, ask } => {
-                            let (call, registration) = AbortHandle::new_pair();
-                            calls.insert(id, call);
-                            let work = Abortable::new(self.answer(ask), registration);
-                            at_work.push(async move { (id, work.await) });
-                        }
-                    }
-                    line.clear();
-                }
-                Some((id, result)) = at_work.next(), if !at_work.is_empty() => {
-                    calls.remove(&id);
-                    let result = match result {
-                        Ok(Ok(value)) => Told::Value(value),
-                        Ok(Err(refusal)) => Told::Error(refusal),
-                        Err(Aborted) => continue,
-                    };
-                    if write(&mut writer, &Answer { id, result }).await.is_err() {
-                        break;
-                    }
-                }
-                Some(line) = next(&mut shown) => {
-                    let event = json!({ "event": { "line": line } });
-                    if write(&mut writer, &event).await.is_err() {
-                        break;
-                    }
-                }
-            }
-        }
-        Ok(lock(&self.finished).take())
+    /// Takes what the script said last, if it is over.
+    pub(super) fn take_finished(&self) -> Option<Finished> {
+        lock(&self.finished).take()
     }
 
     /// Why a machine did not start, if the script has not come to hear of it.
@@ -156,7 +89,7 @@ impl<'r> Session<'r> {
         machines.find_map(|machine| machine.failed_start())
     }
 
-    async fn answer(&self, asked: Value) -> Done {
+    pub(super) async fn answer(&self, asked: Value) -> Done {
         match self.attempt {
             Some(attempt) => attempt.answer(self, asked).await,
             None => self.carry_out(Ask::read(asked)?).await,
@@ -289,18 +222,4 @@ impl<'r> Session<'r> {
             preparation: self.attempt.and_then(Attempt::mode),
         }
     }
-}
-
-/// The next line to be shown; never one where none are.
-async fn next(shown: &mut Option<UnboundedReceiver<String>>) -> Option<String> {
-    match shown {
-        Some(lines) => lines.recv().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn write(writer: &mut OwnedWriteHalf, message: &impl Serialize) -> std::io::Result<()> {
-    let mut text = serde_json::to_vec(message).expect("messages serialize");
-    text.push(b'\n');
-    writer.write_all(&text).await
 }

@@ -1,11 +1,9 @@
 //! What scripts wait for on a machine: commands, units, ports and the console.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use mvm_agent::client::AgentError;
+use mvm_clock::Instant;
 use serde_json::{Value, json};
 
 use super::{
@@ -56,7 +54,7 @@ impl Session<'_> {
                 break ended;
             }
             let left = allowed.saturating_sub(began.elapsed());
-            tokio::time::sleep(wait::pause(looking.elapsed(), left)).await;
+            mvm_clock::sleep(wait::pause(looking.elapsed(), left)).await;
             let elapsed = began.elapsed();
             if elapsed >= allowed {
                 return Err(Refusal::from(WaitError {
@@ -222,7 +220,7 @@ impl Session<'_> {
             if let Some(error) = missing {
                 return Err(error.into());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            mvm_clock::sleep(POLL_INTERVAL).await;
             // Notices the end of a machine, with its last lines. One that is starting has no agent yet, and would be waited for.
             if machine.node.agent().is_ok() {
                 machine.node.is_on().await;
@@ -267,7 +265,9 @@ fn shown(ended: &Ended) -> String {
 
 /// The lines of a recorded console, without their stamps.
 pub(super) async fn console_lines(path: &std::path::Path, start: usize) -> Vec<String> {
-    let recorded = tokio::fs::read(path).await.unwrap_or_default();
+    let recorded = mvm_clock::on_host(tokio::fs::read(path))
+        .await
+        .unwrap_or_default();
     let recorded = String::from_utf8_lossy(&recorded);
     let whole = recorded.rfind('\n').map_or(0, |end| end + 1);
     recorded[..whole]

@@ -32,6 +32,10 @@ pub(super) enum Line {
         id: u64,
         ask: Value,
     },
+    /// On virtual time: the script waits for an answer, or until this many nanoseconds of the run have passed.
+    Wait {
+        wait_until: u64,
+    },
 }
 
 #[derive(Debug, Deserialize)]

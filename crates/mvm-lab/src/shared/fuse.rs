@@ -8,7 +8,7 @@ use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
 use mvm_agent::protocol::SHARED_DATA_BYTES_MAX;
 use rustix::{
-    fs::{FileType, Stat, StatVfs, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT},
+    fs::{FileType, OFlags, Stat, StatVfs, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT},
     io::Errno,
 };
 
@@ -22,6 +22,10 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// The kernel keeps nothing of the file's content: another machine may write it.
 const OPEN_DIRECT_IO: u32 = 1;
+/// It keeps the content, also from one opening to the next.
+const OPEN_KEEP_CACHE: u32 = 2;
+/// For how many seconds a kernel may keep what does not change: a year.
+const CACHED_SECONDS: u64 = 365 * 24 * 3600;
 
 /// A message that has no answer, since not even its header is right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -260,6 +264,32 @@ impl<'m> Operation<'m> {
         })
     }
 
+    pub(super) const fn changes_something(&self) -> bool {
+        match self {
+            Self::Open { flags } => *flags & (OFlags::RWMODE.bits() | OFlags::TRUNC.bits()) != 0,
+            Self::Lookup(_)
+            | Self::Forget(_)
+            | Self::Attributes { .. }
+            | Self::ReadLink
+            | Self::Read { .. }
+            | Self::OpenFolder
+            | Self::ReadFolder { .. }
+            | Self::Release { .. }
+            | Self::FileSystem
+            | Self::Destroy => false,
+            Self::Change(_)
+            | Self::SymbolicLink { .. }
+            | Self::MakeNode { .. }
+            | Self::MakeFolder { .. }
+            | Self::Unlink(_)
+            | Self::RemoveFolder(_)
+            | Self::Rename { .. }
+            | Self::Link { .. }
+            | Self::Create { .. }
+            | Self::Write { .. } => true,
+        }
+    }
+
     fn rename(new_folder: u64, flags: u32, mut fields: Fields<'m>) -> Result<Self, Errno> {
         Ok(Self::Rename {
             name: fields.name()?,
@@ -371,6 +401,32 @@ impl Answer {
         let mut answer = Self::empty();
         answer.0.extend([0; 16]);
         answer.attributes_of(stat);
+        answer
+    }
+
+    /// A name that leads nowhere, in a form that the kernel can keep: node 0.
+    pub(super) fn no_entry() -> Self {
+        Self(vec![0; ANSWER_HEADER_BYTES + 128])
+    }
+
+    /// Lets the kernel keep an entry and its attributes.
+    pub(super) fn cached_entry(self) -> Self {
+        self.cached_at(16).cached_at(24)
+    }
+
+    /// Lets the kernel keep attributes.
+    pub(super) fn cached_attributes(self) -> Self {
+        self.cached_at(0)
+    }
+
+    fn cached_at(mut self, offset: usize) -> Self {
+        self.0[ANSWER_HEADER_BYTES + offset..][..8].copy_from_slice(&CACHED_SECONDS.to_ne_bytes());
+        self
+    }
+
+    pub(super) fn opened_cached(handle: u64) -> Self {
+        let mut answer = Self::empty();
+        answer.handle(handle, OPEN_KEEP_CACHE);
         answer
     }
 

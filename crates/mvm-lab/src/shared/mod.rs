@@ -12,6 +12,7 @@ mod nodes;
 mod server;
 #[cfg(test)]
 mod tests;
+mod view;
 
 use std::path::{Path, PathBuf};
 
@@ -19,10 +20,11 @@ use mvm_agent::{
     client::{AgentError, ChannelEnd, Share},
     protocol::SHARED_FOLDER,
 };
+use mvm_machine::machine::Stream;
 use mvm_text::quoted;
 use rustix::io::Errno;
-use tokio::net::UnixStream;
 
+pub(crate) use self::view::{Inputs, View};
 use self::{fuse::Malformed, server::Server};
 use crate::event::{Event, Recorder};
 
@@ -42,12 +44,27 @@ enum ShareError {
 
 /// Serves `folder` to a machine until it or the conversation is over; warns of anything else.
 pub(crate) async fn serve(
-    share: Result<Share<UnixStream>, AgentError>,
+    share: Result<Share<Box<dyn Stream>>, AgentError>,
     machine: String,
     folder: PathBuf,
     recorder: Recorder,
 ) {
-    let Err(error) = answer_all(share, &folder).await else {
+    let view = match mvm_clock::is_simulated() {
+        true => View::Fixed,
+        false => View::Live,
+    };
+    serve_as(view, share, machine, folder, recorder).await;
+}
+
+/// [`serve`] with a say in what the machine sees.
+pub(crate) async fn serve_as(
+    view: View,
+    share: Result<Share<Box<dyn Stream>>, AgentError>,
+    machine: String,
+    folder: PathBuf,
+    recorder: Recorder,
+) {
+    let Err(error) = answer_all(view, share, &folder).await else {
         return;
     };
     // Conversations end with their machine, when it is frozen, and when another begins.
@@ -62,17 +79,19 @@ pub(crate) async fn serve(
 }
 
 async fn answer_all(
-    share: Result<Share<UnixStream>, AgentError>,
+    view: View,
+    share: Result<Share<Box<dyn Stream>>, AgentError>,
     folder: &Path,
 ) -> Result<(), ShareError> {
     let mut share = share?;
-    let mut server =
-        Server::open(folder, share.session()).map_err(|source| ShareError::Folder {
+    let mut server = Server::open(folder, share.session())
+        .map_err(|source| ShareError::Folder {
             path: folder.to_owned(),
             source,
-        })?;
+        })?
+        .with_view(view);
     while let Some(message) = share.next_request().await? {
-        let answered = tokio::task::spawn_blocking(move || {
+        let answered = mvm_clock::blocking(move || {
             let answer = server.answer(&message);
             (server, answer)
         });
@@ -80,6 +99,7 @@ async fn answer_all(
             .await
             .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         server = same;
+        server.view().note_inputs();
         match answer {
             Ok(Some(answer)) => share.answer(&answer).await?,
             Ok(None) => {}

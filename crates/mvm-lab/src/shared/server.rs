@@ -6,18 +6,22 @@
 //! program that runs as somebody else.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
+    ffi::OsStr,
     io::IoSlice,
     mem::MaybeUninit,
-    os::fd::{AsRawFd, OwnedFd},
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::ffi::OsStrExt,
+    },
     path::Path,
 };
 
 use rustix::{
     buffer::spare_capacity,
     fs::{
-        AtFlags, CWD, FileType, Mode, OFlags, RawDir, RenameFlags, ResolveFlags, SeekFrom, Stat,
-        chmod, fstat, fstatvfs, ftruncate, linkat, mkdirat, open, openat2, readlinkat,
+        AtFlags, CWD, Dir, FileType, Mode, OFlags, RawDir, RenameFlags, ResolveFlags, SeekFrom,
+        Stat, chmod, fstat, fstatvfs, ftruncate, linkat, mkdirat, open, openat2, readlinkat,
         renameat_with, seek, statat, symlinkat, unlinkat, utimensat,
     },
     io::{Errno, ReadWriteFlags, pread, pwritev2},
@@ -26,21 +30,24 @@ use rustix::{
 use super::{
     fuse::{self, Answer, Change, Malformed, Name, Operation, Request},
     nodes::{Identity, Nodes, first_number},
+    view::{self, View},
 };
 
 /// How many files and folders a machine may have open at once: each costs the host a descriptor.
 const HANDLES_MAX: usize = 128;
+/// The same for the clients' machine, whose programs keep their libraries open.
+const HOST_HANDLES_MAX: usize = 8192;
 /// A listing is read in pieces of this size.
 const LISTING_BYTES: usize = 16 * 1024;
 /// No set-user-ID and set-group-ID: the files are the host's user's.
 const MODE_BITS: u32 = 0o1777;
 
 /// The folder as one machine's kernel knows it.
-#[derive(Debug)]
 pub(super) struct Server {
     folder: OwnedFd,
+    view: View,
     nodes: Nodes,
-    handles: HashMap<u64, Handle>,
+    handles: BTreeMap<u64, Handle>,
     last_handle: u64,
 }
 
@@ -49,6 +56,8 @@ pub(super) struct Server {
 struct Handle {
     node: u64,
     file: OwnedFd,
+    /// Of a folder that is not shown live: its entries when the listing began, sorted.
+    entries: Vec<(Vec<u8>, FileType)>,
 }
 
 /// A node held on to, so that it can be used under a path that leads to nothing else.
@@ -67,10 +76,19 @@ impl Server {
         openat2(&folder, ".", flags, Mode::empty(), beneath())?;
         Ok(Self {
             folder,
+            view: View::Live,
             nodes: Nodes::of(session),
-            handles: HashMap::new(),
+            handles: BTreeMap::new(),
             last_handle: first_number(session),
         })
+    }
+
+    pub(super) fn with_view(self, view: View) -> Self {
+        Self { view, ..self }
+    }
+
+    pub(super) const fn view(&mut self) -> &mut View {
+        &mut self.view
     }
 
     /// Answers a message of the kernel, if it waits for an answer. Blocks.
@@ -89,8 +107,16 @@ impl Server {
     }
 
     fn carry_out(&mut self, node: u64, operation: Operation<'_>) -> Result<Answer, Errno> {
+        let is_cached = self.view.is_host();
+        if is_cached && operation.changes_something() {
+            return Err(Errno::ROFS);
+        }
         match operation {
-            Operation::Lookup(name) => self.entry(node, name),
+            Operation::Lookup(name) => match self.entry(node, name) {
+                Err(Errno::NOENT) if is_cached => Ok(Answer::no_entry().cached_entry()),
+                Ok(entry) if is_cached => Ok(entry.cached_entry()),
+                entry => entry,
+            },
             Operation::Forget(forgotten) => {
                 for (node, times) in forgotten {
                     self.nodes.forget(node, times);
@@ -102,7 +128,12 @@ impl Server {
                     Some(handle) => fstat(self.handle(handle)?)?,
                     None => self.hold(node)?.stat,
                 };
-                Ok(Answer::attributes(&stat))
+                let attributes = self.attributes(node, stat);
+                Ok(if is_cached {
+                    attributes.cached_attributes()
+                } else {
+                    attributes
+                })
             }
             Operation::Change(change) => self.change(node, &change),
             Operation::ReadLink => self.read_link(node),
@@ -135,7 +166,12 @@ impl Server {
             }
             Operation::Open { flags } => {
                 let file = self.open_file(node, opening(flags))?;
-                Ok(Answer::opened(self.keep(node, file)?))
+                self.view.opened(&self.nodes.path(node).unwrap_or_default());
+                let handle = self.keep(node, file)?;
+                Ok(match is_cached {
+                    true => Answer::opened_cached(handle),
+                    false => Answer::opened(handle),
+                })
             }
             Operation::Create { name, flags, mode } => self.create(node, name, flags, mode),
             Operation::Read {
@@ -176,12 +212,19 @@ impl Server {
                 handle,
                 offset,
                 bytes,
-            } => self.list(handle, offset, bytes),
+            } if self.view.is_live() => self.list(handle, offset, bytes),
+            Operation::ReadFolder {
+                handle,
+                offset,
+                bytes,
+            } => self.list_sorted(handle, offset, bytes),
             Operation::Release { handle } => {
                 self.handles.remove(&handle).ok_or(Errno::BADF)?;
                 Ok(Answer::empty())
             }
-            Operation::FileSystem => Ok(Answer::file_system(&fstatvfs(&self.folder)?)),
+            Operation::FileSystem => Ok(Answer::file_system(
+                &self.view.file_system(fstatvfs(&self.folder)?),
+            )),
             Operation::Destroy => {
                 self.handles.clear();
                 Ok(Answer::empty())
@@ -191,9 +234,26 @@ impl Server {
 
     /// Looks a name up and tells the kernel of what it leads to.
     fn entry(&mut self, folder: u64, name: Name<'_>) -> Result<Answer, Errno> {
+        self.find(folder, name).map(|(_, entry)| entry)
+    }
+
+    fn find(&mut self, folder: u64, name: Name<'_>) -> Result<(u64, Answer), Errno> {
         let stat = statat(self.folder(folder)?, name.get(), AtFlags::SYMLINK_NOFOLLOW)?;
-        let node = self.nodes.found(folder, name, &stat)?;
-        Ok(Answer::entry(node, &stat))
+        let node = self.nodes.found(folder, name, &self.view.identity(stat))?;
+        Ok((node, Answer::entry(node, &self.shown(node, stat))))
+    }
+
+    fn attributes(&self, node: u64, stat: Stat) -> Answer {
+        Answer::attributes(&self.shown(node, stat))
+    }
+
+    fn shown(&self, node: u64, stat: Stat) -> Stat {
+        match self.view.is_live() {
+            true => stat,
+            false => self
+                .view
+                .attributes(stat, &self.nodes.path(node).unwrap_or_default()),
+        }
     }
 
     fn change(&mut self, node: u64, change: &Change) -> Result<Answer, Errno> {
@@ -210,7 +270,7 @@ impl Server {
         if let Some(times) = &change.times {
             utimensat(CWD, &held.path, times, AtFlags::empty())?;
         }
-        Ok(Answer::attributes(&self.hold(node)?.stat))
+        Ok(self.attributes(node, self.hold(node)?.stat))
     }
 
     fn read_link(&self, node: u64) -> Result<Answer, Errno> {
@@ -265,13 +325,12 @@ impl Server {
             Err(Errno::EXIST) if !is_exclusive => None,
             created => Some(created?),
         };
-        let stat = statat(self.folder(node)?, name.get(), AtFlags::SYMLINK_NOFOLLOW)?;
-        let found = self.nodes.found(node, name, &stat)?;
+        let (found, entry) = self.find(node, name)?;
         let opened = file
             .map_or_else(|| self.open_file(found, opening(flags)), Ok)
             .and_then(|file| self.keep(found, file));
         match opened {
-            Ok(handle) => Ok(Answer::entry(found, &stat).and_opened(handle)),
+            Ok(handle) => Ok(entry.and_opened(handle)),
             Err(errno) => {
                 // The kernel hears nothing of it.
                 self.nodes.forget(found, 1);
@@ -302,6 +361,31 @@ impl Server {
         Ok(answer)
     }
 
+    /// Lists a folder in the order of its names. An offset counts entries.
+    fn list_sorted(&mut self, handle: u64, offset: u64, bytes_max: usize) -> Result<Answer, Errno> {
+        let handle = self.handles.get_mut(&handle).ok_or(Errno::BADF)?;
+        let path = self.nodes.path(handle.node).unwrap_or_default();
+        if offset == 0 {
+            let entries = Dir::read_from(&handle.file)?;
+            let entries = entries.map(|entry| {
+                entry.map(|entry| (entry.file_name().to_bytes().to_vec(), entry.file_type()))
+            });
+            handle.entries = entries.collect::<Result<_, _>>()?;
+            handle.entries.sort_by(|one, other| one.0.cmp(&other.0));
+            self.view
+                .listed(&path, handle.entries.iter().map(|(name, _)| &name[..]));
+        }
+        let mut answer = Answer::empty();
+        let skipped = usize::try_from(offset).unwrap_or(usize::MAX);
+        for ((name, file_type), next) in handle.entries.iter().zip(1..).skip(skipped) {
+            let inode = view::inode(&path.join(OsStr::from_bytes(name)));
+            if !answer.add_entry(inode, next, *file_type, name, bytes_max) {
+                break;
+            }
+        }
+        Ok(answer)
+    }
+
     /// Opens a plain file; nothing happens to what is none.
     fn open_file(&self, node: u64, flags: OFlags) -> Result<OwnedFd, Errno> {
         let held = self.hold(node)?;
@@ -320,7 +404,8 @@ impl Server {
             let file = self.open_beneath(&path, OFlags::PATH | OFlags::NOFOLLOW)?;
             let stat = fstat(&file)?;
             let identity = self.nodes.identity(node);
-            if identity.is_some_and(|identity| identity != Identity::of(&stat)) {
+            if identity.is_some_and(|identity| identity != Identity::of(&self.view.identity(stat)))
+            {
                 return Err(Errno::STALE);
             }
             let path = path_of(&file);
@@ -347,12 +432,15 @@ impl Server {
     }
 
     fn open_beneath(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
+        let mut resolve = beneath();
+        // The host's root consists of several file systems.
+        resolve.set(ResolveFlags::NO_XDEV, !self.view.is_host());
         openat2(
             &self.folder,
             path,
             flags | OFlags::CLOEXEC,
             Mode::empty(),
-            beneath(),
+            resolve,
         )
     }
 
@@ -362,11 +450,23 @@ impl Server {
     }
 
     fn keep(&mut self, node: u64, file: OwnedFd) -> Result<u64, Errno> {
-        if self.handles.len() >= HANDLES_MAX {
+        let handles_max = if self.view.is_host() {
+            HOST_HANDLES_MAX
+        } else {
+            HANDLES_MAX
+        };
+        if self.handles.len() >= handles_max {
             return Err(Errno::NFILE);
         }
         self.last_handle += 1;
-        self.handles.insert(self.last_handle, Handle { node, file });
+        self.handles.insert(
+            self.last_handle,
+            Handle {
+                node,
+                file,
+                entries: Vec::new(),
+            },
+        );
         Ok(self.last_handle)
     }
 }

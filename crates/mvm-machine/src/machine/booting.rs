@@ -2,36 +2,39 @@
 
 use std::{
     fmt, io,
-    os::{
-        fd::{AsRawFd, OwnedFd},
-        unix::net::UnixStream as StdUnixStream,
-    },
-    path::PathBuf,
+    os::{fd::OwnedFd, unix::net::UnixStream as StdUnixStream},
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Agent, AgentError, ChannelEnd};
+use mvm_clock::{Instant, on_host};
 use tokio::net::UnixStream;
 
 use super::{
     MachineSpec, Running,
+    emulator::Emulator,
     loaded::Owner,
     log::Log,
     running::Parts,
+    sockets::{Channel, Sockets, served_file},
     systemd::{self, SystemState},
 };
 use crate::{
     console::OpenConsole,
-    process::{Child, Exit, Keeper, ProcessError, in_small_pages},
-    qemu::{self, Descriptors, Export, Start},
+    data_disk::DataDisk,
+    process::{Exit, ProcessError, in_small_pages},
+    qemu::{self, Descriptors, Start},
     qmp::{Qmp, QmpError},
     recording::Recording,
 };
 
 /// Monitor commands answer in milliseconds; a loaded host may need a thousand times that.
 const MONITOR_ALLOWED: Duration = Duration::from_secs(10);
+/// For the host's part of a stepped machine's start, whose result must not depend on the host's load.
+pub(super) const STEPPED_ALLOWED: Duration = Duration::from_secs(600);
 /// How QEMU's memory is handed out where its C library is glibc: from one place, asked for in few pieces.
 const ALLOCATOR: &str = "glibc.malloc.arena_max=1:glibc.malloc.top_pad=16777216";
 /// After the process ended its console socket still holds what the guest said last.
@@ -157,13 +160,15 @@ pub struct Booting {
 /// A QEMU with its ends of everything it talks through.
 pub(super) struct Process {
     pub(super) spec: MachineSpec,
-    pub(super) child: Child,
+    pub(super) child: Emulator,
     pub(super) monitor: Option<UnixStream>,
-    pub(super) agent: StdUnixStream,
-    pub(super) shared: StdUnixStream,
+    pub(super) agent: Channel,
+    pub(super) shared: Channel,
+    /// The read-only disks of a stepped machine.
+    pub(super) served_files: Vec<DataDisk>,
     pub(super) console: Recording<OpenConsole>,
     pub(super) log: Log,
-    pub(super) launched: tokio::time::Instant,
+    pub(super) launched: Instant,
 }
 
 impl Booting {
@@ -188,9 +193,14 @@ impl Booting {
             monitor,
         } = self;
         let machine = process.spec.name.clone();
+        let is_loaded = monitor.is_some();
+        let monitor = match process.child.as_stepped() {
+            Some(_) if !is_loaded => Some(process.begin_steps().await?),
+            _ => monitor,
+        };
         let agent = process.agent(allowed).await?;
         // One that was loaded had got there before it was saved.
-        if process.spec.image.has_systemd() && monitor.is_none() {
+        if process.spec.image.has_systemd() && !is_loaded {
             process.system(&agent, allowed).await?;
         }
         let booted_in = process.launched.elapsed();
@@ -207,6 +217,7 @@ impl Booting {
                 child: process.child,
                 channel: process.agent,
                 shared: process.shared,
+                _served_files: process.served_files,
                 qmp,
                 console: process.console,
                 log: process.log,
@@ -243,38 +254,48 @@ impl Process {
                 source,
             }
         };
-        let (console, guest_console) = channel().map_err(prepare("the console"))?;
-        let (monitor, guest_monitor) = channel().map_err(prepare("the monitor"))?;
-        let (agent, guest_agent) = channel().map_err(prepare("the agent channel"))?;
-        let (shared, guest_shared) =
-            channel().map_err(prepare("the port of the shared directory"))?;
-        let (log, complaints) = Log::open(&spec.qemu_log, owner)
+        let mut sockets = Sockets::new(inherited);
+        let (console, guest_console) = sockets.channel().map_err(prepare("the console"))?;
+        let (monitor, guest_monitor) = sockets.direct().map_err(prepare("the monitor"))?;
+        let (agent, guest_agent) = sockets.channel().map_err(prepare("the agent channel"))?;
+        let (shared, guest_shared) = sockets
+            .channel()
+            .map_err(prepare("the port of the shared directory"))?;
+        let (log, complaints) = on_host(Log::open(&spec.qemu_log, owner))
             .await
             .map_err(prepare("the log"))?;
-        let console = UnixStream::from_std(console).map_err(prepare("the console"))?;
+        let console = console.open().map_err(prepare("the console"))?;
         let console = spec
             .console
             .record(console)
             .await
             .map_err(prepare("the console file"))?;
 
-        let mut disk_sockets = Vec::new();
-        let mut disks = Vec::new();
-        for (_, disk) in spec.private_disks() {
-            let socket = disk.connect().map_err(prepare("a disk"))?;
-            disks.push(Export {
-                descriptor: socket.as_raw_fd(),
-                name: disk.name().to_owned(),
-            });
-            disk_sockets.push(socket);
-        }
+        let folder = spec.qemu_log.parent().unwrap_or(Path::new("."));
+        let files = qemu::read_only_files(&spec).filter(|_| sockets.is_stepped());
+        let served_files =
+            files.map(|(_, file)| served_file(file, folder).map_err(io::Error::other));
+        let served_files: Vec<DataDisk> = served_files
+            .collect::<Result<_, _>>()
+            .map_err(prepare("a disk"))?;
+        let exported = served_files.iter().map(|disk| sockets.disk(disk));
+        let exported = exported
+            .collect::<Result<_, _>>()
+            .map_err(prepare("a disk"))?;
+        let disks = spec.private_disks().map(|(_, disk)| sockets.disk(disk));
+        let disks = disks.collect::<Result<_, _>>().map_err(prepare("a disk"))?;
+        let nics = nic_sockets.into_iter().map(|socket| sockets.nic(socket));
+        let nics = nics
+            .collect::<Result<_, _>>()
+            .map_err(prepare("a network interface"))?;
         let descriptors = Descriptors {
-            console: guest_console.as_raw_fd(),
-            monitor: guest_monitor.as_raw_fd(),
-            agent: guest_agent.as_raw_fd(),
-            shared: guest_shared.as_raw_fd(),
-            nics: nic_sockets.iter().map(AsRawFd::as_raw_fd).collect(),
+            console: guest_console,
+            monitor: guest_monitor,
+            agent: guest_agent,
+            shared: guest_shared,
+            nics,
             disks,
+            served_files: sockets.is_stepped().then_some(exported),
         };
         let mut command = Command::new(&spec.qemu);
         command
@@ -285,21 +306,18 @@ impl Process {
             .stderr(complaints);
         // In large ones twenty resumed machines take a fifth longer and 5 MiB more each; guests compute as fast.
         in_small_pages(&mut command);
-        let mut kept = vec![guest_console, guest_monitor, guest_agent, guest_shared];
-        kept.extend(nic_sockets);
-        kept.extend(disk_sockets);
-        kept.extend(inherited);
         let monitor = UnixStream::from_std(monitor).map_err(prepare("the monitor"))?;
-        let child = Keeper::get()?.spawn(command, kept)?;
+        let child = sockets.spawn(&spec.name, command)?;
         Ok(Process {
             spec,
             child,
             monitor: Some(monitor),
             agent,
             shared,
+            served_files,
             console,
             log,
-            launched: tokio::time::Instant::now(),
+            launched: Instant::now(),
         })
     }
 
@@ -308,18 +326,62 @@ impl Process {
         let monitor = self.monitor.take().ok_or_else(|| QmpError::Closed {
             command: "greeting".to_owned(),
         })?;
-        Qmp::connect(monitor, MONITOR_ALLOWED).await
+        let Some(stepped) = self.child.as_stepped() else {
+            return Qmp::connect(monitor, MONITOR_ALLOWED).await;
+        };
+        let qmp = stepped
+            .serving_disks(Qmp::connect(monitor, STEPPED_ALLOWED))
+            .await?;
+        if stepped.has_stepper() {
+            return Ok(qmp);
+        }
+        let said = evidence(&self.spec).qemu.pop();
+        Err(QmpError::Job {
+            operation: "load the stepper into QEMU",
+            description: said
+                .unwrap_or_else(|| "it ignores LD_PRELOAD, as a static program does".to_owned()),
+        })
+    }
+
+    /// Lets a stepped machine execute its first instruction.
+    async fn begin_steps(&mut self) -> Result<Qmp, BootError> {
+        let begun = async {
+            let qmp = self.monitor().await?;
+            self.child.go(&qmp).await.map(|()| qmp)
+        };
+        match begun.await {
+            Ok(qmp) => Ok(qmp),
+            Err(QmpError::Closed { .. }) => Err(self.ended().await),
+            Err(source) => Err(BootError::Monitor {
+                machine: self.spec.name.clone(),
+                source,
+            }),
+        }
+    }
+
+    /// Returns the error of a QEMU that is ending by itself.
+    async fn ended(&mut self) -> BootError {
+        let exit = self.child.wait().await;
+        // Its last words are worth a moment.
+        self.last_words().await;
+        BootError::Ended {
+            machine: self.spec.name.clone(),
+            exit,
+            elapsed: self.launched.elapsed(),
+            evidence: evidence(&self.spec),
+        }
     }
 
     /// Waits until the agent answers.
     async fn agent(&mut self, allowed: Duration) -> Result<Agent, BootError> {
         let machine = self.spec.name.clone();
         let answered = tokio::select! {
+            biased;
             exit = self.child.wait() => Err(exit),
             agent = connect(&self.agent, allowed) => match agent {
                 // The channel of a QEMU that ends is closed a moment before its end is known.
                 Err(AgentError::Closed(end)) => {
-                    match tokio::time::timeout(END_ALLOWED, self.child.wait()).await {
+                    match mvm_clock::timeout(END_ALLOWED, self.child.wait()).await {
                         Ok(exit) => Err(exit),
                         Err(_) => Ok(Err(AgentError::Closed(end))),
                     }
@@ -335,16 +397,7 @@ impl Process {
                 agent: error,
                 evidence: evidence(&self.spec),
             }),
-            Err(exit) => {
-                // Its last words are worth a moment.
-                self.last_words().await;
-                Err(BootError::Ended {
-                    machine,
-                    exit,
-                    elapsed: self.launched.elapsed(),
-                    evidence: evidence(&self.spec),
-                })
-            }
+            Err(_exit) => Err(self.ended().await),
         }
     }
 }
@@ -383,22 +436,11 @@ pub fn unconnected(nics: usize) -> io::Result<(Vec<OwnedFd>, Vec<OwnedFd>)> {
 }
 
 /// Talks to the agent over a channel that stays open for others after this.
-pub(super) async fn connect(
-    channel: &StdUnixStream,
-    allowed: Duration,
-) -> Result<Agent, AgentError> {
+pub(super) async fn connect(channel: &Channel, allowed: Duration) -> Result<Agent, AgentError> {
     let stream = channel
-        .try_clone()
-        .and_then(UnixStream::from_std)
+        .open()
         .map_err(|error| AgentError::Closed(ChannelEnd::Io(error.into())))?;
     Agent::connect(stream, allowed).await
-}
-
-/// Returns our end and the other for QEMU.
-fn channel() -> io::Result<(StdUnixStream, OwnedFd)> {
-    let (ours, theirs) = StdUnixStream::pair()?;
-    ours.set_nonblocking(true)?;
-    Ok((ours, theirs.into()))
 }
 
 /// The last lines; before them why the kernel gave up, which a long trace leaves out of sight.

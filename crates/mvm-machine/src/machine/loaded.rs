@@ -11,7 +11,7 @@ use async_recursion::async_recursion as boxed;
 
 use super::{
     Booting, Evidence, LaunchError, MachineSpec,
-    booting::{Process, evidence},
+    booting::{Process, STEPPED_ALLOWED, evidence},
     parted::end,
 };
 use crate::{
@@ -126,8 +126,12 @@ impl Loaded {
         allowed: Duration,
     ) -> Result<Loaded, LoadError> {
         let machine = spec.name.clone();
+        let allowed = match mvm_clock::is_simulated() {
+            true => STEPPED_ALLOWED,
+            false => allowed,
+        };
         let loading = Self::load_unbounded(owner, spec, state, nic_sockets, allowed);
-        tokio::time::timeout(allowed, loading)
+        mvm_clock::on_host(async { mvm_clock::timeout(allowed, loading).await })
             .await
             .unwrap_or(Err(LoadError::Slow { machine, allowed }))
     }
@@ -178,7 +182,7 @@ impl Loaded {
             qmp.load(descriptor, memory).await?;
             Ok::<Qmp, QmpError>(qmp)
         };
-        match loading.await {
+        match process.child.with_monitor(loading).await {
             Ok(qmp) => Ok(Loaded { process, qmp }),
             // A QEMU that cannot load ends; why is in its log.
             Err(QmpError::Closed { .. }) => {
@@ -210,7 +214,7 @@ impl Loaded {
     #[boxed]
     pub async fn go(self) -> Result<Booting, LoadError> {
         let Loaded { process, qmp } = self;
-        match qmp.resume().await {
+        match process.child.go(&qmp).await {
             Ok(()) => Ok(Booting {
                 process,
                 monitor: Some(qmp),

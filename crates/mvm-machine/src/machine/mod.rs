@@ -19,13 +19,17 @@ mod gateway;
 mod nic;
 
 mod booting;
+mod emulator;
 mod hand_over;
 mod loaded;
 mod log;
 mod parted;
 mod running;
+mod sockets;
 mod systemd;
 
+#[doc(hidden)]
+pub use self::sockets::Stream;
 pub use self::{
     booting::{BootError, Booting, Evidence, LaunchError, unconnected},
     gateway::Gateway,

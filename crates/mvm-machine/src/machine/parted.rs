@@ -5,10 +5,11 @@ use std::{fs::File, os::fd::AsFd, path::PathBuf, time::Duration};
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::AgentError;
 
-use super::{MachineSpec, Memory, Running, Stopped, booting::connect, running::Parts};
+use super::{
+    MachineSpec, Memory, Running, Stopped, booting::connect, emulator::Emulator, running::Parts,
+};
 use crate::{
     data_disk::DataDisk,
-    process::Child,
     qmp::{Qmp, QmpError, StateMemory},
 };
 
@@ -25,7 +26,7 @@ impl Parted {
 
     /// Stops the guest's processors and its clocks; returns once they stand.
     pub async fn stop(&self) -> Result<(), QmpError> {
-        self.parts.qmp.stop().await
+        self.parts.child.stop(&self.parts.qmp).await
     }
 
     /// Waits until QEMU has done what it had begun: one turn of its main loop.
@@ -35,7 +36,7 @@ impl Parted {
 
     /// Lets a stopped guest run on.
     pub async fn resume(&self) -> Result<(), QmpError> {
-        self.parts.qmp.resume().await
+        self.parts.child.go(&self.parts.qmp).await
     }
 
     /// Writes the state of a stopped machine to `file`; returns where its memory is in relation to that.
@@ -48,7 +49,8 @@ impl Parted {
             Memory::Own(_) => StateMemory::InSharedFile,
             Memory::Anonymous | Memory::Frozen(_) => StateMemory::InState,
         };
-        self.parts.qmp.save(file.as_fd(), memory).await?;
+        let saving = self.parts.qmp.save(file.as_fd(), memory);
+        self.parts.child.with_monitor(saving).await?;
         Ok(memory)
     }
 
@@ -89,10 +91,12 @@ impl Parted {
 }
 
 /// Has a QEMU end in order, which closes its files; kills one that does not.
-pub(super) async fn end(qmp: &Qmp, child: &Child, allowed: Duration) {
+pub(super) async fn end(qmp: &Qmp, child: &Emulator, allowed: Duration) {
     // It closes the monitor as it goes.
-    let asked = qmp.quit().await;
-    if asked.is_err() || tokio::time::timeout(allowed, child.wait()).await.is_err() {
+    let quit = async {
+        qmp.quit().await.is_ok() && mvm_clock::timeout(allowed, child.wait()).await.is_ok()
+    };
+    if !child.with_monitor(quit).await {
         child.kill();
     }
 }

@@ -1,14 +1,18 @@
 //! A machine whose agent answers, and one that has ended.
 
-use std::{io, os::unix::net::UnixStream as StdUnixStream, time::Duration};
+use std::{io, time::Duration};
 
 use mvm_agent::client::{Agent, AgentError, ChannelEnd, Share};
 use tokio::{net::UnixStream, sync::broadcast};
 
-use super::{MachineSpec, Parted, booting::DRAIN_ALLOWED, log::Log};
+use super::{
+    MachineSpec, Parted, Stream, booting::DRAIN_ALLOWED, emulator::Emulator, log::Log,
+    sockets::Channel,
+};
 use crate::{
     console::OpenConsole,
-    process::{Brake, Child, Exit},
+    data_disk::DataDisk,
+    process::{Brake, Exit},
     qmp::{Qmp, QmpError, QmpEvent},
     recording::Recording,
 };
@@ -23,10 +27,10 @@ pub struct Running {
 /// What a machine has whether or not somebody talks to its agent.
 pub(super) struct Parts {
     pub(super) spec: MachineSpec,
-    pub(super) child: Child,
-    /// Stays open between two conversations, so that QEMU sees no hang-up.
-    pub(super) channel: StdUnixStream,
-    pub(super) shared: StdUnixStream,
+    pub(super) child: Emulator,
+    pub(super) channel: Channel,
+    pub(super) shared: Channel,
+    pub(super) _served_files: Vec<DataDisk>,
     pub(super) qmp: Qmp,
     pub(super) console: Recording<OpenConsole>,
     pub(super) log: Log,
@@ -62,9 +66,14 @@ impl Running {
     ///
     /// [`AgentError::Closed`].
     pub fn share(&self) -> Result<Share<UnixStream>, AgentError> {
-        let channel = self.parts.shared.try_clone().and_then(UnixStream::from_std);
-        let channel = channel.map_err(|error| AgentError::Closed(ChannelEnd::Io(error.into())))?;
-        self.agent.share(channel)
+        self.agent
+            .share(self.parts.shared.socket().map_err(closed)?)
+    }
+
+    /// [`Running::share`] for any machine, stepped ones too.
+    #[doc(hidden)]
+    pub fn share_stream(&self) -> Result<Share<Box<dyn Stream>>, AgentError> {
+        self.agent.share(self.parts.shared.open().map_err(closed)?)
     }
 
     /// Returns what the machine is made of.
@@ -89,17 +98,29 @@ impl Running {
 
     /// Stops the guest's processors. Its clocks stand still too.
     pub async fn pause(&self) -> Result<(), QmpError> {
-        self.parts.qmp.stop().await
+        let Some(stepped) = self.parts.child.as_stepped() else {
+            return self.parts.qmp.stop().await;
+        };
+        stepped.pause();
+        Ok(())
     }
 
     /// Lets a paused guest run on.
     pub async fn resume(&self) -> Result<(), QmpError> {
-        self.parts.qmp.resume().await
+        let Some(stepped) = self.parts.child.as_stepped() else {
+            return self.parts.qmp.resume().await;
+        };
+        stepped.resume();
+        Ok(())
     }
 
     /// Waits until QEMU has answered its monitor; an error if it does not within the monitor's bound.
     pub async fn settle(&self) -> Result<(), QmpError> {
-        self.parts.qmp.run_status().await.map(drop)
+        let answer = self.parts.qmp.run_status();
+        match self.parts.child.as_stepped() {
+            None => answer.await.map(drop),
+            Some(machine) => machine.at_barrier(answer).await.map(drop),
+        }
     }
 
     /// Returns the host memory it uses.
@@ -145,6 +166,7 @@ impl Running {
             self.parts.child.wait().await
         };
         tokio::select! {
+            biased;
             _ = ending => {}
             () = enough => self.parts.child.kill(),
         }
@@ -167,7 +189,18 @@ impl Running {
     ///
     /// If the monitor does not answer. What the command came to is in its words.
     pub async fn monitor_command(&self, command: &str) -> Result<String, QmpError> {
-        self.parts.qmp.human_monitor(command).await
+        let answer = self.parts.qmp.human_monitor(command);
+        match self.parts.child.as_stepped() {
+            None => answer.await,
+            Some(machine) if command.starts_with("set_link ") => machine.at_barrier(answer).await,
+            Some(_) => Err(QmpError::Refused {
+                command: command.to_owned(),
+                class: "deterministic run".to_owned(),
+                description:
+                    "the monitor takes only set_link, because other commands depend on the host"
+                        .to_owned(),
+            }),
+        }
     }
 
     /// Returns a stream of the monitor's events from now on; it ends with the machine.
@@ -185,6 +218,10 @@ impl Running {
     pub async fn ended(&mut self) -> Exit {
         self.parts.ended().await
     }
+}
+
+fn closed(error: io::Error) -> AgentError {
+    AgentError::Closed(ChannelEnd::Io(error.into()))
 }
 
 impl Parts {

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use mvm_agent::client::{Agent, AgentError, Output};
-use tokio::time::Instant;
+use mvm_clock::Instant;
 
 use crate::debian::HELD_TARGET;
 
@@ -80,7 +80,7 @@ async fn wait_until_up(agent: &Agent, allowed: Duration) -> Result<(), String> {
             }
             // On a loaded host it does not hear its client in the time that clients give it.
             "unknown" if Instant::now() + ASK_AGAIN < deadline => {
-                tokio::time::sleep(ASK_AGAIN).await;
+                mvm_clock::sleep(ASK_AGAIN).await;
             }
             "" => {
                 let said = format!("{}: {}", output.status, text(&output.stderr));

@@ -8,13 +8,23 @@ use std::{
 };
 
 use rustix::{
+    io::Errno,
     param::clock_ticks_per_second,
     process::{Signal, pidfd_send_signal},
 };
 
+use crate::stepping::Stepped;
+
 /// Stops a child for as long as somebody holds it. Cheap to clone; it may outlive the child.
 #[derive(Clone, Debug)]
-pub struct Brake(Arc<Braked>);
+pub struct Brake(Target);
+
+#[derive(Clone, Debug)]
+enum Target {
+    Process(Arc<Braked>),
+    /// The conductor keeps its guest from executing.
+    Stepped(Stepped),
+}
 
 #[derive(Debug)]
 struct Braked {
@@ -27,20 +37,28 @@ struct Braked {
 /// Keeps a child stopped until it is dropped. A child that is killed ends all the same.
 #[derive(Debug)]
 #[must_use = "the limit ends when this is dropped"]
-pub struct Held(Arc<Braked>);
+pub struct Held(Target);
 
 impl Brake {
     pub(super) fn new(pid: u32, pidfd: OwnedFd) -> Brake {
         let holders = Mutex::new(0);
-        Brake(Arc::new(Braked {
+        Brake(Target::Process(Arc::new(Braked {
             pid,
             pidfd,
             holders,
-        }))
+        })))
     }
 
-    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
-        self.0.signal(signal)
+    pub(crate) const fn stepped(machine: Stepped) -> Brake {
+        Brake(Target::Stepped(machine))
+    }
+
+    /// A child that has ended already is no error.
+    pub(super) fn kill(&self) {
+        match &self.0 {
+            Target::Process(process) => drop(process.signal(Signal::KILL)),
+            Target::Stepped(machine) => machine.kill(),
+        }
     }
 
     /// Stops the child, unless others have.
@@ -49,21 +67,30 @@ impl Brake {
     ///
     /// If the child has ended.
     pub fn hold(&self) -> io::Result<Held> {
-        let mut holders = self.0.holders();
-        if *holders == 0 {
-            self.0.signal(Signal::STOP)?;
+        match &self.0 {
+            Target::Process(process) => {
+                let mut holders = process.holders();
+                if *holders == 0 {
+                    process.signal(Signal::STOP)?;
+                }
+                *holders += 1;
+            }
+            Target::Stepped(machine) => machine.hold().ok_or(Errno::SRCH)?,
         }
-        *holders += 1;
-        Ok(Held(Arc::clone(&self.0)))
+        Ok(Held(self.0.clone()))
     }
 
-    /// Returns how much processor time the child has used, to a hundredth of a second.
+    /// Returns how much processor time the child has used, to a hundredth of a second. For a stepped machine it is virtual time.
     ///
     /// # Errors
     ///
     /// If the child has ended.
     pub fn processor_time(&self) -> io::Result<Duration> {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.0.pid))?;
+        let pid = match &self.0 {
+            Target::Process(process) => process.pid,
+            Target::Stepped(machine) => return Ok(machine.processor_time().ok_or(Errno::SRCH)?),
+        };
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let time = processor_time(&stat, clock_ticks_per_second());
         time.ok_or_else(|| io::Error::other("/proc/PID/stat has no processor time"))
     }
@@ -81,11 +108,15 @@ impl Braked {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut holders = self.0.holders();
+        let process = match &self.0 {
+            Target::Process(process) => process,
+            Target::Stepped(machine) => return machine.let_go(),
+        };
+        let mut holders = process.holders();
         *holders -= 1;
         if *holders == 0 {
             // One that has ended needs it no more.
-            let _ = self.0.signal(Signal::CONT);
+            let _ = process.signal(Signal::CONT);
         }
     }
 }

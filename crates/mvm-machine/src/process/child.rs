@@ -118,7 +118,7 @@ impl Child {
 
     /// Kills the child at once, also one that is stopped; a child that has ended already is no error.
     pub fn kill(&self) {
-        let _ = self.brake.signal(Signal::KILL);
+        self.brake.kill();
     }
 }
 

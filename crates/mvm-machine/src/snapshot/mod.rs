@@ -23,7 +23,7 @@ use std::{
     collections::BTreeMap,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -48,6 +48,7 @@ use crate::{
     },
     qemu::{self, Descriptors, Start},
     qmp::{QmpError, StateMemory},
+    stepping::{self, Hurry},
 };
 
 /// Frozen machines: large, and made again in seconds.
@@ -130,7 +131,7 @@ pub struct Snapshot {
 /// Kinds of machines that did not come up to be frozen. Each attempt takes as long as a boot may, so a run makes one for each
 /// kind.
 #[derive(Debug, Default)]
-pub struct Unfrozen(Mutex<BTreeMap<ContentKey, String>>);
+pub struct Unfrozen(Arc<Mutex<BTreeMap<ContentKey, String>>>);
 
 impl Unfrozen {
     fn check(&self, key: &ContentKey) -> Result<(), SnapshotError> {
@@ -193,10 +194,30 @@ impl Snapshot {
         spec: &MachineSpec,
         boot_allowed: Duration,
     ) -> Result<(Snapshot, Obtained), SnapshotError> {
+        if !mvm_clock::is_simulated() {
+            return Snapshot::find_or_make(unfrozen, cache, spec, boot_allowed).await;
+        }
+        // A simulation of its own, so that the caller's is the same whether or not the cache had the snapshot.
+        let unfrozen = Unfrozen(Arc::clone(&unfrozen.0));
+        let (cache, spec) = (cache.clone(), spec.clone());
+        let obtain =
+            async move |_: &_| Snapshot::find_or_make(&unfrozen, &cache, &spec, boot_allowed).await;
+        let obtained = mvm_clock::on_host(stepping::run(0, Hurry::default(), obtain)).await;
+        obtained.map_err(SnapshotError::Thread)?
+    }
+
+    #[boxed]
+    async fn find_or_make(
+        unfrozen: &Unfrozen,
+        cache: &Cache,
+        spec: &MachineSpec,
+        boot_allowed: Duration,
+    ) -> Result<(Snapshot, Obtained), SnapshotError> {
         let load_allowed = boot_allowed.max(LOAD_ALLOWED);
         let key = blocking({
-            let (cache, spec) = (cache.clone(), spec.clone());
-            move || Ok(Snapshot::key(&cache, &spec)?)
+            let (cache, spec, is_stepped) =
+                (cache.clone(), spec.clone(), mvm_clock::is_simulated());
+            move || Ok(Snapshot::key_on(&cache, &spec, &processor(), is_stepped)?)
         })
         .await?;
         let workspace = blocking({
@@ -249,10 +270,15 @@ impl Snapshot {
 
     /// The key of everything that a guest could tell: under it the cache has the snapshot. Blocks.
     pub fn key(cache: &Cache, spec: &MachineSpec) -> Result<ContentKey, FileError> {
-        Snapshot::key_on(cache, spec, &processor())
+        Snapshot::key_on(cache, spec, &processor(), false)
     }
 
-    fn key_on(cache: &Cache, spec: &MachineSpec, processor: &str) -> Result<ContentKey, FileError> {
+    fn key_on(
+        cache: &Cache,
+        spec: &MachineSpec,
+        processor: &str,
+        is_stepped: bool,
+    ) -> Result<ContentKey, FileError> {
         let alike = MachineSpec {
             name: String::new(),
             memory: Memory::Anonymous,
@@ -266,6 +292,7 @@ impl Snapshot {
             nics: vec![0; spec.nics.len()],
             // The disks of all machines are served in the same way.
             disks: Vec::new(),
+            served_files: is_stepped.then(Vec::new),
         };
         let arguments = qemu::arguments(&alike, Start::Cold, &descriptors);
         let key = arguments
@@ -276,6 +303,10 @@ impl Snapshot {
         let key = key.key(&spec.image.key).key(&cache.file_key(&spec.qemu)?);
         let disks = alike.private_disks();
         let key = disks.fold(key, |key, (_, disk)| key.number(disk.bytes));
+        let key = match is_stepped {
+            true => key.key(&stepping::library_key()),
+            false => key,
+        };
         Ok(key.text(processor).finish())
     }
 
@@ -425,10 +456,10 @@ async fn settle(agent: &Agent) {
             if !told.is_ok_and(|(clock, _)| clock.starts_with(CLOCK_EARLY)) {
                 return;
             }
-            tokio::time::sleep(SETTLE_INTERVAL).await;
+            mvm_clock::sleep(SETTLE_INTERVAL).await;
         }
     };
-    if tokio::time::timeout(SETTLE_ALLOWED, settled).await.is_err() {
+    if mvm_clock::timeout(SETTLE_ALLOWED, settled).await.is_err() {
         tracing::debug!("a guest is frozen with an unmeasured clock");
     }
 }
@@ -478,8 +509,8 @@ impl Example {
             return Ok((spec, None));
         }
         let (cache, folder) = (cache.clone(), folder.to_owned());
+        let server = data_disk::serve()?;
         blocking(move || {
-            let server = data_disk::serve()?;
             let mut lease = None;
             if let Some(bytes) = data_bytes {
                 let made = DataDisk::formatted(&server, &cache, &folder, DATA_DRIVE, bytes)?;
@@ -508,7 +539,7 @@ fn processor() -> String {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
 ) -> Result<T, SnapshotError> {
-    tokio::task::spawn_blocking(work)
+    mvm_clock::blocking(work)
         .await
         .map_err(|error| SnapshotError::Thread(std::io::Error::other(error)))?
 }
@@ -549,7 +580,7 @@ mod tests {
             qemu_log: folder.path().join("log"),
         };
         let key = |spec: &MachineSpec, processor: &str| {
-            Snapshot::key_on(&cache, spec, processor).unwrap()
+            Snapshot::key_on(&cache, spec, processor, false).unwrap()
         };
         let usual = key(&spec, "a processor");
         let elsewhere = MachineSpec {

@@ -4,15 +4,16 @@ use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_check::operations::Value;
-use mvm_lab::topology::ClientPlan;
+use mvm_clock::{sleep, timeout};
+use mvm_lab::{simulation::ClientMachine, topology::ClientPlan};
 use serde_json::{Value as Json, json};
-use tokio::time::{sleep, timeout};
 
 use crate::{
     generator::{Asked, Generator},
@@ -24,18 +25,22 @@ use crate::{
 
 /// The limit of `open` and `setup`.
 const OPEN_ALLOWED: Duration = Duration::from_secs(10);
+/// In a deterministic run, all clients start on one slow processor.
+const SIMULATED_OPEN_ALLOWED: Duration = Duration::from_secs(60);
 /// Between two attempts to prepare the system.
 const RETRY: Duration = Duration::from_millis(200);
 /// A cluster that does not serve reads by then is checkpointed as it is.
 const PROBE_ALLOWED: Duration = Duration::from_secs(30);
 
-/// The machines' ports as clients reach them on the host.
-#[derive(Clone, Debug, Default)]
+/// The machines' ports as clients reach them.
+#[derive(Clone, Default)]
 pub(crate) struct Addresses {
     /// Each machine with the workload's port, in the order of their names.
     pub(crate) machines: Vec<(String, String)>,
     /// From the addresses that machines know of each other to those on the host.
     pub(crate) by_guest: BTreeMap<String, String>,
+    /// The machine in which the clients of a deterministic run have these addresses, instead of the host.
+    pub(crate) valid_in: Option<Arc<ClientMachine>>,
 }
 
 impl Addresses {
@@ -137,15 +142,29 @@ impl<'s> Launcher<'s> {
     /// Starts a client for a machine, and opens it.
     pub(super) async fn open(&self, client: usize, machine: usize) -> Result<Program, Setback> {
         let log = self.folder.join(format!("client-{client}.log"));
-        let started = Program::start(&self.spec.command, &self.spec.section.folder, &log);
+        let (command, folder) = (&self.spec.command, &self.spec.section.folder);
+        let is_built_in = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
+        let started = match &self.addresses.valid_in {
+            Some(machine) => {
+                Program::start_in(
+                    machine.command(command, (!is_built_in).then_some(folder)),
+                    &log,
+                )
+                .await
+            }
+            None => Program::start(command, folder, &log),
+        };
         let mut program = started
             .map_err(|error| Setback::Died(format!("could not start client {client}: {error}")))?;
         let line =
             json!({ "f": protocol::OPEN, "key": null, "value": self.place(client, machine) });
-        // A new process would give up the connections that a slow server is still accepting.
-        let connects_later = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
-        match program.ask(&line.to_string(), OPEN_ALLOWED).await {
-            Ok(answer) if answer.end == End::Ok || connects_later => Ok(program),
+        let allowed = match self.addresses.valid_in {
+            Some(_) => SIMULATED_OPEN_ALLOWED,
+            None => OPEN_ALLOWED,
+        };
+        match program.ask(&line.to_string(), allowed).await {
+            // A new process of a built-in client would give up the connections that a slow server is still accepting.
+            Ok(answer) if answer.end == End::Ok || is_built_in => Ok(program),
             Ok(answer) => Err(Setback::Refused(answer.why())),
             Err(lost) => Err(Setback::of(client, protocol::OPEN, &lost)),
         }
@@ -226,11 +245,13 @@ pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
             .iter()
             .map(|name| (format!("{name}:{port}"), address.clone()))
             .collect(),
+        valid_in: None,
     };
     let place = Launcher::new(spec, addresses, folder.path()).place(0, 0);
     let log = folder.path().join("client.log");
     let close_all = async { while listener.accept().await.is_ok() {} };
     tokio::select! {
+        biased;
         checked = preflight::check(&spec.command, &spec.section.folder, &log, &place) => match checked {
             Ok(()) => Ok(None),
             Err(error) if error.is_at_start() && spec.request.has_script => Ok(Some(error.to_string())),

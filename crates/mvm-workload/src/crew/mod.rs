@@ -13,17 +13,15 @@ use std::{
     io,
     ops::ControlFlow,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, join3};
 use mvm_check::{checkers::Validity, operations::Function};
+use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab::topology::ClientPlan;
-use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
-};
+use tokio::sync::Notify;
 
 use self::{
     backoff::Backoff,
@@ -46,6 +44,9 @@ const OPERATION_ALLOWED: Duration = Duration::from_secs(5);
 const DRAIN_ALLOWED: Duration = Duration::from_secs(90);
 /// Between two operations of a client; more of them would only take longer to check.
 const PACE: Duration = Duration::from_millis(5);
+/// In a deterministic run, operations begin only at multiples of this. A virtual second of busy machines costs the host many seconds,
+/// and operations that begin together still overlap.
+const SIMULATED_PACE: Duration = Duration::from_millis(200);
 /// A program that only reads is started again after so many errors in a row while no fault is in force. It may not reconnect by
 /// itself, and never has the unknown outcome after which the others are started again.
 const READER_ERRORS_MAX: u32 = 10;
@@ -54,6 +55,23 @@ const ROUND: Duration = Duration::from_secs(1);
 const ROUND_ALLOWED: Duration = Duration::from_secs(5);
 /// The next round waits so many times as long as the last one took, as machines need the processor, too.
 const ROUND_PAUSE: u32 = 20;
+
+/// Returns the pause before a client's next operation, which is at least `pause`.
+fn paced(pause: Duration) -> Duration {
+    if !mvm_clock::is_simulated() {
+        return pause;
+    }
+    let late = (mvm_clock::unix_time() + pause).as_nanos() % SIMULATED_PACE.as_nanos();
+    pause + SIMULATED_PACE - Duration::from_nanos_u128(late)
+}
+
+/// Returns how long a round of checks may take on the host. One that runs out of time would change a deterministic run.
+fn round_allowed() -> Duration {
+    match mvm_clock::is_simulated() {
+        true => 100 * ROUND_ALLOWED,
+        false => ROUND_ALLOWED,
+    }
+}
 
 /// All clients of a run.
 pub(crate) struct Crew<'s> {
@@ -174,9 +192,8 @@ impl<'s> Crew<'s> {
             let Some(case) = self.state().judge.late_case().filter(|_| !is_last) else {
                 return true;
             };
-            let finals_from = self.state().finals_from();
-            let checked =
-                tokio::task::spawn_blocking(move || case.check(ROUND_ALLOWED, finals_from)).await;
+            let (finals_from, limit) = (self.state().finals_from(), round_allowed());
+            let checked = mvm_clock::blocking(move || case.check(limit, finals_from)).await;
             if checked.is_ok_and(|checked| checked.judged.validity == Validity::Valid) {
                 return true;
             }
@@ -194,7 +211,7 @@ impl<'s> Crew<'s> {
             backoff.restarted();
             let pause = loop {
                 match self.operate(client, &mut program, &mut backoff).await {
-                    ControlFlow::Continue(pause) => sleep(pause).await,
+                    ControlFlow::Continue(pause) => sleep(paced(pause)).await,
                     ControlFlow::Break(pause) => break pause,
                 }
             };
@@ -287,8 +304,8 @@ impl<'s> Crew<'s> {
             let Some(case) = self.state().judge.round() else {
                 continue;
             };
-            let begun = Instant::now();
-            let judged = tokio::task::spawn_blocking(move || case.judge(ROUND_ALLOWED)).await;
+            let (begun, limit) = (Instant::now(), round_allowed());
+            let judged = mvm_clock::blocking(move || case.judge(limit)).await;
             pause = ROUND.max(begun.elapsed() * ROUND_PAUSE);
             if let Ok(judged) = judged {
                 self.change(|state| state.judge.learn(judged));

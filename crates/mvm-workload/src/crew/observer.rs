@@ -1,8 +1,8 @@
 //! The client that asks which machine leads.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::sleep;
+use mvm_clock::{Instant, sleep};
 
 use super::{
     Crew, OPERATION_ALLOWED,
@@ -66,6 +66,7 @@ impl Crew<'_> {
                         self.within(GLANCE_EVERY, is_open).await
                     };
                     tokio::select! {
+                        biased;
                         _ = is_due => {}
                         () = self.look.notified() => {}
                     }

@@ -4,10 +4,10 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs::File,
     io::{self, Read as _, Seek as _, SeekFrom, Write as _},
-    time::Instant,
 };
 
 use mvm_check::operations::{Event, Function, Kind, Value};
+use mvm_clock::Instant;
 
 use super::launcher::{Setback, is_unsupported};
 use crate::{

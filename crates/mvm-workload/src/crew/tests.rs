@@ -105,6 +105,7 @@ async fn work(kind: &str, client: &str, until: impl Fn(&State) -> bool) -> (Stat
         }
     };
     tokio::select! {
+        biased;
         ended = timeout(ALLOWED, phases) => ended.unwrap(),
         never = crew.run(observer) => match never {},
     }

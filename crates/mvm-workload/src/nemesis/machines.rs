@@ -3,17 +3,18 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
+use mvm_clock::{Instant, sleep};
 use mvm_lab::{
     fault::{Fault, FaultChoice, FaultId, NemesisKind},
     node::{Guard, Node, NodeError, Server},
     scenario::{Outcome, Run},
 };
-use tokio::{runtime::Handle, time::sleep};
+use tokio::runtime::Handle;
 
 use crate::{
     coverage::LeftOut,

@@ -1,9 +1,8 @@
 //! The progress of a schedule, for the status on a terminal.
 
-use std::{
-    fmt,
-    time::{Duration, Instant},
-};
+use std::{fmt, time::Duration};
+
+use mvm_clock::Instant;
 
 /// A position in a schedule. The totals grow if faults are postponed or added.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,11 +3,7 @@
 //! One task begins the faults in their order. Faults end beside it, because a restart may take long and the other machines can be
 //! hit meanwhile. A fault that collides with one in force is moved, with all that follow it.
 
-use std::{
-    collections::VecDeque,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{collections::VecDeque, path::Path, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::{
@@ -15,15 +11,13 @@ use futures_util::{
     future::{join_all, try_join},
     stream::FuturesUnordered,
 };
+use mvm_clock::{Instant, Watched, sleep};
 use mvm_lab::{
     fault::{FaultId, NemesisKind},
     scenario::{Failure, Outcome, Run},
     topology::FaultKind,
 };
-use tokio::{
-    sync::{mpsc, watch},
-    time::sleep,
-};
+use tokio::sync::{mpsc, watch};
 
 use super::{
     Failovers, Machines,
@@ -86,18 +80,12 @@ pub(crate) struct Nemesis<'a> {
 struct Endings<'a> {
     sender: mpsc::UnboundedSender<Active>,
     /// A machine is in here once for each fault that is still ending on it.
-    busy: &'a watch::Sender<Vec<String>>,
+    busy: &'a Watched<Vec<String>>,
 }
 
 impl Endings<'_> {
     async fn all_free(&self) {
-        // It fails only without a sender.
-        let _ = self
-            .busy
-            .subscribe()
-            .wait_for(Vec::is_empty)
-            .await
-            .map(drop);
+        self.busy.wait_for(Vec::is_empty).await;
     }
 }
 
@@ -162,12 +150,13 @@ impl<'a> Nemesis<'a> {
     pub(crate) async fn work(&mut self, time: Duration) -> Outcome<Progress> {
         self.time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let (busy, machines) = (&watch::Sender::new(Vec::new()), self.machines);
-        let is_over = &watch::Sender::new(false);
+        let (busy, machines) = (&Watched::default(), self.machines);
+        let is_over = &Watched::default();
         let ending = async {
             let mut ending = FuturesUnordered::new();
             loop {
                 tokio::select! {
+                    biased;
                     Some(active) = receiver.recv() => ending.push(end(machines, active, busy, is_over)),
                     Some(ended) = ending.next() => ended?,
                     else => return Ok::<(), Failure>(()),
@@ -180,7 +169,7 @@ impl<'a> Nemesis<'a> {
             while !self.active.is_empty() {
                 self.end(0, &endings);
             }
-            is_over.send_replace(true);
+            is_over.set(true);
             Ok(progress)
         };
         Ok(try_join(beginning, ending).await?.0)
@@ -266,10 +255,9 @@ impl<'a> Nemesis<'a> {
         let is_free = |fault: &Planned, busy: &[String]| {
             !fault.action.needs_guest() || !fault.machines.iter().any(|name| busy.contains(name))
         };
-        if !is_free(&fault, &endings.busy.borrow()) {
+        if !is_free(&fault, &endings.busy.get()) {
             self.publish_position(Clock::WaitsFor("a restart"));
-            let mut busy = endings.busy.subscribe();
-            let freed = async { busy.wait_for(|busy| is_free(&fault, busy)).await.is_ok() };
+            let freed = endings.busy.wait_for(|busy| is_free(&fault, busy));
             // Another machine may lead by then, so the fault is cast again.
             return Ok(self
                 .unless_stopped(freed)
@@ -412,7 +400,7 @@ impl<'a> Nemesis<'a> {
         if active.fault.action.needs_guest() {
             endings
                 .busy
-                .send_modify(|busy| busy.extend(active.fault.machines.iter().cloned()));
+                .modify(|busy| busy.extend(active.fault.machines.iter().cloned()));
         }
         (self.spans[active.span].to, self.last_end) = (self.history_time(), Instant::now());
         self.publish_disturbed();
@@ -465,7 +453,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn history_time(&self) -> u64 {
-        u64::try_from(self.run.began().elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(Instant::from(self.run.began()).elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     pub(crate) fn save(&self, folder: &Path) -> Outcome {
@@ -479,8 +467,8 @@ impl<'a> Nemesis<'a> {
 async fn end(
     machines: &Machines<'_>,
     active: Active,
-    busy: &watch::Sender<Vec<String>>,
-    is_over: &watch::Sender<bool>,
+    busy: &Watched<Vec<String>>,
+    is_over: &Watched<bool>,
 ) -> Outcome {
     let Active { fault, ids, .. } = active;
     machines.end(&fault, &ids).await?;
@@ -489,12 +477,12 @@ async fn end(
     }
     let fault = &fault;
     let freed = fault.machines.iter().map(|machine| async move {
-        let mut is_over = is_over.subscribe();
         tokio::select! {
+            biased;
             () = machines.await_server(fault, machine) => {}
-            _ = async { is_over.wait_for(|is_over| *is_over).await.is_ok() } => {}
+            _ = is_over.wait_for(|is_over| *is_over) => {}
         }
-        busy.send_modify(|busy| {
+        busy.modify(|busy| {
             if let Some(place) = busy.iter().position(|name| name == machine) {
                 busy.swap_remove(place);
             }

@@ -2,15 +2,18 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    time::{Duration, Instant},
+    sync::Arc,
+    time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
 use futures_util::{TryFutureExt as _, future::join_all};
+use mvm_clock::Instant;
 use mvm_lab::{
     Forward,
     durations::Durations,
     scenario::{Failure, Outcome, Run},
+    simulation::ClientMachine,
 };
 use mvm_machine::cache::Cache;
 
@@ -53,7 +56,9 @@ impl<'r> Cluster<'r> {
         inputs: String,
         is_restored: bool,
     ) -> Outcome<Cluster<'r>> {
-        let cache = Cache::for_user().ok();
+        let clients = ClientMachine::start(run).await?.map(Arc::new);
+        // Virtual time says nothing about this host.
+        let cache = Cache::for_user().ok().filter(|_| clients.is_none());
         let starts = || cache.as_ref().map(Durations::of_first_starts);
         let first_start = if is_restored {
             // If the test has moved since, its first start is not known, and may have taken all that it was allowed.
@@ -62,7 +67,8 @@ impl<'r> Cluster<'r> {
                 .filter(|known| *known < Duration::MAX)
                 .unwrap_or(spec.section.setup / 2)
         } else {
-            let took = ports::unless_a_service_fails(run, spec, form(run, spec)).await?;
+            let took =
+                ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
             if let Some(mut starts) = starts() {
                 starts.observe(&spec.request.test, took);
                 starts.save();
@@ -72,7 +78,7 @@ impl<'r> Cluster<'r> {
             }
             took
         };
-        let (addresses, _forwards) = forward(run, spec).await?;
+        let (addresses, _forwards) = forward(run, spec, clients.as_ref()).await?;
         let restored = is_restored.then_some(inputs);
         Ok(Cluster {
             run,
@@ -99,19 +105,19 @@ impl<'r> Cluster<'r> {
 
 /// Starts the machines that are off, and waits until the system serves. Returns how long that took.
 #[boxed]
-async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
+async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> Outcome<Duration> {
     // A script that has started machines has done a part of it.
     let is_begun = join_all(run.nodes().map(|node| node.is_on()))
         .await
         .contains(&true);
     let began = if is_begun {
-        run.began()
+        run.began().into()
     } else {
         Instant::now()
     };
     let allowed = spec.section.setup;
     ports::start_all(run, spec).await?;
-    let (addresses, _forwards) = forward(run, spec).await?;
+    let (addresses, _forwards) = forward(run, spec, clients).await?;
     let launcher = Launcher::new(spec, addresses, run.folder.path());
     let formed = async {
         drop(launcher.set_up(allowed).await?);
@@ -125,16 +131,24 @@ async fn form(run: &Run, spec: &Spec) -> Outcome<Duration> {
 }
 
 #[boxed]
-async fn forward(run: &Run, spec: &Spec) -> Outcome<(Addresses, Vec<Forward>)> {
+async fn forward(
+    run: &Run,
+    spec: &Spec,
+    clients: Option<&Arc<ClientMachine>>,
+) -> Outcome<(Addresses, Vec<Forward>)> {
     let (mut addresses, mut forwards) = (Addresses::default(), Vec::new());
     for node in run.nodes() {
         for (port, place) in std::iter::once(&spec.section.port)
             .chain(&spec.section.ports)
             .zip(0..)
         {
-            let forward = node
-                .forward(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), *port)
-                .await?;
+            let forward = match clients {
+                Some(clients) => clients.forward(node, *port),
+                None => {
+                    node.forward(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), *port)
+                        .await?
+                }
+            };
             let address = forward.local_addr().to_string();
             let known = node.member().cards.iter().map(|card| card.ipv4.to_string());
             let container = node.member().config.container().unwrap_or_default();
@@ -152,5 +166,6 @@ async fn forward(run: &Run, spec: &Spec) -> Outcome<(Addresses, Vec<Forward>)> {
             forwards.push(forward);
         }
     }
+    addresses.valid_in = clients.cloned();
     Ok((addresses, forwards))
 }

@@ -64,7 +64,7 @@ pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
     if let Some(why) = machines.wrong_server_at_start() {
         return Err(cluster.did_not_serve(unknown(why)));
     }
-    let crew = Crew::new(launcher, run.network().seed().0, run.began());
+    let crew = Crew::new(launcher, run.network().seed().0, run.began().into());
     let crew = crew.map_err(|error| Failure::trouble(&error))?;
     let mut phases = Phases::new(run, spec, &cluster, &crew, &machines)?;
     let mut unfinished = Unfinished {

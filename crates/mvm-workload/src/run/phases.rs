@@ -1,11 +1,9 @@
 //! The steps of a run between its set-up and its check.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::Instant;
 use mvm_lab::{
     fault::NemesisKind,
     scenario::{Failure, Outcome, Run},
@@ -85,7 +83,7 @@ impl<'a> Phases<'a> {
             lost: None,
         };
         let mut nemesis = Nemesis::new(run, crew, machines, section.every, record);
-        if let Source::Hunt(hunt) = &spec.request.source {
+        if let Source::Hunt(hunt) = spec.source() {
             nemesis.failovers = hunt.failovers();
         }
         Ok(Phases {
@@ -177,8 +175,7 @@ impl<'a> Phases<'a> {
         let Some(mut leader) = self.crew.leader(LEADER_ALLOWED).await else {
             return Ok(());
         };
-        let source = &self.spec.request.source;
-        let kind = match source {
+        let kind = match self.spec.source() {
             Source::Hunt(hunt) if hunt.has_had_enough_of(&leader, self.spec.machines.len()) => {
                 DEPOSING.into_iter().find(|kind| self.kinds.contains(kind))
             }
@@ -189,7 +186,7 @@ impl<'a> Phases<'a> {
             self.nemesis.change_leader(kind, &leader).await?;
             leader = self.crew.state().leader.clone().unwrap_or(leader);
         }
-        if let Source::Hunt(hunt) = source {
+        if let Source::Hunt(hunt) = &self.spec.request.source {
             hunt.begins_with(&leader);
         }
         self.nemesis.record.first_leader = Some(leader);
@@ -236,7 +233,7 @@ impl<'a> Phases<'a> {
     /// Returns the faults of this run, and for how long clients work at least.
     fn schedule(&self, planner: &mut Planner) -> (Vec<Planned>, Duration) {
         let time = self.spec.section.time;
-        match &self.spec.request.source {
+        match self.spec.source() {
             Source::Seed => {
                 let mut schedule = planner.fill(time);
                 planner.cover(&mut schedule, &self.kinds);
@@ -289,6 +286,7 @@ impl<'a> Phases<'a> {
         };
         let read = async {
             tokio::select! {
+                biased;
                 ended = read(allowed) => ended,
                 // A client that ends at a final read would be started again and again.
                 () = crew.until(|state| state.died.is_some()), if is_patient => read(FINAL_ALLOWED[1]).await,

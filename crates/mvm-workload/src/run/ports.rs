@@ -1,11 +1,9 @@
 //! Boots the machines and waits for the workload's port, but not for a server that has already failed.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::try_join_all;
+use mvm_clock::{Instant, sleep};
 use mvm_lab::{
     AgentError,
     node::{Node, NodeError},
@@ -13,7 +11,7 @@ use mvm_lab::{
     topology::Container,
 };
 use mvm_text::{duration::show, listed};
-use tokio::{sync::watch, time::sleep};
+use tokio::sync::watch;
 
 use super::{unknown, waiting::noted};
 use crate::{failed_service::FailedService, spec::Spec};
@@ -133,6 +131,7 @@ pub(super) async fn unless_a_service_fails<T>(
         }
     };
     let done = tokio::select! {
+        biased;
         done = &mut work => done,
         failure = failure => return Err(failure),
     };

@@ -1,14 +1,10 @@
 //! Waits for the system to serve again after its faults, and decides who is to blame if it does not.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
+use mvm_clock::{Instant, sleep};
 use mvm_lab::scenario::{Failure, Run};
 use mvm_text::duration::show;
-use tokio::time::sleep;
 
 use super::{
     phases::is_decided,
@@ -111,6 +107,7 @@ impl<'a> Recovery<'a> {
         };
         let mut meter = Meter::start(self.run).await;
         let has_recovered = tokio::select! {
+            biased;
             has_recovered = explained(self.run, allowed, what, self.crew.within(allowed, is_back)) => has_recovered,
             () = is_moot => return Ok(()),
             never = self.supervise() => match never {},

@@ -1,12 +1,8 @@
 //! Measures how much processor time the machines wanted, and whether the host gave it to them.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, time::Duration};
 
+use mvm_clock::Instant;
 use mvm_lab::scenario::Run;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -51,7 +47,7 @@ impl<'r> Meter<'r> {
     /// Watches our own timer until the future is dropped.
     pub(super) async fn watch(&mut self) -> Infallible {
         loop {
-            tokio::time::sleep(TICK).await;
+            mvm_clock::sleep(TICK).await;
             self.tick();
         }
     }
@@ -86,6 +82,14 @@ async fn times(run: &Run, counts: impl Fn(&str) -> bool) -> BTreeMap<PathBuf, Ti
         let (true, Ok(pid)) = (counts(node.name()), node.pid().await) else {
             continue;
         };
+        if mvm_clock::is_simulated() {
+            let (ran, waited) = (
+                node.virtual_processor_time().unwrap_or_default(),
+                Duration::ZERO,
+            );
+            times.insert(node.name().into(), Times { ran, waited });
+            continue;
+        }
         let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
             .into_iter()
             .flatten()

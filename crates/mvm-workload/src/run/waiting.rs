@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use mvm_check::checkers::Settings;
+use mvm_clock::{sleep, timeout};
 use mvm_lab::{run_folder::shell_line, scenario::Run};
 use mvm_machine::status::Status;
 use mvm_text::duration::show;
-use tokio::time::{sleep, timeout};
 
 use crate::{crew::Crew, spec::Spec};
 

@@ -94,7 +94,7 @@ impl Episodes<'_> {
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
         let mut options = self.suite.options(command, &label, listener);
         options.seed = Some(Seed(self.seed.0.wrapping_add(number)));
-        let report = runner::run(&self.test.scenario, options).await?;
+        let report = self.suite.run_test(self.test, options).await?;
         let (seconds, verdict, folder) = (
             began.elapsed().as_secs_f64(),
             report.verdict.word(),

@@ -23,7 +23,7 @@ use mvm_lab::{
 use mvm_machine::{cache::Cache, pool::Pool};
 
 use super::{
-    super::{code, run, with_causes},
+    super::{code, deterministic, run, with_causes, workload::Test},
     Chosen, Runnable, Unbegun,
     hunt::Episodes,
 };
@@ -171,12 +171,27 @@ impl Suite<'_> {
         if self.arguments.warm > 0 {
             command.extend(["--warm".to_owned(), self.arguments.warm.to_string()]);
         }
+        if self.flags.deterministic {
+            command.push("--deterministic".to_owned());
+        }
         command.extend(self.compose.words());
         command.extend(self.flags.words());
         let options = self.options(command, told_as, self.listener(told_as, jobs));
-        let report = runner::run(&test.scenario, options).await?;
+        let report = self.run_test(test, options).await?;
         run::tell_folder(self.arguments.json, &report)?;
         Ok(report)
+    }
+
+    /// Runs a test on the clock that was asked for.
+    pub(super) async fn run_test(
+        &self,
+        test: &Test,
+        options: RunOptions,
+    ) -> anyhow::Result<Report> {
+        match self.flags.deterministic {
+            true => deterministic::run(test, options, None, None).await,
+            false => Ok(runner::run(&test.scenario, options).await?),
+        }
     }
 
     /// Returns the options of a run that `command` repeats.

@@ -196,7 +196,7 @@ impl Node {
 
     /// Microseconds on the run's clock.
     pub(super) fn now_us(&self) -> i64 {
-        let now = self.common.recorder.origin().elapsed();
+        let now = self.common.recorder.elapsed();
         i64::try_from(now.as_micros()).unwrap_or(i64::MAX)
     }
 }

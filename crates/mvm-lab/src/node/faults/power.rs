@@ -176,7 +176,7 @@ fn keep(cuts: &[(&Node, Cut)]) -> io::Result<()> {
     let mut text = Vec::new();
     for (node, cut) in cuts {
         let line = Line {
-            at_ms: precise_ms(node.common.recorder.origin().elapsed()),
+            at_ms: precise_ms(node.common.recorder.elapsed()),
             machine: node.name(),
             cut,
         };

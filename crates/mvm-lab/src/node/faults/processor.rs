@@ -3,12 +3,13 @@
 //!
 //! The host need not let us make cgroups for that. It takes a look at the machine's QEMU every few milliseconds.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use mvm_clock::{Instant, sleep};
 use mvm_fault::Fault;
 use mvm_machine::{machine::Running, process::Brake};
-use tokio::{task::JoinHandle, time::sleep};
+use tokio::task::JoinHandle;
 
 use super::state::MachineSetting;
 use crate::{

@@ -7,7 +7,7 @@ import os
 import sys
 from typing import List
 
-from mvm_ci_driver import preparation, script
+from mvm_ci_driver import preparation, script, simulation
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.world import Driver
 
@@ -18,7 +18,8 @@ def main(arguments: List[str]) -> int:
         if problem is not None:
             print(problem)
         return 0 if problem is None else 1
-    engine = Engine(int(os.environ.pop("MVM_CI_ENGINE")))
+    descriptor, seed = int(os.environ.pop("MVM_CI_ENGINE")), os.environ.pop("MVM_CI_ENGINE_SEED", None)
+    engine = Engine(descriptor) if seed is None else simulation.begin(descriptor, int(seed))
     driver = Driver(engine)
     # Scripts leave what they make there, as those of Nix do.
     os.environ["out"] = str(driver.out_dir)

@@ -40,6 +40,9 @@ class Engine:
         self.on_event: Callable[[Dict[str, Any]], None] = lambda event: None
         self.before_each: Callable[[], None] = lambda: None
         os.register_at_fork(after_in_child=self._forked)
+        self._listen()
+
+    def _listen(self) -> None:
         threading.Thread(target=self._read, daemon=True).start()
 
     def ask(self, area: str, what: Any) -> Any:
@@ -62,8 +65,7 @@ class Engine:
             self._waiting[number] = future
         try:
             self._send({"id": number, "ask": {area: what}})
-            while meanwhile is not None and not wait([future], LOOK_SECONDS).done:
-                meanwhile()
+            self._await(future, meanwhile)
             return future.result()
         except BaseException:
             if not future.done():
@@ -72,6 +74,10 @@ class Engine:
         finally:
             with self._lock:
                 self._waiting.pop(number, None)
+
+    def _await(self, future: "Future[Any]", meanwhile: Optional[Callable[[], None]]) -> None:
+        while meanwhile is not None and not wait([future], LOOK_SECONDS).done:
+            meanwhile()
 
     def _send(self, message: Dict[str, Any]) -> None:
         # Names of files may hold bytes that no text has.

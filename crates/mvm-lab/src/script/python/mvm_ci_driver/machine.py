@@ -59,6 +59,10 @@ class Started:
 
 
 class Machine:
+    def __hash__(self) -> int:
+        # Not by address, so that a set of machines has the same order in each deterministic run.
+        return hash(self.name)
+
     def __init__(self, engine: Engine, log: Logger, told: Dict[str, Any]) -> None:
         self._engine = engine
         # How many of the console's lines waits have seen, and what they saw of one that had not ended.

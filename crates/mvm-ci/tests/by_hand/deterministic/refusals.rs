@@ -1,0 +1,74 @@
+//! What cannot be deterministic is refused by name.
+
+use std::{fs, os::unix::fs::symlink};
+
+use super::{PAIR, Test};
+
+#[test]
+fn what_depends_on_the_host_is_refused() {
+    let test = Test::script(
+        "import threading
+start_all()
+for attempt in [threading.Thread().start, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
+    with t.assertRaisesRegex(MachineError, 'deterministic run'):
+        attempt()
+",
+    );
+    test.expect("test . --deterministic", 0, "passed");
+    test.expect("test . --deterministic --accelerator kvm", 2, "KVM");
+    test.expect(
+        "test simple-network --deterministic",
+        2,
+        "built-in scenario",
+    );
+    test.write("topology.toml", &format!("{PAIR}gateway = true\n"));
+    test.expect("test . --deterministic", 2, "machine n has a gateway");
+}
+
+#[test]
+fn a_qemu_without_a_symbol_is_refused_but_serves_other_runs() {
+    const QEMU: &str = "qemu-system-x86_64";
+    const SYMBOL: &[u8] = b"\0main_loop_poll_add_notifier\0";
+    let test = Test::script("n1.succeed('true')");
+    let path = std::env::var("PATH").unwrap();
+    let mut found = std::env::split_paths(&path).map(|folder| folder.join(QEMU));
+    let real = found
+        .find_map(|program| program.canonicalize().ok())
+        .unwrap();
+    let mut bytes = fs::read(&real).unwrap();
+    let Some(at) = bytes
+        .windows(SYMBOL.len())
+        .position(|window| window == SYMBOL)
+    else {
+        return println!("skipped: {} is a wrapper", real.display());
+    };
+    bytes[at + 1] = b'x';
+    // QEMU finds its modules and firmware beside its own folder.
+    let (prefix, bin) = (real.ancestors().nth(2).unwrap(), test.path().join("bin"));
+    for folder in ["lib", "share"] {
+        symlink(prefix.join(folder), test.path().join(folder)).unwrap();
+    }
+    fs::create_dir(&bin).unwrap();
+    fs::copy(&real, bin.join(QEMU)).unwrap();
+    fs::write(bin.join(QEMU), bytes).unwrap();
+
+    let run = |line: &str| {
+        let mut command = test.command(line);
+        let output = command
+            .env("PATH", format!("{}:{path}", bin.display()))
+            .output()
+            .unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code().unwrap(), said)
+    };
+    for (line, expected) in [("test . --deterministic", 2), ("doctor", 0)] {
+        let (code, said) = run(line);
+        assert!(
+            said.contains("does not export main_loop_poll_add_notifier"),
+            "{said}"
+        );
+        assert_eq!(code, expected, "{said}");
+    }
+    let (code, said) = run("test . --cold --accelerator tcg");
+    assert_eq!(code, 0, "{said}");
+}

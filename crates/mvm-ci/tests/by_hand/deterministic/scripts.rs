@@ -1,0 +1,126 @@
+//! Scripts on virtual time, and their replays.
+
+use std::{
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+};
+
+use super::{EXACT, Test, on_a_busy_host};
+
+const RUN: &str = "test . --deterministic --seed 7";
+
+#[test]
+fn the_same_seed_gives_the_same_run_on_a_quiet_a_busy_and_a_stalling_host() {
+    let test = Test::script(include_str!("racy.py"));
+    let run = |variable: &str| test.expect(&format!("{variable}{RUN}"), 0, "power loss");
+    let quiet = run("");
+    for other in [on_a_busy_host(|| run("")), run("STALL=1 ")] {
+        assert_eq!(other.hashes(), quiet.hashes());
+        assert_eq!(other.after("seen: "), quiet.after("seen: "));
+    }
+    let other = test.expect("test . --deterministic --seed 8", 0, "passed");
+    assert_ne!(other.hashes(), quiet.hashes());
+    let of_guests = |ran: &super::Ran| {
+        ran.after("seen: ")
+            .split("packets")
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    assert_ne!(of_guests(&other), of_guests(&quiet));
+
+    let without = || test.expect("PATIENT=1 test . --seed 7", 0, "passed");
+    assert_ne!(of_guests(&without()), of_guests(&without()));
+}
+
+#[test]
+fn every_fault_has_its_effect_and_replays_exactly() {
+    let test = Test::script(include_str!("faults.py"));
+    let ran = test.expect(RUN, 0, "passed");
+    let again = test.expect(&format!("replay {}", ran.name()), 0, EXACT);
+    assert_eq!(again.record()["exact"], true);
+}
+
+#[test]
+fn the_size_of_socket_buffers_does_not_change_a_run() {
+    let test = Test::script(include_str!("buffers.py"));
+    let ran = test.expect(RUN, 0, "passed");
+    let again = test.expect(&format!("SMALL=1 replay {}", ran.name()), 0, EXACT);
+    if again.said.contains("the host does not let") {
+        println!("skipped: the host does not let a process change the sockets of another");
+    }
+}
+
+#[test]
+fn a_replay_that_differs_says_where_and_does_not_pass() {
+    let script = "import os, time
+start_all()
+time.sleep(3)
+n2.succeed('echo ' + os.environ.get('PLANT', 'a'))
+";
+    let test = Test::script(script);
+    let ran = test.expect(RUN, 0, "passed");
+    for input in [
+        "QEMU",
+        "the kernel",
+        "the image of n1",
+        "the file test.py",
+        "mvm-ci",
+    ] {
+        assert!(ran.record()["inputs"][input].is_string(), "{input}");
+    }
+    let replay = format!("replay {}", ran.name());
+    let planted = test.expect(
+        &format!("PLANT=b {replay}"),
+        3,
+        "machine n2 first differs at 3.0",
+    );
+    assert!(!planted.said.contains(EXACT));
+    assert_eq!(planted.record()["exact"], false);
+
+    test.write("test.py", &format!("{script}# a comment\n"));
+    let changed = test.expect(
+        &replay,
+        0,
+        "not the same run as the original: the file test.py differs",
+    );
+    assert!(!changed.said.contains(EXACT));
+}
+
+#[test]
+fn a_replay_stops_at_a_time_with_a_shell_in_every_machine() {
+    let test = Test::script(
+        "import time
+start_all()
+for word in ['early', 'late']:
+    for node in machines:
+        node.succeed(f'echo {word} on $(hostname) > /state')
+    time.sleep(10)
+assert False
+",
+    );
+    let ran = test.expect(RUN, 1, "AssertionError");
+    let replay = format!("replay {} --until", ran.name());
+    test.expect(&format!("{replay} 1m"), 2, "the run ended at 20.");
+    let mut command = test.command(&format!("{replay} 5s"));
+    let mut stopped = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(stopped.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    let is_stopped = lines.any(|line| line.contains("stopped at 5.000000s, exact so far"));
+    let stays = lines.any(|line| line.contains("until Ctrl-C"));
+    let looked =
+        ["n1", "n2"].map(|name| test.command(&format!("ssh {name} -- cat /state")).output());
+    let interrupt = Command::new("kill")
+        .args(["-INT", &stopped.id().to_string()])
+        .status();
+    let rest = Vec::from_iter(lines).join("\n");
+    stopped.wait().unwrap();
+    assert!(
+        is_stopped && stays && interrupt.unwrap().success(),
+        "{rest}"
+    );
+    let states = looked.map(|output| String::from_utf8(output.unwrap().stdout).unwrap());
+    assert_eq!(states, ["early on n1\n", "early on n2\n"]);
+    assert!(!rest.contains("AssertionError"), "{rest}");
+}

@@ -1,0 +1,40 @@
+//! A workload whose client is a program, which runs in the clients' machine.
+
+use super::{EXACT, Test};
+
+const TOPOLOGY: &str = r#"
+workload = { kind = "register", program = ["bash", "client.sh"], port = 80, clients = 1, time = "20s" }
+faults = { kinds = ["kill"], every = "2s" }
+[machines.one]
+services.web.command = ["httpd", "-f"]
+"#;
+
+/// Keeps the registers itself, and forgets them whenever the server does not answer.
+const CLIENT: &str = include_str!("client.sh");
+
+#[test]
+fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candidate() {
+    let test = Test::new(&[("topology.toml", TOPOLOGY), ("client.sh", CLIENT)]);
+    let ran = test.expect("test . --deterministic --seed 1", 1, "process ");
+    assert!(ran.hashes()["(clients)"].is_string());
+    let again = test.expect("replay", 1, EXACT);
+    assert_eq!(again.read("history.jsonl"), ran.read("history.jsonl"));
+
+    let shrunk = test.expect(
+        &format!("shrink {}", ran.name()),
+        0,
+        "the smallest: 1 fault",
+    );
+    assert!(!shrunk.said.contains("fresh runs"), "{}", shrunk.said);
+
+    test.write("client.sh", &format!("{CLIENT}# a comment\n"));
+    let changed = test
+        .command(&format!("replay {}", ran.name()))
+        .output()
+        .unwrap();
+    let said = String::from_utf8(changed.stdout).unwrap();
+    assert!(
+        said.contains("client.sh differs") && !said.contains(EXACT),
+        "{said}"
+    );
+}

@@ -1,0 +1,102 @@
+"""A script in a deterministic run: it takes turns with the engine, and its clocks show virtual time.
+
+The script says {"wait_until": NANOSECONDS} when it waits. The engine then sends one answer, or nothing but "now" if that time comes first.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import operator
+import random
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+from mvm_ci_driver.engine import LOOK_SECONDS, Engine
+from mvm_ci_driver.errors import MachineError
+
+NANOSECONDS = 10**9
+NEVER = 2**64 - 1
+# The Unix time at which a run begins, as the lab's clock has it.
+EPOCH = 1_798_761_600 * NANOSECONDS
+# A script that looks at the clock or the lab this often without any time passing is in a busy wait, and sleeps.
+SPINS_MAX = 100
+SPIN_SECONDS = 0.01
+
+
+class SteppedEngine(Engine):
+    """An engine without a reading thread."""
+
+    _now = 0
+    _spins = 0
+
+    def _listen(self) -> None:
+        pass
+
+    def ask(self, area: str, what: Any) -> Any:
+        self._spin()
+        return super().ask(area, what)
+
+    def wait(self, area: str, what: Any) -> Any:
+        self._spin()
+        return super().wait(area, what)
+
+    def now(self) -> int:
+        """Returns the nanoseconds since the run began."""
+        self._spin()
+        return self._now
+
+    def sleep(self, seconds: Any, /) -> None:
+        """Replaces `time.sleep`, with its errors."""
+        duration = seconds if isinstance(seconds, float) else operator.index(seconds)
+        if math.isnan(duration) or duration < 0:
+            raise ValueError("sleep length must be non-negative")
+        end = min(self._now + math.ceil(duration * NANOSECONDS), NEVER)
+        if end == self._now:
+            self._spin()
+        while self._now < end:
+            self._turn(end)
+
+    def _spin(self) -> None:
+        self._spins += 1
+        if self._spins > SPINS_MAX:
+            self.sleep(SPIN_SECONDS)
+
+    def _await(self, future: Future[Any], meanwhile: Callable[[], None] | None) -> None:
+        while not future.done():
+            self._turn(NEVER if meanwhile is None else self._now + int(LOOK_SECONDS * NANOSECONDS))
+            if meanwhile is not None and not future.done():
+                meanwhile()
+
+    def _turn(self, until: int) -> None:
+        if self._gone is not None:
+            raise MachineError(self._gone)
+        self._send({"wait_until": until})
+        line = self._lines.readline()
+        if not line:
+            raise MachineError("the engine is gone")
+        message = json.loads(line)
+        if message["now"] > self._now:
+            self._now, self._spins = message["now"], 0
+        if "id" in message:
+            self._hear(message)
+
+
+def refuse_thread(_thread: threading.Thread) -> None:
+    """Replaces `Thread.start`."""
+    raise MachineError("a deterministic run cannot have threads in its script; `machine.exec_async()` runs commands side by side")
+
+
+def begin(descriptor: int, seed: int) -> Engine:
+    """Returns the engine, and puts the modules `time`, `random` and `threading` on it."""
+    engine = SteppedEngine(descriptor)
+    for name, start in [("time", EPOCH), ("monotonic", 0), ("perf_counter", 0)]:
+        setattr(time, f"{name}_ns", lambda start=start: start + engine.now())
+        setattr(time, name, lambda start=start: (start + engine.now()) / NANOSECONDS)
+    time.sleep = engine.sleep
+    threading.Thread.start = refuse_thread  # type: ignore[assignment, method-assign]
+    random.seed(seed)
+    return engine

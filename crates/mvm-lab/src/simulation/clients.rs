@@ -1,0 +1,211 @@
+//! The machine in which the clients of a deterministic workload run.
+//!
+//! It is no part of the topology, and has no network interface. Its programs see the host's files, read-only below a layer in memory, and
+//! reach the servers through the agents, as clients on the host do.
+
+use std::{
+    ffi::OsString,
+    net::{Ipv4Addr, SocketAddr},
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
+};
+
+use async_recursion::async_recursion as boxed;
+use mvm_agent::{
+    client::{Command, Forward, Identity},
+    protocol::SHARED_FOLDER,
+};
+use mvm_machine::{
+    accelerator::Accelerator,
+    cache::{ContentKey, Lease},
+    console::Console,
+    image::Image,
+    machine::{Booting, MachineSpec, Memory, Running},
+    snapshot::Snapshot,
+};
+use tokio::task::JoinSet;
+
+use super::{Witness, witness::files_of};
+use crate::{
+    lab::StartBy,
+    lock::lock,
+    node::Node,
+    scenario::{Failure, Outcome, Run},
+    shared,
+};
+
+/// No machine of a topology can have this name.
+const NAME: &str = "(clients)";
+/// It costs the host only what the clients touch.
+const MEMORY_MIB: u32 = 2048;
+/// The root of the clients.
+const ROOT: &str = "/clients";
+/// Forwarded ports count from here, below those that the kernel gives to outgoing connections.
+const FIRST_PORT: u16 = 20_000;
+/// What a program gets of the host's environment: where it finds its interpreter and libraries.
+const VARIABLES: [&str; 12] = [
+    "CLASSPATH",
+    "GEM_HOME",
+    "GEM_PATH",
+    "HOME",
+    "JAVA_HOME",
+    "LD_LIBRARY_PATH",
+    "NODE_PATH",
+    "PATH",
+    "PERL5LIB",
+    "PYTHONHOME",
+    "PYTHONPATH",
+    "VIRTUAL_ENV",
+];
+
+/// Dropping it kills it.
+pub struct ClientMachine {
+    _serving: JoinSet<()>,
+    running: Running,
+    _leases: Vec<Lease>,
+    next_port: AtomicU16,
+    witness: Witness,
+}
+
+impl ClientMachine {
+    /// Starts one if the run is deterministic.
+    #[boxed]
+    pub async fn start(run: &Run) -> Outcome<Option<ClientMachine>> {
+        let Some(witness) = run.witness.clone() else {
+            return Ok(None);
+        };
+        let started = ClientMachine::start_for(run, witness).await;
+        started.map(Some).map_err(|error| {
+            let error =
+                std::io::Error::other(format!("could not start the clients' machine: {error}"));
+            Failure::trouble(&error)
+        })
+    }
+
+    async fn start_for(
+        run: &Run,
+        witness: Witness,
+    ) -> Result<ClientMachine, Box<dyn std::error::Error + Send + Sync>> {
+        let common = &run.lab.common;
+        let (environment, allowed) = (&common.environment, common.boot_timeout);
+        let (cache, kernel) = (environment.cache.clone(), Arc::clone(&environment.kernel));
+        let image =
+            mvm_clock::blocking(move || Image::minimal(&kernel).module("overlay").build(&cache));
+        let (image, cache) = (Arc::new(image.await??), &environment.cache);
+        let leases = image.leases(cache);
+        let input = (format!("the image of {NAME}"), files_of(&image));
+        witness.note_files(cache, vec![input]).await?;
+        let log = run.folder.path().join("client-machine.log");
+        let spec = MachineSpec {
+            name: NAME.to_owned(),
+            memory_mib: MEMORY_MIB,
+            cpus: 1,
+            memory: Memory::Anonymous,
+            image,
+            nics: Vec::new(),
+            gateway: None,
+            data_disk: None,
+            empty_disks: Vec::new(),
+            accelerator: Accelerator::Tcg,
+            kernel_parameters: Vec::new(),
+            qemu_options: Vec::new(),
+            console: Console::new(log.clone(), run.began()),
+            qemu: environment.qemu.clone(),
+            qemu_log: log,
+        };
+        let booting = match common.start {
+            StartBy::ColdBoot => Booting::launch(spec, Vec::new()).await?,
+            StartBy::Snapshot => {
+                let (snapshot, _) = Snapshot::obtain(cache, &spec, allowed).await?;
+                snapshot.resume(spec, Vec::new()).await?.go().await?
+            }
+        };
+        let running = booting.ready(allowed).await?;
+        let agent = running.agent();
+        let identity = Identity {
+            hostname: "clients".to_owned(),
+            machine_id: None,
+            interfaces: Vec::new(),
+            hosts: Vec::new(),
+            name_servers: Vec::new(),
+            mounts: Vec::new(),
+            layers: None,
+        };
+        agent.configure(identity).await?;
+        agent.set_clock().await?;
+        let mut serving = JoinSet::new();
+        let (share, recorder) = (running.share_stream(), run.recorder.clone());
+        let view = shared::View::Host(shared::Inputs::new(witness.clone(), cache.clone()));
+        serving.spawn(shared::serve_as(
+            view,
+            share,
+            NAME.to_owned(),
+            "/".into(),
+            recorder,
+        ));
+        let mount = format!(
+            "set -e; mkdir {ROOT} /run/changes /run/work
+            mount -t overlay -o lowerdir={SHARED_FOLDER},upperdir=/run/changes,workdir=/run/work host {ROOT}
+            for folder in dev proc sys; do mount -o rbind /$folder {ROOT}/$folder; done"
+        );
+        let mounted = agent.shell(mount).timeout(allowed).output().await?;
+        if !mounted.success() {
+            let said = String::from_utf8_lossy(&mounted.stderr);
+            return Err(format!(
+                "it did not mount the host's files ({}): {}",
+                mounted.status,
+                said.trim()
+            )
+            .into());
+        }
+        Ok(ClientMachine {
+            _serving: serving,
+            running,
+            _leases: leases,
+            next_port: AtomicU16::new(FIRST_PORT),
+            witness,
+        })
+    }
+
+    /// Forwards a new port of its loopback to a port of a machine, as [`Node::forward`] does for the host.
+    pub fn forward(&self, node: &Node, port: u16) -> Forward {
+        let own = self.next_port.fetch_add(1, Ordering::Relaxed);
+        let (agent, guest) = (
+            Arc::clone(&node.agent),
+            SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
+        );
+        Forward::listen_in(self.running.agent().clone(), own, guest, move || {
+            lock(&agent).clone()
+        })
+    }
+
+    /// Prepares a program of the host. With a folder, it runs there and gets some variables of the host's environment.
+    pub fn command(&self, words: &[OsString], folder: Option<&Path>) -> Command {
+        let mut command = self.running.agent().command("/bin/chroot");
+        for name in VARIABLES.into_iter().filter(|_| folder.is_some()) {
+            let value = std::env::var(name).ok();
+            let hash = value
+                .iter()
+                .fold(ContentKey::of("variable"), |key, value| key.text(value));
+            self.witness
+                .note(format!("the variable {name}"), &hash.finish());
+            if let Some(value) = value {
+                command = command.env(name, value);
+            }
+        }
+        let folder = folder.map_or("/".into(), |folder| {
+            // Each way to name the folder must give the same run.
+            Path::new(".")
+                .join(folder)
+                .canonicalize()
+                .unwrap_or_else(|_| folder.to_owned())
+        });
+        command
+            .args([ROOT, "/bin/sh", "-c", r#"cd "$0" && exec "$@""#])
+            .arg(folder.to_string_lossy())
+            .args(words.iter().map(|word| word.to_string_lossy()))
+    }
+}

@@ -1,0 +1,140 @@
+//! Deterministic runs: the same lab, on a thread whose clock is virtual. `docs/deterministic.md` is their manual.
+//!
+//! Machines, switch and disks are stepped by `mvm_machine::stepping`. This module refuses what cannot be deterministic, and records and
+//! compares what a run did.
+
+mod clients;
+mod record;
+mod trace;
+mod witness;
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_machine::{
+    accelerator::Accelerator,
+    stepping::{
+        self, Hurry,
+        probe::{Probed, probe},
+    },
+};
+use serde_json::Value;
+
+pub(crate) use self::witness::Witness;
+pub use self::{
+    clients::ClientMachine,
+    record::{Original, OriginalError, RECORD},
+};
+use crate::{
+    environment::{self, AcceleratorRequest, UnfitError},
+    interrupts::{Interrupt, Interrupts},
+    runner::{self, Report, RunError, RunOptions},
+    scenario::Scenario,
+    seed::Seed,
+};
+
+/// What a deterministic run has beside its [`RunOptions`].
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// What the caller needs to run the test again. It is kept in the run folder.
+    pub test: Value,
+    /// The test's own files, such as its script, which are recorded by hash.
+    pub files: Vec<PathBuf>,
+    /// The run that this one repeats.
+    pub original: Option<Original>,
+    /// The virtual time at which the run stops, and its machines stay.
+    pub until: Option<Duration>,
+}
+
+/// Why a deterministic run did not begin or conclude.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SimulationError {
+    /// The test or a flag asks for something that depends on the host.
+    #[error("could not run deterministically: {0}")]
+    Refused(String),
+    /// The probe has failed.
+    #[error(
+        "could not run deterministically with {}: {why}\n  put Debian's QEMU, or another one that is built with modules, first in PATH",
+        .qemu.display()
+    )]
+    Qemu { qemu: PathBuf, why: String },
+    /// A signal came before the run had a folder.
+    #[error("stopped by {0}")]
+    Interrupted(Interrupt),
+    #[error(transparent)]
+    Unfit(#[from] UnfitError),
+    #[error("could not start the thread of a deterministic run: {0}")]
+    Thread(#[source] io::Error),
+    #[error(transparent)]
+    Run(#[from] RunError),
+}
+
+/// [`runner::run`] on virtual time. The scenario must wait only through `mvm_clock`.
+#[boxed(?Send)]
+pub async fn run(
+    scenario: Arc<Scenario>,
+    mut options: RunOptions,
+    plan: Plan,
+) -> Result<Report, SimulationError> {
+    if let Some(why) = obstacle(&scenario, &options) {
+        return Err(SimulationError::Refused(why));
+    }
+    let seed = options.seed.map_or_else(Seed::of_environment, Ok);
+    let seed = seed.map_err(RunError::Seed)?;
+    options.seed = Some(seed);
+    options.environment.accelerator = AcceleratorRequest::Only(Accelerator::Tcg);
+    let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
+    tokio::select! {
+        biased;
+        checked = check_qemu(options.environment.kernel.clone()) => checked?,
+        signal = interrupts.next() => return Err(SimulationError::Interrupted(signal)),
+    }
+    let hurry = Hurry::default();
+    let work = async move |_: &_| runner::run_with(&scenario, options, Some(plan)).await;
+    let mut running = std::pin::pin!(stepping::run(seed.0, hurry.clone(), work));
+    let ran = tokio::select! {
+        biased;
+        ran = &mut running => ran,
+        // The run hears of it, too, unless it waits for a QEMU that does not respond.
+        _ = interrupts.next() => {
+            hurry.set();
+            running.await
+        }
+    };
+    Ok(ran.map_err(SimulationError::Thread)??)
+}
+
+/// Returns what would make the run depend on the host.
+fn obstacle(scenario: &Scenario, options: &RunOptions) -> Option<String> {
+    let environment = &options.environment;
+    let mut machines = scenario.topology.machines.iter();
+    if let Some(machine) = machines.find(|machine| machine.gateway) {
+        let name = &machine.name;
+        return Some(format!(
+            "machine {name} has a gateway, and the host's network does not repeat itself"
+        ));
+    }
+    let why = if environment.accelerator == AcceleratorRequest::Only(Accelerator::Kvm) {
+        "KVM does not count instructions; leave --accelerator out"
+    } else if environment.warm.is_some() {
+        "the machines of --warm have run on host time"
+    } else if !environment.qemu_options.is_empty() {
+        "the devices of QEMU_OPTS and --display run on host time"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}
+
+async fn check_qemu(kernel: Option<PathBuf>) -> Result<(), SimulationError> {
+    let found = mvm_clock::blocking(|| environment::find_tools(kernel)).await;
+    let (cache, qemu, kernel) = found.map_err(|error| SimulationError::Thread(error.into()))??;
+    match probe(&cache, &qemu.path, &kernel).await {
+        Probed::Deterministic => Ok(()),
+        Probed::Unfit(why) => Err(SimulationError::Qemu {
+            qemu: qemu.path,
+            why,
+        }),
+    }
+}

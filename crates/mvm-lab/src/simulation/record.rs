@@ -1,0 +1,110 @@
+//! `simulation.json`: what a deterministic run was made of, and what its machines came to.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+};
+
+use mvm_text::quoted;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::trace::STEPS;
+use crate::{run_folder::RunFolderError, seed::Seed};
+
+/// The file's name. Only the folder of a deterministic run has it.
+pub const RECORD: &str = "simulation.json";
+pub(super) const VERSION: u32 = 1;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) version: u32,
+    pub(super) seed: u64,
+    pub(super) test: Value,
+    /// Hashes, by what they are of: "QEMU", "the image of n1", "the file test.py".
+    pub(super) inputs: BTreeMap<String, String>,
+    /// The last running hash of each machine.
+    pub(super) machines: BTreeMap<String, String>,
+    /// Absent if the run was killed.
+    pub(super) end: Option<End>,
+    /// For a replay, whether it was exact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) exact: Option<bool>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct End {
+    /// In virtual time.
+    pub(super) at_ns: u64,
+    pub(super) verdict: String,
+}
+
+impl Record {
+    pub(super) fn write(&self, folder: &Path) -> Result<(), RunFolderError> {
+        let (path, part) = (folder.join(RECORD), folder.join(format!("{RECORD}.part")));
+        let text = serde_json::to_string_pretty(self).expect("records serialize");
+        let written =
+            std::fs::write(&part, text + "\n").and_then(|()| std::fs::rename(part, &path));
+        written.map_err(|source| RunFolderError { path, source })
+    }
+}
+
+/// The folder of a deterministic run cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("could not read {}: {source}", quoted(.path.display()))]
+pub struct OriginalError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+/// A deterministic run that has ended.
+#[derive(Clone, Debug)]
+pub struct Original {
+    pub(super) record: Record,
+    pub(super) steps: PathBuf,
+}
+
+impl Original {
+    /// Reads a run folder. Returns `None` for one of a run on host time.
+    pub fn read(folder: &Path) -> Result<Option<Original>, OriginalError> {
+        let failed = |name| {
+            let path = folder.join(name);
+            |source| OriginalError { path, source }
+        };
+        if !folder.join(RECORD).exists() {
+            return Ok(None);
+        }
+        let record = std::fs::read(folder.join(RECORD)).and_then(|text| parse(&text));
+        let record = record.map_err(failed(RECORD))?;
+        let steps = folder.join(STEPS);
+        std::fs::File::open(&steps).map_err(failed(STEPS))?;
+        Ok(Some(Original { record, steps }))
+    }
+
+    pub const fn seed(&self) -> Seed {
+        Seed(self.record.seed)
+    }
+
+    /// Returns its [`Plan::test`](super::Plan::test).
+    pub const fn test(&self) -> &Value {
+        &self.record.test
+    }
+
+    /// Returns the virtual time at which it ended, unless it was killed.
+    pub fn duration(&self) -> Option<std::time::Duration> {
+        Some(std::time::Duration::from_nanos(
+            self.record.end.as_ref()?.at_ns,
+        ))
+    }
+}
+
+fn parse(text: &[u8]) -> io::Result<Record> {
+    let record: Value = serde_json::from_slice(text)?;
+    match record["version"].as_u64() {
+        Some(version) if version != u64::from(VERSION) => Err(io::Error::other(format!(
+            "it has version {version}, and this program reads {VERSION}"
+        ))),
+        _ => Ok(serde_json::from_value(record)?),
+    }
+}

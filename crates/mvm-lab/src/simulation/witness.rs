@@ -1,0 +1,325 @@
+//! Records the inputs and steps of a deterministic run, and says whether a replay is the same run.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{BufReader, BufWriter},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use mvm_machine::{
+    cache::{Cache, ContentKey},
+    elf::find_program,
+    files::FileError,
+    image::Image,
+    stepping::{Conductor, Trace},
+};
+
+use super::{
+    Plan,
+    record::{End, Record, VERSION},
+    trace::{STEPS, Steps, precise},
+};
+use crate::{
+    environment::Environment,
+    event::{Event, Recorder},
+    lock::lock,
+    run_folder::{RunFolder, RunFolderError},
+    scenario::{Failure, Outcome},
+    seed::Seed,
+    topology::{GuestContent, Topology},
+    verdict::Verdict,
+};
+
+/// How many inputs that differ are named.
+const INPUTS_SHOWN: usize = 5;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Witness {
+    state: Arc<Mutex<State>>,
+    conductor: Conductor,
+}
+
+struct State {
+    record: Record,
+    steps: Steps<BufWriter<File>, BufReader<File>>,
+    original: Option<Record>,
+    /// The inputs that are not those of the original.
+    changed: Vec<String>,
+    files: Vec<PathBuf>,
+    folder: PathBuf,
+    recorder: Recorder,
+}
+
+/// The conductor's hold on the state.
+struct Tracing(Arc<Mutex<State>>);
+
+impl Trace for Tracing {
+    fn step(&mut self, machine: &str, at: Duration, hash: &[u8; 32]) {
+        let state = &mut *lock(&self.0);
+        if let Some(divergence) = state.steps.add(machine, at, hash) {
+            let text = format!("this replay is not exact: {divergence}");
+            state.recorder.record(Event::Warning { text });
+        }
+    }
+}
+
+impl Witness {
+    /// # Panics
+    ///
+    /// On host time.
+    pub(crate) fn begin(
+        plan: Plan,
+        seed: Seed,
+        folder: &RunFolder,
+        recorder: &Recorder,
+    ) -> Result<Witness, RunFolderError> {
+        let conductor = Conductor::current().expect("a plan is run on virtual time");
+        let failed = |path: &Path| {
+            let path = path.to_owned();
+            |source| RunFolderError { path, source }
+        };
+        let path = folder.path().join(STEPS);
+        let file = File::create(&path).map_err(failed(&path))?;
+        let earlier = plan
+            .original
+            .as_ref()
+            .map(|original| File::open(&original.steps).map_err(failed(&original.steps)));
+        let state = Arc::new(Mutex::new(State {
+            record: Record {
+                version: VERSION,
+                seed: seed.0,
+                test: plan.test,
+                inputs: BTreeMap::new(),
+                machines: BTreeMap::new(),
+                end: None,
+                exact: None,
+            },
+            steps: Steps::new(
+                BufWriter::new(file),
+                earlier.transpose()?.map(BufReader::new),
+            ),
+            original: plan.original.map(|original| original.record),
+            changed: Vec::new(),
+            files: plan.files,
+            folder: folder.path().to_owned(),
+            recorder: recorder.clone(),
+        }));
+        conductor.trace(Tracing(Arc::clone(&state)));
+        if let Some(until) = plan.until {
+            conductor.release_at(until);
+        }
+        let text = "deterministic run: all times are virtual".to_owned();
+        recorder.record(Event::Note { text });
+        Ok(Witness { state, conductor })
+    }
+
+    /// Records an input by its hash. A replay warns if the original had another.
+    pub(crate) fn note(&self, name: String, hash: &ContentKey) {
+        let state = &mut *lock(&self.state);
+        let hash = hash.as_str().to_owned();
+        if state.record.inputs.contains_key(&name) {
+            return;
+        }
+        // After a divergence, programs may open files that the original did not.
+        let is_new = state.steps.divergence.is_none() && state.changed.is_empty();
+        if let Some(original) = &state.original
+            && original
+                .inputs
+                .get(&name)
+                .map_or(is_new && original.end.is_some(), |before| *before != hash)
+        {
+            if state.changed.len() < INPUTS_SHOWN {
+                let text = format!("this is not the same run as the original: {name} differs");
+                state.recorder.record(Event::Warning { text });
+            }
+            state.changed.push(name.clone());
+        }
+        state.record.inputs.insert(name, hash);
+    }
+
+    /// Records QEMU, the kernel, the images, this program and the test's files.
+    pub(crate) async fn note_environment(
+        &self,
+        environment: &Environment,
+        topology: &Topology,
+    ) -> Outcome {
+        let mut inputs = vec![
+            ("QEMU".to_owned(), vec![environment.qemu.clone()]),
+            (
+                "the kernel".to_owned(),
+                vec![environment.kernel.elf().to_owned()],
+            ),
+            ("mvm-ci".to_owned(), Vec::from_iter(std::env::current_exe())),
+            ("mke2fs".to_owned(), Vec::from_iter(find_program("mke2fs"))),
+        ];
+        for file in std::mem::take(&mut lock(&self.state).files) {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            inputs.push((format!("the file {name}"), vec![file.clone()]));
+        }
+        for (name, member) in topology
+            .members()
+            .map_err(|error| Failure::trouble(&error))?
+        {
+            inputs.push((
+                format!("the image of {name}"),
+                files_of(environment.image(&member.image)),
+            ));
+            for (path, file) in member.config.provision.files {
+                if let GuestContent::Host(host) = file.content {
+                    inputs.push((format!("the file {path} of {name}"), vec![host]));
+                }
+            }
+        }
+        self.note_files(&environment.cache, inputs).await?;
+        let state = lock(&self.state);
+        state
+            .record
+            .write(&state.folder)
+            .map_err(|error| Failure::trouble(&error))
+    }
+
+    /// Records inputs that consist of files.
+    pub(super) async fn note_files(
+        &self,
+        cache: &Cache,
+        inputs: Vec<(String, Vec<PathBuf>)>,
+    ) -> Outcome {
+        let cache = cache.clone();
+        let hash = move |(name, files): (String, Vec<PathBuf>)| {
+            let key = match &files[..] {
+                [file] => cache.file_key(file)?,
+                _ => files
+                    .iter()
+                    .try_fold(ContentKey::of("files"), |key, file| {
+                        Ok::<_, FileError>(key.key(&cache.file_key(file)?))
+                    })?
+                    .finish(),
+            };
+            Ok((name, key))
+        };
+        let hashed = mvm_clock::blocking(move || inputs.into_iter().map(hash).collect()).await;
+        let hashed: Result<Vec<_>, FileError> = hashed.map_err(|error| Failure::trouble(&error))?;
+        for (name, key) in hashed.map_err(|error| Failure::trouble(&error))? {
+            self.note(name, &key);
+        }
+        Ok(())
+    }
+
+    /// Waits until the run has reached the time at which it is to stop, and says so.
+    pub(crate) async fn stopped(&self) {
+        self.conductor.released().await;
+        let state = lock(&self.state);
+        let so_far = state
+            .difference()
+            .map_or("exact so far".to_owned(), |why| format!("not exact: {why}"));
+        let at = precise(self.conductor.elapsed());
+        state.note(format!("the replay has stopped at {at}, {so_far}"));
+        state.note("script, clients and faults stay as they are; the machines run only while a shell is open".to_owned());
+    }
+
+    /// Completes the record. A replay that differs does not pass: it says nothing about its original.
+    pub(crate) fn conclude(&self, outcome: Outcome) -> Outcome {
+        let verdict = outcome
+            .as_ref()
+            .err()
+            .map_or(Verdict::Passed, |failure| failure.verdict);
+        let (hashes, elapsed) = (self.conductor.hashes(), self.conductor.elapsed());
+        let state = &mut *lock(&self.state);
+        let hex = |hash: &[u8]| String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+        state.record.machines = hashes
+            .iter()
+            .map(|(name, hash)| (name.clone(), hex(hash)))
+            .collect();
+        state.record.end = Some(End {
+            at_ns: u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX),
+            verdict: verdict.word().to_owned(),
+        });
+        let hashes = hashes
+            .iter()
+            .map(|(name, hash)| format!("{name} {}", hex(&hash[..6])));
+        if !state.record.machines.is_empty() {
+            state.note(format!(
+                "running hashes: {}",
+                Vec::from_iter(hashes).join(", ")
+            ));
+        }
+        let mut outcome = outcome;
+        if state.original.is_some() && verdict != Verdict::Interrupted {
+            outcome = state.compare(outcome);
+        }
+        let flushed = state.steps.flush().map_err(|source| RunFolderError {
+            path: state.folder.join(STEPS),
+            source,
+        });
+        if let Err(error) = flushed.and_then(|()| state.record.write(&state.folder)) {
+            let text = format!("this run cannot be replayed: {error}");
+            state.recorder.record(Event::Warning { text });
+        }
+        outcome
+    }
+}
+
+impl State {
+    fn note(&self, text: String) {
+        self.recorder.record(Event::Note { text });
+    }
+
+    fn compare(&mut self, outcome: Outcome) -> Outcome {
+        self.steps.end();
+        let end = self
+            .original
+            .as_ref()
+            .and_then(|original| original.end.as_ref());
+        let has_same_course = self.steps.divergence.is_none() && end == self.record.end.as_ref();
+        let difference = self.difference().or_else(|| {
+            let how = end.map_or("was killed".to_owned(), |end| {
+                format!(
+                    "ended at {} as {}",
+                    precise(Duration::from_nanos(end.at_ns)),
+                    end.verdict
+                )
+            });
+            (!has_same_course).then(|| format!("the original {how}"))
+        });
+        self.record.exact = Some(difference.is_none());
+        let Some(why) = difference else {
+            self.note(
+                "the replay is exact: every machine took the same steps as in the original"
+                    .to_owned(),
+            );
+            return outcome;
+        };
+        self.note(match has_same_course {
+            true => format!("this is not the same run as the original: {why}; its machines took the same steps nevertheless"),
+            false => format!("the replay is not exact: {why}"),
+        });
+        match outcome {
+            Ok(()) if !has_same_course => Err(Failure {
+                verdict: Verdict::Unknown,
+                message: format!("the test passed, but in another run than the original: {why}"),
+            }),
+            outcome => outcome,
+        }
+    }
+
+    /// Returns what sets a replay apart from its original so far.
+    fn difference(&self) -> Option<String> {
+        let inputs = self
+            .changed
+            .iter()
+            .take(INPUTS_SHOWN)
+            .map(|name| format!("{name} differs"));
+        let steps = self.steps.divergence.as_ref().map(ToString::to_string);
+        let all = Vec::from_iter(inputs.chain(steps));
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+}
+
+pub(super) fn files_of(image: &Image) -> Vec<PathBuf> {
+    let disks = image.shared.iter().chain(&image.root);
+    Vec::from_iter(disks.chain([&image.initramfs]).cloned())
+}

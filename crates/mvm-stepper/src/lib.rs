@@ -1,0 +1,18 @@
+//! The stepper: a library that is preloaded into an unpatched QEMU, and runs its guest in steps of virtual time.
+//!
+//! With `-icount`, a guest's time is its count of instructions. What remains nondeterministic is QEMU's main thread, which serves devices
+//! beside the processor's thread. The stepper parks it. The processor's thread does its work instead, and only at barriers: virtual
+//! times that the host names. `docs/design/stepping.md` has the whole design.
+//!
+//! Without the feature `preload`, this crate is only the [`protocol`], for the host's side.
+
+pub mod protocol;
+
+#[cfg(feature = "preload")]
+#[allow(unsafe_code, reason = "it calls the internal functions of a C program")]
+mod preload {
+    mod barrier;
+    mod host;
+    mod interposed;
+    mod qemu;
+}

@@ -1,0 +1,130 @@
+//! Keeps the host's clock and tokio's random choices out of code that runs in a deterministic run. `mvm-clock` has the rules.
+
+// Helpers of tests may unwrap as tests do.
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const SIMULATED: [&str; 3] = ["mvm-agent/src/client", "mvm-lab/src", "mvm-workload/src"];
+
+/// Files and folders of those that are exempt, with the reason.
+const ON_HOST: [(&str, &str); 13] = [
+    (
+        "mvm-lab/src/checkpoint",
+        "a deterministic run has no checkpoints",
+    ),
+    ("mvm-lab/src/formed", "the same"),
+    ("mvm-lab/src/prepared.rs", "the same"),
+    ("mvm-lab/src/script/preparation", "the same"),
+    ("mvm-lab/src/cluster_test.rs", "Rust tests run on host time"),
+    (
+        "mvm-lab/src/control",
+        "it serves people, after the deterministic part",
+    ),
+    ("mvm-lab/src/greeting.rs", "it measures the host"),
+    (
+        "mvm-lab/src/runner.rs",
+        "the real date of a run's start is recorded",
+    ),
+    (
+        "mvm-lab/src/container/images.rs",
+        "images are imported before the run",
+    ),
+    (
+        "mvm-lab/src/container/start.rs",
+        "packing is awaited within `on_host`",
+    ),
+    (
+        "mvm-workload/src/clients",
+        "they run in the clients' machine",
+    ),
+    ("mvm-workload/src/preflight.rs", "it precedes the run"),
+    ("mvm-workload/src/judge.rs", "it runs within `blocking`"),
+];
+
+/// Returns the rules that a source breaks, outside its tests.
+fn breaches(source: &str) -> Vec<&'static str> {
+    let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let lines = source.lines().filter(|line| !line.trim().starts_with("//"));
+    let code: String = lines.flat_map(str::split_whitespace).collect();
+    let imports = |owner: &str, name: &str| {
+        let start = format!("use{owner}::");
+        let mut imports = code.split(&start).skip(1);
+        imports.any(|import| import.split(';').next().unwrap().contains(name))
+    };
+    let reads_host_clock = code.contains("SystemTime::now")
+        || code.contains("time::Instant::now")
+        || imports("std", "Instant") && code.contains("Instant::now");
+    let is_biased = |select: &str| select.starts_with("biased;");
+    let rules = [
+        (
+            reads_host_clock,
+            "use `mvm_clock::Instant` or `mvm_clock::unix_time`",
+        ),
+        (
+            code.contains("tokio::time") || imports("tokio", "time::"),
+            "use the timers of `mvm_clock`",
+        ),
+        (code.contains("spawn_blocking"), "use `mvm_clock::blocking`"),
+        (
+            code.contains("tokio::fs") && !code.contains("on_host("),
+            "await files within `mvm_clock::on_host`",
+        ),
+        (
+            !code.split("select!{").skip(1).all(is_biased),
+            "begin each `select!` with `biased;`",
+        ),
+    ];
+    rules
+        .into_iter()
+        .filter_map(|(is_broken, rule)| is_broken.then_some(rule))
+        .collect()
+}
+
+fn sources(path: PathBuf) -> Vec<PathBuf> {
+    match fs::read_dir(&path) {
+        _ if path.file_stem().unwrap() == "tests" => Vec::new(),
+        Ok(entries) => entries
+            .flat_map(|entry| sources(entry.unwrap().path()))
+            .collect(),
+        Err(_) => Vec::from_iter(Some(path).filter(|path| path.extension() == Some("rs".as_ref()))),
+    }
+}
+
+#[test]
+fn simulated_code_waits_only_through_the_clock_of_the_lab() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let exempt = ON_HOST.map(|(path, _)| crates.join(path));
+    assert!(exempt.iter().all(|path| path.exists()));
+    let mut complaints = Vec::new();
+    for path in SIMULATED
+        .iter()
+        .flat_map(|folder| sources(crates.join(folder)))
+    {
+        if !exempt.iter().any(|exempt| path.starts_with(exempt)) {
+            let rules = breaches(&fs::read_to_string(&path).unwrap());
+            complaints.extend(
+                rules
+                    .iter()
+                    .map(|rule| format!("{}: {rule}", path.display())),
+            );
+        }
+    }
+    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+}
+
+#[test]
+fn each_rule_catches_its_breach() {
+    for source in [
+        "use std::{io, time::{Duration, Instant}};\nfn f() { Instant::now(); }",
+        "use tokio::{sync::Mutex,\n time::sleep};",
+        "tokio::task::spawn_blocking(work)",
+        "tokio::fs::read(path).await",
+        "tokio::select! {\n a = b => c }",
+    ] {
+        assert_eq!(breaches(source).len(), 1, "{source}");
+    }
+    let allowed = "use mvm_clock::Instant;\nInstant::now(); select! {\n // Why.\n biased; }";
+    assert_eq!(breaches(allowed), [""; 0]);
+}
