@@ -1,7 +1,6 @@
 //! Runs one scenario from the host's inspection to the verdict, and leaves nothing behind but its folder.
 
 use std::{
-    convert::Infallible,
     path::PathBuf,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
@@ -243,11 +242,11 @@ impl Begun {
             steps(&run).await
         };
         let outcome = {
-            // They are kept, so that their faults stay in force.
+            // They are kept but not polled after an early stop, so that their faults stay in force.
             let mut steps = std::pin::pin!(steps);
             tokio::select! {
                 biased;
-                never = self.stop_early(&run) => match never {},
+                () = self.stop_early(&run) => std::future::pending().await,
                 outcome = &mut steps => outcome,
             }
         };
@@ -256,13 +255,13 @@ impl Begun {
         (Some(run), outcome)
     }
 
-    /// Lets the machines of a replay stay once it has reached the time at which it is to stop.
-    async fn stop_early(&self, run: &Run) -> Infallible {
-        if let Some(witness) = &self.witness {
-            witness.stopped().await;
-            tell_attaching(run, &Ok(()));
-        }
-        std::future::pending().await
+    /// Waits until a replay has reached the time at which it is to stop, and says how to attach to its machines.
+    async fn stop_early(&self, run: &Run) {
+        let Some(witness) = &self.witness else {
+            return std::future::pending().await;
+        };
+        witness.stopped().await;
+        tell_attaching(run, &Ok(()));
     }
 
     /// Looks at the host and builds the lab; returns it with the preparation that is still to be done.
@@ -460,7 +459,7 @@ mod tests {
         let command = ["mvm-ci", "replay", OWN_FOLDER, "--cold"];
         let mut options = RunOptions::new(runs.path().to_owned(), command);
         options.seed = Some(Seed(1));
-        let begun = Begun::new("register", options).unwrap();
+        let begun = Begun::new("register", options, None).unwrap();
         let folder = begun.folder.path().to_str().unwrap();
         assert_eq!(begun.command[2..], ["mvm-ci", "replay", folder, "--cold"]);
     }

@@ -167,19 +167,13 @@ impl<F: Timed> Search<F> {
         }
     }
 
-    /// Begins with a case that failed in a deterministic run. One run decides each candidate, and nothing is measured.
+    /// Begins with a case that failed in a deterministic run. One run decides it and each candidate, and nothing is measured.
     #[doc(hidden)]
     pub fn exact(case: Case<F>) -> Search<F> {
-        let once = Tally { runs: 1, failed: 1 };
-        let mut search = Search {
-            best_tally: once,
-            original: once,
+        Search {
             is_exact: true,
             ..Search::new(case)
-        };
-        let size = search.best.faults.len().div_ceil(2);
-        search.begin(Step::Remove { size, at: 0 });
-        search
+        }
     }
 
     /// What to run next; nothing when the search is over.
@@ -236,10 +230,10 @@ impl<F: Timed> Search<F> {
         }
         if self.step == Step::First {
             (self.best_tally, self.original) = (self.tally, self.tally);
-            if self.tally.failed >= FIRST_FAILURES {
+            if self.tally.failed >= FIRST_FAILURES || self.is_exact && failed {
                 let size = self.best.faults.len().div_ceil(2);
                 self.begin(Step::Remove { size, at: 0 });
-            } else if self.tally.runs >= FIRST_RUNS_MAX {
+            } else if self.tally.runs >= FIRST_RUNS_MAX || self.is_exact {
                 self.step = Step::Done;
             }
             return;

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags};
+use rustix::net::sockopt::set_socket_linger;
 
 use super::services::Services;
 use super::tcp::Dial;
@@ -52,6 +53,9 @@ impl Work for Accept {
 
     fn input(&mut self, input: Input) {
         if let Accept::Connected(connection) = self {
+            if matches!(input, Input::End) {
+                let _ = set_socket_linger(connection.socket(), None);
+            }
             connection.input(input);
         }
     }
@@ -75,6 +79,8 @@ impl Work for Accept {
         };
         let accepted = listener.accept().and_then(|(socket, peer)| {
             socket.set_nonblocking(true)?;
+            // Until the other end has ended in order, closing is a reset: a response that was cut off must not pass for a whole one.
+            set_socket_linger(&socket, Some(Duration::ZERO))?;
             Ok(Dial::over(socket.into(), peer))
         });
         match accepted {

@@ -296,6 +296,10 @@ impl Dial {
         }
     }
 
+    pub(super) const fn socket(&self) -> &OwnedFd {
+        &self.socket
+    }
+
     /// Whether the connection is established by now. Only a refusal costs a search for the server's address.
     fn connect(&mut self) -> Result<bool, Errno> {
         let result = is_connected(&self.socket);

@@ -50,14 +50,9 @@ pub(super) async fn replay(
     if let Some(path) = path {
         command.extend(["--test".to_owned(), path.to_string_lossy().into_owned()]);
     }
-    let mut options = run::options(&arguments.run, command, listener);
+    let options = run::options(&arguments.run, command, listener);
     let report = if let Some(original) = Original::read(folder)? {
-        let recipe = Recipe::read(&original, folder)?;
-        let test = recipe.load(folder, path)?;
-        test.try_client().await?;
-        recipe.apply(&mut options);
-        options.seed = Some(original.seed());
-        deterministic::run(&test, options, Some(original), until).await?
+        exactly(original, folder, path, options, until).await?
     } else {
         let record = read(folder, path)?;
         anyhow::ensure!(until.is_none(), Refusal::NotDeterministic);
@@ -107,6 +102,22 @@ pub(super) fn check_test(path: &Path, selection: &Selection) -> Result<(), NoTes
             path: path.to_owned(),
         }),
     }
+}
+
+/// Repeats the deterministic run in `folder`, and compares the two.
+pub(super) async fn exactly(
+    original: Original,
+    folder: &Path,
+    path: Option<&Path>,
+    mut options: RunOptions,
+    until: Option<Duration>,
+) -> anyhow::Result<Report> {
+    let recipe = Recipe::read(&original, folder)?;
+    let test = recipe.load(folder, path)?;
+    test.try_client().await?;
+    recipe.apply(&mut options);
+    options.seed = Some(original.seed());
+    deterministic::run(&test, options, Some(original), until).await
 }
 
 /// Runs what `record` describes: deterministically if there is the recipe of such a run.

@@ -145,8 +145,8 @@ impl Shrinker<'_> {
             if report.verdict == Verdict::Interrupted {
                 self.ending = Ending::Interrupted;
             }
-            // A deterministic run would come to no verdict again.
-            let may_differ = self.recipe.is_none() || self.ending == Ending::Interrupted;
+            // A deterministic run would come to no verdict again, unless the host was the cause.
+            let may_differ = self.recipe.is_none() || report.verdict != Verdict::Unknown;
             unknown = if failed.is_none() && may_differ {
                 unknown + 1
             } else {
@@ -192,7 +192,12 @@ impl Shrinker<'_> {
         };
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
         let options = run::options(&self.arguments.run, command, Box::new(|_| {}));
-        let report = replay::again(&record, options, self.recipe.as_ref()).await?;
+        let (folder, path) = (&self.arguments.folder, self.arguments.test.as_deref());
+        // The test or the host may have changed since.
+        let report = match Original::read(folder)?.filter(|_| !self.search.is_reproduced()) {
+            Some(original) => replay::exactly(original, folder, path, options, None).await?,
+            None => replay::again(&record, options, self.recipe.as_ref()).await?,
+        };
         fs::write(report.folder.join(latest::CANDIDATE), "")?;
         // A script may expect the failure: then it passes with it, and not without.
         let failed = match (
@@ -226,6 +231,9 @@ impl Shrinker<'_> {
         let (case, Tally { runs, failed }) = self.search.best();
         let ending = match self.ending {
             _ if !is_orderly => "the search ended with an error",
+            Ending::Finished if self.recipe.is_some() && !self.search.is_reproduced() => {
+                "the run did not fail again; `mvm-ci replay` says what has changed"
+            }
             Ending::Finished
                 if self.recipe.is_none() && self.search.measured().is_none() && failed < 2 =>
             {
@@ -238,7 +246,7 @@ impl Shrinker<'_> {
             Ending::Interrupted => "the search was interrupted",
         };
         let rate = match self.search.measured() {
-            _ if self.recipe.is_some() => {
+            _ if self.recipe.is_some() && self.search.is_reproduced() => {
                 "it is deterministic, so it fails in every replay".to_owned()
             }
             Some(_) => format!(

@@ -5,6 +5,7 @@ use std::{
     io::{self, Read as _, Write},
     os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use mvm_agent::container::CONTENT;
@@ -28,11 +29,12 @@ struct Found {
     metadata: Metadata,
 }
 
-/// Writes the archive of a mount's content. `left_out` are folders that are never copied.
+/// Writes the archive of a mount's content. `left_out` are folders that are never copied. `time` replaces the times of all files.
 pub(super) fn archive(
     content: &Content,
     left_out: &[PathBuf],
     bytes_max: u64,
+    time: Option<Duration>,
     output: impl Write,
 ) -> io::Result<()> {
     let mut archive = Builder::new(output);
@@ -43,7 +45,7 @@ pub(super) fn archive(
     match content {
         Content::Host(source) => {
             for found in list(source, left_out, bytes_max)? {
-                append(&mut archive, &found).map_err(|error| about(&found.path, &error))?;
+                append(&mut archive, &found, time).map_err(|error| about(&found.path, &error))?;
             }
         }
         Content::Text { text, mode, .. } => {
@@ -67,9 +69,13 @@ fn append(
         name,
         metadata,
     }: &Found,
+    time: Option<Duration>,
 ) -> io::Result<()> {
     let mut header = Header::new_gnu();
     header.set_metadata(metadata);
+    if let Some(time) = time {
+        header.set_mtime(time.as_secs());
+    }
     if metadata.is_symlink() {
         return archive.append_link(&mut header, name, fs::read_link(path)?);
     }

@@ -158,12 +158,15 @@ impl Node {
         let (sender, mut chunks) = mpsc::channel(4);
         let (content, left_out) = (mount.content.clone(), self.common.left_out_of(config));
         let bytes_max = self.member.data_disk_bytes().unwrap_or_default();
+        // A fresh checkout must give the same run.
+        let time = mvm_clock::is_simulated().then_some(mvm_clock::EPOCH);
         // It runs beside the guest, and is only awaited on the host.
         let packing = tokio::task::spawn_blocking(move || {
             copies::archive(
                 &content,
                 &left_out,
                 bytes_max,
+                time,
                 io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender)),
             )
         });

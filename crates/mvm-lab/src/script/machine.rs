@@ -165,14 +165,17 @@ impl Driven {
             None => return false,
         };
         end.await;
-        let mut reboots = false;
-        loop {
-            match events.recv().await {
-                Ok(event) => reboots |= event.message["data"]["reason"] == GUEST_REBOOTS,
-                Err(broadcast::error::RecvError::Lagged(_)) => {}
-                Err(broadcast::error::RecvError::Closed) => break,
+        let reboots = mvm_clock::on_host(async {
+            let mut reboots = false;
+            loop {
+                match events.recv().await {
+                    Ok(event) => reboots |= event.message["data"]["reason"] == GUEST_REBOOTS,
+                    Err(broadcast::error::RecvError::Lagged(_)) => {}
+                    Err(broadcast::error::RecvError::Closed) => return reboots,
+                }
             }
-        }
+        })
+        .await;
         // Notices the end, so that the log has it.
         self.node.is_on().await;
         reboots

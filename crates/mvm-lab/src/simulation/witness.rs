@@ -158,7 +158,12 @@ impl Witness {
         ];
         for file in std::mem::take(&mut lock(&self.state).files) {
             let name = file.file_name().unwrap_or_default().to_string_lossy();
-            inputs.push((format!("the file {name}"), vec![file.clone()]));
+            let name = format!("the file {name}");
+            // Compose files in several folders may have one name.
+            match inputs.iter_mut().find(|(known, _)| *known == name) {
+                Some((_, files)) => files.push(file),
+                None => inputs.push((name, vec![file])),
+            }
         }
         for (name, member) in topology
             .members()

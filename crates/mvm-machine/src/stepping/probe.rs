@@ -25,9 +25,8 @@ const FAILURE_KEPT: Duration = Duration::from_secs(24 * 3600);
 /// In virtual time.
 const ALLOWED: Duration = Duration::from_secs(60);
 const MEMORY_MIB: u32 = 256;
-/// Short sleeps beside a busy process. Without the stepper, QEMU skips a different amount of idle time in each run.
-const PROGRAM: &str = "mkfifo /tmp/never; exec 3<>/tmp/never; head -c 200000 /dev/urandom | md5sum & \
-    i=0; while [ $i -lt 1000 ]; do read -t 0.001 -u 3; i=$((i + 1)); done; wait";
+/// Of a millisecond each. Without the stepper, QEMU skips a different amount of idle time in each run.
+const SLEEPS: u32 = 1000;
 
 /// What the probe has shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +47,7 @@ pub async fn probe(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Probed {
     }
     let _status =
         crate::status::Status::new("checking that QEMU runs deterministically (first run only)");
-    let probed = match run_twice(cache, qemu, kernel).await {
+    let probed = match run_twice(cache, qemu, kernel, SLEEPS).await {
         Ok(probed) => probed,
         Err(trouble) => return Probed::Unfit(trouble.to_string()),
     };
@@ -80,6 +79,7 @@ async fn run_twice(
     cache: &Cache,
     qemu: &Path,
     kernel: &Kernel,
+    sleeps: u32,
 ) -> Result<Probed, Box<dyn std::error::Error + Send + Sync>> {
     let image = Arc::new(Image::minimal(kernel).build(cache)?);
     let folder = tempfile::Builder::new()
@@ -107,7 +107,7 @@ async fn run_twice(
         };
         let memory = file("ram");
         super::run(0, Hurry::default(), async move |conductor: &Conductor| {
-            run_guest(spec).await?;
+            run_guest(spec, sleeps).await?;
             let mut hasher = blake3::Hasher::new();
             let hashed =
                 std::fs::File::open(memory).and_then(|file| hasher.update_reader(file).map(drop));
@@ -125,7 +125,11 @@ async fn run_twice(
 }
 
 #[boxed]
-async fn run_guest(spec: MachineSpec) -> Result<(), String> {
+async fn run_guest(spec: MachineSpec, sleeps: u32) -> Result<(), String> {
+    let program = format!(
+        "mkfifo /tmp/never; exec 3<>/tmp/never; head -c 200000 /dev/urandom | md5sum & \
+         i=0; while [ $i -lt {sleeps} ]; do read -t 0.001 -u 3; i=$((i + 1)); done; wait"
+    );
     let booting = Booting::launch(spec, Vec::new()).await;
     let running = booting
         .map_err(|error| error.to_string())?
@@ -134,18 +138,37 @@ async fn run_guest(spec: MachineSpec) -> Result<(), String> {
     let running = running.map_err(|error| error.to_string())?;
     let output = running
         .agent()
-        .shell(PROGRAM)
+        .shell(program)
         .timeout(ALLOWED)
         .output()
         .await;
     let output = output.map_err(|error| error.to_string())?;
     running.crash().await;
-    match output.success() && output.duration >= Duration::from_secs(1) {
+    match output.success() && output.duration >= Duration::from_millis(sleeps.into()) {
         true => Ok(()),
         false => Err(format!(
             "the probe's sleeps ended after {} ({})",
             mvm_text::duration::show(output.duration),
             output.status
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        host::{HostView, find_qemu},
+        kernel::KernelSource,
+    };
+
+    #[tokio::test]
+    #[ignore = "two machines for a minute"]
+    async fn thirty_thousand_short_sleeps_leave_the_same_memory() {
+        let cache = Cache::for_user().unwrap();
+        let qemu = find_qemu(&HostView::of_this_host(cache.root().to_owned())).unwrap();
+        let kernel = Kernel::obtain(&cache, &KernelSource::Distribution).unwrap();
+        let probed = run_twice(&cache, &qemu.path, &kernel, 30_000).await;
+        assert_eq!(probed.unwrap(), Probed::Deterministic);
     }
 }

@@ -65,11 +65,11 @@ fn paced(pause: Duration) -> Duration {
     pause + SIMULATED_PACE - Duration::from_nanos_u128(late)
 }
 
-/// Returns how long a round of checks may take on the host. One that runs out of time would change a deterministic run.
-fn round_allowed() -> Duration {
+/// Returns how long a check may take on the host. One that runs out of time would make a deterministic run depend on the host's load.
+pub(crate) fn check_allowed(usual: Duration) -> Duration {
     match mvm_clock::is_simulated() {
-        true => 100 * ROUND_ALLOWED,
-        false => ROUND_ALLOWED,
+        true => 20 * usual,
+        false => usual,
     }
 }
 
@@ -192,7 +192,7 @@ impl<'s> Crew<'s> {
             let Some(case) = self.state().judge.late_case().filter(|_| !is_last) else {
                 return true;
             };
-            let (finals_from, limit) = (self.state().finals_from(), round_allowed());
+            let (finals_from, limit) = (self.state().finals_from(), check_allowed(ROUND_ALLOWED));
             let checked = mvm_clock::blocking(move || case.check(limit, finals_from)).await;
             if checked.is_ok_and(|checked| checked.judged.validity == Validity::Valid) {
                 return true;
@@ -304,9 +304,13 @@ impl<'s> Crew<'s> {
             let Some(case) = self.state().judge.round() else {
                 continue;
             };
-            let (begun, limit) = (Instant::now(), round_allowed());
+            let (begun, limit) = (Instant::now(), check_allowed(ROUND_ALLOWED));
             let judged = mvm_clock::blocking(move || case.judge(limit)).await;
-            pause = ROUND.max(begun.elapsed() * ROUND_PAUSE);
+            pause = match mvm_clock::is_simulated() {
+                // A check takes no virtual time, but more of the host's as the history grows.
+                true => pause + pause / 4,
+                false => ROUND.max(begun.elapsed() * ROUND_PAUSE),
+            };
             if let Ok(judged) = judged {
                 self.change(|state| state.judge.learn(judged));
             }

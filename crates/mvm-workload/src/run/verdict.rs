@@ -123,7 +123,8 @@ async fn check(crew: &Crew<'_>, ended: &Result<(), Stopped>) -> Checked {
         };
         (case, state.finals_from())
     };
-    let checked = mvm_clock::blocking(move || case.check(CHECK_ALLOWED, finals_from)).await;
+    let allowed = crate::crew::check_allowed(CHECK_ALLOWED);
+    let checked = mvm_clock::blocking(move || case.check(allowed, finals_from)).await;
     checked.unwrap_or_else(|error| Judged::unknown(format!("the checker failed: {error}")).into())
 }
 

@@ -1,4 +1,5 @@
 # Every kind of fault has its effect on virtual time.
+import subprocess
 import time
 
 
@@ -17,7 +18,7 @@ start_all()
 with subtest("time passes only while the script waits"):
     began = time.time()
     t.assertEqual(int(began) // 60, 1_798_761_600 // 60)
-    sum(range(5_000_000))
+    subprocess.run(["sleep", "0.2"], timeout=60, check=True)
     t.assertEqual(time.time(), began)
     before = uptime(n1)
     time.sleep(100)
@@ -74,3 +75,13 @@ with subtest("the guest resets a disk with requests in flight"):
         n2.exec_async("dd if=/dev/vdb of=/dev/null bs=4k count=1 iflag=direct")
         n2.succeed("sleep 0.1; d=$(readlink -f /sys/block/vdb/device); echo ${d##*/} > $d/driver/unbind")
     n2.fail("test -e /sys/block/vdb")
+
+with subtest("machines that reboot at the same moment start again"):
+    for node in machines:
+        node.crash()
+        node.start(allow_reboot=True)
+    for node in machines:
+        node.exec_async("touch /marker; sleep 10; reboot -fn")
+    time.sleep(20)
+    for node in machines:
+        node.fail("test -e /marker")

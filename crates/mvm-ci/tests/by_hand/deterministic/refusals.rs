@@ -7,10 +7,10 @@ use super::{PAIR, Test};
 #[test]
 fn what_depends_on_the_host_is_refused() {
     let test = Test::script(
-        "import threading
+        "import asyncio, threading
 start_all()
-for attempt in [threading.Thread().start, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
-    with t.assertRaisesRegex(MachineError, 'deterministic run'):
+for attempt in [threading.Thread().start, asyncio.new_event_loop().run_forever, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
+    with t.assertRaisesRegex((MachineError, ValueError), 'deterministic run'):
         attempt()
 ",
     );
@@ -61,7 +61,7 @@ fn a_qemu_without_a_symbol_is_refused_but_serves_other_runs() {
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.code().unwrap(), said)
     };
-    for (line, expected) in [("test . --deterministic", 2), ("doctor", 0)] {
+    for (line, expected) in [("test . --deterministic", 4), ("doctor", 0)] {
         let (code, said) = run(line);
         assert!(
             said.contains("does not export main_loop_poll_add_notifier"),

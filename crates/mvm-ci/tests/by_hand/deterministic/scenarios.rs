@@ -20,7 +20,7 @@ fn scenario(name: &str, files: &[&str]) -> Test {
 fn redis_loses_a_write_again_in_each_of_ten_replays() {
     let test = scenario("redis-workload", &["topology.toml"]);
     let ran = test.expect(
-        "test . --deterministic --seed 7 --faults partition",
+        "test . --deterministic --seed 7 --faults power --time 3s",
         1,
         "failed",
     );

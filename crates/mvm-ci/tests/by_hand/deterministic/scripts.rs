@@ -102,15 +102,17 @@ assert False
     let ran = test.expect(RUN, 1, "AssertionError");
     let replay = format!("replay {} --until", ran.name());
     test.expect(&format!("{replay} 1m"), 2, "the run ended at 20.");
-    let mut command = test.command(&format!("{replay} 5s"));
+    let mut command = test.command(&format!("{replay} 9.5s"));
     let mut stopped = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(stopped.stdout.take().unwrap())
         .lines()
         .map(Result::unwrap);
-    let is_stopped = lines.any(|line| line.contains("stopped at 5.000000s, exact so far"));
+    let is_stopped = lines.any(|line| line.contains("stopped at 9.500000s, exact so far"));
     let stays = lines.any(|line| line.contains("until Ctrl-C"));
-    let looked =
-        ["n1", "n2"].map(|name| test.command(&format!("ssh {name} -- cat /state")).output());
+    let looked = ["n1", "n2"].map(|name| {
+        test.command(&format!("ssh {name} -- sleep 1; cat /state"))
+            .output()
+    });
     let interrupt = Command::new("kill")
         .args(["-INT", &stopped.id().to_string()])
         .status();
@@ -123,4 +125,21 @@ assert False
     let states = looked.map(|output| String::from_utf8(output.unwrap().stdout).unwrap());
     assert_eq!(states, ["early on n1\n", "early on n2\n"]);
     assert!(!rest.contains("AssertionError"), "{rest}");
+}
+
+#[test]
+#[ignore = "it downloads a kernel"]
+fn a_replay_with_an_empty_cache_is_exact() {
+    let test = Test::script(include_str!("racy.py"));
+    let ran = test.expect(RUN, 0, "passed");
+    let mut replay = test.command(&format!("replay {}", ran.name()));
+    let output = replay
+        .env("MVM_CI_CACHE", test.path().join("cache"))
+        .output()
+        .unwrap();
+    let said = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        said.contains("built the snapshot") && said.contains(EXACT),
+        "{said}"
+    );
 }

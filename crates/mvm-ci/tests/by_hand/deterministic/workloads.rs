@@ -27,7 +27,8 @@ fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candid
     );
     assert!(!shrunk.said.contains("fresh runs"), "{}", shrunk.said);
 
-    test.write("client.sh", &format!("{CLIENT}# a comment\n"));
+    test.write("client.sh", &CLIENT.replace("values=() ", ""));
+    test.expect(&format!("shrink {}", ran.name()), 3, "did not fail again");
     let changed = test
         .command(&format!("replay {}", ran.name()))
         .output()

@@ -5,14 +5,17 @@ The script says {"wait_until": NANOSECONDS} when it waits. The engine then sends
 
 from __future__ import annotations
 
+import asyncio
 import json
 import math
 import operator
 import random
+import subprocess
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from types import SimpleNamespace
 from typing import Any
 
 from mvm_ci_driver.engine import LOOK_SECONDS, Engine
@@ -85,18 +88,25 @@ class SteppedEngine(Engine):
             self._hear(message)
 
 
-def refuse_thread(_thread: threading.Thread) -> None:
-    """Replaces `Thread.start`."""
-    raise MachineError("a deterministic run cannot have threads in its script; `machine.exec_async()` runs commands side by side")
+def refusal(what: str) -> Callable[..., None]:
+    """Returns a replacement for a function that would let the host schedule the script."""
+
+    def refuse(*_arguments: object) -> None:
+        raise MachineError(f"a deterministic run cannot have {what} in its script; `machine.exec_async()` runs commands side by side")
+
+    return refuse
 
 
 def begin(descriptor: int, seed: int) -> Engine:
     """Returns the engine, and puts the modules `time`, `random` and `threading` on it."""
     engine = SteppedEngine(descriptor)
+    # Its time limits are for programs of the host. It has imported its clock by name already.
+    vars(subprocess)["time"] = SimpleNamespace(sleep=time.sleep)
     for name, start in [("time", EPOCH), ("monotonic", 0), ("perf_counter", 0)]:
         setattr(time, f"{name}_ns", lambda start=start: start + engine.now())
         setattr(time, name, lambda start=start: (start + engine.now()) / NANOSECONDS)
     time.sleep = engine.sleep
-    threading.Thread.start = refuse_thread  # type: ignore[assignment, method-assign]
+    threading.Thread.start = refusal("threads")  # type: ignore[method-assign]
+    asyncio.BaseEventLoop.run_forever = refusal("asyncio")  # type: ignore[method-assign]
     random.seed(seed)
     return engine
