@@ -48,6 +48,7 @@ fn breaches(source: &str) -> Vec<&'static str> {
     let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
     let lines = source.lines().filter(|line| !line.trim().starts_with("//"));
     let code: String = lines.flat_map(str::split_whitespace).collect();
+    let code = code.replace("runtime::", "");
     let imports = |owner: &str, name: &str| {
         let start = format!("use{owner}::");
         let mut imports = code.split(&start).skip(1);

@@ -383,6 +383,8 @@ fn the_lab_is_quick_to_build() {
 fn a_heavy_dependency_is_caught_behind_others() {
     let lock = r#"
         package = [
+            { name = "mvm-clock" },
+            { name = "mvm-stepper" },
             { name = "mvm-fault" },
             { name = "mvm-fabric" },
             { name = "mvm-disk" },

@@ -304,7 +304,13 @@ impl Begun {
                 let run = prepared::prepared(&stage, topology, preparation).await?;
                 (run, None)
             }
-            (preparation, _) => (stage.build(topology).await?, preparation),
+            (preparation, _) => {
+                let run = stage.build(topology).await?;
+                if let Some(witness) = &self.witness {
+                    witness.note_containers(&run.lab.common).await?;
+                }
+                (run, preparation)
+            }
         })
     }
 

@@ -302,7 +302,7 @@ pub(crate) const LATEST: &str = "latest";
 /// Flags of `mvm-ci replay`.
 #[derive(Debug, Args)]
 pub struct ReplayRunArgs {
-    /// The run folder of a workload, or a folder of runs to take the latest failed run from; `latest` takes it from --runs
+    /// The run folder of a workload or of a deterministic run, or a folder of runs to take the latest failed run from; `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// Path of the test, if the run was on another host [default: the recorded path]

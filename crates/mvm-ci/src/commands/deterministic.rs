@@ -35,6 +35,10 @@ pub(super) enum Refusal {
         "could not use --until: the run was not deterministic; run the test with --deterministic"
     )]
     NotDeterministic,
+    #[error(
+        "could not replay with --cold: the run resumed its machines from snapshots, so it would be another run"
+    )]
+    Cold,
     #[error("could not stop at {}: the run ended at {:.3}", show(*.until), show(*.end))]
     AfterTheEnd { until: Duration, end: Duration },
     #[error("could not read the test in {}: {source}", quoted(.path.display()))]
@@ -127,13 +131,16 @@ impl Recipe {
         Test::load(path, request, false, &images::read_digests(folder)?)
     }
 
-    /// Has machines boot as they did, unless the command line says otherwise.
-    pub(super) fn apply(&self, options: &mut RunOptions) {
-        if self.cold {
-            options.start = StartBy::ColdBoot;
+    /// Has machines boot as they did, with the same kernel unless the command line names it.
+    pub(super) fn apply(&self, options: &mut RunOptions) -> Result<(), Refusal> {
+        match (self.cold, options.start) {
+            (true, _) => options.start = StartBy::ColdBoot,
+            (false, StartBy::ColdBoot) => return Err(Refusal::Cold),
+            (false, StartBy::Snapshot) => {}
         }
         let kernel = &mut options.environment.kernel;
         *kernel = kernel.take().or_else(|| self.kernel.clone());
+        Ok(())
     }
 }
 

@@ -54,8 +54,11 @@ pub(super) async fn replay(
     let report = if let Some(original) = Original::read(folder)? {
         exactly(original, folder, path, options, until).await?
     } else {
+        anyhow::ensure!(
+            until.is_none() || !folder.is_dir(),
+            Refusal::NotDeterministic
+        );
         let record = read(folder, path)?;
-        anyhow::ensure!(until.is_none(), Refusal::NotDeterministic);
         load(&record)?.try_client().await?;
         again(&record, options, None).await?
     };
@@ -115,7 +118,7 @@ pub(super) async fn exactly(
     let recipe = Recipe::read(&original, folder)?;
     let test = recipe.load(folder, path)?;
     test.try_client().await?;
-    recipe.apply(&mut options);
+    recipe.apply(&mut options)?;
     options.seed = Some(original.seed());
     deterministic::run(&test, options, Some(original), until).await
 }
@@ -131,6 +134,6 @@ pub(super) async fn again(
     let Some(recipe) = recipe else {
         return Ok(runner::run(&test.scenario, options).await?);
     };
-    recipe.apply(&mut options);
+    recipe.apply(&mut options)?;
     deterministic::run(&test, options, None, None).await
 }

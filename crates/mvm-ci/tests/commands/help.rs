@@ -287,13 +287,13 @@ fn help_tells_every_flag() {
     check(
         &["replay", "-h"],
         expect![[r#"
-            Repeats a workload run with the same faults
+            Repeats a deterministic run exactly, or a workload run with the same faults
 
             Usage: mvm-ci replay [OPTIONS] [RUN]
 
             Arguments:
-              [RUN]  The run folder of a workload, or a folder of runs to take the latest failed run from;
-                     `latest` takes it from --runs [default: latest]
+              [RUN]  The run folder of a workload or of a deterministic run, or a folder of runs to take the
+                     latest failed run from; `latest` takes it from --runs [default: latest]
 
             Options:
                   --test <DIR>                 Path of the test, if the run was on another host [default: the
@@ -310,6 +310,8 @@ fn help_tells_every_flag() {
                                                this QEMU display backend
                   --runs <PATH>                Parent folder of the run folders [env: MVM_CI_RUNS=] [default:
                                                mvm-ci-runs]
+                  --until <TIME>               Stops a deterministic run at this virtual time, such as 41.2s,
+                                               and keeps its machines for `mvm-ci ssh`
               -h, --help                       Print help (see more with '--help')
             exit 0
         "#]],

@@ -190,15 +190,15 @@ fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
         read_only: mount.read_only,
         source: match mount.content {
             Content::Volume { is_empty, .. } => Source::Volume {
-                key: key(mount),
+                key: key(container, mount),
                 is_empty,
             },
             Content::Host(_) | Content::NewFolder(_) => Source::Copy {
-                key: key(mount),
+                key: key(container, mount),
                 owner: None,
             },
             Content::Text { owner, .. } => Source::Copy {
-                key: key(mount),
+                key: key(container, mount),
                 owner: Some(owner),
             },
             Content::Memory { bytes, mode } => Source::Memory { bytes, mode },
@@ -210,11 +210,17 @@ fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
 }
 
 /// Names a mount's folder on the private disk.
-pub(super) fn key(mount: &container::Mount) -> String {
+pub(super) fn key(container: &Container, mount: &container::Mount) -> String {
     let key = match &mount.content {
         Content::Volume {
             name: Some(name), ..
         } => ContentKey::of("volume").text(name),
+        // The place of the test on the host must not change a deterministic run.
+        Content::Host(_) | Content::NewFolder(_) if mvm_clock::is_simulated() => {
+            let mut mounts = container.mounts.iter();
+            let first = mounts.find(|first| first.content == mount.content);
+            ContentKey::of("copy").text(&first.unwrap_or(mount).target)
+        }
         Content::Host(path) | Content::NewFolder(path) => {
             ContentKey::of("copy").text(&path.to_string_lossy())
         }

@@ -109,7 +109,10 @@ impl Node {
             return Ok(());
         }
         for mount in &config.mounts {
-            if let Some(place) = missing.iter().position(|key| *key == plan::key(mount)) {
+            if let Some(place) = missing
+                .iter()
+                .position(|key| *key == plan::key(config, mount))
+            {
                 self.copy(config, mount, &missing.swap_remove(place))
                     .await?;
             }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use mvm_clock::Instant;
+use mvm_machine::cache::ContentKey;
 use serde_json::Value;
 
 use super::{
@@ -162,6 +163,12 @@ impl<'r> Session<'r> {
             TestVerb::SubtestBegan { name } => self.subtest_began(name),
             TestVerb::SubtestEnded { name, error } => self.subtest_ended(name, error),
             TestVerb::Sleep(_) | TestVerb::Uncacheable { .. } => {}
+            TestVerb::Imported { name, hash } => {
+                if let Some(witness) = &self.run.witness {
+                    let hash = ContentKey::of("module").text(&hash).finish();
+                    witness.note(format!("the module {name}"), &hash);
+                }
+            }
             TestVerb::Finished { verdict, message } => {
                 *lock(&self.finished) = Some(Finished {
                     end: verdict,

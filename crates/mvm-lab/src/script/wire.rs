@@ -242,6 +242,11 @@ pub(super) enum TestVerb {
     Uncacheable {
         why: String,
     },
+    /// A module from the script's folder, which is an input of a deterministic run.
+    Imported {
+        name: String,
+        hash: String,
+    },
     Finished {
         verdict: End,
         message: Option<String>,

@@ -203,6 +203,17 @@ impl ClientMachine {
                 .canonicalize()
                 .unwrap_or_else(|_| folder.to_owned())
         });
+        let paths = words
+            .iter()
+            .map(OsString::as_os_str)
+            .chain([folder.as_os_str()]);
+        let hash = paths.fold(ContentKey::of("paths"), |key, word| {
+            key.bytes(word.as_encoded_bytes())
+        });
+        self.witness.note(
+            "the path of the client or of its folder".to_owned(),
+            &hash.finish(),
+        );
         command
             .args([ROOT, "/bin/sh", "-c", r#"cd "$0" && exec "$@""#])
             .arg(folder.to_string_lossy())

@@ -23,9 +23,11 @@ use super::{
     trace::{STEPS, Steps, precise},
 };
 use crate::{
+    container::content_key,
     environment::Environment,
     event::{Event, Recorder},
     lock::lock,
+    node::Common,
     run_folder::{RunFolder, RunFolderError},
     scenario::{Failure, Outcome},
     seed::Seed,
@@ -185,6 +187,30 @@ impl Witness {
             .record
             .write(&state.folder)
             .map_err(|error| Failure::trouble(&error))
+    }
+
+    /// Records what containers get from the host beside their images.
+    pub(crate) async fn note_containers(&self, common: &Common) -> Outcome {
+        for (name, member) in &common.members {
+            let Some(container) = member.config.container() else {
+                continue;
+            };
+            let variables = (&member.config.provision.environment, &container.environment);
+            let variables = serde_json::to_string(&variables).expect("strings serialize");
+            let hash = ContentKey::of("variables").text(&variables).finish();
+            self.note(format!("the environment of {name}"), &hash);
+            let (cache, left_out) = (
+                common.environment.cache.clone(),
+                common.left_out_of(&container),
+            );
+            let bytes_max = member.data_disk_bytes().unwrap_or_default();
+            let hash =
+                mvm_clock::blocking(move || content_key(&cache, &container, &left_out, bytes_max));
+            let hash = hash.await.map_err(|error| Failure::trouble(&error))?;
+            let hash = hash.map_err(|error| Failure::trouble(&error))?;
+            self.note(format!("a bind mount of {name}"), &hash);
+        }
+        Ok(())
     }
 
     /// Records inputs that consist of files.

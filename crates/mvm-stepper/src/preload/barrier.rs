@@ -8,7 +8,7 @@ use std::{
     ptr::null_mut,
     sync::{
         Condvar, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicPtr, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering::SeqCst},
     },
 };
 
@@ -36,6 +36,9 @@ struct Stepper {
     is_stepping: AtomicBool,
     is_at_barrier: AtomicBool,
     hangs: AtomicBool,
+    /// How many turns processors were offered; see [`Stepper::begin_turn`].
+    turns: AtomicUsize,
+    is_in_turn: AtomicBool,
     /// A step whose input is not due yet.
     waiting: Mutex<Option<Step>>,
 }
@@ -81,6 +84,8 @@ extern "C" fn install() {
         is_stepping: AtomicBool::new(false),
         is_at_barrier: AtomicBool::new(false),
         hangs: AtomicBool::new(false),
+        turns: AtomicUsize::new(0),
+        is_in_turn: AtomicBool::new(false),
         waiting: Mutex::new(None),
     });
     qemu.cond_wait.store(on_cond_wait as Opaque, SeqCst);
@@ -117,11 +122,13 @@ extern "C" fn on_run_state(_: Opaque, is_running: bool, _state: c_int) {
 extern "C" fn on_timer(_: Opaque) {
     let stepper = stepper();
     stepper.is_at_barrier.store(true, SeqCst);
+    stepper.end_turn();
     let waiting = lock(&stepper.waiting).take();
     match waiting {
         Some(step) => stepper.begin(step),
         None => stepper.barrier(),
     }
+    stepper.begin_turn();
     stepper.is_at_barrier.store(false, SeqCst);
 }
 
@@ -150,8 +157,10 @@ extern "C" fn on_cond_wait(condition: Opaque, mutex: Opaque, file: *const c_char
     // SAFETY: an idle processor's thread holds the lock, and checks its condition again. All other waits are passed on unchanged.
     unsafe {
         if stepper.is_within_step() && !stepper.is_at_barrier.load(SeqCst) && (qemu.is_idle)() {
-            (qemu.skip_idle_time)();
-            (qemu.run_timers)(GUEST_CLOCK);
+            if !stepper.end_turn() {
+                (qemu.skip_idle_time)();
+                (qemu.run_timers)(GUEST_CLOCK);
+            }
         } else {
             (stepper.real_cond_wait)(condition, mutex, file, line);
         }
@@ -224,11 +233,8 @@ impl Stepper {
         let has_ended = unsafe { (self.qemu.shutdown_cause)() } != 0;
         if self.hangs.swap(step.hangs, SeqCst) != step.hangs && !has_ended {
             match step.hangs {
-                true => self.stop_processors(),
-                // SAFETY: these are QEMU's own processors.
-                false => self
-                    .processors()
-                    .for_each(|processor| unsafe { (self.qemu.resume_processor)(processor) }),
+                true => self.stop_processors(self.processors()),
+                false => self.resume_processors(),
             }
         }
         self.serve_devices();
@@ -258,13 +264,45 @@ impl Stepper {
         all.take_while(|processor| !processor.is_null())
     }
 
-    fn stop_processors(&self) {
+    /// Lets the next processor run alone until the barrier, or until it is idle. QEMU 7.2 gives all instructions until a timer to the first
+    /// busy processor, so the others would starve.
+    fn begin_turn(&self) {
+        let turn = self.turns.fetch_add(1, SeqCst) % self.processors().count();
+        let chosen = self.processors().nth(turn).filter(|_| turn > 0);
+        // SAFETY: it is one of QEMU's own processors.
+        let chosen = chosen.filter(|chosen| !unsafe { (self.qemu.is_processor_idle)(*chosen) });
+        if let Some(chosen) = chosen
+            && self.is_stepping.load(SeqCst)
+            && !self.hangs.load(SeqCst)
+        {
+            self.stop_processors(self.processors().filter(|other| *other != chosen));
+            self.is_in_turn.store(true, SeqCst);
+        }
+    }
+
+    /// Returns whether a processor ran alone.
+    fn end_turn(&self) -> bool {
+        let was_in_turn = self.is_in_turn.swap(false, SeqCst);
+        if was_in_turn {
+            self.resume_processors();
+        }
+        was_in_turn
+    }
+
+    fn resume_processors(&self) {
+        for processor in self.processors() {
+            // SAFETY: it is one of QEMU's own processors.
+            unsafe { (self.qemu.resume_processor)(processor) };
+        }
+    }
+
+    fn stop_processors(&self, processors: impl Iterator<Item = Opaque>) {
         let current = qemu::find(&[CURRENT_PROCESSOR]).expect("it was found before");
         let current = current.cast::<Opaque>();
         // SAFETY: the variable is this thread's own, and gets its value back.
         unsafe {
             let before = *current;
-            for processor in self.processors() {
+            for processor in processors {
                 *current = processor;
                 (self.qemu.stop_current_processor)();
             }
@@ -284,7 +322,7 @@ impl Stepper {
     }
 
     fn release_main_thread(&self, next: MainThread) {
-        self.stop_processors();
+        self.stop_processors(self.processors());
         self.hangs.store(false, SeqCst);
         self.is_stepping.store(false, SeqCst);
         // SAFETY: see the module's comment.

@@ -41,6 +41,7 @@ macro_rules! symbols {
 
         impl Qemu {
             /// Looks all symbols up. The error is one that is missing.
+            #[expect(clippy::transmute_ptr_to_ref, reason = "one conversion serves functions and variables")]
             pub(super) fn find() -> Result<Qemu, &'static CStr> {
                 // SAFETY: each type is a pointer, to what QEMU 7.2 to 11.1 declare under that name.
                 Ok(Qemu { $($field: unsafe { std::mem::transmute::<Opaque, $type>(find(&[$($name),+])?) },)+ })
@@ -69,6 +70,8 @@ symbols! {
     skip_idle_time: unsafe extern "C" fn() = c"icount_start_warp_timer";
     /// Whether every processor is stopped, or halted without a pending interrupt.
     is_idle: unsafe extern "C" fn() -> bool = c"all_cpu_threads_idle";
+    /// The same for one processor.
+    is_processor_idle: unsafe extern "C" fn(Opaque) -> bool = c"cpu_thread_is_idle";
     /// Whether the caller is the one thread that runs all processors. It needs no lock.
     is_processor_thread: unsafe extern "C" fn() -> bool = c"qemu_in_vcpu_thread";
     /// Returns the processor with this index, or null after the last.

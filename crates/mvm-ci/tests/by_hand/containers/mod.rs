@@ -1,6 +1,7 @@
 //! Container images and compose files. The images have the static BusyBox, and no test contacts a registry.
 
 mod compose;
+mod deterministic;
 mod machines;
 mod run;
 

@@ -24,6 +24,7 @@ struct Test(TempDir);
 
 /// A command that has ended.
 struct Ran {
+    code: i32,
     said: String,
 }
 
@@ -57,18 +58,33 @@ impl Test {
         command
     }
 
+    fn run(&self, line: &str) -> Ran {
+        Ran::of(&mut self.command(line))
+    }
+
     /// Runs a command, which must end with this code and print these words.
     #[track_caller]
     fn expect(&self, line: &str, code: i32, words: &str) -> Ran {
-        let output = self.command(line).output().unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{line}: {said}");
-        assert!(said.contains(words), "{line}: no {words:?} in {said}");
-        Ran { said }
+        self.run(line).expect(code, words)
     }
 }
 
 impl Ran {
+    fn of(command: &mut Command) -> Self {
+        let output = command.output().unwrap();
+        Self {
+            code: output.status.code().unwrap(),
+            said: String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        }
+    }
+
+    #[track_caller]
+    fn expect(self, code: i32, words: &str) -> Self {
+        assert_eq!(self.code, code, "{}", self.said);
+        assert!(self.said.contains(words), "no {words:?} in {}", self.said);
+        self
+    }
+
     #[track_caller]
     fn after(&self, words: &str) -> &str {
         let (_, rest) = self.said.split_once(words).expect(&self.said);

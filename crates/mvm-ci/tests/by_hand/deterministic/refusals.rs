@@ -2,14 +2,14 @@
 
 use std::{fs, os::unix::fs::symlink};
 
-use super::{PAIR, Test};
+use super::{PAIR, Ran, Test};
 
 #[test]
 fn what_depends_on_the_host_is_refused() {
     let test = Test::script(
         "import asyncio, threading
 start_all()
-for attempt in [threading.Thread().start, asyncio.new_event_loop().run_forever, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
+for attempt in [threading.Thread().start, lambda: threading.Event().wait(3), asyncio.new_event_loop().run_forever, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
     with t.assertRaisesRegex((MachineError, ValueError), 'deterministic run'):
         attempt()
 ",
@@ -22,7 +22,7 @@ for attempt in [threading.Thread().start, asyncio.new_event_loop().run_forever, 
         "built-in scenario",
     );
     test.write("topology.toml", &format!("{PAIR}gateway = true\n"));
-    test.expect("test . --deterministic", 2, "machine n has a gateway");
+    test.expect("test . --deterministic", 2, "machine n1 has a gateway");
 }
 
 #[test]
@@ -52,23 +52,14 @@ fn a_qemu_without_a_symbol_is_refused_but_serves_other_runs() {
     fs::copy(&real, bin.join(QEMU)).unwrap();
     fs::write(bin.join(QEMU), bytes).unwrap();
 
-    let run = |line: &str| {
-        let mut command = test.command(line);
-        let output = command
-            .env("PATH", format!("{}:{path}", bin.display()))
-            .output()
-            .unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.code().unwrap(), said)
+    let run = |line| {
+        Ran::of(
+            test.command(line)
+                .env("PATH", format!("{}:{path}", bin.display())),
+        )
     };
-    for (line, expected) in [("test . --deterministic", 4), ("doctor", 0)] {
-        let (code, said) = run(line);
-        assert!(
-            said.contains("does not export main_loop_poll_add_notifier"),
-            "{said}"
-        );
-        assert_eq!(code, expected, "{said}");
-    }
-    let (code, said) = run("test . --cold --accelerator tcg");
-    assert_eq!(code, 0, "{said}");
+    let why = "does not export main_loop_poll_add_notifier";
+    run("test . --deterministic").expect(4, why);
+    run("doctor").expect(0, why);
+    run("test . --cold --accelerator tcg").expect(0, "passed");
 }

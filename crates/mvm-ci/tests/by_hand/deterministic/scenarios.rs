@@ -19,11 +19,17 @@ fn scenario(name: &str, files: &[&str]) -> Test {
 #[ignore = "eleven runs of a cluster take a quarter of an hour"]
 fn redis_loses_a_write_again_in_each_of_ten_replays() {
     let test = scenario("redis-workload", &["topology.toml"]);
-    let ran = test.expect(
-        "test . --deterministic --seed 7 --faults power --time 3s",
-        1,
-        "failed",
-    );
+    // Which seeds fail depends on the builds of QEMU, the kernel and Redis.
+    let run = |seed| {
+        test.run(&format!(
+            "test . --deterministic --seed {seed} --faults partition"
+        ))
+    };
+    let ran = (7..17)
+        .map(run)
+        .find(|ran| ran.code != 0)
+        .unwrap()
+        .expect(1, "failed");
     assert!(ran.read("workload.json").contains(r#""safety""#));
     for _ in 0..10 {
         let again = test.expect(&format!("replay {}", ran.name()), 1, EXACT);

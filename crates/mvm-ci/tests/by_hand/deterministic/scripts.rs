@@ -5,7 +5,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use super::{EXACT, Test, on_a_busy_host};
+use super::{EXACT, Ran, Test, on_a_busy_host};
 
 const RUN: &str = "test . --deterministic --seed 7";
 
@@ -20,7 +20,7 @@ fn the_same_seed_gives_the_same_run_on_a_quiet_a_busy_and_a_stalling_host() {
     }
     let other = test.expect("test . --deterministic --seed 8", 0, "passed");
     assert_ne!(other.hashes(), quiet.hashes());
-    let of_guests = |ran: &super::Ran| {
+    let of_guests = |ran: &Ran| {
         ran.after("seen: ")
             .split("packets")
             .next()
@@ -53,23 +53,26 @@ fn the_size_of_socket_buffers_does_not_change_a_run() {
 
 #[test]
 fn a_replay_that_differs_says_where_and_does_not_pass() {
-    let script = "import os, time
+    let script = "import helper, os, time
 start_all()
 time.sleep(3)
 n2.succeed('echo ' + os.environ.get('PLANT', 'a'))
 ";
     let test = Test::script(script);
+    test.write("helper.py", "");
     let ran = test.expect(RUN, 0, "passed");
     for input in [
         "QEMU",
         "the kernel",
         "the image of n1",
         "the file test.py",
+        "the module helper",
         "mvm-ci",
     ] {
         assert!(ran.record()["inputs"][input].is_string(), "{input}");
     }
     let replay = format!("replay {}", ran.name());
+    test.expect(&format!("{replay} --cold"), 2, "would be another run");
     let planted = test.expect(
         &format!("PLANT=b {replay}"),
         3,
@@ -133,13 +136,24 @@ fn a_replay_with_an_empty_cache_is_exact() {
     let test = Test::script(include_str!("racy.py"));
     let ran = test.expect(RUN, 0, "passed");
     let mut replay = test.command(&format!("replay {}", ran.name()));
-    let output = replay
-        .env("MVM_CI_CACHE", test.path().join("cache"))
-        .output()
-        .unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(
-        said.contains("built the snapshot") && said.contains(EXACT),
-        "{said}"
-    );
+    let ran = Ran::of(replay.env("MVM_CI_CACHE", test.path().join("cache")));
+    ran.expect(0, "built the snapshot").expect(0, EXACT);
+}
+
+#[test]
+fn busy_processors_of_one_machine_take_turns() {
+    let script = "
+n.succeed('echo \"while [ ! -e /stop ]; do echo; done\" > /spin')
+n.succeed('for p in 1 2 4; do taskset $p sh /spin > /count$p & done; sleep 1; touch /stop; wait')
+with n.hang():
+    pass
+counts = [int(n.succeed(f'wc -l < /count{p}')) for p in [1, 2, 4]]
+t.assertGreater(3 * min(counts), max(counts), counts)
+";
+    let test = Test::new(&[
+        ("topology.toml", "[machines.n]\ncpus = 3\n"),
+        ("test.py", script),
+    ]);
+    let ran = test.expect(RUN, 0, "passed");
+    test.expect(&format!("replay {}", ran.name()), 0, EXACT);
 }

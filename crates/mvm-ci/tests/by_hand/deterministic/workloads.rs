@@ -29,13 +29,6 @@ fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candid
 
     test.write("client.sh", &CLIENT.replace("values=() ", ""));
     test.expect(&format!("shrink {}", ran.name()), 3, "did not fail again");
-    let changed = test
-        .command(&format!("replay {}", ran.name()))
-        .output()
-        .unwrap();
-    let said = String::from_utf8(changed.stdout).unwrap();
-    assert!(
-        said.contains("client.sh differs") && !said.contains(EXACT),
-        "{said}"
-    );
+    let changed = test.expect(&format!("replay {}", ran.name()), 3, "client.sh differs");
+    assert!(!changed.said.contains(EXACT));
 }

@@ -74,7 +74,12 @@ pub(super) fn role(ask: &Ask) -> Role<'_> {
         Ask::Network(NetworkVerb::Capture { .. } | NetworkVerb::StopCapture { .. }) => {
             Role::Uncacheable("captures packets")
         }
-        Ask::Test(TestVerb::Hello | TestVerb::LogConsoles { .. } | TestVerb::Finished { .. })
+        Ask::Test(
+            TestVerb::Hello
+            | TestVerb::LogConsoles { .. }
+            | TestVerb::Imported { .. }
+            | TestVerb::Finished { .. },
+        )
         | Ask::Workload(_) => Role::Live,
         Ask::Test(TestVerb::Log { .. }) => Role::Log,
         Ask::Test(TestVerb::Uncacheable { why }) => Role::Uncacheable(why),

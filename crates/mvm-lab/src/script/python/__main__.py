@@ -39,6 +39,8 @@ def main(arguments: List[str]) -> int:
         verdict, message = "passed", None
     else:
         verdict, message = script.run(path, names)
+        if seed is not None:
+            simulation.record_modules(engine, path)
     preparation.end()
     flush()
     engine.tell("test", {"finished": {"verdict": verdict, "message": message}})

@@ -6,15 +6,18 @@ The script says {"wait_until": NANOSECONDS} when it waits. The engine then sends
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import math
 import operator
 import random
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -88,10 +91,10 @@ class SteppedEngine(Engine):
             self._hear(message)
 
 
-def refusal(what: str) -> Callable[..., None]:
+def refusal(what: str) -> Callable[..., Any]:
     """Returns a replacement for a function that would let the host schedule the script."""
 
-    def refuse(*_arguments: object) -> None:
+    def refuse(*_arguments: object, **_named: object) -> None:
         raise MachineError(f"a deterministic run cannot have {what} in its script; `machine.exec_async()` runs commands side by side")
 
     return refuse
@@ -107,6 +110,16 @@ def begin(descriptor: int, seed: int) -> Engine:
         setattr(time, name, lambda start=start: (start + engine.now()) / NANOSECONDS)
     time.sleep = engine.sleep
     threading.Thread.start = refusal("threads")  # type: ignore[method-assign]
+    threading.Condition.wait = refusal("waits for threads")  # type: ignore[method-assign]
     asyncio.BaseEventLoop.run_forever = refusal("asyncio")  # type: ignore[method-assign]
     random.seed(seed)
     return engine
+
+
+def record_modules(engine: Engine, script: str) -> None:
+    """Records the modules that the script has imported from its folder as inputs of the run."""
+    folder = Path(script).resolve().parent
+    for name, module in sorted(sys.modules.items()):
+        file = Path(getattr(module, "__file__", None) or "/").resolve()
+        if file.is_relative_to(folder / name.partition(".")[0]) or file == folder / f"{name}.py":
+            engine.tell("test", {"imported": {"name": name, "hash": hashlib.sha256(file.read_bytes()).hexdigest()}})

@@ -1,0 +1,33 @@
+//! A compose file on virtual time.
+
+use serde_json::json;
+
+use super::Project;
+
+const COMPOSE: &str = "
+name: shop
+services:
+  web:
+    image: archive:image.tar
+    command: httpd -f -h /pages
+    volumes: [./pages:/pages]
+    healthcheck: {test: wget -qO- localhost/index.html, interval: 1s}
+";
+
+#[test]
+fn a_copy_of_the_project_at_another_path_replays_exactly_until_a_file_changes() {
+    let [project, copy] = [(); 2].map(|()| {
+        let project = Project::new(&json!({}));
+        project.write("compose.yaml", COMPOSE);
+        project.write("pages/index.html", "one");
+        project
+    });
+    let said = project.check(&["test", ".", "--deterministic"], 0);
+    let (_, folder) = said.trim_end().rsplit_once("run folder: ").unwrap();
+    let replay = ["replay", folder, "--test", "."];
+    let again = copy.check(&replay, 0);
+    assert!(again.contains("the replay is exact"), "{again}");
+    copy.write("pages/index.html", "two");
+    let changed = copy.check(&replay, 3);
+    assert!(changed.contains("a bind mount of web differs"), "{changed}");
+}
