@@ -452,3 +452,31 @@ async fn an_agent_on_a_host_leaves_the_host_alone() {
     assert!(matches!(error, AgentError::Guest { .. }), "{error:?}");
     agent.ping(HANG).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_forward_within_a_guest_tells_a_cut_response_from_a_whole_one() {
+    let guest = Guest::start();
+    let agent = guest.connect().await.unwrap();
+    let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr();
+    let (port, target) = (free.unwrap().port(), agent.clone());
+    let forward = mvm_agent::client::Forward::listen_in(
+        agent.clone(),
+        port,
+        server.local_addr().unwrap(),
+        move || Some(target.clone()),
+    );
+    // The guest listens before it runs this.
+    agent.shell("true").output().await.unwrap();
+    for is_cut in [false, true] {
+        let mut client = TcpStream::connect(forward.local_addr()).await.unwrap();
+        let (mut served, _) = server.accept().await.unwrap();
+        served.write_all(b"a").await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), b'a');
+        if is_cut {
+            served.set_zero_linger().unwrap();
+        }
+        drop(served);
+        assert_eq!(client.read_to_end(&mut Vec::new()).await.is_err(), is_cut);
+    }
+}

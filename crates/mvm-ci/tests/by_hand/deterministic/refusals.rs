@@ -9,7 +9,8 @@ fn what_depends_on_the_host_is_refused() {
     let test = Test::script(
         "import asyncio, threading
 start_all()
-for attempt in [threading.Thread().start, lambda: threading.Event().wait(3), asyncio.new_event_loop().run_forever, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
+concurrency = [threading.Thread().start, lambda: threading.Event().wait(3), asyncio.new_event_loop().run_forever]
+for attempt in [*concurrency, n1.forward_port, lambda: n1.send_monitor_command('stop')]:
     with t.assertRaisesRegex((MachineError, ValueError), 'deterministic run'):
         attempt()
 ",

@@ -29,7 +29,7 @@ fn the_same_seed_gives_the_same_run_on_a_quiet_a_busy_and_a_stalling_host() {
     };
     assert_ne!(of_guests(&other), of_guests(&quiet));
 
-    let without = || test.expect("PATIENT=1 test . --seed 7", 0, "passed");
+    let without = || test.expect("NORMAL=1 test . --seed 7", 0, "passed");
     assert_ne!(of_guests(&without()), of_guests(&without()));
 }
 

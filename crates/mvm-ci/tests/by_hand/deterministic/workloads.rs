@@ -25,7 +25,8 @@ fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candid
         0,
         "the smallest: 1 fault",
     );
-    assert!(!shrunk.said.contains("fresh runs"), "{}", shrunk.said);
+    assert!(shrunk.said.contains(", run 1: "), "{}", shrunk.said);
+    assert!(!shrunk.said.contains(", run 2: "), "{}", shrunk.said);
 
     test.write("client.sh", &CLIENT.replace("values=() ", ""));
     test.expect(&format!("shrink {}", ran.name()), 3, "did not fail again");
