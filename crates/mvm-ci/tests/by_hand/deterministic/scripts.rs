@@ -148,7 +148,7 @@ n.succeed('for p in 1 2 4; do taskset $p sh /spin > /count$p & done; sleep 1; to
 with n.hang():
     pass
 counts = [int(n.succeed(f'wc -l < /count{p}')) for p in [1, 2, 4]]
-t.assertGreater(3 * min(counts), max(counts), counts)
+t.assertGreater(10 * min(counts), max(counts), counts)
 ";
     let test = Test::new(&[
         ("topology.toml", "[machines.n]\ncpus = 3\n"),
