@@ -49,11 +49,14 @@ impl Fixture {
         let folder = tempfile::tempdir().unwrap();
         let events = Arc::new(Mutex::new(Vec::new()));
         let heard = Arc::clone(&events);
+        // Tests may pause tokio's clock, but not that of the switch's thread.
+        let began = std::time::Instant::now();
         let recorder = Recorder::create(
             &folder.path().join("events"),
             vec![Box::new(move |stamped| {
                 if let Event::Network { change, effect_ms } = &stamped.event {
-                    assert!(*effect_ms <= stamped.at_ms);
+                    let host_ms = began.elapsed().as_secs_f64() * 1000.0;
+                    assert!(*effect_ms <= stamped.at_ms.max(host_ms));
                     lock(&heard).push(change.clone());
                 }
             })],
