@@ -1,4 +1,4 @@
-//! Tells the build script of `mvm-machine` where this crate lies: it builds the library from there.
+//! Gives the build script of `mvm-machine` this crate's path: it builds the library from there.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -15,7 +15,7 @@ pub(crate) fn virtual_time() -> Option<Simulation> {
 
 /// Awaits work whose duration depends on the host.
 ///
-/// In a simulation, the work begins when all other tasks wait, and virtual time stands still until it ends. So it must not wait for a
+/// In a simulation, the work begins when all other tasks wait, and virtual time is paused until it ends. So it must not wait for a
 /// guest. Its own sleeps and time limits are on host time.
 pub async fn on_host<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);

@@ -238,10 +238,10 @@ impl Service {
     }
 }
 
-/// What waiters hear if a service's task ends before the service.
+/// What waiters get if a service's task ends before the service.
 const UNFOLLOWED: &str = "its task was ended";
 
-/// Where a service's task tells how it ended.
+/// Where a service's task reports how it ended.
 struct Ending(Arc<Watched<Option<String>>>);
 
 impl Drop for Ending {

@@ -166,7 +166,7 @@ pub(crate) fn arguments(
         }
     }
     if start == Start::Incoming || is_stepped {
-        // Stopped at first, so that several machines can go on together.
+        // Stopped at first, so that several machines can continue together.
         line.flag("-S");
     }
     if start == Start::Incoming {

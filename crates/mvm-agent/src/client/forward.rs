@@ -62,7 +62,7 @@ impl Forward {
         guest: SocketAddr,
         agent: impl Fn() -> Option<Agent> + Send + 'static,
     ) -> Forward {
-        // The guest listens before it hears of any later request.
+        // The guest listens before it reads any later request.
         let first = from.begin_dial((ACCEPT_ADDRESS, port).into());
         let task = tokio::spawn(async move {
             let (mut next, mut connections) = (first, JoinSet::new());

@@ -240,7 +240,7 @@ impl Node {
     /// Boots the machine; waits for one of the host's boot tokens first.
     async fn boot(&self) -> Result<Running, NodeError> {
         self.entered(MachineState::Waiting);
-        // Time stands still while a simulation waits for a token, so its other machines would never give theirs back.
+        // Time is paused while a simulation waits for a token, so its other machines would never give theirs back.
         let _token = match mvm_clock::is_simulated() {
             true => None,
             false => boot_tokens::acquire(&self.common.environment.tokens()).await,

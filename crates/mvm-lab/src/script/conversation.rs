@@ -1,6 +1,6 @@
 //! One conversation with the Python side: requests are read, carried out side by side, and answered.
 //!
-//! On virtual time the two sides take turns. Time stands still from each reply until the script says that it waits.
+//! On virtual time the two sides take turns. Time is paused from each reply until the script says that it waits.
 
 use std::{collections::HashMap, future::pending, io, time::Duration};
 

@@ -57,7 +57,7 @@ impl View {
         stat
     }
 
-    /// Returns the attributes that the machine is told of the file at `path`, seen from the folder.
+    /// Returns the attributes that the machine sees for the file at `path`, seen from the folder.
     pub(super) fn attributes(&self, mut stat: Stat, path: &Path) -> Stat {
         if self.is_live() {
             return stat;

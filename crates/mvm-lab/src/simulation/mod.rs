@@ -96,7 +96,7 @@ pub async fn run(
     let ran = tokio::select! {
         biased;
         ran = &mut running => ran,
-        // The run hears of it, too, unless it waits for a QEMU that does not respond.
+        // The run gets the signal, too, unless it waits for a QEMU that does not respond.
         _ = interrupts.next() => {
             hurry.set();
             running.await

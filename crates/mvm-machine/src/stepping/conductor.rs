@@ -25,7 +25,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Conductor>> = const { RefCell::new(None) };
 }
 
-/// Hears of each step of each machine.
+/// Receives each step of each machine.
 pub trait Trace: Send {
     /// `hash` covers all that machines of this name have got, executed and sent until the barrier `at`.
     fn step(&mut self, machine: &str, at: Duration, hash: &[u8; 32]);
@@ -88,7 +88,7 @@ impl Conductor {
         conductor
     }
 
-    /// Kills the machines that are left, and lets go of devices and trace.
+    /// Kills the machines that are left, and drops devices and trace.
     pub(super) fn end() {
         if let Some(conductor) = CURRENT.take() {
             let state = std::mem::take(&mut *conductor.state());
@@ -118,7 +118,7 @@ impl Conductor {
         Ok(server)
     }
 
-    /// Sets who hears of the steps.
+    /// Sets the receiver of the steps.
     pub fn trace(&self, trace: impl Trace + 'static) {
         self.state().trace = Some(Box::new(trace));
     }
@@ -138,7 +138,7 @@ impl Conductor {
         self.state().release_at = Some(at);
     }
 
-    /// Ends the deterministic part, so that people can look into the machines. No more steps are hashed. Time stands still, except
+    /// Ends the deterministic part, so that people can look into the machines. No more steps are hashed. Time is paused, except
     /// during an [`Attendance`], and then passes no faster than the host's.
     pub fn release(&self) {
         self.is_released.set(true);
@@ -292,7 +292,7 @@ impl State {
         }
     }
 
-    /// Has a machine at a barrier do its main thread's work. How often that is needed depends on the host, so it is not hashed.
+    /// Has a machine at a barrier do its main thread's work. The number of calls depends on the host, so it is not hashed.
     pub(super) fn serve(&mut self, number: u64, now: Duration) {
         let machine = self.machines.get_mut(&number);
         let Some(machine) = machine.filter(|machine| machine.phase == Phase::AtBarrier) else {

@@ -89,7 +89,7 @@ impl Stepped {
         self.with(|machine| machine.has_stepper()) == Some(true)
     }
 
-    /// Steps the machine from now on. QEMU has been told to continue.
+    /// Steps the machine from now on. QEMU has got `cont`.
     pub(crate) fn start(&self) {
         self.with(|machine| machine.phase = Phase::Starting);
     }
@@ -142,7 +142,7 @@ impl Stepped {
 
     /// Waits until QEMU has ended.
     pub(crate) async fn end(self) {
-        // The conductor hears nothing of a stopped machine.
+        // The conductor gets no reports from a stopped machine.
         if self.is_stopped()
             && let Some(end) = self.with(|machine| machine.child.end())
         {

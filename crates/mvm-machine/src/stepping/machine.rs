@@ -37,7 +37,7 @@ pub(super) struct Machine {
     pub(super) exit: Arc<Watched<Option<Exit>>>,
     pub(super) wires: Vec<Wire>,
     pub(super) phase: Phase,
-    /// Since when its clock stands still.
+    /// When its clock was paused.
     pub(super) paused_at: Option<Duration>,
     /// How many keep its processors from executing.
     pub(super) holders: usize,
@@ -183,7 +183,7 @@ impl Machine {
         None
     }
 
-    /// Kills QEMU unless it has ended, and tells all who wait for it. Blocks.
+    /// Kills QEMU unless it has ended, and wakes its waiters. Blocks.
     pub(super) fn end(self) {
         self.child.kill();
         let exit = self.child.join();

@@ -43,7 +43,7 @@ pub(crate) use self::{
 /// An instruction takes 2 to the power of this many nanoseconds: 250 million fit into a virtual second.
 pub(crate) const SHIFT: u32 = 2;
 
-/// Tells a conductor that its run is about to end, so that it kills a QEMU instead of waiting for it. Cheap to clone.
+/// Signals to a conductor that its run is about to end, so that it kills a QEMU instead of waiting for it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Hurry(Arc<AtomicBool>);
 

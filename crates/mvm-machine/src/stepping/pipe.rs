@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A writer waits while the guest has not taken this much.
 const TO_GUEST_BYTES_MAX: usize = 256 << 10;
-/// Output beyond this is dropped while nobody reads. Guests are untrusted.
+/// Output beyond this is dropped while no task reads. Guests are untrusted.
 const FROM_GUEST_BYTES_MAX: usize = 16 << 20;
 
 /// A byte stream to a guest. Clones are the same stream.

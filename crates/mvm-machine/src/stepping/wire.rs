@@ -28,7 +28,7 @@ pub(crate) enum Peer {
 
 pub(crate) struct Wire {
     pub(super) socket: OwnedFd,
-    /// A copy of QEMU's end, which tells how much QEMU has not read.
+    /// A copy of QEMU's end, which shows how much QEMU has not read.
     guest_end: OwnedFd,
     peer: Peer,
     /// For the guest.

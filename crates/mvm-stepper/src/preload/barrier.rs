@@ -145,7 +145,7 @@ extern "C" fn on_main_loop(_: Opaque, _: Opaque) {
     }
 }
 
-/// Nobody answers the disks of a machine that has ended.
+/// The host does not serve the disks of a machine that has ended.
 extern "C" fn on_shutdown(_: Opaque, _: Opaque) {
     exit(0);
 }

@@ -1,6 +1,6 @@
 //! The internal symbols of QEMU that the stepper uses, each with what we assume of it.
 //!
-//! QEMU exports them only if it is built with `--enable-modules`, and promises nothing about them. The host's probe tests the assumptions
+//! QEMU exports them only if it is built with `--enable-modules`, and guarantees nothing about them. The host's probe tests the assumptions
 //! for each build. Unless a comment says otherwise, the caller holds the big QEMU lock.
 
 use std::{
@@ -76,7 +76,7 @@ symbols! {
     is_processor_thread: unsafe extern "C" fn() -> bool = c"qemu_in_vcpu_thread";
     /// Returns the processor with this index, or null after the last.
     processor: unsafe extern "C" fn(c_int) -> Opaque = c"qemu_get_cpu";
-    /// Stops the processor in the thread-local variable [`CURRENT_PROCESSOR`] before its next instruction. Its clock goes on.
+    /// Stops the processor in the thread-local variable [`CURRENT_PROCESSOR`] before its next instruction. Its clock continues.
     stop_current_processor: unsafe extern "C" fn() = c"cpu_stop_current";
     /// Undoes that for a processor.
     resume_processor: unsafe extern "C" fn(Opaque) = c"cpu_resume";

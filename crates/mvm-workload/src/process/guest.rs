@@ -69,7 +69,7 @@ async fn relay(
 ) {
     let mut ended = None;
     loop {
-        // Nobody may be reading any more, and a log that cannot be written must not stop the client.
+        // The reader may be gone, and a log that cannot be written must not stop the client.
         let _ = match running.next_event().await {
             Ok(Some(Event::Stdout(bytes))) => stdout.write_all(&bytes).await,
             Ok(Some(Event::StdoutClosed)) => stdout.shutdown().await,

@@ -66,7 +66,7 @@ fn the_etcd_script_has_the_same_events_twice() {
     let run = || test.expect("test . --deterministic --seed 7", 0, "passed");
     let (first, second) = (run(), run());
     assert_eq!(first.hashes(), second.hashes());
-    // Those before the first machine's start tell of the host and its cache.
+    // Those before the first machine's start describe the host and its cache.
     let events = |ran: &Ran| {
         let events = ran.lines("events.jsonl").into_iter();
         Vec::from_iter(events.filter(|event| event["at_ms"].as_f64().unwrap() > 0.0))
