@@ -145,12 +145,18 @@ pub(super) async fn list(folder: &Path) -> io::Result<Vec<Backup>> {
         let Ok(name) = file.file_name().into_string() else {
             continue;
         };
-        if let Some(created_at_ms) = created_at(&name) {
-            backups.push(Backup {
+        let Some(created_at_ms) = created_at(&name) else {
+            continue;
+        };
+        match file.metadata().await {
+            Ok(metadata) => backups.push(Backup {
                 created_at_ms,
-                bytes: file.metadata().await?.len(),
+                bytes: metadata.len(),
                 name,
-            });
+            }),
+            // Each new backup removes the expired ones, also while they are listed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
         }
     }
     backups.sort_by_key(|backup| std::cmp::Reverse(backup.created_at_ms));
@@ -232,6 +238,25 @@ fn created_at(name: &str) -> Option<UnixMillis> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn backups_are_listed_while_expired_ones_are_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let name = |second| format!("backup_node_1_{second}.sqlite");
+        for second in 0..=500 {
+            std::fs::write(folder.path().join(name(second)), "").unwrap();
+        }
+        let listing = async {
+            loop {
+                assert_eq!(list(folder.path()).await.unwrap()[0].name, name(500));
+            }
+        };
+        tokio::select! {
+            () = forget(folder.path(), Duration::ZERO) => {}
+            () = listing => {}
+        }
+        assert_eq!(list(folder.path()).await.unwrap().len(), 1);
+    }
 
     #[test]
     fn only_finished_backups_count() {
