@@ -49,8 +49,9 @@ impl Fixture {
         let folder = tempfile::tempdir().unwrap();
         let events = Arc::new(Mutex::new(Vec::new()));
         let heard = Arc::clone(&events);
-        // Tests may pause tokio's clock, but not that of the switch's thread.
-        let began = std::time::Instant::now();
+        // Tests may pause tokio's clock, but not that of the switch's thread. Both count from the
+        // recorder's origin, which on a paused clock lies before the host's present.
+        let began = std::time::Instant::from(mvm_clock::Instant::now());
         let recorder = Recorder::create(
             &folder.path().join("events"),
             vec![Box::new(move |stamped| {
