@@ -37,6 +37,9 @@ jobs:
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
+          # The tests install Gitea with it.
+          curl -fsSL -o /usr/local/bin/micromamba https://github.com/mamba-org/micromamba-releases/releases/download/2.0.5-0/micromamba-linux-64
+          chmod +x /usr/local/bin/micromamba
       - name: Test
         # Less than the job's limit, which leaves time to upload the logs.
         timeout-minutes: 345

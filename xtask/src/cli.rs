@@ -175,6 +175,8 @@ pub(crate) enum Subject {
     Flow,
     /// Time to detection for each bug of `mvm-yardstick`, and a long run without bugs; each runs once, in up to 70 minutes together
     Hunt,
+    /// A job in a machine beside a process job: first output and a compile; and a push to its status in Gitea, which micromamba installs
+    Jobs,
     /// The queue of three nodes, under load and with many jobs waiting, beside PostgreSQL, which is installed for this;
     /// and what a claim costs the database alone
     Queue,

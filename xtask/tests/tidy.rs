@@ -23,11 +23,13 @@ const GUESTS: &str = "guests";
 const FUZZ: &str = "fuzz";
 
 /// The arrows between the crates: who may depend on whom. Anything not named here may not.
-const ARROWS: [(&str, &[&str]); 24] = [
+const ARROWS: [(&str, &[&str]); 27] = [
     (
         "mvm-ci",
         &[
             "mvm-lab",
+            "mvm-gateway",
+            "mvm-job",
             "mvm-client",
             "mvm-node",
             "mvm-p2p",
@@ -41,7 +43,8 @@ const ARROWS: [(&str, &[&str]); 24] = [
             "mvm-workload",
         ],
     ),
-    ("mvm-client", &["mvm-queue", "mvm-p2p"]),
+    ("mvm-api", &["mvm-queue"]),
+    ("mvm-client", &["mvm-api", "mvm-queue", "mvm-p2p"]),
     (
         "mvm-lab",
         &[
@@ -53,6 +56,7 @@ const ARROWS: [(&str, &[&str]); 24] = [
             "mvm-fault",
             "mvm-agent",
             "mvm-compose",
+            "mvm-gateway",
             "mvm-oci",
             "mvm-report",
             "mvm-text",
@@ -71,9 +75,11 @@ const ARROWS: [(&str, &[&str]); 24] = [
     (
         "mvm-node",
         &[
+            "mvm-api",
             "mvm-queue",
             "mvm-exec",
             "mvm-flow",
+            "mvm-job",
             "mvm-p2p",
             "mvm-store",
             "mvm-text",
@@ -84,6 +90,10 @@ const ARROWS: [(&str, &[&str]); 24] = [
     ("mvm-queue", &["mvm-check"]),
     ("mvm-check", &["mvm-text"]),
     ("mvm-compose", &["mvm-text"]),
+    (
+        "mvm-job",
+        &["mvm-gateway", "mvm-oci", "mvm-queue", "mvm-text"],
+    ),
     ("mvm-oci", &["mvm-text"]),
     ("mvm-clock", &[]),
     ("mvm-stepper", &[]),
@@ -94,6 +104,7 @@ const ARROWS: [(&str, &[&str]); 24] = [
     ("mvm-flow", &["mvm-text"]),
     ("mvm-agent", &["mvm-clock"]),
     ("mvm-report", &["mvm-fault"]),
+    ("mvm-gateway", &[]),
     ("mvm-p2p", &[]),
     ("mvm-text", &[]),
     (

@@ -10,6 +10,7 @@ mod groups;
 mod init;
 mod job;
 mod lab;
+mod machine_job;
 mod node;
 mod schedule;
 mod value;
@@ -41,6 +42,8 @@ pub(crate) use self::{
     container::{ComposeFlags, OneShotArgs, PullArgs},
     groups::with_grouped_help,
     init::{InitArgs, Template},
+    job::ArtifactsArgs,
+    machine_job::{MachineFlags, NetworkArg},
     worker::WorkerArgs,
     workload::{FaultsConflict, LATEST, WorkloadFlags},
 };

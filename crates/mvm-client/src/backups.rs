@@ -2,13 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{
-    calls::Client,
-    download::Download,
-    error::ClientError,
-    exchange::Call,
-    view::{BackupView, BackupsView},
-};
+use mvm_api::{BackupView, BackupsView};
+
+use crate::{calls::Client, download::Download, error::ClientError, exchange::Call};
 
 /// A node waits so long for another one's backup, and a little longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(45);

@@ -1,15 +1,9 @@
 //! What a node knows of its cluster, and what its own worker does.
 
+use mvm_api::{Cluster, Drain, NodeTicket, RemoteWorker, WorkerView, Workers};
 use mvm_p2p::Ticket;
-use serde::Deserialize;
-use serde_json::json;
 
-use crate::{
-    calls::Client,
-    error::ClientError,
-    exchange::Call,
-    view::{ClusterView, RemoteWorker, WorkerView},
-};
+use crate::{calls::Client, error::ClientError, exchange::Call, view::ClusterView};
 
 impl Client {
     /// The cluster as one node sees it, which may be cut off: [`Client::only`] chooses the node.
@@ -18,7 +12,7 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn cluster(&self) -> Result<ClusterView, ClientError> {
-        self.read(Call::get(["cluster"])).await
+        Ok(self.read::<Cluster>(Call::get(["cluster"])).await?.into())
     }
 
     /// The worker of the node that answers: [`Client::only`] chooses the node.
@@ -36,10 +30,6 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn remote_workers(&self) -> Result<Vec<RemoteWorker>, ClientError> {
-        #[derive(Deserialize)]
-        struct Workers {
-            workers: Vec<RemoteWorker>,
-        }
         match self.read(Call::get(["api", "v1", "workers"])).await {
             Ok(Workers { workers }) => Ok(workers),
             Err(ClientError::Refused { problem, .. }) if problem.lacks_route() => Ok(Vec::new()),
@@ -53,12 +43,8 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn ticket(&self) -> Result<Option<Ticket>, ClientError> {
-        #[derive(Deserialize)]
-        struct Answer {
-            ticket: Option<String>,
-        }
         let text = match self.read(Call::get(["api", "v1", "node", "ticket"])).await {
-            Ok(Answer { ticket }) => ticket,
+            Ok(NodeTicket { ticket }) => ticket,
             Err(ClientError::Refused { problem, .. }) if problem.lacks_route() => None,
             Err(error) => return Err(error),
         };
@@ -75,7 +61,7 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn drain(&self, draining: bool) -> Result<WorkerView, ClientError> {
-        let body = json!({ "draining": draining });
+        let body = Drain { draining };
         let path = ["api", "v1", "node", "drain"];
         Ok(self.write(&path, Some(&body)).await?.1)
     }

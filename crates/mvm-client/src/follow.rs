@@ -2,16 +2,11 @@
 
 use std::fmt;
 
+use mvm_api::{Chunk, End, Job};
 use mvm_queue::{FencingToken, JobId, JobState};
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
-use crate::{
-    calls::Client,
-    error::ClientError,
-    source::EventSource,
-    sse::Event,
-    view::{Chunk, JobView},
-};
+use crate::{calls::Client, error::ClientError, source::EventSource, sse::Event, view::JobView};
 
 /// A place in a job's output.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -71,11 +66,6 @@ pub enum JobEvent {
         /// How.
         state: JobState,
     },
-}
-
-#[derive(Deserialize)]
-struct End {
-    state: JobState,
 }
 
 impl Client {
@@ -193,7 +183,10 @@ impl FollowJob {
         loop {
             let event = self.source.next().await?;
             match event.name.as_str() {
-                "job" => return Ok(JobEvent::Job(Box::new(parse(&self.client, &event)?))),
+                "job" => {
+                    let job: Job = parse(&self.client, &event)?;
+                    return Ok(JobEvent::Job(Box::new(job.into())));
+                }
                 "end" => {
                     let End { state } = parse(&self.client, &event)?;
                     return Ok(JobEvent::End { state });

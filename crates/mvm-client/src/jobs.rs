@@ -1,31 +1,16 @@
 //! Submitting, reading and changing jobs. Following them is in [`crate::follow`], lists in [`crate::list`].
 
+use mvm_api::{Attempts, Changed, Chunk, JobRead, Log, Stats};
 use mvm_queue::{Attempt, FencingToken, JobId, JobSpec, Stream};
 use reqwest::StatusCode;
-use serde::Deserialize;
 
 use crate::{
     calls::Client,
     download::Download,
     error::ClientError,
     exchange::Call,
-    view::{Changed, Chunk, Consistency, JobView, Stats, Submitted},
+    view::{Consistency, JobView, Submitted},
 };
-
-#[derive(Deserialize)]
-struct OneJob {
-    job: JobView,
-}
-
-#[derive(Deserialize)]
-struct Attempts {
-    attempts: Vec<Attempt>,
-}
-
-#[derive(Deserialize)]
-struct Log {
-    chunks: Vec<Chunk>,
-}
 
 const NOTHING: Option<&()> = None;
 
@@ -37,7 +22,14 @@ impl Client {
     /// See [`ClientError`], as for all calls.
     pub async fn submit(&self, spec: &JobSpec) -> Result<Submitted, ClientError> {
         let written = self.write(&["api", "v1", "jobs"], Some(spec)).await;
-        let (status, mut submitted): (_, Submitted) = written.map_err(|mut error| {
+        let (
+            status,
+            mvm_api::Submitted {
+                id,
+                state,
+                waits_for,
+            },
+        ) = written.map_err(|mut error| {
             // The job is known by its own key, which the one of the request stands in for.
             if let (ClientError::OutcomeUnknown { key, .. }, Some(own)) =
                 (&mut error, &spec.idempotency_key)
@@ -46,8 +38,12 @@ impl Client {
             }
             error
         })?;
-        submitted.existing = status == StatusCode::OK;
-        Ok(submitted)
+        Ok(Submitted {
+            id,
+            state,
+            waits_for,
+            existing: status == StatusCode::OK,
+        })
     }
 
     /// One job.
@@ -58,7 +54,7 @@ impl Client {
     pub async fn job(&self, job: &JobId, consistency: Consistency) -> Result<JobView, ClientError> {
         let mut call = Call::get(["api", "v1", "jobs", &job.0]);
         call.query.extend(consistency.query());
-        Ok(self.read::<OneJob>(call).await?.job)
+        Ok(self.read::<JobRead>(call).await?.job.into())
     }
 
     /// The attempts at a job, the first one first.

@@ -22,6 +22,7 @@
 
 #![forbid(unsafe_code)]
 
+mod artifacts;
 mod backups;
 mod calls;
 mod cluster;
@@ -42,6 +43,13 @@ mod transport;
 mod view;
 mod work;
 
+pub use mvm_api::{
+    BackupView, BackupsView, Changed, Chunk, Claimed, Prospect, RemoteWorker, Renewed, ScheduleSet,
+    Stats, WorkerView,
+};
+
+pub use mvm_api::Artifact;
+
 pub use self::{
     calls::Client,
     download::Download,
@@ -51,10 +59,6 @@ pub use self::{
     options::{Options, OptionsError, Token, Waiting},
     server::ServerUrl,
     transport::{Transport, http_client},
-    view::{
-        BackupView, BackupsView, Changed, Chunk, Claimed, ClusterView, Consistency, JobView,
-        JobsPage, Member, Prospect, RemoteWorker, Renewed, ScheduleSet, ScheduleView, Stats,
-        Submitted, WorkerView,
-    },
+    view::{ClusterView, Consistency, JobView, JobsPage, Member, ScheduleView, Submitted},
     work::Offer,
 };

@@ -1,6 +1,7 @@
 //! Lists of jobs: a page, or all pages as a stream.
 
 use futures_util::{Stream, TryStreamExt as _, stream};
+use mvm_api::Jobs;
 use mvm_queue::{Cursor, Filter, Order, PAGE_MAX};
 
 use crate::{
@@ -88,7 +89,7 @@ impl Client {
         call.query = query.pairs();
         let jobs = query.limit.min(PAGE_MAX) as usize;
         call.bytes_max = ANSWER_BYTES_MAX.max(jobs * JOB_BYTES_MAX);
-        self.read(call).await
+        Ok(self.read::<Jobs>(call).await?.into())
     }
 
     /// All jobs that fit, page after page. Ends after an error.

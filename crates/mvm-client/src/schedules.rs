@@ -1,25 +1,14 @@
 //! Schedules: jobs that the cluster submits at times.
 
+use mvm_api::{ScheduleSet, Schedules, SetSchedule};
 use mvm_queue::{JobSpec, Missed, SCHEDULES_MAX};
-use serde::Deserialize;
-use serde_json::json;
 
-use crate::{
-    calls::Client,
-    error::ClientError,
-    exchange::Call,
-    view::{ScheduleSet, ScheduleView},
-};
+use crate::{calls::Client, error::ClientError, exchange::Call, view::ScheduleView};
 
 const PATH: [&str; 3] = ["api", "v1", "schedules"];
 
 /// A schedule in the list is smaller than this: its payload is the largest part.
 const SCHEDULE_BYTES_MAX: usize = 128 << 10;
-
-#[derive(Deserialize)]
-struct Schedules {
-    schedules: Vec<ScheduleView>,
-}
 
 impl Client {
     /// All schedules, by name.
@@ -30,7 +19,8 @@ impl Client {
     pub async fn schedules(&self) -> Result<Vec<ScheduleView>, ClientError> {
         let mut call = Call::get(PATH);
         call.bytes_max = SCHEDULES_MAX * SCHEDULE_BYTES_MAX;
-        Ok(self.read::<Schedules>(call).await?.schedules)
+        let Schedules { schedules } = self.read(call).await?;
+        Ok(schedules.into_iter().map(ScheduleView::from).collect())
     }
 
     /// Adds a schedule, or replaces the one of that name.
@@ -45,7 +35,11 @@ impl Client {
         missed: Missed,
         job: &JobSpec,
     ) -> Result<ScheduleSet, ClientError> {
-        let body = json!({ "cron": cron, "missed": missed, "job": job });
+        let body = SetSchedule {
+            cron: cron.to_owned(),
+            missed,
+            job: job.clone(),
+        };
         self.put(&named(name), &body).await
     }
 

@@ -1,10 +1,6 @@
-//! What nodes answer, as far as it is needed. Fields that are not known here are passed over: a newer node may have more.
+//! Released types whose fields or JSON form differ from what nodes send. They are converted from the types of [`mvm_api`].
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use mvm_queue::{
-    Cursor, FencingToken, JobId, JobSpec, JobState, Missed, Stream, UnixMillis, WaitsFor,
-};
+use mvm_queue::{Cursor, FencingToken, JobId, JobSpec, JobState, Missed, UnixMillis, WaitsFor};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -82,6 +78,32 @@ pub struct JobView {
     pub result: Option<Value>,
 }
 
+impl From<mvm_api::Job> for JobView {
+    fn from(job: mvm_api::Job) -> Self {
+        Self {
+            id: job.id,
+            spec: job.spec,
+            state: job.state,
+            waits_for: job.waits_for,
+            wakes_at_ms: job.wakes_at_ms,
+            created_at_ms: job.created_at_ms,
+            updated_at_ms: job.updated_at_ms,
+            finished_at_ms: job.finished_at_ms,
+            submitted_on: job.submitted_on,
+            schedule: job.schedule,
+            claimed_by: job.claimed_by,
+            claimed_on: job.claimed_on,
+            attempts: job.attempts,
+            failures: job.failures,
+            losses: job.losses,
+            cancel_requested: job.cancel_requested,
+            paused: job.paused,
+            error: job.error,
+            result: job.result,
+        }
+    }
+}
+
 /// A part of the list of jobs.
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 pub struct JobsPage {
@@ -89,6 +111,15 @@ pub struct JobsPage {
     pub jobs: Vec<JobView>,
     /// Where to continue; nothing at the end.
     pub next: Option<Cursor>,
+}
+
+impl From<mvm_api::Jobs> for JobsPage {
+    fn from(page: mvm_api::Jobs) -> Self {
+        Self {
+            jobs: page.jobs.into_iter().map(JobView::from).collect(),
+            next: page.next,
+        }
+    }
 }
 
 /// The answer to a submission.
@@ -104,63 +135,6 @@ pub struct Submitted {
     /// There was a job of that idempotency key, or this is the answer to a repetition.
     #[serde(default)]
     pub existing: bool,
-}
-
-/// Where a change leaves a job.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Changed {
-    /// The job.
-    pub id: JobId,
-    /// Where it stands now.
-    pub state: JobState,
-}
-
-/// A job given to a worker.
-#[derive(Clone, Debug, Deserialize, PartialEq)]
-pub struct Claimed {
-    /// The job.
-    pub id: JobId,
-    /// Proves the claim.
-    pub token: FencingToken,
-    /// The node that took the job.
-    pub submitted_on: u64,
-    /// What is to be done.
-    #[serde(flatten)]
-    pub spec: JobSpec,
-}
-
-/// The answer to a renewal.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
-pub struct Renewed {
-    /// How often the lease has been renewed.
-    pub renewals: u64,
-    /// The job is to be stopped.
-    pub cancel: bool,
-    /// The job, a workflow, is to be parked.
-    #[serde(default)]
-    pub pause: bool,
-}
-
-/// How many jobs there are.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Stats {
-    /// In each state.
-    pub counts: BTreeMap<JobState, u64>,
-    /// In all.
-    pub total: u64,
-}
-
-/// A piece of a job's output.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Chunk {
-    /// Its place in the attempt's log, from 0, without gaps.
-    pub number: u32,
-    /// Where it came from.
-    pub stream: Stream,
-    /// When the node that took it read its clock.
-    pub at_ms: UnixMillis,
-    /// The output.
-    pub text: String,
 }
 
 /// What one node knows of its cluster.
@@ -184,6 +158,21 @@ pub struct ClusterView {
     pub members: Vec<Member>,
 }
 
+impl From<mvm_api::Cluster> for ClusterView {
+    fn from(cluster: mvm_api::Cluster) -> Self {
+        Self {
+            node: cluster.node,
+            leader: cluster.leader,
+            term: cluster.term,
+            last_log_index: cluster.last_log_index,
+            applied_index: cluster.applied_index,
+            quorum: cluster.quorum,
+            reason: cluster.reason,
+            members: cluster.members.into_iter().map(Member::from).collect(),
+        }
+    }
+}
+
 /// One node of a cluster.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Member {
@@ -195,74 +184,14 @@ pub struct Member {
     pub voter: bool,
 }
 
-/// A worker that is no member of the cluster, as one node knows it.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[non_exhaustive]
-pub struct RemoteWorker {
-    /// Its name.
-    pub worker: String,
-    /// The node that tells this.
-    pub node: u64,
-    /// How many jobs it runs at once.
-    pub slots: u32,
-    /// How many it ran at its last contact.
-    pub busy: u32,
-    /// What it offers.
-    pub labels: BTreeSet<String>,
-    /// The kinds it can do; none means any.
-    pub kinds: BTreeSet<String>,
-    /// The time since its last contact with this node.
-    pub silent_ms: u64,
-}
-
-/// What a node tells a worker that makes contact.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
-#[non_exhaustive]
-pub struct Prospect {
-    /// Whether a job is ready for the worker. Another one may claim it first.
-    pub ready: bool,
-    /// How long a claim lasts without a renewal.
-    pub lease_ms: u64,
-}
-
-/// The worker of one node.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct WorkerView {
-    /// The node that tells this.
-    pub node: u64,
-    /// How many jobs it runs at once.
-    pub slots: u32,
-    /// How many it runs now.
-    pub busy: u32,
-    /// How many workflows the node has besides. Earlier nodes do not tell.
-    #[serde(default)]
-    pub workflows: u32,
-    /// It takes no more.
-    pub draining: bool,
-    /// What it offers.
-    pub labels: BTreeSet<String>,
-    /// The kinds it can do.
-    pub kinds: BTreeSet<String>,
-}
-
-/// A backup of the queue on a node's disk.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct BackupView {
-    /// The file's name.
-    pub name: String,
-    /// When it was asked for.
-    pub created_at_ms: UnixMillis,
-    /// Its size.
-    pub bytes: u64,
-}
-
-/// The backups of one node.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct BackupsView {
-    /// Whose.
-    pub node: u64,
-    /// The newest first.
-    pub backups: Vec<BackupView>,
+impl From<mvm_api::Member> for Member {
+    fn from(member: mvm_api::Member) -> Self {
+        Self {
+            id: member.id,
+            http: member.http,
+            voter: member.voter,
+        }
+    }
 }
 
 /// What submits jobs at times.
@@ -282,13 +211,15 @@ pub struct ScheduleView {
     pub next_ms: UnixMillis,
 }
 
-/// The answer to a schedule that was set.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct ScheduleSet {
-    /// Its name.
-    pub name: String,
-    /// Grows whenever it is replaced.
-    pub revision: i64,
-    /// The first tick.
-    pub next_ms: UnixMillis,
+impl From<mvm_api::Schedule> for ScheduleView {
+    fn from(schedule: mvm_api::Schedule) -> Self {
+        Self {
+            name: schedule.name,
+            revision: schedule.revision,
+            cron: schedule.cron,
+            missed: schedule.missed,
+            job: schedule.job,
+            next_ms: schedule.next_ms,
+        }
+    }
 }

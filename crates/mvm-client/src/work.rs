@@ -3,17 +3,12 @@
 use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mvm_api::{Changed, Claimed, Claims, Contact, Finish, Held, Logged, Output, Prospect, Renewed};
 use mvm_queue::{FencingToken, JobId, Report, Stream};
 use reqwest::Method;
-use serde::{Deserialize, Serialize, de::IgnoredAny};
-use serde_json::json;
+use serde::Serialize;
 
-use crate::{
-    calls::Client,
-    error::ClientError,
-    exchange::Call,
-    view::{Changed, Claimed, Prospect, Renewed},
-};
+use crate::{calls::Client, error::ClientError, exchange::Call};
 
 /// What a worker can do.
 #[derive(Clone, Debug, Serialize)]
@@ -26,26 +21,6 @@ pub struct Offer {
     pub labels: BTreeSet<String>,
     /// The kinds it can do; none means any.
     pub kinds: BTreeSet<String>,
-}
-
-#[derive(Serialize)]
-struct Begun<'a> {
-    #[serde(flatten)]
-    offer: &'a Offer,
-    start: bool,
-}
-
-#[derive(Deserialize)]
-struct Claims {
-    claims: Vec<Claimed>,
-}
-
-#[derive(Serialize)]
-struct Contact<'a> {
-    #[serde(flatten)]
-    offer: &'a Offer,
-    busy: u32,
-    wait: bool,
 }
 
 impl Client {
@@ -68,7 +43,20 @@ impl Client {
     }
 
     async fn contact(&self, offer: &Offer, busy: u32, wait: bool) -> Result<Prospect, ClientError> {
-        let contact = Contact { offer, busy, wait };
+        let Offer {
+            worker,
+            slots,
+            labels,
+            kinds,
+        } = offer.clone();
+        let contact = Contact {
+            worker,
+            slots,
+            busy,
+            labels,
+            kinds,
+            wait,
+        };
         // It changes no job, so there is no outcome that could be unknown.
         let call = Call {
             method: Method::POST,
@@ -84,8 +72,7 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn claim(&self, offer: &Offer) -> Result<Vec<Claimed>, ClientError> {
-        let (_, claims): (_, Claims) = self.write(&["api", "v1", "claims"], Some(offer)).await?;
-        Ok(claims.claims)
+        self.take(offer, false).await
     }
 
     /// Takes jobs that are begun at once, which saves [`Client::start`] for each.
@@ -94,7 +81,23 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn claim_and_start(&self, offer: &Offer) -> Result<Vec<Claimed>, ClientError> {
-        let offer = Begun { offer, start: true };
+        self.take(offer, true).await
+    }
+
+    async fn take(&self, offer: &Offer, start: bool) -> Result<Vec<Claimed>, ClientError> {
+        let Offer {
+            worker,
+            slots,
+            labels,
+            kinds,
+        } = offer.clone();
+        let offer = mvm_api::Offer {
+            worker,
+            slots,
+            labels,
+            kinds,
+            start,
+        };
         let (_, claims): (_, Claims) = self.write(&["api", "v1", "claims"], Some(&offer)).await?;
         Ok(claims.claims)
     }
@@ -105,7 +108,7 @@ impl Client {
     ///
     /// See [`ClientError`]; it is refused with 409 if the lease has ended, as for the following.
     pub async fn start(&self, job: &JobId, token: FencingToken) -> Result<Changed, ClientError> {
-        self.held(job, "start", &json!({ "token": token })).await
+        self.held(job, "start", &Held { token }).await
     }
 
     /// Goes on with a job; must be done every few seconds.
@@ -114,7 +117,7 @@ impl Client {
     ///
     /// See [`Client::start`].
     pub async fn renew(&self, job: &JobId, token: FencingToken) -> Result<Renewed, ClientError> {
-        self.held(job, "renew", &json!({ "token": token })).await
+        self.held(job, "renew", &Held { token }).await
     }
 
     /// Adds at most 45 KiB of output to a job's log. The chunks of an attempt are numbered from 0, and must be sent in order.
@@ -131,8 +134,13 @@ impl Client {
         bytes: &[u8],
     ) -> Result<(), ClientError> {
         let base64 = STANDARD.encode(bytes);
-        let body = json!({ "token": token, "number": number, "stream": stream, "base64": base64 });
-        self.held::<IgnoredAny>(job, "log", &body).await.map(drop)
+        let body = Output {
+            token,
+            number,
+            stream,
+            base64,
+        };
+        self.held::<Logged>(job, "log", &body).await.map(drop)
     }
 
     /// Ends a job.
@@ -146,7 +154,10 @@ impl Client {
         token: FencingToken,
         report: &Report,
     ) -> Result<Changed, ClientError> {
-        let body = json!({ "token": token, "report": report });
+        let body = Finish {
+            token,
+            report: report.clone(),
+        };
         self.held(job, "finish", &body).await
     }
 
@@ -154,7 +165,7 @@ impl Client {
         &self,
         job: &JobId,
         what: &str,
-        body: &serde_json::Value,
+        body: &(impl Serialize + Sync),
     ) -> Result<T, ClientError> {
         let segments = ["api", "v1", "jobs", &job.0, what];
         Ok(self.write(&segments, Some(body)).await?.1)

@@ -5,8 +5,12 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
+
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
 
 use crate::layer::{Layer, LayerError};
 use crate::presence::GRAIN_BYTES;
@@ -95,6 +99,43 @@ impl Chain {
         };
         chain.push(target);
         Ok(chain)
+    }
+
+    /// Writes the disk's content to an empty file, with holes for its zeroes.
+    ///
+    /// # Errors
+    ///
+    /// If a layer cannot be read, or the file written.
+    pub fn export(&self, target: &File) -> io::Result<()> {
+        const BLOCK_BYTES: u64 = 64 << 10;
+        target.set_len(self.size_bytes)?;
+        let Some((top, below)) = self.layers.split_last() else {
+            return Ok(());
+        };
+        let zeroes = vec![0; BLOCK_BYTES as usize];
+        let (mut buffer, mut offset) = (zeroes.clone(), 0);
+        while let Some(start) = self.next_data(offset)? {
+            offset = (start + BLOCK_BYTES).min(self.size_bytes);
+            let block = &mut buffer[..(offset - start) as usize];
+            read(top, below, start, block)?;
+            if *block != zeroes[..block.len()] {
+                target.write_all_at(block, start)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first offset from `from` on at which the file of any layer has no hole.
+    fn next_data(&self, from: u64) -> io::Result<Option<u64>> {
+        let mut first = self.size_bytes;
+        for layer in &self.layers {
+            match seek(layer.file(), SeekFrom::Data(from)) {
+                Ok(offset) => first = first.min(offset),
+                Err(Errno::NXIO) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok((first < self.size_bytes).then_some(first))
     }
 
     /// Puts `new` in the place of `old`, upon which further layers may lie by now; `false` if `old` is not there.

@@ -327,8 +327,8 @@ fn build(
         (Some(container), _) => {
             if !resolved.contains_key(&container.image) {
                 let obtained = images::obtain(cache, &container, Freshness::Cached);
-                let (image, root) = obtained
-                    .map_err(|error| UnfitError::Thread(io::Error::other(error.to_string())))?;
+                let (image, root) =
+                    obtained.map_err(|error| UnfitError::Thread(io::Error::other(error)))?;
                 resolved.insert(container.image.clone(), (Arc::new(image), root));
             }
             let image = Image::container(kernel, &resolved[&container.image].1);

@@ -124,7 +124,12 @@ impl Lab {
             .collect();
         host_memory::check(host, &asked, &measured)?;
 
-        let scratch = scratch::folder_in(&environment.cache).map_err(|source| LabError::Host {
+        // A job's supervisor kills the watcher too, and removes only the job's working directory.
+        let scratch = match topology.machines.iter().any(MachineConfig::is_sandbox) {
+            true => std::env::current_dir().and_then(|here| scratch::guarded(&here)),
+            false => scratch::folder_in(&environment.cache),
+        };
+        let scratch = scratch.map_err(|source| LabError::Host {
             what: "create a temporary folder",
             source,
         })?;
@@ -415,6 +420,7 @@ fn node(
             .cards
             .iter()
             .map(|card| Nic { mtu: card.mtu })
+            .chain(member.config.public_network().map(|_| Nic::default()))
             .collect(),
         gateway: member.config.gateway.then_some(Gateway),
         data_disk,
@@ -443,6 +449,7 @@ fn node(
         fill_turn: Mutex::default(),
         starting: AtomicUsize::default(),
         limiter: StdMutex::default(),
+        gateway: StdMutex::default(),
         known: AtomicBool::new(false),
         agent: Arc::default(),
         services: Mutex::new(BTreeMap::new()),

@@ -28,6 +28,8 @@ pub mod interrupts;
 pub mod report;
 pub mod run_folder;
 pub mod runner;
+#[doc(hidden)]
+pub mod sandbox;
 pub mod scenario;
 pub mod scratch;
 pub mod script;

@@ -46,7 +46,8 @@ pub(crate) fn folder_with_short_path(path_bytes_max: usize) -> io::Result<PathGu
     Err(last)
 }
 
-fn guarded(parent: &Path) -> io::Result<PathGuard> {
+/// Makes a new folder in `parent`.
+pub(crate) fn guarded(parent: &Path) -> io::Result<PathGuard> {
     let keeper = Keeper::get().map_err(io::Error::other)?;
     let folder = tempfile::Builder::new()
         .prefix(&format!("mvm-ci-{}-", std::process::id()))

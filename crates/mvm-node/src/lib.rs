@@ -17,17 +17,21 @@
 //! - [`restore`]: what is checked before a cluster is started from a backup.
 //! - [`flow`]: runs workflows, by `mvm-flow`.
 //! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
+//! - `forge`: webhooks, the jobs of pushes, and commit statuses.
+//! - `artifacts`: reads the files that jobs have kept, on any node.
 //! - `notify`: tells systemd how the node is.
 //! - [`serve`]: runs a node until told to stop.
 //!
 //! Not here: virtual machines, the command line.
 
+mod artifacts;
 pub mod auth;
 pub mod config;
 pub mod consensus;
 mod descriptors;
 mod disk;
 pub mod flow;
+mod forge;
 pub mod http;
 mod id;
 pub mod join;
@@ -42,4 +46,6 @@ pub mod store;
 pub mod tls;
 pub mod worker;
 
+#[doc(hidden)]
+pub use self::forge::TASK_KIND;
 pub use self::serve::{Reload, ServeError, serve, serve_node, serve_reloading, serve_restored};

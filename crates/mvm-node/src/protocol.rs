@@ -15,6 +15,8 @@ pub(crate) const LEAD: &str = "/internal/v1/lead";
 pub(crate) const STANDING: &str = "/internal/v1/standing";
 /// Takes nothing, makes a backup, and answers the outcome.
 pub(crate) const BACK_UP: &str = "/internal/v1/back-up";
+/// Takes a [`Request`](crate::artifacts::Request), and answers a list or a piece of a file.
+pub(crate) const ARTIFACTS: &str = "/internal/v1/artifacts";
 /// Takes and answers the bytes of [`mvm_store`]'s messages.
 pub(crate) const STORE: &str = "/internal/v2/store";
 

@@ -33,8 +33,9 @@ use self::{
     p2p::Peers,
 };
 use crate::{
+    artifacts::Artifacts,
     config::{Config, NodeConfig},
-    descriptors, disk, flow,
+    descriptors, disk, flow, forge,
     http::{self, App, HEAD_TIMEOUT, Host, Limits},
     join::{self, Directory},
     notify::Manager,
@@ -114,7 +115,12 @@ async fn run(
     reload: Reload,
     mut shutdown: oneshot::Receiver<()>,
 ) -> Result<(), ServeError> {
-    let NodeConfig { base: config, p2p } = config;
+    let NodeConfig {
+        base: config,
+        p2p,
+        machines,
+        repositories,
+    } = config;
     let manager = Manager::from_environment();
     mvm_store::tune();
     descriptors::make_room(config.access.connections_max);
@@ -166,7 +172,14 @@ async fn run(
     let host = Host {
         control: Arc::clone(&control),
         labels: config.labels.clone(),
+        kinds: crate::worker::kinds(machines.as_ref()),
         outputs: Arc::clone(&outputs),
+        artifacts: Artifacts {
+            node: config.node_id,
+            data_dir: Some(config.data_dir.clone()),
+            peers: Some(Arc::clone(&store.peers)),
+        },
+        repositories: Arc::clone(&repositories),
         addresses: members.map(|member| (member.id, member.http())).collect(),
         speaks_tls: doors.server.is_some(),
         flow_limits: flow_limits.clone(),
@@ -238,9 +251,18 @@ async fn run(
     let client_tls = doors.client.clone();
     keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
 
+    if !repositories.is_empty() {
+        keeper.spawn(forge::run(
+            Arc::clone(&store),
+            config.node_id,
+            config.lease,
+            repositories,
+        ));
+    }
+
     let mut worker = JoinSet::new();
     if config.slots > 0 {
-        worker.spawn(work::jobs(&config, &store, &control, outputs)?);
+        worker.spawn(work::jobs(&config, &store, &control, outputs, machines)?);
     }
 
     let mut workflows = JoinSet::new();

@@ -26,6 +26,15 @@ impl Error {
     pub fn is_missing(&self) -> bool {
         self.cause.is_missing()
     }
+
+    /// Whether the image itself is the cause, so that another host or a later attempt would fail too.
+    pub fn is_permanent(&self) -> bool {
+        let is_unusable = matches!(
+            *self.cause,
+            Cause::Several(_) | Cause::Platform(_) | Cause::Invalid { .. } | Cause::Limit { .. }
+        );
+        is_unusable || self.is_missing()
+    }
 }
 
 impl fmt::Display for Error {

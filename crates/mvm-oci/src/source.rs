@@ -75,6 +75,14 @@ impl Source {
         }
     }
 
+    /// The registry and the repository in it, with Docker's defaults: `docker.io/library/postgres`.
+    pub fn repository(&self) -> Option<String> {
+        match &self.0 {
+            Kind::Registry(name) => Some(format!("{}/{}", name.registry(), name.repository())),
+            Kind::Layout(..) | Kind::Archive(..) => None,
+        }
+    }
+
     /// Whether this is a name without tag, digest or slash, such as `postgres`.
     pub fn is_bare_word(&self) -> bool {
         matches!(&self.0, Kind::Registry(Reference { name, tag: None, digest: None }) if !name.contains('/'))

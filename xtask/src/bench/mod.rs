@@ -141,6 +141,11 @@ impl Program {
                 target: "flow",
                 profile: "bench",
             }],
+            Subject::Jobs => &[Program {
+                package: "mvm-ci",
+                target: "jobs",
+                profile: "dev",
+            }],
             Subject::Queue => &[
                 Program {
                     package: "mvm-ci",
@@ -203,7 +208,7 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
             let samples = workload::samples(runner, &options).await?;
             return report("workload", samples, options.json.as_deref());
         }
-        Subject::Boot | Subject::Cluster | Subject::Scripts => {
+        Subject::Boot | Subject::Cluster | Subject::Jobs | Subject::Scripts => {
             setup::ready(runner, &[]).await?;
         }
         Subject::Disks => {

@@ -93,6 +93,12 @@ const PACKAGES: &[Package] = &[
         "scenarios/simple-network does not run",
     ),
     package(
+        Purpose::Scripts,
+        "git",
+        "git",
+        "no job can check out a repository",
+    ),
+    package(
         Purpose::DebianImages,
         "mmdebstrap",
         "mmdebstrap",

@@ -1,13 +1,13 @@
 //! Subcommands and flags that the released types of the command line cannot hold. Those types name them in their attributes.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches as _};
 use mvm_lab::container::images::Source;
 
 use super::{
-    ComposeFlags, ImageBuildArgs, LogsArgs, NewTokenArgs, NodeArgs, OneShotArgs, PullArgs,
-    ReplArgs, ReplayRunArgs, UpArgs, WorkerArgs,
+    ArtifactsArgs, ComposeFlags, ImageBuildArgs, JobArgs, LogsArgs, MachineFlags, NewTokenArgs,
+    NodeArgs, OneShotArgs, PullArgs, ReplArgs, ReplayRunArgs, ScheduleArgs, UpArgs, WorkerArgs,
 };
 
 /// A command line that uses one of them.
@@ -17,6 +17,12 @@ pub(crate) enum Added {
     Worker(Box<WorkerArgs>),
     /// `run`
     Run(OneShotArgs),
+    /// `run --job`
+    RunJob(PathBuf),
+    /// `job submit`, which has flags for a machine
+    Submit(JobArgs, Box<MachineFlags>),
+    /// `schedule add`, which has them too
+    Schedule(ScheduleArgs, Box<MachineFlags>),
     /// `up`, which has flags for compose files
     Up(UpArgs, ComposeFlags),
     /// `repl`, which has them too
@@ -31,6 +37,8 @@ pub(crate) enum Added {
     PruneContainers(Vec<Source>),
     /// `cluster ticket`
     Ticket(NodeArgs),
+    /// `job artifacts`
+    Artifacts(NodeArgs, ArtifactsArgs),
     /// `job logs --full`
     FullOutput(NodeArgs, LogsArgs),
     /// `token new --label`
@@ -45,7 +53,18 @@ impl Added {
         };
         Ok(Some(match (command, flags.subcommand()) {
             ("worker", _) => Self::Worker(Box::new(WorkerArgs::from_arg_matches(flags)?)),
-            ("run", _) => Self::Run(OneShotArgs::from_arg_matches(flags)?),
+            ("run", _) => match flags.get_one::<PathBuf>("job") {
+                Some(folder) => Self::RunJob(folder.clone()),
+                None => Self::Run(OneShotArgs::from_arg_matches(flags)?),
+            },
+            ("job", Some(("submit", submit))) => Self::Submit(
+                JobArgs::from_arg_matches(flags)?,
+                Box::from_arg_matches(submit)?,
+            ),
+            ("schedule", Some(("add", add))) => Self::Schedule(
+                ScheduleArgs::from_arg_matches(flags)?,
+                Box::from_arg_matches(add)?,
+            ),
             ("up", _) => Self::Up(
                 UpArgs::from_arg_matches(flags)?,
                 ComposeFlags::from_arg_matches(flags)?,
@@ -73,6 +92,10 @@ impl Added {
                 )
             }
             ("cluster", Some(("ticket", _))) => Self::Ticket(NodeArgs::from_arg_matches(flags)?),
+            ("job", Some(("artifacts", own))) => Self::Artifacts(
+                NodeArgs::from_arg_matches(flags)?,
+                ArtifactsArgs::from_arg_matches(own)?,
+            ),
             ("job", Some(("logs", logs))) if logs.get_flag("full") => Self::FullOutput(
                 NodeArgs::from_arg_matches(flags)?,
                 LogsArgs::from_arg_matches(logs)?,

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Arg, Args, Command, Parser};
+use mvm_gateway::Allowed;
 use mvm_lab::{
     container::images::Source,
     topology::{Container, Selection},
 };
 
-use super::AcceleratorArg;
+use super::{AcceleratorArg, NetworkArg};
 use crate::exit_codes::RUN_EXIT_CODES;
 
 /// Chooses compose files, as Docker Compose does.
@@ -67,7 +68,7 @@ impl ComposeFlags {
 ///
 /// The machine gets a copy of the current folder at /workspace, and the command starts there. Changes are not copied back.
 #[derive(Debug, Parser)]
-#[command(name = "run", after_help = super::codes(RUN_EXIT_CODES))]
+#[command(name = "run", arg = job(), after_help = super::codes(RUN_EXIT_CODES))]
 pub(crate) struct OneShotArgs {
     /// Container image: a name such as debian:12, oci:DIR or archive:FILE
     #[arg(long, value_name = "IMAGE")]
@@ -93,12 +94,28 @@ pub(crate) struct OneShotArgs {
     /// Lets the machine reach this host and its networks [default: no network]
     #[arg(long)]
     pub(crate) gateway: bool,
+    /// Network of the machine; public reaches only the internet [default: none]
+    #[arg(long, value_enum, conflicts_with = "gateway")]
+    pub(crate) network: Option<NetworkArg>,
+    /// Address or range that the public network reaches too
+    #[arg(long, value_name = "ADDRESS", requires = "network")]
+    pub(crate) network_allow: Vec<Allowed>,
     /// QEMU accelerator for the machine
     #[arg(long, value_enum, default_value_t)]
     pub(crate) accelerator: AcceleratorArg,
     /// Command and arguments, which follow the image's entrypoint [default: the image's command]
     #[arg(trailing_var_arg = true)]
     pub(crate) command: Vec<String>,
+}
+
+/// Returns the flag with which a worker starts the runner of a job.
+fn job() -> Arg {
+    Arg::new("job")
+        .long("job")
+        .hide(true)
+        .exclusive(true)
+        .value_parser(clap::value_parser!(PathBuf))
+        .help("Folder with the order of a worker")
 }
 
 /// Pulls container images, or looks their tags up again

@@ -1,8 +1,8 @@
 //! Flags of `mvm-ci job`.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Args, CommandFactory as _, Parser, Subcommand};
 use mvm_queue::{Concurrency, JobId, JobState};
 
 use super::{
@@ -25,8 +25,10 @@ pub struct JobArgs {
 
 /// What can be done with jobs.
 #[derive(Debug, Subcommand)]
+#[command(subcommands = [ArtifactsArgs::command()])]
 pub enum JobCommand {
     /// Submits a job, and prints its id
+    #[command(args = super::MachineFlags::arguments())]
     Submit(Box<SubmitArgs>),
     /// Lists jobs, the newest first
     List(ListArgs),
@@ -170,6 +172,23 @@ pub struct LogsArgs {
     /// Attempt to print, or with --follow to start from [default: the latest]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
     pub attempt: Option<i64>,
+}
+
+/// Lists or downloads the files that a job has kept
+#[derive(Debug, Parser)]
+#[command(name = "artifacts")]
+pub(crate) struct ArtifactsArgs {
+    /// Job ID
+    #[arg(value_name = "ID", value_parser = job_id)]
+    pub(crate) id: JobId,
+    /// Only this file or folder
+    pub(crate) path: Option<PathBuf>,
+    /// Downloads the files into this folder, and replaces those of the same names
+    #[arg(short, long, value_name = "DIR")]
+    pub(crate) output: Option<PathBuf>,
+    /// Attempt that kept them [default: the latest]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) attempt: Option<i64>,
 }
 
 /// Flags of `mvm-ci job wait`.

@@ -26,6 +26,7 @@ pub struct ScheduleArgs {
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
     /// Adds or replaces a schedule, and prints its next run time
+    #[command(args = super::MachineFlags::arguments())]
     Add(Box<AddScheduleArgs>),
     /// Lists the schedules
     List,

@@ -40,7 +40,10 @@ pub(crate) struct WorkerArgs {
     /// Name in `cluster status` and in the attempts of jobs [default: the host's name]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Directory for output that is longer than the cluster keeps [default: ~/.local/state/mvm-ci-worker]
+    /// File with the table [machines], which makes the worker take jobs that run in a machine
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Directory for long output, caches and artifacts [default: ~/.local/state/mvm-ci-worker]
     #[arg(long, value_name = "PATH")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Time that jobs may continue after Ctrl-C or SIGTERM, before they are given back; a second signal ends it

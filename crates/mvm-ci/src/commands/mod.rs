@@ -12,6 +12,7 @@ mod generate;
 mod image;
 mod init;
 mod job;
+mod job_runner;
 mod journal;
 mod latest;
 mod live;
@@ -74,8 +75,8 @@ use self::{
 use crate::{
     cli::{
         Added, CheckFlags, Cli, Command, ComposeFlags, DemoArgs, FaultsConflict, FlowArgs,
-        FlowCommand, InitArgs, LogArgs, LogFormat, ReplayRunArgs, TestArgs, WorkloadFlags,
-        with_grouped_help,
+        FlowCommand, InitArgs, LogArgs, LogFormat, MachineFlags, ReplayRunArgs, TestArgs,
+        WorkloadFlags, with_grouped_help,
     },
     exit_codes::{self, USAGE},
 };
@@ -152,8 +153,10 @@ fn run_with(cli: Cli, workload: Option<WorkloadFlags>, compose: &ComposeFlags) -
     execute(is_server(&cli.command), async {
         match cli.command {
             Command::Serve(arguments) => serve::serve(arguments).await,
-            Command::Job(arguments) => job::job(arguments).await,
-            Command::Schedule(arguments) => schedule::schedule(arguments).await,
+            Command::Job(arguments) => job::job(arguments, &MachineFlags::default()).await,
+            Command::Schedule(arguments) => {
+                schedule::schedule(arguments, &MachineFlags::default()).await
+            }
             Command::Cluster(arguments) => cluster::cluster(arguments).await,
             Command::Flow(arguments) => flow::flow(arguments).await,
             Command::Demo(arguments) => demo::demo(arguments).await,
@@ -184,15 +187,23 @@ fn run_added(added: Added) -> ExitCode {
         Added::Run(_) | Added::Build(..) | Added::Pull(_) | Added::PruneContainers(_) => {
             progress::log(Spinners::Allowed)
         }
-        Added::Up(..) | Added::Repl(..) | Added::ReplayUntil(..) => {
+        Added::RunJob(_) | Added::Up(..) | Added::Repl(..) | Added::ReplayUntil(..) => {
             progress::log(Spinners::Forbidden)
         }
-        Added::Ticket(_) | Added::FullOutput(..) | Added::LimitedToken(..) => client_log(),
+        Added::Artifacts(..)
+        | Added::Submit(..)
+        | Added::Schedule(..)
+        | Added::Ticket(_)
+        | Added::FullOutput(..)
+        | Added::LimitedToken(..) => client_log(),
     }
     execute(matches!(added, Added::Worker(_)), async {
         match added {
             Added::Worker(arguments) => worker::worker(*arguments).await,
             Added::Run(arguments) => one_shot::run(arguments).await,
+            Added::RunJob(folder) => job_runner::run(&folder).await,
+            Added::Submit(arguments, machine) => job::job(arguments, &machine).await,
+            Added::Schedule(arguments, machine) => schedule::schedule(arguments, &machine).await,
             Added::Up(arguments, compose) => up::up(arguments, &compose).await,
             Added::Repl(arguments, compose) => repl::repl(arguments, &compose).await,
             Added::Build(arguments, compose) => {
@@ -202,6 +213,7 @@ fn run_added(added: Added) -> ExitCode {
             Added::Pull(arguments) => image::pull(arguments).await,
             Added::PruneContainers(images) => image::prune_containers(&images),
             Added::Ticket(node) => cluster::ticket(&node).await,
+            Added::Artifacts(node, arguments) => job::artifacts(&node, &arguments).await,
             Added::FullOutput(node, arguments) => job::full_output(&node, &arguments).await,
             Added::LimitedToken(arguments, labels) => token::new(arguments, Some(&labels)),
         }

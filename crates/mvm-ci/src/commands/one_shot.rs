@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use mvm_gateway::Policy;
 use mvm_lab::{
     container,
     control::client::Client,
@@ -17,7 +18,10 @@ use mvm_lab::{
 };
 
 use super::{attach, image::from_here, live, run::accelerator};
-use crate::{cli::OneShotArgs, exit_codes::INTERRUPTED};
+use crate::{
+    cli::{NetworkArg, OneShotArgs},
+    exit_codes::INTERRUPTED,
+};
 
 const MACHINE: &str = "run";
 const WORKSPACE: &str = "/workspace";
@@ -73,6 +77,10 @@ fn machine(arguments: &OneShotArgs) -> std::io::Result<MachineConfig> {
         .with_data_disk_mib(arguments.data_disk_mib);
     (machine.memory_mib, machine.cpus, machine.gateway) =
         (arguments.memory_mib, arguments.cpus, arguments.gateway);
+    if arguments.network == Some(NetworkArg::Public) {
+        machine =
+            machine.with_public_network(Policy::new(arguments.network_allow.clone(), Vec::new()));
+    }
     machine.segments.clear();
     // A service has neither input nor two outputs.
     machine.services[0].start = ServiceStart::WhenAsked;

@@ -14,7 +14,7 @@ use super::{
     output::{self, Cell},
     work,
 };
-use crate::cli::{AddScheduleArgs, ScheduleArgs, ScheduleCommand};
+use crate::cli::{AddScheduleArgs, MachineFlags, ScheduleArgs, ScheduleCommand};
 
 /// There is none of that name.
 #[derive(Debug, thiserror::Error)]
@@ -23,11 +23,14 @@ pub(super) struct UnknownSchedule {
     name: String,
 }
 
-pub(super) async fn schedule(arguments: ScheduleArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn schedule(
+    arguments: ScheduleArgs,
+    machine: &MachineFlags,
+) -> anyhow::Result<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {
-        ScheduleCommand::Add(arguments) => add(&client, *arguments, json).await?,
+        ScheduleCommand::Add(arguments) => add(&client, *arguments, machine, json).await?,
         ScheduleCommand::List => list(&client, json).await?,
         ScheduleCommand::Show(arguments) => show(&client, arguments.name, json).await?,
         ScheduleCommand::Remove(arguments) => client.remove_schedule(&arguments.name).await?,
@@ -35,7 +38,12 @@ pub(super) async fn schedule(arguments: ScheduleArgs) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-async fn add(client: &Client, arguments: AddScheduleArgs, json: bool) -> anyhow::Result<()> {
+async fn add(
+    client: &Client,
+    arguments: AddScheduleArgs,
+    machine: &MachineFlags,
+    json: bool,
+) -> anyhow::Result<()> {
     let AddScheduleArgs {
         name,
         cron,
@@ -43,7 +51,7 @@ async fn add(client: &Client, arguments: AddScheduleArgs, json: bool) -> anyhow:
         work,
     } = arguments;
     let set = client
-        .set_schedule(&name, &cron, missed, &work::spec(work)?)
+        .set_schedule(&name, &cron, missed, &work::spec(work, machine)?)
         .await?;
     let mut output = io::stdout().lock();
     match json {

@@ -1,5 +1,7 @@
 //! From flags to what a job is to do, as jobs and schedules have it.
 
+use mvm_job::{MachineJob, Network, size_label};
+use mvm_lab::container::images::Source;
 use mvm_queue::JobSpec;
 use serde_json::{Map, Value, json};
 
@@ -7,25 +9,65 @@ use super::{
     connect::{self, InputError, value},
     output,
 };
-use crate::cli::WorkArgs;
+use crate::cli::{MachineFlags, NetworkArg, WorkArgs};
 
 /// The kind of job that nodes run themselves.
 const PROCESS_KIND: &str = "process";
 
 /// A job that waits for nothing. Whether it is accepted is the node's to say.
-pub(super) fn spec(arguments: WorkArgs) -> Result<JobSpec, InputError> {
-    let mut spec = match &arguments.kind {
-        Some(kind) => JobSpec::new(kind, connect::json("the payload", &arguments.payload)?),
-        None => JobSpec::new(PROCESS_KIND, process(&arguments)?),
+pub(super) fn spec(arguments: WorkArgs, machine: &MachineFlags) -> Result<JobSpec, InputError> {
+    let mut spec = match (&arguments.kind, &machine.image) {
+        (Some(kind), _) => JobSpec::new(kind, connect::json("the payload", &arguments.payload)?),
+        (None, Some(image)) => machine_job(image, &arguments, machine)?.spec(),
+        (None, None) => JobSpec::new(PROCESS_KIND, process(&arguments)?),
     };
     spec.labels = arguments.labels.into_iter().collect();
+    spec.labels
+        .extend(machine.size.as_deref().and_then(size_label));
     spec.priority = arguments.priority;
     spec.attempts_max = arguments.attempts;
     spec.timeout_ms = arguments
         .time_limit
-        .map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
+        .map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX))
+        .or(spec.timeout_ms);
     spec.concurrency = arguments.concurrency;
     Ok(spec)
+}
+
+fn machine_job(
+    image: &Source,
+    arguments: &WorkArgs,
+    flags: &MachineFlags,
+) -> Result<MachineJob, InputError> {
+    let secret = |(name, file): &(String, String)| match mvm_job::read_secret(file.as_ref()) {
+        Ok(secret) => Ok((name.clone(), secret)),
+        // The file's name may be the secret itself, by mistake.
+        Err(error) => Err(InputError::Flags {
+            why: format!("could not read the file of --secret {name}: {error}"),
+        }),
+    };
+    let job = MachineJob {
+        name: flags.job_name.clone(),
+        image: image.relative_to(".".as_ref()).to_string(),
+        command: match &arguments.script {
+            Some(script) => mvm_job::script_command(value("the script", script)?),
+            None => arguments.command.clone(),
+        },
+        repository: flags.repo.clone(),
+        revision: flags.rev.clone(),
+        network: match flags.network {
+            Some(NetworkArg::Public) => Network::Public,
+            Some(NetworkArg::None) | None => Network::None,
+        },
+        environment: arguments.env.iter().cloned().collect(),
+        secret_environment: flags.secret.iter().map(secret).collect::<Result<_, _>>()?,
+        caches: flags.cache.iter().cloned().collect(),
+        artifacts: flags.artifact.clone(),
+        ..MachineJob::default()
+    };
+    // A node of an earlier release would accept anything.
+    job.validate().map_err(|why| InputError::Flags { why })?;
+    Ok(job)
 }
 
 fn process(arguments: &WorkArgs) -> Result<Value, InputError> {

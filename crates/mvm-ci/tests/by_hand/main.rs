@@ -6,9 +6,14 @@
 mod containers;
 mod deterministic;
 mod endings;
+#[path = "../support/gitea.rs"]
+mod gitea;
 mod images;
 mod init;
+mod namespace;
 mod paths;
+#[path = "../../../mvm-node/tests/support/ports.rs"]
+mod ports;
 #[path = "../support/pty.rs"]
 mod pty;
 mod suite;

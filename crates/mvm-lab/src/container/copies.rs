@@ -30,7 +30,7 @@ struct Found {
 }
 
 /// Writes the archive of a mount's content. `left_out` are folders that are never copied. `time` replaces the times of all files.
-pub(super) fn archive(
+pub(crate) fn archive(
     content: &Content,
     left_out: &[PathBuf],
     bytes_max: u64,

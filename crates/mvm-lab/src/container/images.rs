@@ -50,6 +50,21 @@ pub enum ImageError {
     Runtime(#[source] io::Error),
 }
 
+impl ImageError {
+    /// Returns whether the image itself is the cause, and neither the host nor the network.
+    pub(crate) fn is_permanent(&self) -> bool {
+        match self {
+            Self::Name(_) | Self::NotBuilt { .. } => true,
+            Self::Pull(source) | Self::At { source, .. } => source.is_permanent(),
+            Self::Root(RootError::Stream(error)) => error
+                .get_ref()
+                .and_then(|cause| cause.downcast_ref())
+                .is_some_and(mvm_oci::Error::is_permanent),
+            Self::Root(_) | Self::Runtime(_) => false,
+        }
+    }
+}
+
 /// Whether a name that was resolved before is resolved again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {

@@ -25,7 +25,10 @@ use mvm_oci::Image;
 use tokio::sync::Mutex;
 
 pub use self::verdict::scenario;
-pub(crate) use self::{copies::content_key, start::Ordering};
+pub(crate) use self::{
+    copies::{archive, content_key},
+    start::{Ordering, complaint},
+};
 use crate::topology::Container;
 
 /// Returns the shell line that runs a machine's entrypoint on the shell's own streams. On a terminal, it takes the shell's place.
@@ -34,6 +37,18 @@ pub fn entrypoint_line(has_terminal: bool) -> String {
         "exec {AGENT} {MODE} {}",
         if has_terminal { EXEC } else { RUN }
     )
+}
+
+/// Returns the entry of an identity that frees the name `eth0`, which an interface that leads nowhere has at first.
+pub(crate) fn renamed_stand_in() -> Interface {
+    Interface {
+        mac: GATEWAY_MAC,
+        address: None,
+        name: Some("dummy0".to_owned()),
+        addresses: Vec::new(),
+        gateways: Vec::new(),
+        announce: false,
+    }
 }
 
 /// The container of a machine.
@@ -54,6 +69,11 @@ impl Contained {
             became_healthy: Mutex::default(),
             was_checked: AtomicBool::default(),
         }
+    }
+
+    /// Returns the user that the image names, which is empty for root.
+    pub(crate) fn image_user(&self) -> &str {
+        &self.image.config.user
     }
 
     /// Changes the identity of a machine into what an image expects.
@@ -81,15 +101,7 @@ impl Contained {
                 .map(|(address, _)| *address)
                 .find(IpAddr::is_ipv4),
         );
-        let stand_in = Interface {
-            mac: GATEWAY_MAC,
-            address: None,
-            name: Some("dummy0".to_owned()),
-            addresses: Vec::new(),
-            gateways: Vec::new(),
-            announce: false,
-        };
-        identity.interfaces.insert(0, stand_in);
+        identity.interfaces.insert(0, renamed_stand_in());
         identity
     }
 }

@@ -85,7 +85,7 @@ pub(super) fn plan(
 /// A machine with a gateway has the gateway's DNS server, and ours would take the port from an image's own.
 pub(super) fn has_resolver(machine: &MachineConfig, container: &Container, image: &Config) -> bool {
     let is_dns = |port: &String| port.split('/').next() == Some("53");
-    !machine.gateway
+    !machine.has_uplink()
         && container.ports.iter().all(|port| port.number != 53)
         && !image.exposed_ports.iter().any(is_dns)
 }

@@ -180,8 +180,8 @@ impl Store {
 pub(crate) fn obstacle(run: &Run) -> Option<&'static str> {
     let shared = fs::read_dir(run.folder.shared());
     let mut nodes = run.lab.nodes_and_routers();
-    if nodes.any(|node| node.member().config.gateway) {
-        Some("a machine has a gateway to the host's network")
+    if nodes.any(|node| node.member().config.has_uplink()) {
+        Some("a machine has a gateway to the host's network or the internet")
     } else if !run.lab.faults().is_empty() {
         Some("a fault is in force")
     } else if shared.is_ok_and(|mut entries| entries.next().is_some()) {

@@ -8,6 +8,7 @@ mod error;
 mod faults;
 mod program;
 mod provision;
+mod public_network;
 mod server;
 mod settings;
 mod start;
@@ -117,6 +118,8 @@ pub struct Node {
     pub(crate) starting: AtomicUsize,
     /// Keeps the running machine to its share of a processor, if it has one.
     pub(crate) limiter: StdMutex<Option<Limiter>>,
+    /// The gateway of its latest start, if it has the public network.
+    pub(crate) gateway: StdMutex<Option<mvm_gateway::Gateway>>,
     /// Others may remember it: it was up before.
     pub(crate) known: AtomicBool,
     /// Shared with forwarded ports, which outlive a start of the machine.
@@ -534,12 +537,14 @@ impl Node {
         let disks = self.private_disks();
         let disks = faults::watch(events, machine.clone(), recorder.clone(), disks);
         let mut beside = JoinSet::new();
-        beside.spawn(shared::serve(
-            running.share_stream(),
-            machine,
-            folder,
-            recorder,
-        ));
+        if !self.member.config.is_sandbox() {
+            beside.spawn(shared::serve(
+                running.share_stream(),
+                machine,
+                folder,
+                recorder,
+            ));
+        }
         beside.spawn(disks);
         *lock(&self.beside) = beside;
         *lock(&self.agent) = Some(running.agent().clone());

@@ -52,6 +52,7 @@ impl Node {
     /// Puts into the machine what its configuration says. One that was on before has what was left.
     pub(super) async fn provision(&self, was_on: bool) -> Result<(), NodeError> {
         let kept = self.kept_files().await?;
+        self.enable_dns().await?;
         self.put_files(kept).await?;
         self.make_users().await?;
         self.own_files(kept).await?;
@@ -155,6 +156,15 @@ impl Node {
             true => DataDisk::layers().disk.target,
             false => DataDisk::mount().target,
         }
+    }
+
+    /// Lets a minimal machine use its gateway's name server. Its image looks names up only in `/etc/hosts`.
+    async fn enable_dns(&self) -> Result<(), NodeError> {
+        if self.member.image.has_root_disk() || !self.member.config.has_uplink() {
+            return Ok(());
+        }
+        let sources = b"passwd: files\ngroup: files\nhosts: files dns\n";
+        self.put("/etc/nsswitch.conf", 0o644, sources).await
     }
 
     async fn put_files(&self, kept: KeptFiles) -> Result<(), NodeError> {

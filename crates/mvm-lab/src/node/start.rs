@@ -223,11 +223,12 @@ impl Node {
         }
         let Some(Warm {
             running,
-            switch_ends,
+            mut switch_ends,
         }) = pool.take(&spec).await
         else {
             return Ok(None);
         };
+        self.adopt_gateway(&mut switch_ends)?;
         let adopted = self.common.network.adopt(self.name(), switch_ends);
         adopted.map_err(|source| NodeError::Switch {
             machine: self.name().to_owned(),
@@ -296,13 +297,15 @@ impl Node {
         Ok(ready.map_err(Box::new)?)
     }
 
-    /// Connects the machine's cards anew and returns its ends, `eth1` first.
+    /// Connects the machine's cards anew and returns its ends, `eth1` first and that of the public network last.
     pub(crate) fn plug_in(&self) -> Result<Vec<OwnedFd>, NodeError> {
         let plugged = self.common.network.plug_in(self.name());
-        plugged.map_err(|source| NodeError::Switch {
+        let mut ends = plugged.map_err(|source| NodeError::Switch {
             machine: self.name().to_owned(),
             source,
-        })
+        })?;
+        ends.extend(self.plug_into_gateway()?);
+        Ok(ends)
     }
 
     /// A file for the memory of a machine whose state is to be saved, not there yet.
@@ -386,7 +389,7 @@ impl Node {
             true => (None, Some(Box::new(DataDisk::layers()))),
             false => (self.member.config.data_disk.then(DataDisk::mount), None),
         };
-        let identity = Identity {
+        let mut identity = Identity {
             hostname: self.name().to_owned(),
             machine_id: Some(self.member.machine_id()),
             interfaces: cards.chain(gateway.map(Gateway::interface)).collect(),
@@ -395,6 +398,7 @@ impl Node {
             mounts: mounts.into_iter().collect(),
             layers,
         };
+        self.add_public_network(&mut identity);
         match &self.container {
             Some(container) => container.identity(identity),
             None => identity,

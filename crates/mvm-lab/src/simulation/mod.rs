@@ -109,10 +109,14 @@ pub async fn run(
 fn obstacle(scenario: &Scenario, options: &RunOptions) -> Option<String> {
     let environment = &options.environment;
     let mut machines = scenario.topology.machines.iter();
-    if let Some(machine) = machines.find(|machine| machine.gateway) {
+    if let Some(machine) = machines.find(|machine| machine.has_uplink()) {
         let name = &machine.name;
+        let uplink = match machine.gateway {
+            true => "a gateway",
+            false => "network = \"public\"",
+        };
         return Some(format!(
-            "machine {name} has a gateway, and the host's network does not repeat itself"
+            "machine {name} has {uplink}, and the host's network does not repeat itself"
         ));
     }
     let why = if environment.accelerator == AcceleratorRequest::Only(Accelerator::Kvm) {

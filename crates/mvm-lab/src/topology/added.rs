@@ -2,6 +2,7 @@
 //!
 //! They are kept as JSON in fields that exist, so every clone and every key of the cache covers them.
 
+use mvm_gateway::Policy;
 use serde::{Deserialize, Serialize};
 
 use super::{Container, GuestContent, GuestFile, ImageContents, MachineConfig, Member};
@@ -16,6 +17,7 @@ const ROOT_DISK_MIB: u32 = 4096;
 pub(super) struct Added {
     pub(super) container: Option<Container>,
     pub(super) data_disk_mib: Option<u32>,
+    pub(super) public_network: Option<Policy>,
 }
 
 impl MachineConfig {

@@ -52,6 +52,9 @@ pub struct Container {
     pub(crate) mounts: Vec<Mount>,
     /// Whether `/tmp/shared` is missing, which an entrypoint that clears `/tmp` would stumble over.
     pub(crate) lacks_shared_folder: bool,
+    /// Whether it is the machine of a [`crate::sandbox`].
+    #[serde(default)]
+    pub(crate) is_sandbox: bool,
     pub(crate) health: Health,
     pub(crate) stop_signal: Option<String>,
     pub(crate) stop_grace: Option<Duration>,
@@ -218,6 +221,11 @@ impl MachineConfig {
     /// Returns the container that the machine runs.
     pub fn container(&self) -> Option<Container> {
         self.added().container
+    }
+
+    pub(crate) fn is_sandbox(&self) -> bool {
+        self.container()
+            .is_some_and(|container| container.is_sandbox)
     }
 
     pub(crate) fn set_container(&mut self, container: Container) {

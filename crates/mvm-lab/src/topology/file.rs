@@ -169,16 +169,10 @@ impl Topology {
             problem,
             suggestion: None,
         };
-        if let Some((name, _)) = file
-            .machines
-            .iter()
-            .find(|(_, table)| table.lacks_container_image())
-        {
-            let problem = "this key needs a container image, such as image = \"postgres:17\"";
-            return Err(refused_at(
-                &["machines", name, "container"],
-                problem.to_owned(),
-            ));
+        for (name, table) in &file.machines {
+            if let Some((key, problem)) = table.ineffective_key() {
+                return Err(refused_at(&["machines", name, key], problem.to_owned()));
+            }
         }
         let workload =
             WorkloadTable::section(file.workload.take(), selection, &file.faults, folder);

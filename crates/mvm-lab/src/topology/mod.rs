@@ -15,6 +15,7 @@ mod image;
 mod nat;
 mod plan;
 mod provision;
+mod public_network;
 mod route;
 mod workload;
 
@@ -517,6 +518,7 @@ fn check_provision(
         .or_else(|| provision.bad_word(&member.image))
         .or_else(|| provision.bad_kept_file(&member.image, *data_disk))
         .or_else(|| container::bad_word(member, members))
+        .or_else(|| public_network::bad_word(&member.config))
         .or_else(|| bad_data_disk(&member.config));
     match bad_word {
         Some(bad) => Err(TopologyError::BadWord {

@@ -18,6 +18,7 @@ mod nat;
 mod network;
 mod pages;
 mod power;
+mod public_network;
 #[path = "../../../../tests/released/rust/forwards.rs"]
 mod released;
 mod scripts;

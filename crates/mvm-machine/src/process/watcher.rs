@@ -35,11 +35,9 @@ impl Watcher {
         )?);
         program.write_all(agent_binary::BYTES)?;
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-        let mut command = Command::new(format!(
-            "/proc/{}/fd/{}",
-            std::process::id(),
-            program.as_raw_fd()
-        ));
+        // In a job's PID namespace, `/proc` may know this process by another number.
+        let descriptors = std::fs::canonicalize("/proc/self/fd")?;
+        let mut command = Command::new(descriptors.join(program.as_raw_fd().to_string()));
         command
             .args(["watch", "--fd", &reader.as_raw_fd().to_string()])
             .env_clear()

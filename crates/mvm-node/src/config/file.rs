@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_job::Machines;
 use serde::Deserialize;
 use toml::{
     Spanned,
@@ -15,6 +16,7 @@ use super::{
     ConfigError, Settings,
     p2p::{self, P2pSettings},
 };
+use crate::forge::RepositorySettings;
 
 /// The keys of the file.
 pub(super) const KEYS: [&str; 35] = [
@@ -55,6 +57,18 @@ pub(super) const KEYS: [&str; 35] = [
     "p2p_relay_ca",
 ];
 
+/// The tables of the file, and the key that only they need. No environment variable stands for them.
+pub(super) const TABLES: &[&str] = &["machines", "public_url", "repository"];
+
+/// The content of [`TABLES`].
+#[derive(Default, Deserialize)]
+pub(super) struct Tables {
+    pub(super) machines: Option<Machines>,
+    pub(super) public_url: Option<String>,
+    #[serde(default)]
+    pub(super) repository: Vec<RepositorySettings>,
+}
+
 /// The keys of one member.
 const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_port"];
 
@@ -62,14 +76,11 @@ const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_p
 const EDITS_MAX: usize = 3;
 
 /// Reads a file that must exist.
-pub(super) fn read(path: &Path) -> Result<(Settings, P2pSettings), ConfigError> {
-    let text = mvm_text::read(path).map_err(|source| ConfigError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
+pub(super) fn read(path: &Path) -> Result<(Settings, P2pSettings, Tables), ConfigError> {
+    let text = read_text(path)?;
     let source = Source { path, text: &text };
     let table = DeTable::parse(&text).map_err(|error| source.problem(&error))?;
-    source.check_keys(table.get_ref(), &KEYS)?;
+    source.check_keys(table.get_ref(), &[&KEYS, TABLES].concat())?;
     if let Some(DeValue::Array(members)) =
         table.get_ref().get("members").map(|value| value.get_ref())
     {
@@ -81,8 +92,43 @@ pub(super) fn read(path: &Path) -> Result<(Settings, P2pSettings), ConfigError> 
     }
     let mut base = table.clone();
     let p2p_keys = KEYS.into_iter().filter(|key| key.starts_with(p2p::PREFIX));
-    p2p_keys.for_each(|key| drop(base.get_mut().remove(key)));
-    Ok((source.settings(base)?, source.settings(table)?))
+    p2p_keys
+        .chain(TABLES.iter().copied())
+        .for_each(|key| drop(base.get_mut().remove(key)));
+    Ok((
+        source.settings(base)?,
+        source.settings(table.clone())?,
+        source.settings(table)?,
+    ))
+}
+
+/// Reads the file of a remote worker, which has only the table `[machines]`.
+pub fn read_worker_file(path: &Path) -> Result<Option<Machines>, ConfigError> {
+    let text = read_text(path)?;
+    let source = Source { path, text: &text };
+    let table = DeTable::parse(&text).map_err(|error| source.problem(&error))?;
+    source.check_keys(table.get_ref(), &["machines"])?;
+    source
+        .settings::<Tables>(table)?
+        .machines
+        .map(complete_machines)
+        .transpose()
+}
+
+pub(super) fn complete_machines(machines: Machines) -> Result<Machines, ConfigError> {
+    machines
+        .complete()
+        .map_err(|problem| ConfigError::Inconsistent {
+            key: "machines",
+            problem,
+        })
+}
+
+fn read_text(path: &Path) -> Result<String, ConfigError> {
+    mvm_text::read(path).map_err(|source| ConfigError::Read {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 struct Source<'a> {

@@ -22,12 +22,16 @@ use std::{
     ffi::OsString,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
+
+use mvm_job::Machines;
 
 pub use self::{
     access::{AccessConfig, Auth, AuthMode, TlsFiles},
     error::ConfigError,
+    file::read_worker_file,
     member::{Member, MemberSyntax},
     p2p::P2pConfig,
     secret::Secret,
@@ -35,6 +39,7 @@ pub use self::{
     variables::{UnknownVariable, unknown_variables},
 };
 pub(crate) use self::{complete::LEASE, origin::Origin};
+use crate::forge::Repository;
 
 /// The file that is read from the current directory if none is named.
 pub const DEFAULT_FILE: &str = "mvm-ci.toml";
@@ -109,18 +114,26 @@ pub struct NodeConfig {
     pub base: Config,
     /// How it accepts peer-to-peer connections, if it does.
     pub p2p: Option<P2pConfig>,
+    /// Its settings for machine jobs, if it takes them.
+    pub machines: Option<Machines>,
+    pub(crate) repositories: Arc<[Repository]>,
 }
 
 impl From<Config> for NodeConfig {
     fn from(base: Config) -> Self {
-        Self { base, p2p: None }
+        Self {
+            base,
+            p2p: None,
+            machines: None,
+            repositories: Arc::default(),
+        }
     }
 }
 
 impl NodeConfig {
     /// Reads all sources and checks the result.
     pub fn load(sources: Sources) -> Result<Self, ConfigError> {
-        let (from_file, p2p) = match &sources.file {
+        let (from_file, p2p, mut tables) = match &sources.file {
             Some(path) => file::read(path)?,
             None if Path::new(DEFAULT_FILE).exists() => file::read(Path::new(DEFAULT_FILE))?,
             None => Default::default(),
@@ -135,10 +148,28 @@ impl NodeConfig {
             .overridden_by(from_environment)
             .overridden_by(sources.flags)
             .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
-        let base = settings.complete(directory("HOME"))?;
+        let mut base = settings.complete(directory("HOME"))?;
         let p2p = p2p.overridden_by(&sources.environment, directory("HOME"))?;
         let p2p = p2p.complete(&base)?;
-        Ok(Self { base, p2p })
+        let repositories = Repository::all(tables.repository, tables.public_url.as_deref());
+        let repositories = repositories.map_err(|problem| ConfigError::Inconsistent {
+            key: "repository",
+            problem,
+        })?;
+        if let Some(machines) = &mut tables.machines {
+            machines
+                .sources
+                .extend(repositories.iter().map(Repository::source));
+        }
+        let machines = tables.machines.map(file::complete_machines).transpose()?;
+        base.labels
+            .extend(machines.iter().flat_map(Machines::labels));
+        Ok(Self {
+            base,
+            p2p,
+            machines,
+            repositories: repositories.into(),
+        })
     }
 }
 

@@ -4,7 +4,10 @@ use std::path::Path;
 
 use toml::Table;
 
-use super::{Config, ConfigError, DEFAULT_FILE, Sources, file::KEYS};
+use super::{
+    Config, ConfigError, DEFAULT_FILE, Sources,
+    file::{KEYS, TABLES},
+};
 
 /// The sources of a configuration, and what the file said when the node started.
 pub(crate) struct Origin {
@@ -23,7 +26,10 @@ impl Origin {
         let config = Config::load(self.sources.clone())?;
         let now = table(&self.sources);
         let differs = |key: &&str| self.file.get(*key) != now.get(*key);
-        Ok((config, KEYS.into_iter().filter(differs).collect()))
+        Ok((
+            config,
+            KEYS.iter().chain(TABLES).copied().filter(differs).collect(),
+        ))
     }
 }
 

@@ -10,7 +10,7 @@ use super::{
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 19] = [
+const OTHERS: [&str; 25] = [
     "server",
     "token",
     "flow_server",
@@ -30,6 +30,13 @@ const OTHERS: [&str; 19] = [
     "bench_peer",
     "rounds",
     "test_alone",
+    // Set in machine jobs.
+    "job_id",
+    "job_name",
+    "attempt",
+    "repository",
+    "commit",
+    "branch",
 ];
 
 /// A variable that is named as the program's are, and means nothing to it.

@@ -8,11 +8,11 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts},
     response::{IntoResponse, Response},
 };
+use mvm_api::{Changed, IDEMPOTENCY_KEY_BYTES_MAX, Read};
 use mvm_queue::{
     Answer, Change, Command, Effect, JobId, JobState, Query, Refusal, RequestId, WORD_BYTES_MAX,
 };
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
 
 use super::{
     App,
@@ -20,19 +20,30 @@ use super::{
 };
 use crate::{
     consensus::{Barrier, Proposal, Reading},
-    id,
+    forge, id,
     store::{Deadline, Store, quoted},
 };
 
 const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
-pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
-/// A JSON body that has [`quoted`] payloads, which the client gets as plain JSON.
+/// A JSON body with its keys in alphabetical order, whatever the order of the type's fields.
+pub(super) struct Sorted<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Sorted<T> {
+    fn into_response(self) -> Response {
+        match serde_json::to_value(self.0) {
+            Ok(sorted) => Json(sorted).into_response(),
+            Err(error) => Problem::broken(error.to_string()).into_response(),
+        }
+    }
+}
+
+/// A [`Sorted`] body that has [`quoted`] payloads, which the client gets as plain JSON.
 pub(super) struct Plain<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for Plain<T> {
     fn into_response(self) -> Response {
-        match quoted::to_json(&self.0) {
+        match serde_json::to_value(self.0).and_then(|sorted| quoted::to_json(&sorted)) {
             Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
             Err(error) => Problem::broken(error.to_string()).into_response(),
         }
@@ -108,6 +119,12 @@ pub(super) async fn propose<S: Store>(
     request: &RequestId,
     change: Change,
 ) -> Result<Effect, Problem> {
+    if let Change::Retry { job, .. } = &change
+        && !app.host.repositories.is_empty()
+    {
+        let expected = forge::expect_retry(&app.jobs(), job).await;
+        expected.map_err(|detail| Problem::not_prepared(detail).of_request(request))?;
+    }
     let command = Command {
         request: request.clone(),
         at: id::now(),
@@ -158,27 +175,42 @@ pub(super) async fn transition<S: Store>(
         | Effect::Parked { state, .. } => state,
         other => return Err(mismatch(&other)),
     };
-    let told = Json(json!({ "id": job, "state": state }));
+    let told = Sorted(Changed {
+        id: job.clone(),
+        state,
+    });
     Ok(of_request(told, &request))
 }
 
-/// Reads, and returns with the answer a function that adds to a JSON object what every read says.
+/// The consistency and the log index of a read.
+#[derive(Clone, Copy)]
+pub(super) struct Freshness {
+    barrier: Barrier,
+    log_index: u64,
+}
+
+impl Freshness {
+    pub(super) fn wrap<T>(self, value: T) -> Read<T> {
+        Read {
+            value,
+            consistency: self.barrier.as_str().to_owned(),
+            log_index: self.log_index,
+        }
+    }
+}
+
+/// Reads with the consistency that the client asked for.
 pub(super) async fn read<S: Store>(
     app: &App<S>,
     consistency: Option<&str>,
     query: Query,
-) -> Result<(Answer, impl Fn(Value) -> Value), Problem> {
+) -> Result<(Answer, Freshness), Problem> {
     let barrier = barrier(consistency)?;
     let reading = app
         .store
         .read_quoted(barrier, query, Deadline::starting_now());
     let (answer, log_index) = done(reading.await)?;
-    let consistency = barrier.as_str();
-    Ok((answer, move |mut object: Value| {
-        object["consistency"] = consistency.into();
-        object["log_index"] = log_index.into();
-        object
-    }))
+    Ok((answer, Freshness { barrier, log_index }))
 }
 
 /// The answer of a reading and its log index, or why there is none.

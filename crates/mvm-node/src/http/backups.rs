@@ -8,10 +8,15 @@ use axum::{
     http::{StatusCode, header},
     response::IntoResponse,
 };
-use serde_json::json;
+use mvm_api::{BackupView, BackupsView};
 
-use super::{App, asking::Named, download::download, problem::Problem};
-use crate::store::{BackupMade, BackupsUnread, Store};
+use super::{
+    App,
+    asking::{Named, Sorted},
+    download::download,
+    problem::Problem,
+};
+use crate::store::{Backup, BackupMade, BackupsUnread, Store};
 
 const CONTENT_TYPE: &str = "application/vnd.sqlite3";
 
@@ -26,7 +31,7 @@ pub(super) async fn make<S: Store>(
                 false => StatusCode::OK,
             };
             let location = [(header::LOCATION, format!("/api/v1/backups/{}", made.name))];
-            Ok((status, location, Json(made)))
+            Ok((status, location, Json(view(made))))
         }
         BackupMade::Unavailable { cause } => Err(Problem::unavailable(&cause)),
         BackupMade::Failed { node, detail } => Err(Problem::backup_failed(node, &detail)),
@@ -39,7 +44,10 @@ pub(super) async fn list<S: Store>(
     State(app): State<Arc<App<S>>>,
 ) -> Result<impl IntoResponse, Problem> {
     let backups = app.store.backups().await.map_err(unread)?;
-    Ok(Json(json!({ "node": app.node, "backups": backups })))
+    Ok(Sorted(BackupsView {
+        node: app.node,
+        backups: backups.into_iter().map(view).collect(),
+    }))
 }
 
 /// `GET /api/v1/backups/{backup}`
@@ -54,6 +62,14 @@ pub(super) async fn fetch<S: Store>(
     })?;
     let body = download(contents.reader, contents.bytes);
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], body))
+}
+
+fn view(backup: Backup) -> BackupView {
+    BackupView {
+        name: backup.name,
+        created_at_ms: backup.created_at_ms,
+        bytes: backup.bytes,
+    }
 }
 
 fn unread(error: BackupsUnread) -> Problem {

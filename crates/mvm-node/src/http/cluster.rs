@@ -3,22 +3,29 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
     extract::{RawQuery, State},
     response::IntoResponse,
 };
+use mvm_api::{Cluster, Health, Member, Ready};
 use mvm_queue::Query;
-use serde_json::{Value, json};
 
-use super::{App, asking, form, problem::Problem};
+use super::{
+    App,
+    asking::{self, Sorted},
+    form,
+    problem::Problem,
+};
 use crate::{
     consensus::{Barrier, Unavailable},
-    store::Store,
+    store::{MemberStatus, Store},
 };
 
 /// `GET /health`: the process lives and its runtime turns. Says nothing about the cluster.
-pub(super) async fn health<S: Store>(State(app): State<Arc<App<S>>>) -> Json<Value> {
-    Json(json!({ "status": "live", "node": app.node }))
+pub(super) async fn health<S: Store>(State(app): State<Arc<App<S>>>) -> Sorted<Health> {
+    Sorted(Health {
+        status: "live".to_owned(),
+        node: app.node,
+    })
 }
 
 /// `GET /ready`: a request to this node would be served now; a linearizable one, unless `consistency=local` asks for less.
@@ -49,22 +56,34 @@ pub(super) async fn ready<S: Store>(
         // The database answers, too.
         drop(asking::read(&app, consistency.as_deref(), Query::Stats).await?);
     }
-    Ok(Json(
-        json!({ "status": "ready", "node": app.node, "leader": leader }),
-    ))
+    Ok(Sorted(Ready {
+        status: "ready".to_owned(),
+        node: app.node,
+        leader,
+    }))
 }
 
 /// `GET /cluster`: what this node knows, also when it is cut off.
-pub(super) async fn cluster<S: Store>(State(app): State<Arc<App<S>>>) -> Json<Value> {
+pub(super) async fn cluster<S: Store>(State(app): State<Arc<App<S>>>) -> Sorted<Cluster> {
     let status = app.store.status().await;
-    Json(json!({
-        "node": status.node,
-        "leader": status.leader,
-        "term": status.term,
-        "last_log_index": status.last_log_index,
-        "applied_index": status.applied_index,
-        "quorum": status.unavailable.is_none(),
-        "reason": status.unavailable.as_ref().map(ToString::to_string),
-        "members": status.members,
-    }))
+    Sorted(Cluster {
+        node: status.node,
+        leader: status.leader,
+        term: status.term,
+        last_log_index: status.last_log_index,
+        applied_index: status.applied_index,
+        quorum: status.unavailable.is_none(),
+        reason: status.unavailable.as_ref().map(ToString::to_string),
+        members: status.members.into_iter().map(member).collect(),
+    })
+}
+
+fn member(member: MemberStatus) -> Member {
+    Member {
+        id: member.id,
+        http: member.http,
+        raft: member.raft,
+        store: member.store,
+        voter: member.voter,
+    }
 }

@@ -15,8 +15,8 @@ use axum::{
     },
 };
 use futures_util::{StreamExt, stream};
+use mvm_api::End;
 use mvm_queue::{Answer, FencingToken, Job, JobId, JobState, Query, Refusal};
-use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{
@@ -25,7 +25,7 @@ use super::{
     form,
     problem::Problem,
     v1::LOG_CHUNKS_MAX,
-    view::{ChunkView, JobView},
+    view,
 };
 use crate::{
     consensus::{Barrier, Reading, Unavailable},
@@ -185,7 +185,9 @@ impl<S: Store> Reader<S> {
                 Next::Behind => return None,
                 Next::End => {
                     self.ended = true;
-                    let end = json!({ "state": self.job.state });
+                    let end = End {
+                        state: self.job.state,
+                    };
                     return Event::default().event("end").json_data(end).ok();
                 }
             }
@@ -213,7 +215,7 @@ impl Follower for JobFollower {
         let stands = Some((job.state, job.token));
         if self.told != stands {
             self.told = stands;
-            return event(Event::default().event("job"), &JobView::from(job));
+            return event(Event::default().event("job"), &view::job(job));
         }
         Ok(if job.state.is_finished() {
             Next::End
@@ -239,7 +241,7 @@ impl Follower for LogFollower {
         loop {
             if let Some((after, chunk)) = self.sent.pop_front() {
                 let named = Event::default().event("chunk").id(after.to_string());
-                return event(named, &ChunkView::from(&chunk));
+                return event(named, &view::chunk(&chunk));
             }
             // Read after the job was: what an ended attempt said is all there.
             if self.read(reader).await? {

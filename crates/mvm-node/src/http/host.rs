@@ -2,30 +2,23 @@
 
 use std::sync::Arc;
 
-use axum::{Json, body::Body, extract::State, http::HeaderMap};
+use axum::{body::Body, extract::State, http::HeaderMap};
+use mvm_api::{Drain, NodeTicket, WorkerView};
 use mvm_p2p::Ticket;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{App, body, problem::Problem};
-use crate::{store::Store, worker};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Drain {
-    draining: bool,
-}
+use super::{App, asking::Sorted, body, problem::Problem};
+use crate::store::Store;
 
 /// `GET /api/v1/node`
-pub(super) async fn node<S: Store>(State(app): State<Arc<App<S>>>) -> Json<Value> {
-    Json(view(&app))
+pub(super) async fn node<S: Store>(State(app): State<Arc<App<S>>>) -> Sorted<WorkerView> {
+    Sorted(view(&app))
 }
 
 /// `GET /api/v1/node/ticket`
-pub(super) async fn ticket<S: Store>(State(app): State<Arc<App<S>>>) -> Json<Value> {
+pub(super) async fn ticket<S: Store>(State(app): State<Arc<App<S>>>) -> Sorted<NodeTicket> {
     let listener = app.host.p2p.as_ref();
     let ticket = listener.map(|listener| Ticket::from(listener.address()).to_string());
-    Json(json!({ "ticket": ticket }))
+    Sorted(NodeTicket { ticket })
 }
 
 /// `POST /api/v1/node/drain`
@@ -33,22 +26,22 @@ pub(super) async fn drain<S: Store>(
     State(app): State<Arc<App<S>>>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Sorted<WorkerView>, Problem> {
     let Drain { draining } = body::json(&headers, body).await?;
     app.host.control.drain(draining);
     tracing::info!(draining, "a client changed this node's draining state");
-    Ok(Json(view(&app)))
+    Ok(Sorted(view(&app)))
 }
 
-fn view<S: Store>(app: &App<S>) -> Value {
+fn view<S: Store>(app: &App<S>) -> WorkerView {
     let control = &app.host.control;
-    json!({
-        "node": app.node,
-        "slots": control.slots(),
-        "busy": control.busy(),
-        "workflows": control.workflows(),
-        "draining": control.is_draining(),
-        "labels": app.host.labels,
-        "kinds": worker::kinds(),
-    })
+    WorkerView {
+        node: app.node,
+        slots: control.slots(),
+        busy: control.busy(),
+        workflows: control.workflows(),
+        draining: control.is_draining(),
+        labels: app.host.labels.iter().cloned().collect(),
+        kinds: app.host.kinds.clone(),
+    }
 }

@@ -68,6 +68,19 @@ pub(super) async fn propose<S: Store>(
     Ok(Json(Versioned::new(OnWire(outcomes.collect()))))
 }
 
+pub(super) async fn artifacts<S: Store>(
+    State(app): Shared<S>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Bytes, Problem> {
+    let request = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
+    app.host
+        .artifacts
+        .answer(request)
+        .await
+        .map_err(|error| Problem::artifacts_unavailable(app.node, &error))
+}
+
 async fn applied_index<S: Store>(app: &App<S>) -> u64 {
     let raft = app.store.glance().await.raft;
     raft.map_or(0, |raft| raft.applied_index)

@@ -6,6 +6,7 @@
 //! `docs/api.md` shows every route with examples; a test runs them.
 
 mod access;
+mod artifacts;
 mod asking;
 mod backups;
 mod body;
@@ -30,15 +31,15 @@ mod redact;
 mod roster;
 mod routes;
 mod schedules;
-mod schema;
 mod server;
 mod v1;
 mod view;
+mod webhooks;
 mod work;
 mod workflow;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     sync::{Arc, LazyLock},
     time::Duration,
@@ -64,11 +65,13 @@ pub use self::{
 };
 use self::{events::Streams, problem::Problem, roster::Roster};
 use crate::{
+    artifacts::Artifacts,
     config::LEASE,
+    forge::{Jobs, Repository},
     id::IdMaker,
     protocol::{self, SECRET_HEADER},
     store::{MemoryStore, Store},
-    worker::{Control, Outputs},
+    worker::{Control, Outputs, kinds},
 };
 
 /// What the interface tells of besides the store; of a node that runs no jobs by default.
@@ -78,8 +81,14 @@ pub(crate) struct Host {
     pub(crate) control: Arc<Control>,
     /// What the worker offers.
     pub(crate) labels: Vec<String>,
+    /// The kinds of job that the worker runs.
+    pub(crate) kinds: BTreeSet<String>,
     /// Output on the node's disk.
     pub(crate) outputs: Arc<Outputs>,
+    /// The files that jobs have kept.
+    pub(crate) artifacts: Artifacts,
+    /// The repositories whose webhooks it accepts.
+    pub(crate) repositories: Arc<[Repository]>,
     /// Where the nodes' interfaces are, by number.
     pub(crate) addresses: BTreeMap<u64, String>,
     /// Whether they speak TLS.
@@ -97,7 +106,10 @@ impl Default for Host {
         Self {
             control: Arc::default(),
             labels: Vec::new(),
+            kinds: kinds(None),
             outputs: Arc::default(),
+            artifacts: Artifacts::default(),
+            repositories: Arc::default(),
             addresses: BTreeMap::new(),
             speaks_tls: false,
             flow_limits: mvm_flow::limits::Limits::default(),
@@ -158,6 +170,14 @@ impl<S: Store> App<S> {
         self.streams.close();
     }
 
+    fn jobs(&self) -> Jobs<'_, S> {
+        Jobs {
+            store: &self.store,
+            ids: &self.ids,
+            node: self.node,
+        }
+    }
+
     /// Whether a request comes from another node of the cluster.
     fn is_member(&self, headers: &HeaderMap) -> bool {
         let given = headers.get(SECRET_HEADER);
@@ -172,6 +192,7 @@ impl<S: Store> App<S> {
             .route(protocol::READ, post(internal::read::<S>))
             .route(protocol::LEAD, post(internal::lead::<S>))
             .route(protocol::BACK_UP, post(internal::back_up::<S>))
+            .route(protocol::ARTIFACTS, post(internal::artifacts::<S>))
             .route(protocol::STANDING, post(internal::standing::<S>))
             .layer(middleware::from_fn_with_state(
                 Arc::clone(&self),

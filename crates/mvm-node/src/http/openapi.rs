@@ -1,12 +1,12 @@
-//! `GET /api/openapi.json`: the interface as an OpenAPI 3.1 document, made from [`super::routes`] and [`super::schema`].
+//! `GET /api/openapi.json`: the interface as an OpenAPI 3.1 document, made from [`super::routes`] and the types of [`mvm_api`].
 
 use axum::Json;
+use mvm_api::{BodyType, Problem, Schemas};
 use serde_json::{Map, Value, json};
 
 use super::{
     problem::REQUEST_ID_HEADER,
     routes::{Content, Endpoint, Operation, Parameter, Reply, Route, endpoints},
-    schema,
 };
 use crate::{auth::Scope, store::Store};
 
@@ -16,6 +16,7 @@ pub(super) async fn openapi<S: Store>() -> Json<Value> {
 }
 
 fn document<S>(endpoints: &[Endpoint<S>]) -> Value {
+    let mut schemas = Schemas::default();
     let mut paths = Map::new();
     for Endpoint {
         route,
@@ -23,8 +24,11 @@ fn document<S>(endpoints: &[Endpoint<S>]) -> Value {
         ..
     } in endpoints
     {
-        let path = paths.entry(route.path).or_insert_with(|| json!({}));
-        path[route.method.to_ascii_lowercase()] = operation(route, told);
+        // OpenAPI has no mark for a parameter that may contain slashes.
+        let path = paths
+            .entry(route.path.replace('*', ""))
+            .or_insert_with(|| json!({}));
+        path[route.method.to_ascii_lowercase()] = operation(route, told, &mut schemas);
     }
     json!({
         "openapi": "3.1.0",
@@ -37,22 +41,23 @@ fn document<S>(endpoints: &[Endpoint<S>]) -> Value {
         "servers": [{"url": "/"}],
         "paths": paths,
         "components": {
-            "schemas": schema::named(),
+            "schemas": schemas.into_components(),
             "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer"}},
         },
     })
 }
 
-fn operation(route: &Route, operation: &Operation) -> Value {
+fn operation(route: &Route, operation: &Operation, schemas: &mut Schemas) -> Value {
+    let problem_schema = schemas.response(BodyType::of::<Problem>());
     let name = format!("{}{}", route.method.to_ascii_lowercase(), route.path);
     let successes = operation
         .answers
         .iter()
-        .map(|reply| (reply.status, success(reply)));
+        .map(|reply| (reply.status, success(reply, schemas)));
     let problems = operation
         .problems
         .iter()
-        .map(|status| (*status, problem(*status)));
+        .map(|status| (*status, problem(*status, &problem_schema)));
     let responses: Map<String, Value> = successes
         .chain(problems)
         .map(|(status, response)| (status.to_string(), response))
@@ -68,8 +73,8 @@ fn operation(route: &Route, operation: &Operation) -> Value {
         let content: Map<String, Value> = operation
             .takes
             .iter()
-            .map(|(content_type, name, example)| {
-                let content = json!({"schema": schema::reference(name), "example": example});
+            .map(|(content_type, body, example)| {
+                let content = json!({"schema": schemas.request(*body), "example": example});
                 ((*content_type).to_owned(), content)
             })
             .collect();
@@ -96,9 +101,9 @@ fn parameter(parameter: &Parameter) -> Value {
     })
 }
 
-fn success(reply: &Reply) -> Value {
+fn success(reply: &Reply, schemas: &mut Schemas) -> Value {
     let text = json!({"type": "string"});
-    let content = match reply.content {
+    let content = match &reply.content {
         Content::Nothing => json!({}),
         Content::Html => json!({"text/html": {"schema": text}}),
         Content::Metrics => json!({
@@ -107,30 +112,24 @@ fn success(reply: &Reply) -> Value {
         }),
         Content::Database => json!({"application/vnd.sqlite3": {}}),
         Content::Bytes => json!({"application/octet-stream": {}}),
-        Content::Json(name) => json!({"application/json": {"schema": schema::reference(name)}}),
+        Content::Json(body) => json!({"application/json": {"schema": schemas.response(*body)}}),
         Content::Events(events) => {
             // OpenAPI 3.1 has no words for the events of a stream.
             let events: Map<String, Value> = events
                 .iter()
-                .map(|(event, data)| ((*event).to_owned(), schema::reference(data)))
+                .map(|(event, data)| ((*event).to_owned(), schemas.response(*data)))
                 .collect();
             json!({"text/event-stream": {"schema": text, "x-events": events}})
         }
     };
     let mut headers = headers();
-    if matches!(reply.status, 200 | 201) && matches!(reply.content, Content::Json("Submitted")) {
-        headers["Location"] = header("URL of the job");
-    }
-    if matches!(reply.content, Content::Json("Backup")) {
-        headers["Location"] = header("URL of this node's backup");
-    }
-    if reply.status == 307 {
-        headers["Location"] = header("URL on the node that has the output");
+    if let Some(about) = reply.location {
+        headers["Location"] = header(about);
     }
     json!({"description": reply.about, "headers": headers, "content": content})
 }
 
-fn problem(status: u16) -> Value {
+fn problem(status: u16, schema: &Value) -> Value {
     let about = match status {
         400 => "the request is invalid",
         401 => "the token is missing or unknown",
@@ -159,7 +158,7 @@ fn problem(status: u16) -> Value {
     json!({
         "description": about,
         "headers": headers,
-        "content": {"application/problem+json": {"schema": schema::reference("Problem")}},
+        "content": {"application/problem+json": {"schema": schema}},
     })
 }
 

@@ -12,7 +12,7 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use mvm_queue::{Answer, Query, sql::Part};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::{
     App,
@@ -29,16 +29,18 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// A list in an answer.
-pub(super) struct List {
+pub(super) struct List<Item, Whole> {
     /// The field of the answer that has it.
     pub(super) name: &'static str,
+    /// Makes the answer from all items.
+    pub(super) whole: fn(Vec<Item>) -> Whole,
     /// Its first part.
     pub(super) first: Part,
     /// The items of an answer, as clients see them; nothing if the answer is of another kind.
-    pub(super) items: fn(&Answer) -> Option<Vec<Value>>,
+    pub(super) items: fn(&Answer) -> Option<Vec<Item>>,
 }
 
-impl List {
+impl<Item: Serialize + 'static, Whole: Serialize> List<Item, Whole> {
     /// Answers with the whole list, and says whether it is empty.
     pub(super) async fn answer<S: Store>(
         self,
@@ -53,11 +55,11 @@ impl List {
                 false,
             ));
         }
-        let (answer, wrap) = asking::read(app, consistency, self.first.whole()).await?;
+        let (answer, freshness) = asking::read(app, consistency, self.first.whole()).await?;
         let items = (self.items)(&answer).ok_or_else(|| mismatch(&answer))?;
         let is_empty = items.is_empty();
         Ok((
-            Plain(wrap(json!({ self.name: items }))).into_response(),
+            Plain(freshness.wrap((self.whole)(items))).into_response(),
             is_empty,
         ))
     }
@@ -78,7 +80,9 @@ impl List {
 
     /// If a part cannot be read, the connection ends before the body does.
     fn stream<S: Store>(self, store: Arc<S>, barrier: Barrier, log_index: u64) -> Response {
-        let Self { name, first, items } = self;
+        let Self {
+            name, first, items, ..
+        } = self;
         let head = format!(
             r#"{{"consistency":"{}","log_index":{log_index},"{name}":["#,
             barrier.as_str()
@@ -95,7 +99,7 @@ impl List {
                 let mut json = String::new();
                 for item in items(&answer).ok_or_else(unread)? {
                     json += std::mem::replace(&mut separator, ",");
-                    json += &quoted::to_json(&item)?;
+                    json += &quoted::to_json(&serde_json::to_value(item)?)?;
                 }
                 let following = part.following(&answer);
                 if following.is_none() {

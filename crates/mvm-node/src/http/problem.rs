@@ -22,30 +22,29 @@ const RETRY_AFTER_SECONDS: &str = "1";
 const KEY_REUSED: &str = "urn:mvm-ci:key-reused";
 
 /// An answer other than success.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
+#[serde(into = "mvm_api::Problem")]
 pub(super) struct Problem {
     r#type: &'static str,
     title: &'static str,
-    #[serde(serialize_with = "status_number")]
     status: StatusCode,
     detail: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     hint: Option<Cow<'static, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     request_id: Option<String>,
-    #[serde(skip)]
     header: Option<Box<(HeaderName, HeaderValue)>>,
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde passes a reference"
-)]
-fn status_number<S: serde::Serializer>(
-    status: &StatusCode,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u16(status.as_u16())
+impl From<Problem> for mvm_api::Problem {
+    fn from(problem: Problem) -> Self {
+        Self {
+            r#type: problem.r#type.to_owned(),
+            title: problem.title.to_owned(),
+            status: problem.status.as_u16(),
+            detail: problem.detail,
+            hint: problem.hint.map(Cow::into_owned),
+            request_id: problem.request_id,
+        }
+    }
 }
 
 impl Problem {
@@ -417,6 +416,34 @@ impl Problem {
             detail,
         )
         .hint("check that state_machine/backups in its data directory is readable; other nodes have the same backups")
+    }
+
+    pub(super) fn artifacts_unavailable(node: u64, error: &std::io::Error) -> Self {
+        let detail = format!("could not read the artifacts on node {node}: {error}");
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "urn:mvm-ci:artifacts-unavailable",
+            "the artifacts are not available",
+            detail,
+        )
+        .hint("artifacts are not replicated; retry when that node is back")
+    }
+
+    pub(super) fn unverified_webhook() -> Self {
+        let detail = "its signature or token is missing, or matches no [[repository]]";
+        Self::new(StatusCode::FORBIDDEN, "urn:mvm-ci:unverified-webhook", "the webhook is not verified", detail)
+            .hint("the webhook's secret must be the content of webhook_secret_file, and `forge` must name the sender")
+    }
+
+    /// A step before the change has failed.
+    pub(super) fn not_prepared(detail: String) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "urn:mvm-ci:not-prepared",
+            "the request was not applied",
+            detail,
+        )
+        .hint("it is safe to retry")
     }
 
     /// A defect of ours.

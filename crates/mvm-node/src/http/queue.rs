@@ -8,8 +8,10 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use mvm_queue::{Change, FETCH_KIND, FLOW_KIND, FencingToken, JobSpec, JobState, Report};
-use serde::Deserialize;
+use mvm_api::{
+    KIND_BYTES_MAX, NewJob, Offer, Publish, SetStatus, ShortClaim, ShortOffer, URL_BYTES_MAX,
+};
+use mvm_queue::{Change, FETCH_KIND, FLOW_KIND, JobSpec, JobState, Report};
 use serde_json::{Value, json};
 
 use super::{
@@ -18,52 +20,15 @@ use super::{
     body::{self, BODY_BYTES_MAX, Encoding},
     form,
     problem::Problem,
-    v1,
-    view::ClaimView,
-    work,
+    v1, view, work,
 };
 use crate::store::Store;
-
-pub(super) const URL_BYTES_MAX: usize = 2_048;
-pub(super) const KIND_BYTES_MAX: usize = 64;
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered = Result<Response, Problem>;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewJob {
-    url: Option<String>,
-    kind: Option<String>,
-    module: Option<String>,
-    workflow: Option<String>,
-}
-
 /// What runs for a job of kind `flow` that names nothing but a URL.
 const CRAWLER: (&str, &str) = ("crawler", "crawl");
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Publish {
-    kind: String,
-    #[serde(default)]
-    payload: Value,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Claim {
-    worker: String,
-    #[serde(default)]
-    kinds: BTreeSet<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SetStatus {
-    state: String,
-    token: Option<FencingToken>,
-}
 
 /// `POST /new-job`
 pub(super) async fn new_job<S: Store>(
@@ -126,8 +91,8 @@ pub(super) async fn claim<S: Store>(
     headers: HeaderMap,
     body: Body,
 ) -> Answered {
-    let Claim { worker, kinds } = body::json(&headers, body).await?;
-    let offer = work::Offer {
+    let ShortOffer { worker, kinds } = body::json(&headers, body).await?;
+    let offer = Offer {
         worker,
         slots: 1,
         labels: BTreeSet::new(),
@@ -136,9 +101,12 @@ pub(super) async fn claim<S: Store>(
     };
     // Every token may offer no labels.
     let (claims, request) = work::take(&app, None, &headers, offer).await?;
-    Ok(match claims.first() {
+    Ok(match claims.into_iter().next() {
         Some(claim) => {
-            let job = json!({ "job": ClaimView::from(claim), "token": claim.token });
+            let job = ShortClaim {
+                token: claim.token,
+                job: view::claim(claim),
+            };
             of_request(Plain(job), &request)
         }
         None => of_request(StatusCode::NO_CONTENT, &request),

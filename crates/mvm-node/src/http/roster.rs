@@ -6,8 +6,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::Serialize;
-
 /// With more workers, the one that has been silent longest is forgotten.
 const WORKERS_MAX: usize = 1_000;
 
@@ -15,7 +13,7 @@ const WORKERS_MAX: usize = 1_000;
 const KEEP: Duration = Duration::from_hours(24);
 
 /// What a worker last said of itself.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub(super) struct Presence {
     pub(super) worker: String,
     pub(super) slots: u32,

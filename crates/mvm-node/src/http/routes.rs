@@ -1,6 +1,6 @@
 //! The one list of public routes: the router, the document at `/api/openapi.json` and the help texts are made from it.
 //!
-//! What a route does is its handler's; how bodies look is in [`super::schema`].
+//! What a route does is its handler's; how bodies look is in [`mvm_api`].
 
 use std::sync::Arc;
 
@@ -8,12 +8,13 @@ use axum::{
     handler::Handler,
     routing::{MethodFilter, MethodRouter, on},
 };
-use mvm_queue::PAGE_MAX;
+use mvm_api::{self as api, BodyType, Read, shape};
+use schemars::JsonSchema;
 use serde_json::{Value, json};
 
 use super::{
-    App, backups, cluster, events, host, metrics, openapi, output, page, queue, schedules, schema,
-    v1, work, workflow,
+    App, artifacts, backups, cluster, events, host, metrics, openapi, output, page, queue,
+    schedules, v1, webhooks, work, workflow,
 };
 use crate::{auth::Scope, store::Store};
 
@@ -41,8 +42,8 @@ pub(super) struct Endpoint<S> {
 #[derive(Default)]
 pub(super) struct Operation {
     pub(super) parameters: Vec<Parameter>,
-    /// By content type: the name of a schema, and an example.
-    pub(super) takes: Vec<(&'static str, &'static str, Value)>,
+    /// By content type: the body's type, and an example.
+    pub(super) takes: Vec<(&'static str, BodyType, Value)>,
     pub(super) answers: Vec<Reply>,
     /// The answers that are problems.
     pub(super) problems: Vec<u16>,
@@ -61,6 +62,8 @@ pub(super) struct Reply {
     pub(super) status: u16,
     pub(super) about: &'static str,
     pub(super) content: Content,
+    /// Describes the header `Location`, if the answer has one.
+    pub(super) location: Option<&'static str>,
 }
 
 pub(super) enum Content {
@@ -72,10 +75,9 @@ pub(super) enum Content {
     Database,
     /// In a format of Prometheus.
     Metrics,
-    /// By the name of its schema.
-    Json(&'static str),
-    /// Events by name, with the names of their data's schemas.
-    Events(&'static [(&'static str, &'static str)]),
+    Json(BodyType),
+    /// Events by name, with the types of their data.
+    Events(Vec<(&'static str, BodyType)>),
 }
 
 const OPEN: Option<Scope> = None;
@@ -90,6 +92,7 @@ const FORM: &str = "application/x-www-form-urlencoded";
 /// The public routes, in the order in which one gets to know them.
 pub(super) fn endpoints<S: Store>() -> Vec<Endpoint<S>> {
     let mut endpoints = jobs();
+    endpoints.extend(ci());
     endpoints.extend(schedules());
     endpoints.extend(work());
     endpoints.extend(short_forms());
@@ -101,35 +104,89 @@ fn jobs<S: Store>() -> Vec<Endpoint<S>> {
     let submit = "submit a job (JSON: kind, payload, labels, priority ...)";
     vec![
         Endpoint::post(SUBMIT, "/api/v1/jobs", submit, v1::submit_job::<S>)
-            .takes("JobSpec", json!({"kind": "build", "payload": {"commit": "c633108"}, "labels": ["linux"], "priority": 1}))
+            .takes::<shape::JobSpec>(json!({"kind": "build", "payload": {"commit": "c633108"}, "labels": ["linux"], "priority": 1}))
             .submits(),
         Endpoint::get(READ, "/api/v1/jobs", "list jobs (limit, after, order, state, label ...)", v1::jobs::<S>).lists_jobs(),
         Endpoint::get(READ, "/api/v1/jobs/{id}", "get a job", v1::job::<S>)
             .reads()
-            .answers(200, "JobRead", "the job"),
+            .answers::<Read<api::JobRead>>(200, "the job"),
         Endpoint::get(READ, "/api/v1/jobs/{id}/events", "follow a job's changes (server-sent events)", events::job::<S>)
-            .streams(&[("job", "Job"), ("end", "End")]),
+            .streams::<api::Job>("job"),
         Endpoint::get(READ, "/api/v1/jobs/{id}/attempts", "list a job's attempts", v1::attempts::<S>)
             .reads()
-            .answers(200, "Attempts", "the attempts, oldest first; empty before the first claim"),
+            .answers::<Read<api::Attempts>>(200, "the attempts, oldest first; empty before the first claim"),
         Endpoint::get(READ, "/api/v1/jobs/{id}/attempts/{attempt}/{stream}", "get output that exceeds the log, from its node's disk", output::output::<S>)
-            .parameter("path", "attempt", true, "the attempt's token", schema::token())
-            .parameter("path", "stream", true, "the output stream", schema::stream())
+            .parameter("path", "attempt", true, "the attempt's token", shape::Token::schema())
+            .parameter("path", "stream", true, "the output stream", shape::Stream::schema())
             .problem(503)
             .reply(200, "the first 32 MiB and the end of the output", Content::Bytes)
-            .reply(307, "another node has the output", Content::Nothing),
+            .reply(307, "another node has the output", Content::Nothing)
+            .location("URL on the node that has the output"),
         Endpoint::get(READ, "/api/v1/jobs/{id}/log", "get an attempt's output (attempt, from)", v1::log::<S>)
             .reads()
-            .required_query("attempt", "the attempt's token", schema::token())
-            .query("from", "the number of the first chunk", schema::chunk_number())
-            .answers(200, "Log", "a page of chunks; empty if there is no such attempt"),
+            .required_query("attempt", "the attempt's token", shape::Token::schema())
+            .query("from", "the number of the first chunk", shape::Unsigned32::schema())
+            .answers::<Read<api::Log>>(200, "a page of chunks; empty if there is no such attempt"),
         Endpoint::get(READ, "/api/v1/jobs/{id}/log/events", "follow a job's output (server-sent events)", events::log::<S>)
-            .query("attempt", "follow this attempt only; by default, the latest and later attempts", schema::token())
-            .query("from", "the number of the first chunk", schema::chunk_number())
-            .header("Last-Event-ID", "the id of the last event received: ATTEMPT:NEXT", schema::event_id())
-            .streams(&[("chunk", "Chunk"), ("end", "End")]),
+            .query("attempt", "follow this attempt only; by default, the latest and later attempts", shape::Token::schema())
+            .query("from", "the number of the first chunk", shape::Unsigned32::schema())
+            .header("Last-Event-ID", "the id of the last event received: ATTEMPT:NEXT", shape::EventId::schema())
+            .streams::<api::Chunk>("chunk"),
         Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/cancel", "cancel a job", v1::cancel::<S>).moves(),
         Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/retry", "retry a failed or dead job", v1::retry::<S>).moves(),
+    ]
+}
+
+fn ci<S: Store>() -> Vec<Endpoint<S>> {
+    let of_attempt = |endpoint: Endpoint<S>| {
+        endpoint
+            .parameter(
+                "path",
+                "attempt",
+                true,
+                "the attempt's token",
+                shape::Token::schema(),
+            )
+            .problem(503)
+    };
+    let list = Endpoint::get(
+        READ,
+        "/api/v1/jobs/{id}/attempts/{attempt}/artifacts",
+        "list an attempt's artifacts",
+        artifacts::index::<S>,
+    );
+    let file = Endpoint::get(
+        READ,
+        "/api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}",
+        "get an artifact",
+        artifacts::file::<S>,
+    );
+    let webhook = Endpoint::post(
+        OPEN,
+        "/api/v1/webhooks",
+        "receive a forge's webhook, verified by its secret",
+        webhooks::receive::<S>,
+    );
+    vec![
+        of_attempt(list).answers::<api::Artifacts>(200, "the files"),
+        of_attempt(file)
+            .parameter(
+                "path",
+                "path",
+                true,
+                "the file's path",
+                json!({"type": "string", "minLength": 1}),
+            )
+            .reply(
+                200,
+                "the file; pages, images and text have their media type",
+                Content::Bytes,
+            ),
+        [400, 403, 404, 408, 413, 504]
+            .into_iter()
+            .fold(webhook, Endpoint::problem)
+            .answers::<api::Delivered>(202, "the push is stored")
+            .answers::<api::Delivered>(200, "it is a repetition, or starts no job"),
     ]
 }
 
@@ -143,7 +200,7 @@ fn schedules<S: Store>() -> Vec<Endpoint<S>> {
             schedules::list::<S>,
         )
         .reads()
-        .answers(200, "Schedules", "all schedules, sorted by name"),
+        .answers::<Read<api::Schedules>>(200, "all schedules, sorted by name"),
         Endpoint::put(
             SUBMIT,
             "/api/v1/schedules/{name}",
@@ -151,9 +208,9 @@ fn schedules<S: Store>() -> Vec<Endpoint<S>> {
             schedules::set::<S>,
         )
         .named()
-        .takes("SetSchedule", example())
+        .takes::<api::SetSchedule>(example())
         .changes()
-        .answers(200, "ScheduleSet", "the schedule is active"),
+        .answers::<api::ScheduleSet>(200, "the schedule is active"),
         Endpoint::delete(
             SUBMIT,
             "/api/v1/schedules/{name}",
@@ -174,34 +231,34 @@ fn schedules<S: Store>() -> Vec<Endpoint<S>> {
 fn work<S: Store>() -> Vec<Endpoint<S>> {
     vec![
         Endpoint::post(WORKER, "/api/v1/workers", "announce a worker, and wait for a job (JSON: worker, slots, busy, labels, kinds, wait)", work::contact::<S>)
-            .takes("Contact", json!({"worker": "builder-1", "slots": 2, "busy": 0, "labels": ["linux"], "kinds": ["build"]}))
+            .takes::<api::Contact>(json!({"worker": "builder-1", "slots": 2, "busy": 0, "labels": ["linux"], "kinds": ["build"]}))
             .problem(503)
-            .answers(200, "Prospect", "whether a job is ready; with `wait`, as soon as one is, or after 2 s"),
+            .answers::<api::Prospect>(200, "whether a job is ready; with `wait`, as soon as one is, or after 2 s"),
         Endpoint::get(READ, "/api/v1/workers", "list the workers that announced themselves to this node", work::workers::<S>)
-            .answers(200, "Workers", "the workers of the last 24 hours, sorted by name"),
+            .answers::<api::Workers>(200, "the workers of the last 24 hours, sorted by name"),
         Endpoint::post(WORKER, "/api/v1/claims", "claim jobs (JSON: worker, slots, labels, kinds, start)", work::claim::<S>)
-            .takes("Offer", json!({"worker": "builder-1", "slots": 2, "labels": ["linux"], "kinds": ["build"]}))
+            .takes::<api::Offer>(json!({"worker": "builder-1", "slots": 2, "labels": ["linux"], "kinds": ["build"]}))
             .changes()
-            .answers(200, "Claims", "the claimed jobs"),
+            .answers::<api::Claims>(200, "the claimed jobs"),
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/start", "start a claimed job (JSON: token)", work::start::<S>)
-            .takes("Held", json!({"token": 1}))
+            .takes::<api::Held>(json!({"token": 1}))
             .moves(),
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/renew", "renew the lease (JSON: token)", work::renew::<S>)
-            .takes("Held", json!({"token": 1}))
+            .takes::<api::Held>(json!({"token": 1}))
             .changes()
             .problem(409)
-            .answers(200, "Renewed", "the lease is renewed"),
+            .answers::<api::Renewed>(200, "the lease is renewed"),
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/log", "add output (JSON: token, number, stream, base64)", work::log::<S>)
-            .takes("Output", json!({"token": 1, "number": 0, "stream": "stdout", "base64": "aGVsbG8K"}))
+            .takes::<api::Output>(json!({"token": 1, "number": 0, "stream": "stdout", "base64": "aGVsbG8K"}))
             .changes()
             .problem(409)
-            .answers(200, "Logged", "the log has the chunk"),
+            .answers::<api::Logged>(200, "the log has the chunk"),
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/finish", "finish an attempt (JSON: token, report)", work::finish::<S>)
-            .takes("Finish", json!({"token": 1, "report": {"report": "failed", "error": "no space left", "permanent": false}}))
+            .takes::<api::Finish>(json!({"token": 1, "report": {"report": "failed", "error": "no space left", "permanent": false}}))
             .moves(),
         Endpoint::get(READ, "/api/v1/stats", "count the jobs in each state", v1::stats::<S>)
             .reads()
-            .answers(200, "Stats", "the number of jobs in each state"),
+            .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),
     ]
 }
 
@@ -214,8 +271,8 @@ fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
             "submit a job that fetches a URL, or with kind=flow runs a workflow with it (form or JSON: url, kind, module, workflow)",
             queue::new_job::<S>,
         )
-        .takes("NewJob", fetch())
-        .takes_as(FORM, "NewJob", fetch())
+        .takes::<api::NewJob>(fetch())
+        .takes_as::<api::NewJob>(FORM, fetch())
         .submits(),
         Endpoint::post(
             SUBMIT,
@@ -223,9 +280,7 @@ fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
             "submit a job of any kind (JSON: kind, payload)",
             queue::publish::<S>,
         )
-        .takes(
-            "Publish",
-            json!({"kind": "report", "payload": {"week": 47}}),
+        .takes::<api::Publish>(json!({"kind": "report", "payload": {"week": 47}}),
         )
         .submits(),
         Endpoint::post(
@@ -234,12 +289,10 @@ fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
             "claim one job (JSON: worker, kinds)",
             queue::claim::<S>,
         )
-        .takes(
-            "ShortOffer",
-            json!({"worker": "reporter", "kinds": ["report"]}),
+        .takes::<api::ShortOffer>(json!({"worker": "reporter", "kinds": ["report"]}),
         )
         .changes()
-        .answers(200, "ShortClaim", "the claimed job")
+        .answers::<api::ShortClaim>(200, "the claimed job")
         .reply(204, "there is nothing to claim", Content::Nothing),
         Endpoint::post(
             WORKER,
@@ -247,15 +300,15 @@ fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
             "change a job's state (JSON: state, token)",
             queue::set_status::<S>,
         )
-        .takes("SetStatus", json!({"state": "in_progress", "token": 1}))
+        .takes::<api::SetStatus>(json!({"state": "in_progress", "token": 1}))
         .moves(),
         Endpoint::get(READ, "/queue/status/{id}", "get a job", queue::status::<S>)
             .reads()
-            .answers(200, "JobRead", "the job"),
+            .answers::<Read<api::JobRead>>(200, "the job"),
         Endpoint::get(READ, "/queue/list", "as /api/v1/jobs", queue::list::<S>).lists_jobs(),
         Endpoint::get(READ, "/queue/stats", "as /api/v1/stats", queue::stats::<S>)
             .reads()
-            .answers(200, "Stats", "the number of jobs in each state"),
+            .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),
     ]
 }
 
@@ -267,14 +320,14 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "get this node's worker status: slots, busy, draining",
             host::node::<S>,
         )
-        .answers(200, "Node", "the status of this node's worker"),
+        .answers::<api::WorkerView>(200, "the status of this node's worker"),
         Endpoint::get(
             READ,
             "/api/v1/node/ticket",
             "get the ticket for peer-to-peer connections to this node",
             host::ticket::<S>,
         )
-        .answers(200, "Ticket", "the ticket; null without `p2p = true`"),
+        .answers::<api::NodeTicket>(200, "the ticket; null without `p2p = true`"),
         Endpoint::post(
             ADMIN,
             "/api/v1/backups",
@@ -284,16 +337,13 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
         .problem(503)
         .problem(504)
         .problem(507)
-        .answers(
+        .answers::<api::BackupView>(
             201,
-            "Backup",
             "every node has a backup of this name, apart from the node number",
         )
-        .answers(
-            200,
-            "Backup",
-            "a backup from the same second already exists",
-        ),
+        .location("URL of this node's backup")
+        .answers::<api::BackupView>(200, "a backup from the same second already exists")
+        .location("URL of this node's backup"),
         Endpoint::get(
             ADMIN,
             "/api/v1/backups",
@@ -301,7 +351,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             backups::list::<S>,
         )
         .problem(503)
-        .answers(200, "Backups", "the backups, newest first"),
+        .answers::<api::BackupsView>(200, "the backups, newest first"),
         Endpoint::get(
             ADMIN,
             "/api/v1/backups/{backup}",
@@ -313,7 +363,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "backup",
             true,
             "the backup's name",
-            schema::backup_name(),
+            shape::Text::schema(),
         )
         .problem(404)
         .problem(503)
@@ -324,15 +374,15 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "stop or resume claiming jobs (JSON: draining)",
             host::drain::<S>,
         )
-        .takes("Drain", json!({"draining": true}))
-        .answers(200, "Node", "the status of this node's worker"),
+        .takes::<api::Drain>(json!({"draining": true}))
+        .answers::<api::WorkerView>(200, "the status of this node's worker"),
         Endpoint::get(
             OPEN,
             "/health",
             "200 while the process is running",
             cluster::health::<S>,
         )
-        .answers(200, "Health", "the process is running"),
+        .answers::<api::Health>(200, "the process is running"),
         Endpoint::get(
             OPEN,
             "/ready",
@@ -340,7 +390,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             cluster::ready::<S>,
         )
         .problem(503)
-        .answers(200, "Ready", "the node is ready for linearizable requests"),
+        .answers::<api::Ready>(200, "the node is ready for linearizable requests"),
         Endpoint::get(
             READ,
             "/metrics",
@@ -358,9 +408,8 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "members, leader, term, log",
             cluster::cluster::<S>,
         )
-        .answers(
+        .answers::<api::Cluster>(
             200,
-            "Cluster",
             "this node's view of the cluster, even during a partition",
         ),
         Endpoint::get(
@@ -369,7 +418,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "this API as an OpenAPI document",
             openapi::openapi::<S>,
         )
-        .answers(200, "Document", "OpenAPI 3.1"),
+        .answers::<shape::Document>(200, "OpenAPI 3.1"),
         Endpoint::get(READ, "/", "HTML status page", page::page::<S>).reply(
             200,
             "the page",
@@ -462,7 +511,7 @@ impl<S: Store> Endpoint<S> {
         };
         match path.contains("{id}") {
             true => guarded
-                .parameter("path", "id", true, "the job's id", schema::path_id())
+                .parameter("path", "id", true, "the job's id", shape::Text::schema())
                 .problem(404),
             false => guarded,
         }
@@ -503,12 +552,21 @@ impl<S: Store> Endpoint<S> {
             status,
             about,
             content,
+            location: None,
         });
         self
     }
 
-    fn answers(self, status: u16, schema: &'static str, about: &'static str) -> Self {
-        self.reply(status, about, Content::Json(schema))
+    /// The answer that was added last has the header `Location`.
+    fn location(mut self, about: &'static str) -> Self {
+        if let Some(reply) = self.operation.answers.last_mut() {
+            reply.location = Some(about);
+        }
+        self
+    }
+
+    fn answers<T: JsonSchema>(self, status: u16, about: &'static str) -> Self {
+        self.reply(status, about, Content::Json(BodyType::of::<T>()))
     }
 
     fn problem(mut self, status: u16) -> Self {
@@ -518,23 +576,26 @@ impl<S: Store> Endpoint<S> {
         self
     }
 
-    fn takes(self, schema: &'static str, example: Value) -> Self {
-        self.takes_as(JSON, schema, example)
+    fn takes<T: JsonSchema>(self, example: Value) -> Self {
+        self.takes_as::<T>(JSON, example)
     }
 
-    fn takes_as(
-        mut self,
-        content_type: &'static str,
-        schema: &'static str,
-        example: Value,
-    ) -> Self {
-        self.operation.takes.push((content_type, schema, example));
+    fn takes_as<T: JsonSchema>(mut self, content_type: &'static str, example: Value) -> Self {
+        self.operation
+            .takes
+            .push((content_type, BodyType::of::<T>(), example));
         self.problem(400).problem(408).problem(413).problem(415)
     }
 
     /// Its path has a schedule's name.
     fn named(self) -> Self {
-        self.parameter("path", "name", true, "the schedule's name", schema::key())
+        self.parameter(
+            "path",
+            "name",
+            true,
+            "the schedule's name",
+            shape::Key::schema(),
+        )
     }
 
     /// It reads with a barrier.
@@ -542,7 +603,7 @@ impl<S: Store> Endpoint<S> {
         self.query(
             "consistency",
             "read consistency; local reads this node's replica",
-            schema::consistency(),
+            shape::Consistency::schema(),
         )
         .problem(503)
     }
@@ -552,7 +613,7 @@ impl<S: Store> Endpoint<S> {
         self.header(
             "Idempotency-Key",
             "identifies the request, so that it is safe to retry",
-            schema::idempotency_key(),
+            shape::IdempotencyKey::schema(),
         )
         .problem(422)
         .problem(503)
@@ -562,23 +623,17 @@ impl<S: Store> Endpoint<S> {
 
     fn submits(self) -> Self {
         self.changes()
-            .answers(
-                201,
-                "Submitted",
-                "the job is stored on the disks of a majority",
-            )
-            .answers(
-                200,
-                "Submitted",
-                "a job with this idempotency key already exists",
-            )
+            .answers::<api::Submitted>(201, "the job is stored on the disks of a majority")
+            .location("URL of the job")
+            .answers::<api::Submitted>(200, "a job with this idempotency key already exists")
+            .location("URL of the job")
     }
 
     /// It moves one job on.
     fn moves(self) -> Self {
         self.changes()
             .problem(409)
-            .answers(200, "Moved", "the job's current state")
+            .answers::<api::Changed>(200, "the job's current state")
     }
 
     fn lists_jobs(self) -> Self {
@@ -586,45 +641,45 @@ impl<S: Store> Endpoint<S> {
             .query(
                 "limit",
                 "maximum number of jobs per page",
-                schema::integer(1, PAGE_MAX.into()),
+                shape::PageSize::schema(),
             )
-            .query("after", "the `next` cursor of the previous page", schema::cursor())
-            .query("order", "sort order, by submission", schema::order())
-            .query("state", "only jobs in this state", schema::state())
+            .query("after", "the `next` cursor of the previous page", shape::Cursor::schema())
+            .query("order", "sort order, by submission", shape::Order::schema())
+            .query("state", "only jobs in this state", shape::State::schema())
             .query(
                 "label",
                 "only jobs that need this label",
-                json!({"type": "string"}),
+                shape::Text::schema(),
             )
             .query(
                 "submitted_on",
                 "only jobs submitted on this node",
-                schema::node_number(),
+                shape::NodeNumber::schema(),
             )
             .query(
                 "claimed_on",
                 "only jobs last claimed by a worker of this node",
-                schema::node_number(),
+                shape::NodeNumber::schema(),
             )
             .query(
                 "created_from_ms",
                 "only jobs submitted at this time or later",
-                schema::time(),
+                shape::Time::schema(),
             )
             .query(
                 "created_before_ms",
                 "only jobs submitted before this time",
-                schema::time(),
+                shape::Time::schema(),
             )
-            .answers(
-                200,
-                "Jobs",
-                "a page, which ends with the job that brings it to 1 MiB; it may be short or empty even if `next` is set",
-            )
+            .answers::<Read<api::Jobs>>(200, "a page, which ends with the job that brings it to 1 MiB; it may be short or empty even if `next` is set")
     }
 
     /// It answers with events until there are no more to come.
-    fn streams(self, events: &'static [(&'static str, &'static str)]) -> Self {
+    fn streams<T: JsonSchema>(self, event: &'static str) -> Self {
+        let events = vec![
+            (event, BodyType::of::<T>()),
+            ("end", BodyType::of::<api::End>()),
+        ];
         self.problem(503).reply(
             200,
             "events, from this node's replica",

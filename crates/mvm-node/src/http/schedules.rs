@@ -3,22 +3,20 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
     body::Body,
     extract::{RawQuery, State},
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use mvm_api::{Schedule, ScheduleSet, Schedules, SetSchedule};
 use mvm_queue::{
-    Answer, Change, Effect, FLOW_KIND, JobSpec, Missed, StoredSchedule, cron_slip, sql::Part,
+    Answer, Change, Effect, FLOW_KIND, JobSpec, StoredSchedule, cron_slip, sql::Part,
     validate_schedule,
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
     App,
-    asking::{Named, done, mismatch, of_request, propose, request_id},
+    asking::{Named, Sorted, done, mismatch, of_request, propose, request_id},
     body, form,
     parts::{List, catch_up},
     problem::Problem,
@@ -31,15 +29,6 @@ use crate::{
 };
 
 type Shared<S> = State<Arc<App<S>>>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SetSchedule {
-    cron: String,
-    #[serde(default)]
-    missed: Missed,
-    job: JobSpec,
-}
 
 /// `PUT /api/v1/schedules/{name}`
 pub(super) async fn set<S: Store>(
@@ -81,8 +70,12 @@ pub(super) async fn set<S: Store>(
     }
     match answer? {
         Effect::ScheduleSet { revision } => {
-            let told = json!({ "name": name, "revision": revision, "next_ms": next_ms });
-            Ok(of_request(Json(told), &request))
+            let told = ScheduleSet {
+                name,
+                revision,
+                next_ms,
+            };
+            Ok(of_request(Sorted(told), &request))
         }
         other => Err(mismatch(&other)),
     }
@@ -119,6 +112,7 @@ pub(super) async fn list<S: Store>(
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
     let list = List {
         name: "schedules",
+        whole: |schedules| Schedules { schedules },
         first: Part::SchedulesAfter(String::new()),
         items: |answer| match answer {
             Answer::Schedules { schedules } => Some(schedules.iter().map(view).collect()),
@@ -128,25 +122,23 @@ pub(super) async fn list<S: Store>(
     Ok(list.answer(&app, consistency.as_deref()).await?.0)
 }
 
-fn view(schedule: &StoredSchedule) -> Value {
-    let mut view = json!({
-        "name": schedule.name,
-        "revision": schedule.revision,
-        "cron": schedule.cron,
-        "missed": schedule.missed,
-        "job": redact::shown(&schedule.spec),
-        "next_ms": schedule.next_ms,
-    });
-    if let Some(warning) = cron_slip(&schedule.cron) {
-        view["warning"] = warning.into();
+fn view(schedule: &StoredSchedule) -> Schedule {
+    Schedule {
+        name: schedule.name.clone(),
+        revision: schedule.revision,
+        cron: schedule.cron.clone(),
+        missed: schedule.missed,
+        job: redact::shown(&schedule.spec).into_owned(),
+        next_ms: schedule.next_ms,
+        warning: cron_slip(&schedule.cron),
     }
-    view
 }
 
 #[cfg(test)]
 mod tests {
     use axum::http::{Request, header::CONTENT_TYPE};
     use mvm_queue::{Command, Query, RequestId, UnixMillis};
+    use serde_json::json;
     use tower_service::Service;
 
     use super::*;

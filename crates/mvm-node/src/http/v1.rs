@@ -3,29 +3,29 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
     body::Body,
     extract::{RawQuery, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use mvm_api::{Attempts, JobRead, Jobs, Log, Read, Stats, Submitted};
 use mvm_queue::{
     Answer, Change, Cursor, Effect, FETCH_KIND, FLOW_KIND, FencingToken, Filter, JobId, JobSpec,
     Order, PAGE_MAX, Query, Refusal, UnixMillis, sql::Part,
 };
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::{
     App,
     asking::{
-        NamedJob, Plain, mismatch, number, of_request, parse_state, propose, read, request_id,
-        transition,
+        NamedJob, Plain, Sorted, mismatch, number, of_request, parse_state, propose, read,
+        request_id, transition,
     },
     body, form,
     parts::List,
     problem::Problem,
     queue::{check_kind, check_url},
-    view::{ChunkView, JobView},
+    view,
 };
 use crate::{
     flow::{self, Payload},
@@ -91,7 +91,11 @@ pub(super) async fn submit<S: Store>(
         false => StatusCode::CREATED,
     };
     let location = [(header::LOCATION, format!("/api/v1/jobs/{job}"))];
-    let told = Json(json!({ "id": job, "state": state, "waits_for": waits_for }));
+    let told = Sorted(Submitted {
+        id: job,
+        state,
+        waits_for,
+    });
     Ok(of_request((status, location, told), &request))
 }
 
@@ -103,6 +107,15 @@ pub(super) fn check_spec(spec: &JobSpec) -> Result<(), Problem> {
     }
     if spec.kind == FLOW_KIND {
         Payload::of(spec).map_err(Problem::bad_request)?;
+    }
+    if spec.kind == crate::TASK_KIND {
+        return Err(Problem::bad_request(format!(
+            "only webhooks create jobs of kind {}",
+            spec.kind
+        )));
+    }
+    if spec.kind == mvm_job::KIND {
+        mvm_job::MachineJob::parse(&spec.payload).map_err(Problem::bad_request)?;
     }
     if spec.kind == PROCESS_KIND {
         Process::parse(&spec.payload).map_err(Problem::bad_request)?;
@@ -176,8 +189,8 @@ pub(super) async fn job<S: Store>(
     RawQuery(query): RawQuery,
 ) -> Answered {
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
-    let (job, wrap) = one_job(&app, consistency.as_deref(), &job).await?;
-    Ok(Plain(wrap(json!({ "job": job }))).into_response())
+    let job = one_job(&app, consistency.as_deref(), &job).await?;
+    Ok(Plain(job).into_response())
 }
 
 /// Reads a job that must exist.
@@ -185,11 +198,13 @@ async fn one_job<S: Store>(
     app: &App<S>,
     consistency: Option<&str>,
     job: &JobId,
-) -> Result<(Value, impl Fn(Value) -> Value), Problem> {
+) -> Result<Read<JobRead>, Problem> {
     let query = Query::Job { job: job.clone() };
-    let (answer, wrap) = read(app, consistency, query).await?;
+    let (answer, freshness) = read(app, consistency, query).await?;
     match answer {
-        Answer::Job { job: Some(job) } => Ok((json!(JobView::from(&*job)), wrap)),
+        Answer::Job { job: Some(job) } => Ok(freshness.wrap(JobRead {
+            job: view::job(&job),
+        })),
         Answer::Job { job: None } => {
             Err(Problem::refused(&Refusal::UnknownJob { job: job.clone() }))
         }
@@ -247,11 +262,11 @@ pub(super) async fn jobs<S: Store>(State(app): Shared<S>, RawQuery(query): RawQu
         },
         filter,
     };
-    let (answer, wrap) = read(&app, consistency.as_deref(), query).await?;
+    let (answer, freshness) = read(&app, consistency.as_deref(), query).await?;
     match answer {
         Answer::Jobs { jobs, next } => {
-            let jobs: Vec<_> = jobs.iter().map(JobView::from).collect();
-            Ok(Plain(wrap(json!({ "jobs": jobs, "next": next }))).into_response())
+            let jobs: Vec<_> = jobs.iter().map(view::job).collect();
+            Ok(Plain(freshness.wrap(Jobs { jobs, next })).into_response())
         }
         other => Err(mismatch(&other)),
     }
@@ -284,9 +299,10 @@ pub(super) async fn attempts<S: Store>(
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
     let list = List {
         name: "attempts",
+        whole: |attempts| Attempts { attempts },
         first: Part::AttemptsAfter(job.clone(), FencingToken(0)),
         items: |answer| match answer {
-            Answer::Attempts { attempts } => Some(attempts.iter().map(|it| json!(it)).collect()),
+            Answer::Attempts { attempts } => Some(attempts.clone()),
             _ => None,
         },
     };
@@ -317,15 +333,15 @@ pub(super) async fn log<S: Store>(
         from: maybe("from", from)?.unwrap_or(0),
         limit: LOG_CHUNKS_MAX,
     };
-    let (answer, wrap) = read(&app, consistency.as_deref(), query).await?;
+    let (answer, freshness) = read(&app, consistency.as_deref(), query).await?;
     match answer {
         Answer::Log { chunks } => {
             if chunks.is_empty() {
                 // Nothing of a job that there is, or no such job.
                 drop(one_job(&app, consistency.as_deref(), &job).await?);
             }
-            let chunks: Vec<_> = chunks.iter().map(ChunkView::from).collect();
-            Ok(Json(wrap(json!({ "chunks": chunks }))).into_response())
+            let chunks: Vec<_> = chunks.iter().map(view::chunk).collect();
+            Ok(Sorted(freshness.wrap(Log { chunks })).into_response())
         }
         other => Err(mismatch(&other)),
     }
@@ -335,17 +351,14 @@ pub(super) async fn log<S: Store>(
 pub(super) async fn stats<S: Store>(
     State(app): Shared<S>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Sorted<Read<Stats>>, Problem> {
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
-    let (answer, wrap) = read(&app, consistency.as_deref(), Query::Stats).await?;
+    let (answer, freshness) = read(&app, consistency.as_deref(), Query::Stats).await?;
     match answer {
         Answer::Stats { counts } => {
             let total: u64 = counts.iter().map(|(_, count)| count).sum();
-            let counts: Map<String, Value> = counts
-                .into_iter()
-                .map(|(state, count)| (state.to_string(), count.into()))
-                .collect();
-            Ok(Json(wrap(json!({ "counts": counts, "total": total }))))
+            let counts = counts.into_iter().collect();
+            Ok(Sorted(freshness.wrap(Stats { counts, total })))
         }
         other => Err(mismatch(&other)),
     }

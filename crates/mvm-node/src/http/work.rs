@@ -7,28 +7,29 @@ use std::{
 };
 
 use axum::{
-    Extension, Json,
+    Extension,
     body::Body,
     extract::State,
     http::HeaderMap,
     response::{IntoResponse as _, Response},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use mvm_queue::{
-    Answer, Change, Claim, Effect, FencingToken, Query, Report, RequestId, Stream, validate_offer,
+use mvm_api::{
+    Claims, Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use mvm_queue::{Answer, Change, Claim, Effect, Query, RequestId, validate_offer};
 use tokio::time::timeout_at;
 
 use super::{
     App,
-    asking::{NamedJob, Plain, mismatch, of_request, propose, read, request_id, transition},
+    asking::{
+        NamedJob, Plain, Sorted, mismatch, of_request, propose, read, request_id, transition,
+    },
     body, labels,
     problem::Problem,
     queue::check_kind,
     roster::Presence,
-    view::ClaimView,
+    view,
 };
 use crate::{auth::Identity, consensus::Unavailable, store::Store, worker::until_ready};
 
@@ -37,63 +38,6 @@ const WAIT: Duration = Duration::from_secs(2);
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered = Result<Response, Problem>;
-
-/// What a worker asks for.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Offer {
-    pub(super) worker: String,
-    #[serde(default = "one")]
-    pub(super) slots: u32,
-    #[serde(default)]
-    pub(super) labels: BTreeSet<String>,
-    #[serde(default)]
-    pub(super) kinds: BTreeSet<String>,
-    #[serde(default)]
-    pub(super) start: bool,
-}
-
-const fn one() -> u32 {
-    1
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Held {
-    token: FencingToken,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Finish {
-    token: FencingToken,
-    report: Report,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Contact {
-    worker: String,
-    #[serde(default = "one")]
-    slots: u32,
-    #[serde(default)]
-    busy: u32,
-    #[serde(default)]
-    labels: BTreeSet<String>,
-    #[serde(default)]
-    kinds: BTreeSet<String>,
-    #[serde(default)]
-    wait: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Output {
-    token: FencingToken,
-    number: u32,
-    stream: Stream,
-    base64: String,
-}
 
 /// `POST /api/v1/workers`
 pub(super) async fn contact<S: Store>(
@@ -141,19 +85,24 @@ pub(super) async fn contact<S: Store>(
         other => return Err(mismatch(&other)),
     };
     let lease_ms = millis(app.host.lease);
-    Ok(Json(json!({ "ready": ready, "lease_ms": lease_ms })).into_response())
+    Ok(Sorted(Prospect { ready, lease_ms }).into_response())
 }
 
 /// `GET /api/v1/workers`
-pub(super) async fn workers<S: Store>(State(app): Shared<S>) -> Json<Value> {
+pub(super) async fn workers<S: Store>(State(app): Shared<S>) -> Sorted<Workers> {
     let known = app.roster.list(Instant::now()).into_iter();
-    let workers = known.map(|(presence, silent)| {
-        let mut worker = json!(presence);
-        worker["node"] = app.node.into();
-        worker["silent_ms"] = millis(silent).into();
-        worker
+    let workers = known.map(|(presence, silent)| RemoteWorker {
+        worker: presence.worker,
+        node: app.node,
+        slots: presence.slots,
+        busy: presence.busy,
+        labels: presence.labels,
+        kinds: presence.kinds,
+        silent_ms: millis(silent),
     });
-    Json(json!({ "workers": workers.collect::<Value>() }))
+    Sorted(Workers {
+        workers: workers.collect(),
+    })
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -169,8 +118,8 @@ pub(super) async fn claim<S: Store>(
 ) -> Answered {
     let offer = body::json(&headers, body).await?;
     let (claims, request) = take(&app, identity.as_deref(), &headers, offer).await?;
-    let claims: Vec<_> = claims.iter().map(ClaimView::from).collect();
-    Ok(of_request(Plain(json!({ "claims": claims })), &request))
+    let claims: Vec<_> = claims.into_iter().map(view::claim).collect();
+    Ok(of_request(Plain(Claims { claims }), &request))
 }
 
 /// Claims jobs for a worker.
@@ -250,8 +199,12 @@ pub(super) async fn renew<S: Store>(
             cancel,
             pause,
         } => {
-            let told = json!({ "renewals": renewals, "cancel": cancel, "pause": pause });
-            Ok(of_request(Json(told), &request))
+            let told = Renewed {
+                renewals,
+                cancel,
+                pause,
+            };
+            Ok(of_request(Sorted(told), &request))
         }
         other => Err(mismatch(&other)),
     }
@@ -287,8 +240,11 @@ pub(super) async fn log<S: Store>(
             next,
             dropped_bytes,
         } => {
-            let told = json!({ "next": next, "dropped_bytes": dropped_bytes });
-            Ok(of_request(Json(told), &request))
+            let told = Logged {
+                next,
+                dropped_bytes,
+            };
+            Ok(of_request(Sorted(told), &request))
         }
         other => Err(mismatch(&other)),
     }

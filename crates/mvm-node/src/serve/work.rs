@@ -8,13 +8,14 @@ use std::{
 
 use mvm_exec::Isolation;
 use mvm_flow::{Engine, limits::Limits};
+use mvm_job::Machines;
 
 use super::ServeError;
 use crate::{
-    config::Config,
+    config::{Config, Member},
     flow::{self, FlowConfig, FlowJournal},
     store::{ClusterStore, Store as _},
-    worker::{Control, LocalQueue, Outputs, Worker},
+    worker::{Control, LocalQueue, Outputs, Worker, kinds},
 };
 
 /// How long workflows may take to come to their next command, at least.
@@ -29,6 +30,7 @@ pub(super) fn jobs(
     store: &Arc<ClusterStore>,
     control: &Arc<Control>,
     outputs: Arc<Outputs>,
+    machines: Option<Machines>,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
     let isolation = Isolation::probe().map_err(|error| ServeError::Worker {
         detail: error.to_string(),
@@ -36,7 +38,7 @@ pub(super) fn jobs(
     tracing::info!(slots = config.slots, %isolation, "this node runs jobs");
     let worker = Worker {
         node: config.node_id,
-        isolation,
+        host: isolation.into(),
         outputs,
         control: Arc::clone(control),
         metrics: store.metrics().worker.clone(),
@@ -45,9 +47,25 @@ pub(super) fn jobs(
         store: Arc::clone(store),
         node: config.node_id,
         labels: config.labels.iter().cloned().collect(),
+        kinds: kinds(machines.as_ref()),
+        members: config.members.iter().map(Member::http).collect(),
         lease: config.lease,
     });
-    Ok(async move { worker.run(queue).await })
+    let has_machines = machines.is_some();
+    let worker = worker
+        .with_machines(machines, &config.data_dir)
+        .map_err(|source| ServeError::DataDirectory {
+            path: config.data_dir.clone(),
+            source,
+        })?;
+    Ok(async move {
+        // The node serves meanwhile: the first trial downloads a kernel.
+        if has_machines {
+            worker.host.fit().await;
+            tracing::info!("this node runs jobs in machines");
+        }
+        worker.run(queue).await;
+    })
 }
 
 /// Sets up what runs workflows.

@@ -71,7 +71,7 @@ const CLOSING: Duration = Duration::from_secs(10);
 pub(crate) struct ClusterStore {
     node: u64,
     members: Vec<Member>,
-    peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
     forwarder: Forwarder,
     /// What this node is told to be, see [`crate::join`].
     standing: Mutex<Standing>,

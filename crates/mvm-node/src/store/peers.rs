@@ -159,7 +159,7 @@ impl Peers {
     }
 
     /// Sends bytes to a route of a peer, and reads the bytes of the answer.
-    async fn raw(
+    pub(crate) async fn raw(
         &self,
         peer: u64,
         path: &str,

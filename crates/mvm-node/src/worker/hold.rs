@@ -12,7 +12,6 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use mvm_exec::Isolation;
 use mvm_queue::{Claim, Report, RequestId, Stream};
 use tokio::{
     sync::watch,
@@ -22,6 +21,7 @@ use tokio::{
 use super::{
     Directive, Failure, Queue, Update,
     control::Order,
+    host::Host,
     log::Log,
     outputs::{Output, Outputs},
     under_way,
@@ -41,7 +41,7 @@ const UPLOAD_GRACE: Duration = Duration::from_secs(9);
 /// Holds jobs, each in a task of its own.
 pub(super) struct Holder {
     pub(super) queue: Arc<dyn Queue>,
-    pub(super) isolation: Isolation,
+    pub(super) host: Host,
     pub(super) outputs: Arc<Outputs>,
     pub(super) orders: watch::Receiver<Order>,
     /// Set when a job is given back that could not begin: the host is the reason.
@@ -49,7 +49,7 @@ pub(super) struct Holder {
 }
 
 /// The claim has ended: nothing that its holder says counts any more.
-struct Gone;
+pub(crate) struct Gone;
 
 /// Output in the order in which the store takes it.
 type Chunks = VecDeque<(RequestId, Update)>;
@@ -120,8 +120,7 @@ struct Held<'a> {
 
 impl<'a> Held<'a> {
     async fn run(&mut self) -> Result<(), Gone> {
-        // The parsed payload is dropped before the work is awaited.
-        let work = Work::begin(&self.holder.isolation, &self.holder.queue.spec(self.claim));
+        let work = Work::begin(&self.holder.host, &*self.holder.queue, self.claim);
         let report = match work {
             Ok(work) => self.attend(work).await?,
             Err(report) => report,
@@ -141,9 +140,10 @@ impl<'a> Held<'a> {
     async fn attend(&mut self, mut work: Work) -> Result<Report, Gone> {
         let Claim { job, token, .. } = self.claim;
         self.output = self.kept(self.holder.outputs.begin(job, *token));
-        self.insist("start", Update::Start).await?;
-        let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
-        self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
+        let mut is_preparing = work.has_preparation();
+        if !is_preparing {
+            self.start().await?;
+        }
         let mut renew = every(self.lease / 3);
         let mut gather = every(GATHER);
         let (mut renewal, mut upload) = (None, None);
@@ -162,11 +162,20 @@ impl<'a> Held<'a> {
             };
             tokio::select! {
                 event = work.next_event() => match event {
-                    Event::Began => self.began = true,
+                    Event::Began => {
+                        self.began = true;
+                        if std::mem::take(&mut is_preparing) {
+                            self.start().await?;
+                        }
+                    }
                     Event::Output(stream, bytes) => self.note(stream, &bytes),
                     Event::Omitted(stream, bytes) => self.note_lost(stream, bytes),
                     // Stopped for our sake, not for the job's.
                     Event::Ended(Report::Cancelled) if given_back => return Ok(Report::Lost),
+                    // The end has overtaken the beginning, and the queue accepts these only after a start.
+                    Event::Ended(report @ (Report::Succeeded { .. } | Report::TimedOut)) if is_preparing => {
+                        return self.start().await.map(|()| report);
+                    }
                     Event::Ended(report) => return Ok(report),
                 },
                 () = give_back => {
@@ -195,6 +204,14 @@ impl<'a> Held<'a> {
                 () = sleep_until(self.lease_end()) => return Err(Gone),
             }
         }
+    }
+
+    /// Tells the cluster that the job's time counts from now.
+    async fn start(&mut self) -> Result<(), Gone> {
+        self.insist("start", Update::Start).await?;
+        let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
+        self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
+        Ok(())
     }
 
     /// Tells the cluster that the worker lives.
@@ -435,7 +452,7 @@ impl<'a> Held<'a> {
 }
 
 /// Asks for a change until it is decided. Returns nothing if it is output for which there is no room.
-async fn insist(
+pub(crate) async fn insist(
     queue: &dyn Queue,
     claim: &Claim,
     name: &RequestId,
@@ -484,7 +501,7 @@ mod tests {
         let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
         let holder = Holder {
             queue: Arc::clone(&queue),
-            isolation: Isolation::untried("/no/such/program"),
+            host: mvm_exec::Isolation::untried("/no/such/program").into(),
             outputs: Arc::clone(outputs),
             orders: Control::new(1).orders(),
             lost: AtomicBool::new(false),

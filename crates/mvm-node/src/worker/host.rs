@@ -1,8 +1,10 @@
 //! Whether this host can run jobs. After one that it lost, the worker takes no other until a trial has gone well.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use mvm_exec::{Isolation, Job, Outcome, Spec};
+
+use super::machine::MachineHost;
 
 /// The pause before the first trial; each one that fails doubles it.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -11,24 +13,50 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// With a limit, so that a control group is tried too where there are some.
 const TRIAL_MEMORY_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Waits until the host runs a job again.
-pub(super) async fn recovered(isolation: Isolation) {
-    let mut pause = PAUSE;
-    loop {
-        tokio::time::sleep(pause).await;
-        if trial(&isolation).await.is_ok() {
-            return;
+/// The means by which a worker runs jobs.
+#[derive(Clone, Debug)]
+pub(crate) struct Host {
+    pub(super) isolation: Isolation,
+    pub(super) machines: Option<Arc<MachineHost>>,
+}
+
+impl From<Isolation> for Host {
+    fn from(isolation: Isolation) -> Self {
+        Self {
+            isolation,
+            machines: None,
         }
-        pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
-/// Runs a job that does nothing. The error says what the host lacks.
-pub(super) async fn trial(isolation: &Isolation) -> Result<(), String> {
-    let trial = Spec::program("true").memory_limit(TRIAL_MEMORY_BYTES);
-    let mut job = Job::start(isolation, trial).map_err(|error| error.to_string())?;
-    match job.wait().await {
-        Outcome::Lost { reason, .. } => Err(reason.to_string()),
-        _ => Ok(()),
+impl Host {
+    /// Waits until the host runs a job again.
+    pub(super) async fn recovered(self) {
+        tokio::time::sleep(PAUSE).await;
+        self.fit().await;
+    }
+
+    /// Waits until a trial succeeds.
+    pub(crate) async fn fit(&self) {
+        let mut pause = PAUSE;
+        while let Err(reason) = self.trial().await {
+            tracing::error!(
+                reason,
+                "this host cannot run jobs, and claims none until it can"
+            );
+            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Runs a job that does nothing, of each kind that needs the host. The error says what the host lacks.
+    pub(super) async fn trial(&self) -> Result<(), String> {
+        let trial = Spec::program("true").memory_limit(TRIAL_MEMORY_BYTES);
+        let mut job = Job::start(&self.isolation, trial).map_err(|error| error.to_string())?;
+        match (job.wait().await, &self.machines) {
+            (Outcome::Lost { reason }, _) => Err(reason),
+            (_, Some(machines)) => machines.trial(&self.isolation).await,
+            (_, None) => Ok(()),
+        }
     }
 }

@@ -8,7 +8,7 @@ use mvm_queue::{
 };
 use tokio::time::Instant;
 
-use super::{Directive, Failure, LOOK, Queue, Update, kinds};
+use super::{Directive, Failure, LOOK, Queue, Update};
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
     id,
@@ -21,6 +21,8 @@ pub(crate) struct LocalQueue<S> {
     pub(crate) store: Arc<S>,
     pub(crate) node: u64,
     pub(crate) labels: BTreeSet<String>,
+    pub(crate) kinds: BTreeSet<String>,
+    pub(crate) members: Vec<String>,
     pub(crate) lease: Duration,
 }
 
@@ -29,8 +31,12 @@ impl<S: Store> Queue for LocalQueue<S> {
         self.lease
     }
 
+    fn members(&self) -> Vec<String> {
+        self.members.clone()
+    }
+
     fn ready(&self) -> BoxFuture<'_, ()> {
-        let (labels, kinds) = (self.labels.clone(), kinds());
+        let (labels, kinds) = (self.labels.clone(), self.kinds.clone());
         until_ready(&*self.store, Query::Ready { labels, kinds }).boxed()
     }
 
@@ -44,7 +50,7 @@ impl<S: Store> Queue for LocalQueue<S> {
             worker: format!("node{}", self.node),
             slots,
             labels: self.labels.clone(),
-            kinds: kinds(),
+            kinds: self.kinds.clone(),
             start: false,
         };
         Box::pin(async move {

@@ -1,7 +1,7 @@
 //! A worker: takes jobs of the kinds it can do, holds their leases, and says what became of them.
 //!
 //! ```text
-//!  Queue: a job is ready ──▶ claim ──▶ one task per job: hold ──▶ process, fetch
+//!  Queue: a job is ready ──▶ claim ──▶ one task per job: hold ──▶ process, fetch, machine
 //!    ▲                                   renew, log, finish          └──▶ outputs (disk)
 //!    └── a slot is free
 //! ```
@@ -17,6 +17,7 @@ mod hold;
 mod host;
 mod local;
 mod log;
+mod machine;
 mod outputs;
 mod process;
 mod queue;
@@ -39,17 +40,19 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
+use mvm_job::Machines;
 use mvm_queue::{Claim, FETCH_KIND, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
 pub use self::queue::{Directive, Failure, Queue, Update};
 pub(crate) use self::{
     control::Control,
+    hold::insist,
     local::{LocalQueue, until_ready},
     outputs::Outputs,
     process::{PROCESS_KIND, Process},
 };
-use self::{control::Order, hold::Holder};
+use self::{control::Order, hold::Holder, host::Host, machine::MachineHost};
 use crate::{
     id::{self, IdMaker},
     metrics::WorkerMetrics,
@@ -65,9 +68,15 @@ const RETRY: Duration = Duration::from_millis(500);
 /// What stopping jobs and giving them back may take.
 pub(crate) const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The kinds of job that a worker does.
-pub fn kinds() -> BTreeSet<String> {
-    [PROCESS_KIND, FETCH_KIND].map(str::to_owned).into()
+/// The kinds of job that a worker with these settings does.
+pub fn kinds(machines: Option<&Machines>) -> BTreeSet<String> {
+    let on_host = [PROCESS_KIND, FETCH_KIND]
+        .into_iter()
+        .filter(|_| machines.is_none_or(|machines| machines.host_jobs));
+    on_host
+        .chain(machines.map(|_| mvm_job::KIND))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Runs jobs on this host. The program must call [`mvm_exec::supervise_if_asked`] first.
@@ -75,7 +84,7 @@ pub fn kinds() -> BTreeSet<String> {
 pub struct Worker {
     /// Makes its requests distinct from those of other nodes; 0 if it is no member.
     pub(crate) node: u64,
-    pub(crate) isolation: Isolation,
+    pub(crate) host: Host,
     pub(crate) outputs: Arc<Outputs>,
     pub(crate) control: Arc<Control>,
     pub(crate) metrics: WorkerMetrics,
@@ -90,11 +99,28 @@ impl Worker {
     pub fn new(slots: u32, isolation: Isolation, data_dir: &Path) -> io::Result<Self> {
         Ok(Self {
             node: 0,
-            isolation,
+            host: isolation.into(),
             outputs: Arc::new(Outputs::create(data_dir)?),
             control: Arc::new(Control::new(slots)),
             metrics: WorkerMetrics::default(),
         })
+    }
+
+    /// Lets it run machine jobs, if there are settings for them. The program must be `mvm-ci`, and have `data_dir` to itself.
+    ///
+    /// # Errors
+    ///
+    /// If the directory cannot be written.
+    pub fn with_machines(
+        mut self,
+        settings: Option<Machines>,
+        data_dir: &Path,
+    ) -> io::Result<Self> {
+        self.host.machines = settings
+            .map(|settings| MachineHost::new(settings, data_dir))
+            .transpose()?
+            .map(Arc::new);
+        Ok(self)
     }
 
     /// Runs a job that does nothing.
@@ -103,7 +129,7 @@ impl Worker {
     ///
     /// With what the host lacks, if it cannot run jobs now.
     pub async fn trial(&self) -> io::Result<()> {
-        host::trial(&self.isolation).await.map_err(io::Error::other)
+        self.host.trial().await.map_err(io::Error::other)
     }
 
     /// How many jobs it runs now.
@@ -126,10 +152,16 @@ impl Worker {
         if let Err(error) = self.outputs.keep_bound() {
             tracing::warn!(%error, "could not clean up the output of jobs on disk");
         }
+        let _retention = JoinSet::from_iter(
+            self.host
+                .machines
+                .clone()
+                .map(MachineHost::enforce_retention),
+        );
         let ids = IdMaker::new(u16::try_from(self.node).unwrap_or(u16::MAX));
         let holder = Arc::new(Holder {
             queue: Arc::clone(&queue),
-            isolation: self.isolation.clone(),
+            host: self.host.clone(),
             outputs: Arc::clone(&self.outputs),
             orders: self.control.orders(),
             lost: AtomicBool::new(false),
@@ -153,7 +185,7 @@ impl Worker {
                 .saturating_sub(busy)
                 .min(mvm_queue::SLOTS_MAX);
             if recovering.is_empty() && holder.lost.swap(false, Ordering::Relaxed) {
-                recovering.spawn(host::recovered(self.isolation.clone()));
+                recovering.spawn(self.host.clone().recovered());
             }
             let looks = order == Order::Work && free > 0 && recovering.is_empty();
             ready = looks.then(|| ready.take().unwrap_or_else(|| queue.ready()));
@@ -180,7 +212,7 @@ impl Worker {
 
 /// Claims jobs, and pauses if it gets none. Where the answer is lost, the same request is asked again for as long as a lease lasts:
 /// what it claimed must not wait for its lease.
-async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) -> Vec<Claim> {
+pub(crate) async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) -> Vec<Claim> {
     let lease_end = Instant::now() + queue.lease();
     let mut may_have_claimed = false;
     while Instant::now() < lease_end {

@@ -20,6 +20,11 @@ const STREAM_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The end of an output that is longer than that.
 const LAST_BYTES: usize = 32 * 1024;
 
+pub(super) const OUTPUT_LIMITS: OutputLimits = OutputLimits {
+    first_bytes: STREAM_BYTES_MAX - LAST_BYTES,
+    last_bytes: LAST_BYTES,
+};
+
 /// What the payload of such a job says.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -82,10 +87,7 @@ impl Process {
         if let Some(timeout_ms) = job.timeout_ms {
             spec = spec.time_limit(Duration::from_millis(timeout_ms));
         }
-        spec.output(OutputLimits {
-            first_bytes: STREAM_BYTES_MAX - LAST_BYTES,
-            last_bytes: LAST_BYTES,
-        })
+        spec.output(OUTPUT_LIMITS)
     }
 }
 

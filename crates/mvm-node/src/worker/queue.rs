@@ -12,6 +12,9 @@ pub trait Queue: Send + Sync + 'static {
     /// How long a claim lasts without a renewal.
     fn lease(&self) -> Duration;
 
+    /// The members of the cluster as `HOST:PORT`; known once [`Queue::ready`] has returned.
+    fn members(&self) -> Vec<String>;
+
     /// Waits until a job may be ready for this worker, without a write to the store.
     fn ready(&self) -> BoxFuture<'_, ()>;
 

@@ -44,6 +44,8 @@ pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
         store: Arc::clone(store),
         node: 1,
         labels: [].into(),
+        kinds: super::kinds(None),
+        members: Vec::new(),
         lease: 15 * SECOND,
     })
 }
@@ -52,7 +54,7 @@ pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
 async fn worker(store: &Arc<MemoryStore>, control: &Arc<Control>) {
     let worker = Worker {
         node: 1,
-        isolation: Isolation::untried("/no/such/program"),
+        host: Isolation::untried("/no/such/program").into(),
         outputs: Arc::new(Outputs::default()),
         control: Arc::clone(control),
         metrics: WorkerMetrics::default(),

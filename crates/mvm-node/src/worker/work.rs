@@ -1,10 +1,14 @@
 //! A claimed job's work, of whatever kind: what it says, and how it ends.
 
-use mvm_exec::{Isolation, Job, Stream};
-use mvm_queue::{FETCH_KIND, JobSpec, Report};
+use mvm_exec::{Job, Stream};
+use mvm_job::order::Attempt;
+use mvm_queue::{Claim, FETCH_KIND, Report};
 
 use super::{
+    Queue,
     fetch::Fetch,
+    host::Host,
+    machine::Runner,
     process::{PROCESS_KIND, Process, report},
 };
 
@@ -25,29 +29,45 @@ pub(super) enum Event {
 pub(super) enum Work {
     Process(Job),
     Fetch(Fetch),
+    Machine(Runner),
 }
 
 impl Work {
     /// Begins the work of a job, unless it cannot be begun.
-    pub(super) fn begin(isolation: &Isolation, job: &JobSpec) -> Result<Self, Report> {
+    pub(super) fn begin(host: &Host, queue: &dyn Queue, claim: &Claim) -> Result<Self, Report> {
+        let job = &queue.spec(claim);
         let misunderstood = |problem: String| Report::failed(&problem, true);
-        match job.kind.as_str() {
-            PROCESS_KIND => {
+        let has_host_jobs = host
+            .machines
+            .as_ref()
+            .is_none_or(|machines| machines.settings.host_jobs);
+        match (job.kind.as_str(), &host.machines) {
+            (PROCESS_KIND, _) if has_host_jobs => {
                 let process = Process::parse(&job.payload).map_err(misunderstood)?;
-                match Job::start(isolation, process.spec(job)) {
-                    Ok(job) => Ok(Self::Process(job)),
-                    // The host is short of something; another may have it.
-                    Err(error) => {
-                        tracing::warn!(%error, "could not start a job");
-                        Err(Report::Lost)
-                    }
-                }
+                Job::start(&host.isolation, process.spec(job))
+                    .map(Self::Process)
+                    .map_err(lost)
             }
-            FETCH_KIND => Ok(Self::Fetch(Fetch::begin(job).map_err(misunderstood)?)),
-            kind => Err(misunderstood(format!(
+            (FETCH_KIND, _) if has_host_jobs => {
+                Ok(Self::Fetch(Fetch::begin(job).map_err(misunderstood)?))
+            }
+            (mvm_job::KIND, Some(machines)) => {
+                let attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
+                    .map_err(misunderstood)?;
+                machines
+                    .start(&host.isolation, Some(attempt), queue.members())
+                    .map(Self::Machine)
+                    .map_err(lost)
+            }
+            (kind, _) => Err(misunderstood(format!(
                 "this worker does not run jobs of kind {kind}"
             ))),
         }
+    }
+
+    /// Whether it has a preparation, which lasts until [`Event::Began`] and does not count as the job's time.
+    pub(super) const fn has_preparation(&self) -> bool {
+        matches!(self, Self::Machine(_))
     }
 
     /// Waits for what happens next. Cancel safe.
@@ -60,13 +80,14 @@ impl Work {
                 mvm_exec::Event::Ended(outcome) => Event::Ended(report(outcome)),
             },
             Self::Fetch(fetch) => Event::Ended(fetch.ended().await),
+            Self::Machine(runner) => runner.next_event().await,
         }
     }
 
     /// Asks it to end; how that went is told by the events.
     pub(super) fn cancel(&mut self) {
         match self {
-            Self::Process(job) => job.cancel(),
+            Self::Process(job) | Self::Machine(Runner { job, .. }) => job.cancel(),
             Self::Fetch(fetch) => fetch.cancel(),
         }
     }
@@ -74,8 +95,14 @@ impl Work {
     /// Ends it at once, which its events tell like a cancellation. What had ended before has ended.
     pub(super) fn kill(&mut self) {
         match self {
-            Self::Process(job) => job.kill(),
+            Self::Process(job) | Self::Machine(Runner { job, .. }) => job.kill(),
             Self::Fetch(fetch) => fetch.cancel(),
         }
     }
+}
+
+/// The host is short of something; another may have it.
+fn lost(error: impl std::error::Error) -> Report {
+    tracing::warn!(%error, "could not start a job");
+    Report::Lost
 }

@@ -20,7 +20,7 @@ async fn the_document_has_the_routes_that_there_are() {
         .collect();
     let listed = routes()
         .iter()
-        .map(|route| (route.method.to_owned(), route.path.to_owned()));
+        .map(|route| (route.method.to_owned(), route.path.replace('*', "")));
     assert_eq!(told, listed.collect());
     for (method, path) in told {
         let uri = paths::filled(&path, "x");

@@ -5,6 +5,7 @@
 // Helpers of tests may unwrap and print as tests do.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+mod artifacts;
 mod backups;
 mod browser;
 mod cluster;
@@ -16,6 +17,7 @@ mod largest;
 mod pair;
 #[path = "../support/ports.rs"]
 mod ports;
+mod pushes;
 mod recovery;
 mod released;
 mod replaced;

@@ -71,7 +71,7 @@ async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> anyhow::R
     Ok(true)
 }
 
-async fn copy(mut download: Download, mut to: impl Write) -> anyhow::Result<()> {
+pub(super) async fn copy(mut download: Download, mut to: impl Write) -> anyhow::Result<()> {
     while let Some(piece) = download.next().await? {
         to.write_all(&piece)?;
     }

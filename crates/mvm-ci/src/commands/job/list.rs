@@ -24,12 +24,17 @@ pub(super) async fn list(
         true => None,
         false => Some(arguments.limit),
     };
+    let shows_tasks = json || arguments.label.is_some();
     let mut jobs = pin!(client.all_jobs(query(arguments)?));
     let mut output = io::stdout().lock();
     let mut rows = vec![header()];
     let mut listed = 0;
     let mut more = false;
     while let Some(job) = jobs.try_next().await? {
+        // Each push has several, which matter only if they fail.
+        if job.spec.kind == mvm_node::TASK_KIND && job.error.is_none() && !shows_tasks {
+            continue;
+        }
         if wanted == Some(listed) {
             more = true;
             break;
@@ -96,6 +101,11 @@ fn row(job: &JobView) -> Vec<Cell> {
         (None, None, Some(worker)) => format!("worker {worker}"),
         (None, None, None) => String::new(),
     };
+    let names = ["name", "branch"]
+        .into_iter()
+        .filter(|_| job.spec.kind == mvm_job::KIND)
+        .filter_map(|field| job.spec.payload[field].as_str());
+    let about = Vec::from_iter(names.chain([&*about])).join(", ");
     vec![
         Cell::plain(&*job.id.0),
         Cell::state(job.state),

@@ -1,5 +1,6 @@
 //! `mvm-ci job`: jobs, at any node of a cluster.
 
+mod artifacts;
 mod change;
 mod end;
 mod full;
@@ -11,15 +12,15 @@ mod waits;
 
 use std::process::ExitCode;
 
-pub(super) use self::full::full_output;
+pub(super) use self::{artifacts::artifacts, full::full_output};
 use super::connect;
-use crate::cli::{JobArgs, JobCommand};
+use crate::cli::{JobArgs, JobCommand, MachineFlags};
 
-pub(super) async fn job(arguments: JobArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn job(arguments: JobArgs, machine: &MachineFlags) -> anyhow::Result<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {
-        JobCommand::Submit(arguments) => submit::submit(&client, *arguments, json).await,
+        JobCommand::Submit(arguments) => submit::submit(&client, *arguments, machine, json).await,
         JobCommand::List(arguments) => list::list(&client, arguments, json).await,
         JobCommand::Show(arguments) => show::show(&client, &arguments.id, json).await,
         JobCommand::Logs(arguments) => logs::logs(&client, &arguments, json).await,

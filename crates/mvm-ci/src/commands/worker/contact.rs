@@ -1,7 +1,10 @@
 //! A remote worker's contact with its cluster: says that it lives, logs when nodes come and go, and decides when to give up.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -39,6 +42,7 @@ pub(super) struct Contact {
     worker: Worker,
     /// As the last node said.
     lease_ms: AtomicU64,
+    members: Mutex<Vec<String>>,
 }
 
 impl Contact {
@@ -48,6 +52,7 @@ impl Contact {
             offer,
             worker,
             lease_ms: AtomicU64::new(0),
+            members: Mutex::new(Vec::new()),
         }
     }
 
@@ -68,13 +73,49 @@ impl Contact {
                     ready, lease_ms, ..
                 }) => {
                     self.lease_ms.store(lease_ms, Ordering::Relaxed);
-                    if ready {
+                    if ready && self.learn_members().await {
                         return;
                     }
                 }
                 Err(_) => tokio::time::sleep(RETRY).await,
             }
         }
+    }
+
+    /// Returns the addresses that the members have for each other, and those at which this worker reaches them.
+    pub(super) fn members(&self) -> Vec<String> {
+        let servers = self
+            .client
+            .servers()
+            .iter()
+            .filter(|server| server.ticket().is_none());
+        let named =
+            servers.filter_map(|server| Some(format!("{}:0", server.at(&[], &[]).host_str()?)));
+        named
+            .chain(
+                self.members
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .clone(),
+            )
+            .collect()
+    }
+
+    /// Returns whether a job may be claimed: the network of a machine job must exclude the members.
+    async fn learn_members(&self) -> bool {
+        if !self.offer.kinds.contains(mvm_job::KIND) {
+            return true;
+        }
+        let Ok(cluster) = self.client.cluster().await else {
+            tokio::time::sleep(RETRY).await;
+            return false;
+        };
+        *self.members.lock().unwrap_or_else(PoisonError::into_inner) = cluster
+            .members
+            .into_iter()
+            .map(|member| member.http)
+            .collect();
+        true
     }
 
     /// Makes contact again and again, until that is hopeless.

@@ -17,7 +17,11 @@ use std::{
 use anyhow::Context as _;
 use mvm_client::{Client, Offer};
 use mvm_exec::Isolation;
-use mvm_node::worker::{Worker, kinds};
+use mvm_job::Machines;
+use mvm_node::{
+    config::read_worker_file,
+    worker::{Worker, kinds},
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub(super) use self::contact::Hopeless;
@@ -27,7 +31,11 @@ use crate::cli::WorkerArgs;
 
 pub(super) async fn worker(arguments: WorkerArgs) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let offer = offer(&arguments)?;
+    let machines = arguments
+        .config
+        .as_deref()
+        .map_or(Ok(None), read_worker_file)?;
+    let offer = offer(&arguments, machines.as_ref())?;
     let client = client(&arguments)?;
     let data_dir = std::path::absolute(arguments.data_dir.unwrap_or_else(default_data_dir))?;
     let isolation = Isolation::probe().context("could not run jobs on this host")?;
@@ -39,10 +47,13 @@ pub(super) async fn worker(arguments: WorkerArgs) -> anyhow::Result<ExitCode> {
         )
     })?;
     let _lock = lock(&data_dir)?;
-    worker
-        .trial()
-        .await
-        .context("could not run jobs on this host")?;
+    let worker = worker
+        .with_machines(machines, &data_dir)
+        .context("could not write to the data directory")?;
+    tokio::select! {
+        tried = worker.trial() => tried.context("could not run jobs on this host")?,
+        () = signals.next() => return Ok(ExitCode::SUCCESS),
+    }
     let contact = Arc::new(Contact::new(client, offer, worker.clone()));
     let queue = Arc::new(RemoteQueue::new(Arc::clone(&contact), data_dir));
     let stop = async {
@@ -63,7 +74,7 @@ pub(super) async fn worker(arguments: WorkerArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn offer(arguments: &WorkerArgs) -> Result<Offer, InputError> {
+fn offer(arguments: &WorkerArgs, machines: Option<&Machines>) -> Result<Offer, InputError> {
     let host = || {
         rustix::system::uname()
             .nodename()
@@ -73,8 +84,13 @@ fn offer(arguments: &WorkerArgs) -> Result<Offer, InputError> {
     let offer = Offer {
         worker: arguments.name.clone().unwrap_or_else(host),
         slots: arguments.slots,
-        labels: arguments.labels.iter().cloned().collect(),
-        kinds: kinds(),
+        labels: arguments
+            .labels
+            .iter()
+            .cloned()
+            .chain(machines.into_iter().flat_map(Machines::labels))
+            .collect(),
+        kinds: kinds(machines),
     };
     match mvm_queue::validate_offer(&offer.worker, offer.slots, &offer.labels, &offer.kinds) {
         Ok(()) => Ok(offer),

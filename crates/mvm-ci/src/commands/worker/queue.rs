@@ -26,6 +26,10 @@ impl Queue for RemoteQueue {
         self.contact.lease()
     }
 
+    fn members(&self) -> Vec<String> {
+        self.contact.members()
+    }
+
     fn ready(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.contact.job_is_ready())
     }

@@ -2,7 +2,9 @@
 
 mod compose;
 mod deterministic;
+mod jobs;
 mod machines;
+mod public_network;
 mod run;
 
 use std::{

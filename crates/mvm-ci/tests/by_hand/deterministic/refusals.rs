@@ -24,6 +24,8 @@ for attempt in [*concurrency, n1.forward_port, lambda: n1.send_monitor_command('
     );
     test.write("topology.toml", &format!("{PAIR}gateway = true\n"));
     test.expect("test . --deterministic", 2, "machine n1 has a gateway");
+    test.write("topology.toml", &format!("{PAIR}network = \"public\"\n"));
+    test.expect("test . --deterministic", 2, "n1 has network = \"public\"");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Enums of release a8cd51e that are now defined in another crate, used by their old paths.
+//! Types of release a8cd51e that are now defined in another crate, used by their old paths.
 //!
 //! `cargo semver-checks` does not follow such a re-export and reports it as missing, so this file checks them instead.
 
@@ -37,3 +37,25 @@ fn moved_enums_keep_their_paths_variants_and_names() {
     check!(in_files, Promise: Linearizable = "linearizable", Serializable = "serializable", SnapshotIsolation = "snapshot-isolation", ReadCommitted = "read-committed");
     check!(in_flags, ConsistencyArg: Linearizable = "linearizable", Serializable = "serializable", SnapshotIsolation = "snapshot-isolation", ReadCommitted = "read-committed");
 }
+
+/// Names every field of a struct, and requires the traits that it was released with.
+macro_rules! fields {
+    ($struct:ident { $($field:ident),* } $(, $trait:path)*) => {
+        const _: fn(mvm_client::$struct) = |mvm_client::$struct { $($field),* }| {
+            fn has_traits(_: impl Clone + std::fmt::Debug + PartialEq + serde::de::DeserializeOwned $(+ $trait)*) {}
+            has_traits(mvm_client::$struct { $($field),* });
+        };
+    };
+}
+
+fields! { BackupView { name, created_at_ms, bytes }, Eq, serde::Serialize }
+fields! { BackupsView { node, backups }, Eq, serde::Serialize }
+fields! { Changed { id, state }, Eq, serde::Serialize }
+fields! { Chunk { number, stream, at_ms, text }, Eq, serde::Serialize }
+fields! { Claimed { id, token, submitted_on, spec } }
+fields! { Prospect { ready, lease_ms }, Copy, Eq }
+fields! { RemoteWorker { worker, node, slots, busy, labels, kinds, silent_ms }, Eq, serde::Serialize }
+fields! { Renewed { renewals, cancel, pause }, Copy, Eq }
+fields! { ScheduleSet { name, revision, next_ms }, Eq, serde::Serialize }
+fields! { Stats { counts, total }, Eq, serde::Serialize }
+fields! { WorkerView { node, slots, busy, workflows, draining, labels, kinds }, Eq, serde::Serialize }

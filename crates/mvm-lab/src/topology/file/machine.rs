@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, path::PathBuf, str::FromStr};
 
+use mvm_gateway::{Allowed, Policy};
 use mvm_text::quoted;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -40,6 +41,11 @@ pub(super) struct MachineTable {
     routes: BTreeMap<String, Vec<Known<Route>>>,
     /// Whether the machine can reach the host's network through eth0.
     gateway: bool,
+    /// "public" connects eth0 to the internet, but not to the host or to private networks. Default: "none".
+    network: NetworkWord,
+    /// Exceptions for network = "public", such as ["10.1.2.3", "10.1.2.4:443", "172.16.0.0/24"].
+    #[schemars(with = "Vec<String>")]
+    network_allow: Vec<Known<Allowed>>,
     /// Whether the machine has a private disk at /data, kept across crashes.
     data_disk: bool,
     /// The size of the private disk in MiB; implies `data_disk`. Default: 1024, or 4096 with a Debian or container image.
@@ -80,6 +86,8 @@ impl Default for MachineTable {
             addresses: BTreeMap::new(),
             routes: BTreeMap::new(),
             gateway: false,
+            network: NetworkWord::None,
+            network_allow: Vec::new(),
             data_disk: false,
             data_disk_mib: None,
             disks_mib: Vec::new(),
@@ -136,6 +144,19 @@ enum StartWord {
     #[default]
     WithMachine,
     WhenAsked,
+}
+
+#[derive(PartialEq, Deserialize, JsonSchema)]
+#[serde(
+    variant_identifier,
+    rename_all = "kebab-case",
+    expecting = "`none` or `public`"
+)]
+enum NetworkWord {
+    /// No public network.
+    None,
+    /// DNS, and TCP to public addresses.
+    Public,
 }
 
 /// What people write as one text, such as an address.
@@ -291,15 +312,26 @@ impl MachineTable {
         if let Some(container) = container {
             config = config.with_container(container);
         }
+        if self.network == NetworkWord::Public {
+            let allowed = self.network_allow.into_iter().map(|entry| entry.0);
+            config = config.with_public_network(Policy::new(allowed.collect(), Vec::new()));
+        }
         match self.data_disk_mib {
             Some(mib) => config.with_data_disk_mib(mib),
             None => config,
         }
     }
 
-    /// Returns whether it has the key `container`, but no container image.
-    pub(super) fn lacks_container_image(&self) -> bool {
-        self.container.is_some() && !matches!(self.image, Some(ImageWord::Container(_)))
+    /// Returns a key that has no effect without another one, and the message for it.
+    pub(super) fn ineffective_key(&self) -> Option<(&'static str, &'static str)> {
+        if self.container.is_some() && !matches!(self.image, Some(ImageWord::Container(_))) {
+            let problem = "this key needs a container image, such as image = \"postgres:17\"";
+            Some(("container", problem))
+        } else if !self.network_allow.is_empty() && self.network != NetworkWord::Public {
+            Some(("network_allow", "this key needs network = \"public\""))
+        } else {
+            None
+        }
     }
 }
 

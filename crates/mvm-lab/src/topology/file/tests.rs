@@ -172,11 +172,28 @@ fn the_schema_is_the_one_that_editors_are_given() {
 }
 
 #[test]
+fn mistakes_with_the_public_network_are_refused() {
+    check_refused(
+        "[machines.a]\ngateway = true\nnetwork = \"public\"\n",
+        "topology.toml:3: machines.a.network: machine a cannot have the network \"public\": it also has `gateway = true`, \
+         which reaches every address; remove one of the two",
+    );
+    check_refused(
+        "[machines.a]\nnetwork_allow = [\"10.0.0.1\"]\n",
+        "topology.toml:2: machines.a.network_allow: this key needs network = \"public\"",
+    );
+    check_refused(
+        "[machines.a]\nnetwork = \"public\"\nnetwork_allow = [\"10.0.0.1:0\"]\n",
+        "topology.toml:3: machines.a.network_allow[0]: could not allow \"10.0.0.1:0\": port 0 is out of range (1 to 65535)",
+    );
+}
+
+#[test]
 fn a_slip_is_found_at_its_line_and_key() {
     check_refused(
         "[machines.node1]\nmemory_mb = 1\n",
         "topology.toml:2: machines.node1.memory_mb: unknown field `memory_mb`, expected one of \
-         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
+         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `network`, `network_allow`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
          `disabled_units`, `users`, `environment`, `aliases`; did you mean \"memory_mib\"?",
     );
     check_refused(
@@ -187,7 +204,7 @@ fn a_slip_is_found_at_its_line_and_key() {
     check_refused(
         "[machines.node1]\nzzz = 1\n",
         "topology.toml:2: machines.node1.zzz: unknown field `zzz`, expected one of \
-         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
+         `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `network`, `network_allow`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
          `disabled_units`, `users`, `environment`, `aliases`",
     );
     check_refused(

@@ -86,7 +86,7 @@ fn routes(member: &Member, topology: &Topology, members: &Members) -> Vec<(Strin
     let own_routes = config.routes.values().flatten();
     let mut reached = Vec::from_iter(own_routes.filter_map(Network::of_route));
     reached.extend(member.cards.iter().flat_map(Network::all_of));
-    reached.extend(config.gateway.then_some(Network::ALL));
+    reached.extend(config.has_uplink().then_some(Network::ALL));
     let mut routes = Vec::new();
     let cards = member.cards.iter();
     for card in cards.filter(|card| !config.is_router_of(card.segment)) {

@@ -1,0 +1,48 @@
+//! The types of the node's HTTP interface, which node and client share.
+//!
+//! The OpenAPI document is generated from them ([`Schemas`]), with their comments as descriptions.
+//!
+//! - Requests refuse unknown fields. Responses ignore them, because a newer node may send more.
+//! - A new field of a response must be an `Option` or have `#[serde(default)]`, because an older node does not send it.
+//! - The types that `mvm-client` re-exports are part of its released interface, and cannot get new fields.
+
+#![forbid(unsafe_code)]
+
+mod ci;
+mod common;
+mod jobs;
+mod node;
+mod schedules;
+mod schemas;
+pub mod shape;
+mod short;
+mod work;
+
+pub use self::{
+    ci::{Artifact, Artifacts, Delivered},
+    common::{Problem, Read},
+    jobs::{Attempts, Changed, Chunk, End, Job, JobRead, Jobs, Log, Stats, Submitted},
+    node::{
+        BackupView, BackupsView, Cluster, Drain, Health, Member, NodeTicket, Ready, WorkerView,
+    },
+    schedules::{Schedule, ScheduleSet, Schedules, SetSchedule},
+    schemas::{BodyType, Schemas},
+    short::{NewJob, Publish, SetStatus, ShortClaim, ShortOffer},
+    work::{
+        Claimed, Claims, Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker,
+        Renewed, Workers,
+    },
+};
+
+/// The maximum length of the URL that a job fetches.
+pub const URL_BYTES_MAX: usize = 2_048;
+
+/// The maximum length of a job's kind.
+pub const KIND_BYTES_MAX: usize = 64;
+
+/// The maximum length of the header `Idempotency-Key`.
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

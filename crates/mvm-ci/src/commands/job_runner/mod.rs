@@ -1,0 +1,217 @@
+//! `mvm-ci run --job`: the runner of a machine job, which a worker starts under its supervisor. See [`mvm_job::order`].
+//!
+//! It works in the current directory. The supervisor removes that, and ends all processes, however the runner ends.
+
+mod checkout;
+mod watchdog;
+
+use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, process::ExitCode, time::Duration};
+
+use anyhow::Context as _;
+use futures_util::future::join_all;
+use mvm_gateway::Policy;
+use mvm_job::{
+    Network,
+    order::{
+        Attempt, ENDING_FILE, Ending, ORDER_FILE, Order, STARTED_PIPE, WORKSPACE, artifacts_folder,
+    },
+};
+use mvm_lab::{
+    ExitStatus,
+    sandbox::{self, CacheDisk, Plan, Sandbox, SandboxError},
+    topology::MachineConfig,
+};
+use mvm_text::{counted, duration::show};
+use tokio::{net::lookup_host, time::timeout};
+
+use self::checkout::Checkout;
+use super::output;
+
+const LOGS: &str = "logs";
+const SOURCE: &str = "source";
+/// For the checkout, the pull and the boot together.
+const PREPARATION_ALLOWED: Duration = Duration::from_secs(30 * 60);
+/// For artifacts after a timeout. The leader ends the attempt 15 s after its limit.
+const TIMEOUT_GRACE: Duration = Duration::from_secs(5);
+/// The status of a process after `SIGKILL`.
+const KILLED: i32 = 137;
+
+pub(super) async fn run(folder: &Path) -> anyhow::Result<ExitCode> {
+    let file = folder.join(ORDER_FILE);
+    let order: Order =
+        serde_json::from_slice(&fs::read(&file).context("could not read the order")?)?;
+    fs::remove_file(file)?;
+    let logs = std::path::absolute(LOGS)?;
+    let work = async {
+        let Some(attempt) = &order.attempt else {
+            in_time(sandbox::trial(&logs, order.machines.require_kvm)).await?;
+            return Ok(Ending::Succeeded { commit: None });
+        };
+        let (sandbox, commit) = in_time(prepare(&order, attempt, &logs)).await?;
+        fs::write(folder.join(STARTED_PIPE), "\n")
+            .map_err(|error| SandboxError::Trouble(error.to_string()))?;
+        let status = sandbox.run(attempt.time_limit).await?;
+        keep_files(&sandbox, &order, attempt, status).await;
+        sandbox.end().await;
+        Ok(ending(status, attempt, commit))
+    };
+    let ending = tokio::select! {
+        biased;
+        ending = watchdog::watch(&logs, order.machines.reserve_mib) => ending,
+        ended = work => ended.unwrap_or_else(|error| match error {
+            SandboxError::Invalid(reason) => Ending::Invalid(reason),
+            SandboxError::Trouble(reason) => Ending::Lost(reason),
+        }),
+    };
+    fs::write(folder.join(ENDING_FILE), serde_json::to_vec(&ending)?)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn in_time<T>(
+    preparation: impl Future<Output = Result<T, SandboxError>>,
+) -> Result<T, SandboxError> {
+    let late = |_| {
+        SandboxError::Trouble(format!(
+            "the preparation took more than {}",
+            show(PREPARATION_ALLOWED)
+        ))
+    };
+    timeout(PREPARATION_ALLOWED, preparation)
+        .await
+        .map_err(late)?
+}
+
+/// Returns the machine, and the commit in its workspace.
+async fn prepare(
+    order: &Order,
+    attempt: &Attempt,
+    logs: &Path,
+) -> Result<(Sandbox, Option<String>), SandboxError> {
+    let Attempt { job, size, .. } = attempt;
+    let checkout = match &job.repository {
+        Some(url) => {
+            let revision = job.revision.as_deref().unwrap_or("HEAD");
+            Some(
+                checkout::check_out(url, revision, order.machines.source(url), size.disk_mib)
+                    .await?,
+            )
+        }
+        None => None,
+    };
+    let mut machine = MachineConfig::new("job");
+    (machine.cpus, machine.memory_mib) = (size.cpus, size.memory_mib);
+    if job.network == Network::Public {
+        machine = machine.with_public_network(Policy::new(
+            order.machines.network_allow.clone(),
+            addresses(&order.members).await,
+        ));
+    }
+    let caches = job.caches.iter().map(|(name, path)| CacheDisk {
+        name: name.clone(),
+        file: attempt.cache_file(&order.data_dir, name),
+        mib: order.machines.cache_mib,
+        target: Path::new(WORKSPACE).join(path),
+        is_read_only: job.fork,
+    });
+    let plan = Plan {
+        machine,
+        disk_mib: size.disk_mib,
+        image: job.image.clone(),
+        command: job.command.clone(),
+        environment: environment(attempt, checkout.as_ref()),
+        workspace: WORKSPACE.to_owned(),
+        source: checkout.as_ref().map(|_| SOURCE.into()),
+        caches: caches.collect(),
+        require_kvm: order.machines.require_kvm,
+    };
+    Ok((
+        Sandbox::start(plan, logs).await?,
+        checkout.map(|checkout| checkout.commit),
+    ))
+}
+
+/// A member whose name does not resolve may be gone, which must not stop all jobs.
+async fn addresses(members: &[String]) -> Vec<IpAddr> {
+    let resolved = join_all(members.iter().map(lookup_host)).await;
+    resolved
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|address| address.ip())
+        .collect()
+}
+
+fn environment(
+    Attempt { id, token, job, .. }: &Attempt,
+    checkout: Option<&Checkout>,
+) -> BTreeMap<String, String> {
+    let ours = [
+        ("CI", Some("true".to_owned())),
+        ("MVM_CI_JOB_ID", Some(id.to_string())),
+        ("MVM_CI_JOB_NAME", job.name.clone()),
+        ("MVM_CI_ATTEMPT", Some(token.to_string())),
+        (
+            "MVM_CI_REPOSITORY",
+            job.repository.as_ref().map(ToString::to_string),
+        ),
+        (
+            "MVM_CI_COMMIT",
+            checkout.map(|checkout| checkout.commit.clone()),
+        ),
+        (
+            "MVM_CI_BRANCH",
+            job.branch.clone().or_else(|| checkout?.branch.clone()),
+        ),
+    ];
+    let mut all =
+        BTreeMap::from(ours.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())));
+    all.extend(job.environment.clone());
+    all.extend(job.secret_environment.clone());
+    all
+}
+
+/// Saves artifacts and caches. Neither changes the job's result.
+async fn keep_files(sandbox: &Sandbox, order: &Order, attempt: &Attempt, status: ExitStatus) {
+    let artifacts = async {
+        let patterns = &attempt.job.artifacts;
+        let Some(target) = artifacts_folder(&order.data_dir, &attempt.id, attempt.token)
+            .filter(|_| !patterns.is_empty())
+        else {
+            return;
+        };
+        match sandbox
+            .keep_artifacts(patterns, target, order.machines.artifacts_mib)
+            .await
+        {
+            Ok(count) => say(&format!("kept {}", counted(count, "artifact", "artifacts"))),
+            Err(error) => tracing::warn!("no artifacts are kept: {error}"),
+        }
+    };
+    if status != ExitStatus::TimedOut {
+        artifacts.await;
+        sandbox.close_caches(status).await;
+    } else if timeout(TIMEOUT_GRACE, artifacts).await.is_err() {
+        tracing::warn!(
+            "no artifacts are kept: after a timeout, they may take only {}",
+            show(TIMEOUT_GRACE)
+        );
+    }
+}
+
+fn ending(status: ExitStatus, attempt: &Attempt, commit: Option<String>) -> Ending {
+    match status {
+        ExitStatus::Code(0) => Ending::Succeeded { commit },
+        ExitStatus::TimedOut => Ending::TimedOut,
+        ExitStatus::Code(KILLED) | ExitStatus::Signal(_) => Ending::Failed(format!(
+            "{status}; the machine may have run out of its {} MiB of memory",
+            attempt.size.memory_mib
+        )),
+        ExitStatus::Code(_) => Ending::Failed(status.to_string()),
+    }
+}
+
+/// Adds a line to the job's output.
+fn say(text: &str) {
+    // If the worker is gone, so is this process in a moment.
+    let _ = output::say(text);
+}

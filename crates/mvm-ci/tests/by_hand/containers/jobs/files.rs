@@ -1,0 +1,97 @@
+//! Caches and artifacts.
+
+use super::*;
+
+#[test]
+fn a_cache_keeps_what_successful_jobs_of_its_repository_wrote() {
+    let ci = Ci::start("");
+    shell(ci.project.path(), "cp -r repo other");
+    let run = |repository: &str, fork: bool, script: &str, state: &str| {
+        let payload = json!({
+            "image": ci.path("image.tar"), "repository": ci.path(repository), "fork": fork, "caches": { "build": "out/cache" },
+            "command": ["sh", "-ec", format!("touch out/own; cd out/cache; echo has: $(ls).; {script}")],
+        });
+        ci.ends(
+            ci.job(
+                &[
+                    "submit",
+                    "--kind",
+                    "machine",
+                    "--payload",
+                    &payload.to_string(),
+                ],
+                0,
+            )
+            .trim(),
+            state,
+        )
+    };
+    assert_has(
+        &run("repo", false, "cp /bin/busybox first", "completed"),
+        &["has: ."],
+    );
+    assert_has(
+        &run("repo", true, "rm first; touch fork", "completed"),
+        &["has: first."],
+    );
+    assert_has(
+        &run("repo", false, "touch failed; false", "failed"),
+        &["has: first."],
+    );
+    assert_has(&run("other", false, "true", "completed"), &["has: ."]);
+    assert_has(
+        &run("repo", false, "touch second", "completed"),
+        &["has: first."],
+    );
+    let full = run(
+        "repo",
+        false,
+        "cmp first /bin/busybox; cat /dev/zero >big",
+        "failed",
+    );
+    assert_has(
+        &full,
+        &["has: first second.", "No space left", "raise cache_mib"],
+    );
+    assert_has(&run("repo", false, "true", "completed"), &["has: ."]);
+}
+
+#[test]
+fn artifacts_are_plain_files_of_the_workspace_within_the_limit() {
+    let ci = Ci::start("artifacts_mib = 1");
+    let long = "n".repeat(150);
+    let script = format!(
+        "mkdir -p out a/b; echo one >'out/a b'; ln 'out/a b' out/{long}; echo two >a/b/report.html; ln -s /etc/passwd out/link; ln -s /etc up; false"
+    );
+    let flags = ["out/", "out/a b", "**/*.html", "up/passwd", "$(id)"]
+        .map(|path| ["--artifact", path])
+        .concat();
+    let id = ci.submit(&flags, &script);
+    let expected = [
+        "\"out/link\" is not kept",
+        "\"up/passwd\" is not kept",
+        "no file matches the artifact path \"$(id)\"",
+        "kept 3 artifacts",
+    ];
+    assert_has(&ci.ends(&id, "failed"), &expected);
+    ci.job(&["artifacts", &id, "--output", "fetched"], 0);
+    assert_eq!(
+        ci.job(&["artifacts", &id, "./a"], 0),
+        "BYTES  PATH\n4      a/b/report.html\n"
+    );
+    let kept = shell(ci.path("fetched").as_ref(), "grep -R . | sort");
+    assert_eq!(
+        kept,
+        format!("a/b/report.html:two\nout/a b:one\nout/{long}:one\n")
+    );
+
+    let id = ci.submit(
+        &["--artifact", "*"],
+        "touch a; head -c 2000000 /dev/zero >big",
+    );
+    assert_has(
+        &ci.ends(&id, "completed"),
+        &["no artifacts are kept: they exceed 1 MiB"],
+    );
+    assert_has(&ci.job(&["artifacts", &id], 2), &["has no artifacts"]);
+}

@@ -1,0 +1,118 @@
+//! The protocol between a worker and the runner of a machine job: three files in a folder that only their user can read.
+//!
+//! The worker writes [`ORDER_FILE`], which the runner removes at once. The runner writes a byte to [`STARTED_PIPE`] when the preparation is
+//! over, and [`ENDING_FILE`] last. So neither a guest's output nor its exit code can pass for trouble of the host.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use mvm_queue::{FencingToken, JobId, JobSpec};
+use serde::{Deserialize, Serialize};
+
+use crate::{MachineJob, Machines, Size, payload::TIME_LIMIT_MS};
+
+/// An [`Order`] as JSON.
+pub const ORDER_FILE: &str = "order.json";
+/// A named pipe.
+pub const STARTED_PIPE: &str = "started";
+/// An [`Ending`] as JSON.
+pub const ENDING_FILE: &str = "ending.json";
+/// The command's working directory in the machine.
+pub const WORKSPACE: &str = "/workspace";
+/// In the data directory: `artifacts/JOB/ATTEMPT/PATH`.
+pub const ARTIFACTS: &str = "artifacts";
+/// In the data directory: `caches/REPOSITORY/NAME.img`.
+pub const CACHES: &str = "caches";
+
+/// The task of one runner.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Order {
+    /// The host's settings.
+    pub machines: Machines,
+    /// The absolute path of the host's data directory.
+    pub data_dir: PathBuf,
+    /// The names or addresses of the cluster's members, which the job must not reach.
+    pub members: Vec<String>,
+    /// Without one, the runner only checks that it can boot a machine.
+    pub attempt: Option<Attempt>,
+}
+
+/// An attempt that the host permits.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Attempt {
+    /// The job's id.
+    pub id: JobId,
+    /// The attempt's number.
+    pub token: FencingToken,
+    /// The payload.
+    pub job: MachineJob,
+    /// The machine's size.
+    pub size: Size,
+    /// The time that the command may take.
+    pub time_limit: Duration,
+}
+
+impl Attempt {
+    /// Checks a claimed job against the host's settings.
+    pub fn new(
+        machines: &Machines,
+        id: &JobId,
+        token: FencingToken,
+        spec: &JobSpec,
+    ) -> Result<Self, String> {
+        let job = MachineJob::parse(&spec.payload)?;
+        machines.permit(&job)?;
+        Ok(Self {
+            id: id.clone(),
+            token,
+            job,
+            size: machines.size(&spec.labels)?,
+            time_limit: Duration::from_millis(spec.timeout_ms.unwrap_or(TIME_LIMIT_MS)),
+        })
+    }
+
+    /// Returns the file of a named cache of the job's repository.
+    pub fn cache_file(&self, data_dir: &Path, name: &str) -> PathBuf {
+        let repository = self
+            .job
+            .repository
+            .as_ref()
+            .map_or("", |url| url.identity());
+        let hash = blake3::hash(repository.as_bytes()).to_hex();
+        data_dir
+            .join(CACHES)
+            .join(&hash[..32])
+            .join(format!("{name}.img"))
+    }
+}
+
+/// Returns the folder of an attempt's artifacts; nothing for an id that no node makes. It appears at once, with all its files.
+pub fn artifacts_folder(data_dir: &Path, id: &JobId, token: FencingToken) -> Option<PathBuf> {
+    let is_plain = !id.0.is_empty() && id.0.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    is_plain.then(|| {
+        data_dir
+            .join(ARTIFACTS)
+            .join(&id.0)
+            .join(token.0.to_string())
+    })
+}
+
+/// The result of a runner.
+#[derive(Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub enum Ending {
+    /// The command exited with 0.
+    Succeeded {
+        /// The commit that was checked out.
+        commit: Option<String>,
+    },
+    /// The command failed.
+    Failed(String),
+    /// The command exceeded its time limit.
+    TimedOut,
+    /// The job cannot run as it is written, so another attempt is useless.
+    Invalid(String),
+    /// The host, the lab or a server had trouble, which says nothing about the job.
+    Lost(String),
+}

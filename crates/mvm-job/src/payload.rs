@@ -1,0 +1,254 @@
+//! The payload of a machine job, and the rules that hold for it on every host.
+
+use std::{collections::BTreeMap, fmt, io, ops::Not, path::Path};
+
+use mvm_queue::JobSpec;
+use mvm_text::quoted;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{RepositoryUrl, order::WORKSPACE};
+
+/// The kind of these jobs. Workers of earlier releases never claim it.
+pub const KIND: &str = "machine";
+pub(crate) const SIZE_PREFIX: &str = "size:";
+/// The size of jobs that ask for none.
+pub(crate) const DEFAULT_SIZE: &str = "default";
+/// A guest that hangs must not keep its slot for ever.
+pub(crate) const TIME_LIMIT_MS: u64 = 3_600_000;
+/// Each one is a disk.
+const CACHES_MAX: usize = 4;
+const ARTIFACTS_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 64;
+
+/// Returns the label by which a job asks for a size of machine. The default size needs none.
+pub fn size_label(size: &str) -> Option<String> {
+    (size != DEFAULT_SIZE).then(|| format!("{SIZE_PREFIX}{size}"))
+}
+
+/// Returns the command for a script: the interpreter in its `#!` line, or else a shell that stops at the first command that fails.
+pub fn script_command(script: String) -> Vec<String> {
+    const AS_FILE: &str =
+        r#"file=/dev/shm/script; printf %s "$1" >$file; /.mvm/tools/chmod +x $file; exec $file"#;
+    let script = mvm_text::unix_lines(script);
+    let words: &[&str] = match script.starts_with("#!") {
+        true => &["/bin/sh", "-ec", AS_FILE, "sh", &script],
+        false => &["/bin/sh", "-ec", &script],
+    };
+    words.iter().map(ToString::to_string).collect()
+}
+
+/// Reads a file with a secret. A single line loses its line end; a key of several lines needs its last one.
+pub fn read_secret(path: &Path) -> io::Result<String> {
+    let text = mvm_text::unix_lines(mvm_text::read(path)?);
+    match text.trim_end_matches('\n') {
+        "" => Err(io::Error::other("the file is empty")),
+        line if !line.contains('\n') => Ok(line.to_owned()),
+        _ => Ok(text),
+    }
+}
+
+/// A command in a fresh machine.
+#[derive(Clone, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct MachineJob {
+    /// A name for lists and commit statuses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The container image.
+    pub image: String,
+    /// A program with its arguments. The image's entrypoint is not used.
+    pub command: Vec<String>,
+    /// The repository that is checked out in the workspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository: Option<RepositoryUrl>,
+    /// A branch, a tag, another ref or a full commit id; by default `HEAD`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+    /// The branch of a `revision` that is a commit id. It is never passed to Git.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub branch: Option<String>,
+    /// Whether the commit is from a fork. Such a job has no secrets, and its changes to caches are dropped.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub fork: bool,
+    /// The machine's network.
+    #[serde(default)]
+    pub network: Network,
+    /// Variables besides those of the image.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub environment: BTreeMap<String, String>,
+    /// Variables whose values are hidden from readers, and masked in the output.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_environment: BTreeMap<String, String>,
+    /// The folder of each named cache: absolute, or relative to the workspace.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub caches: BTreeMap<String, String>,
+    /// Files and folders of the workspace to keep, as glob patterns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub artifacts: Vec<String>,
+}
+
+/// The network of a job's machine.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Network {
+    /// Only loopback.
+    #[default]
+    None,
+    /// TCP and DNS to the internet.
+    Public,
+}
+
+impl MachineJob {
+    /// Reads and validates a payload.
+    pub fn parse(payload: &Value) -> Result<Self, String> {
+        let job = Self::deserialize(payload)
+            .map_err(|error| format!("the payload of a machine job is invalid: {error}"))?;
+        job.validate()?;
+        Ok(job)
+    }
+
+    /// Returns the job for the queue, with the default time limit.
+    pub fn spec(&self) -> JobSpec {
+        JobSpec {
+            timeout_ms: Some(TIME_LIMIT_MS),
+            ..JobSpec::new(KIND, json!(self))
+        }
+    }
+
+    /// Checks all that does not depend on the host.
+    pub fn validate(&self) -> Result<(), String> {
+        self.image_source()?;
+        if self.command.first().is_none_or(String::is_empty) {
+            return Err("a machine job needs a command".into());
+        }
+        let values = [&self.environment, &self.secret_environment, &self.caches]
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        if values
+            .chain(&self.command)
+            .chain(&self.artifacts)
+            .chain(&self.name)
+            .chain(&self.branch)
+            .any(|text| text.contains('\0'))
+        {
+            return Err("the strings of a machine job must not contain NUL".into());
+        }
+        if self.repository.is_none() && (self.revision.is_some() || !self.caches.is_empty()) {
+            return Err("a job with a revision or a cache needs a repository".into());
+        }
+        if self.caches.len() > CACHES_MAX || self.artifacts.len() > ARTIFACTS_MAX {
+            return Err(format!(
+                "a job has at most {CACHES_MAX} caches and {ARTIFACTS_MAX} artifact paths"
+            ));
+        }
+        self.validate_environment()?;
+        self.revision.as_deref().map_or(Ok(()), validate_revision)?;
+        self.caches
+            .iter()
+            .try_for_each(|(name, path)| validate_cache(name, path))?;
+        self.artifacts
+            .iter()
+            .try_for_each(|path| validate_artifact(path))
+    }
+
+    pub(crate) fn image_source(&self) -> Result<mvm_oci::Source, String> {
+        self.image
+            .parse()
+            .map_err(|error: mvm_oci::SourceError| error.to_string())
+    }
+
+    fn validate_environment(&self) -> Result<(), String> {
+        if self.fork && !self.secret_environment.is_empty() {
+            return Err("a job for a fork's commit cannot have secrets".into());
+        }
+        let mut names = self
+            .environment
+            .keys()
+            .chain(self.secret_environment.keys());
+        if let Some(name) = names.find(|name| name.is_empty() || name.contains(['=', '\0'])) {
+            return Err(format!("{} is not the name of a variable", quoted(name)));
+        }
+        match self
+            .secret_environment
+            .keys()
+            .find(|name| self.environment.contains_key(*name))
+        {
+            Some(name) => Err(format!("{name} is both a variable and a secret")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Debug for MachineJob {
+    /// Leaves the secrets out.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("MachineJob")
+            .field("image", &self.image)
+            .field("command", &self.command)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Git must take it for neither an option nor a refspec.
+fn validate_revision(revision: &str) -> Result<(), String> {
+    let is_special = |character: char| character.is_control() || " ~^:?*[\\".contains(character);
+    match revision.is_empty()
+        || revision.starts_with(['-', '+'])
+        || revision.contains(is_special)
+        || revision.contains("..")
+    {
+        true => Err(format!(
+            "the revision {} is not a branch, a tag or a full commit id; write refs/heads/NAME for a branch that starts with - or +",
+            quoted(revision)
+        )),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn validate_name(what: &str, name: &str) -> Result<(), String> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    match (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain) {
+        true => Ok(()),
+        false => Err(format!(
+            "the {what} name {} must have 1 to {NAME_BYTES_MAX} letters, digits, dots, dashes or underscores",
+            quoted(name)
+        )),
+    }
+}
+
+fn validate_cache(name: &str, path: &str) -> Result<(), String> {
+    validate_name("cache", name)?;
+    let folder = Path::new(WORKSPACE).join(path);
+    let is_reserved = ["/.mvm", "/dev", "/proc", "/sys"]
+        .iter()
+        .any(|reserved| folder.starts_with(reserved));
+    let problem = if path.starts_with(['~', '$']) {
+        "is not expanded; write it in full, such as /root/.cache"
+    } else if has_parent(path) {
+        "must not contain `..`"
+    } else if is_reserved || Path::new(WORKSPACE).starts_with(folder) {
+        "would hide the workspace or a system folder"
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "the path {} of the cache {name} {problem}",
+        quoted(path)
+    ))
+}
+
+fn validate_artifact(path: &str) -> Result<(), String> {
+    match path.is_empty() || path.starts_with('/') || has_parent(path) {
+        true => Err(format!(
+            "the artifact path {} must be relative to the workspace, and must not contain `..`",
+            quoted(path)
+        )),
+        false => Ok(()),
+    }
+}
+
+fn has_parent(path: &str) -> bool {
+    path.split('/').any(|part| part == "..")
+}

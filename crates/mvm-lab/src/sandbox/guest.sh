@@ -1,0 +1,76 @@
+# shellcheck shell=bash
+# The steps of a sandbox in its guest. Arguments: WORKSPACE FUNCTION [ARGUMENT]...
+set -eu
+workspace=$1
+shift
+
+refuse() {
+    echo "$1" >&2
+    exit 64
+}
+
+# OWNER [FOLDER]: removes the shared directory, which no host serves, and unpacks FOLDER of the source disk.
+enter() {
+    umount -l /.mvm/tmp/shared
+    if [[ $2 ]]; then
+        tar -x -o -f /dev/vdb -C "$workspace" --strip-components=1 "$2" || refuse "could not unpack the source; is disk_mib large enough?"
+    fi
+    [[ $1 == 0:0 ]] || chown -R -h "$1" "$workspace"
+}
+
+# DEVICE TARGET OWNER: the job gets a folder of the disk, so that it sees no lost+found.
+mount_cache() {
+    local place=/.mvm/run/$1 parent=$2 missing=()
+    while [[ $parent && ! -e $parent ]]; do
+        missing+=("$parent")
+        parent=${parent%/*}
+    done
+    mkdir -p "$place" "$2" || refuse "could not create the folder $2 for a cache"
+    mount -t ext4 -o noinit_itable "/dev/$1" "$place"
+    mkdir -p "$place/content"
+    # An image with another user may have filled it.
+    [[ $(stat -c %u:%g "$place/content") == "$3" ]] || chown -R -h "$3" "$place/content"
+    ((${#missing[@]} == 0)) || chown "$3" "${missing[@]}"
+    mount -o bind "$place/content" "$2"
+}
+
+# DEVICE: makes the file system consistent, and prints "full" if less than a tenth of its blocks or inodes is free.
+close_cache() {
+    local place=/.mvm/run/$1
+    sync -f "$place"
+    fstrim "$place"
+    mount -o remount,ro "/dev/$1" "$place"
+    if (($(stat -f -c '%a * 10 < %b || %d * 10 < %c' "$place"))); then
+        echo full
+    fi
+}
+
+# PATTERN...: writes the matches to the source disk as an archive, and prints warnings.
+pack() {
+    local pattern path matched paths=() IFS=
+    shopt -s globstar nullglob dotglob
+    cd "$workspace"
+    for pattern; do
+        matched=
+        for path in ./${pattern%/}; do
+            [[ -e $path || -L $path ]] || continue
+            matched=yes
+            cd -P "${path%/*}"
+            if [[ $PWD/ == "$workspace"/* ]]; then
+                paths+=("$path")
+            else
+                echo "the artifact \"${path#./}\" is not kept, because a link leads out of the workspace"
+            fi
+            cd "$workspace"
+        done
+        [[ $matched ]] || echo "no file matches the artifact path \"$pattern\""
+    done
+    if ((${#paths[@]})); then
+        tar -c -f /dev/vdb "${paths[@]}"
+    else
+        head -c 1024 /dev/zero >/dev/vdb
+    fi
+    sync /dev/vdb
+}
+
+"$@"

@@ -1,0 +1,120 @@
+//! Reads artifacts from the disk of the node that has them. Other nodes pass them on, so clients need to reach only one node.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Seek as _},
+    path::{Component, Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use mvm_api::Artifact;
+use mvm_job::order::artifacts_folder;
+use mvm_queue::{FencingToken, JobId};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    protocol,
+    store::{Exchange, Peers},
+};
+
+const PIECE_BYTES: u64 = 256 * 1024;
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The artifacts of a cluster; none by default.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Artifacts {
+    pub(crate) node: u64,
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) peers: Option<Arc<Peers>>,
+}
+
+/// A request to the node that ran an attempt.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Request {
+    pub(crate) job: JobId,
+    pub(crate) attempt: FencingToken,
+    /// A file and an offset, for the bytes from there on. Without them, the response is the list of files as JSON.
+    pub(crate) piece: Option<(String, u64)>,
+}
+
+impl Artifacts {
+    pub(crate) async fn ask(&self, node: u64, request: Request) -> io::Result<Bytes> {
+        let Some(peers) = self.peers.as_ref().filter(|_| node != self.node) else {
+            return self.answer(request).await;
+        };
+        let body = serde_json::to_vec(&mvm_queue::Versioned::new(request))?;
+        match peers
+            .raw(
+                node,
+                protocol::ARTIFACTS,
+                body.into(),
+                Instant::now() + PEER_TIMEOUT,
+            )
+            .await
+        {
+            Exchange::Answered(bytes) => Ok(bytes),
+            Exchange::NotSent { detail } => Err(io::Error::other(detail)),
+            Exchange::Lost => Err(io::Error::other("it does not respond")),
+        }
+    }
+
+    /// Reads from this node's disk.
+    pub(crate) async fn answer(
+        &self,
+        Request {
+            job,
+            attempt,
+            piece,
+        }: Request,
+    ) -> io::Result<Bytes> {
+        let folder = self
+            .data_dir
+            .as_ref()
+            .and_then(|data_dir| artifacts_folder(data_dir, &job, attempt));
+        let reading = move || match (folder.filter(|folder| folder.exists()), piece) {
+            (Some(folder), Some((path, offset))) => read(&folder, path.as_ref(), offset),
+            (None, Some(_)) => Err(io::ErrorKind::NotFound.into()),
+            (folder, None) => Ok(serde_json::to_vec(
+                &folder.map_or(Ok(Vec::new()), |folder| list(&folder))?,
+            )?),
+        };
+        Ok(tokio::task::spawn_blocking(reading).await??.into())
+    }
+}
+
+fn list(root: &Path) -> io::Result<Vec<Artifact>> {
+    let (mut open, mut files) = (vec![PathBuf::new()], Vec::new());
+    while let Some(folder) = open.pop() {
+        for entry in fs::read_dir(root.join(&folder))? {
+            let entry = entry?;
+            let (path, metadata) = (folder.join(entry.file_name()), entry.metadata()?);
+            if metadata.is_dir() {
+                open.push(path);
+            } else if metadata.is_file() {
+                files.push(Artifact {
+                    path: path.to_string_lossy().into_owned(),
+                    bytes: metadata.len(),
+                });
+            }
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn read(root: &Path, path: &Path, offset: u64) -> io::Result<Vec<u8>> {
+    if !path
+        .components()
+        .all(|part| matches!(part, Component::Normal(_)))
+    {
+        return Err(io::ErrorKind::InvalidFilename.into());
+    }
+    let (mut file, mut piece) = (File::open(root.join(path))?, Vec::new());
+    file.seek(io::SeekFrom::Start(offset))?;
+    match file.take(PIECE_BYTES).read_to_end(&mut piece)? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(piece),
+    }
+}

@@ -1,0 +1,83 @@
+//! Keeps a commit's status in step with its job. A report posts the state that the job has now, so a late one is never out of date.
+
+use mvm_queue::{DependencyFailure, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
+
+use super::{
+    Jobs, Repository, TASK_KIND, Task, status,
+    task::{Check, key},
+};
+use crate::{
+    id,
+    store::{GIVE_UP_AFTER, Store},
+};
+
+/// Posts a job's state, and arranges another report for its end. `task` is the job that does this.
+pub(super) async fn report<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    task: &JobId,
+    check: &Check,
+) -> Result<(), String> {
+    let mut job = jobs
+        .get(&check.job)
+        .await?
+        .ok_or("the job is no longer kept; see retain_jobs")?;
+    if !job.state.is_finished() {
+        let next = JobSpec {
+            dependencies: vec![job.id.clone()],
+            on_dependency_failure: DependencyFailure::Run,
+            ..Task::Report(check.clone()).spec(&task.0)
+        };
+        jobs.submit(next).await?;
+    } else if job.state == JobState::Cancelled {
+        job = substitute(jobs, check).await?.unwrap_or(job);
+    }
+    status::post(repository, check, &job).await
+}
+
+/// Returns the latest job of the same status that was not cancelled. A branch that starts at a tested commit and moves on must not leave
+/// that commit marked as cancelled.
+async fn substitute<S: Store>(jobs: &Jobs<'_, S>, check: &Check) -> Result<Option<Job>, String> {
+    let sibling = |task: Job| match Task::of(&task.spec)? {
+        Task::Report(other) if other.status_key() == check.status_key() => Some(other.job),
+        Task::Report(_) | Task::Dispatch(_) => None,
+    };
+    for id in jobs
+        .recent(
+            Filter {
+                label: Some(TASK_KIND.to_owned()),
+                ..Filter::default()
+            },
+            sibling,
+        )
+        .await?
+    {
+        if let Some(job) = jobs
+            .get(&id)
+            .await?
+            .filter(|job| job.state != JobState::Cancelled)
+        {
+            return Ok(Some(job));
+        }
+    }
+    Ok(None)
+}
+
+/// Arranges a report for a push's job that is about to be retried. It is stored before the retry, so that no crash loses it, and is due
+/// once the retry is decided.
+pub(crate) async fn expect_retry<S: Store>(jobs: &Jobs<'_, S>, job: &JobId) -> Result<(), String> {
+    let Some(task) = jobs
+        .of_key(key(&[&job.0]))
+        .await?
+        .and_then(|first| Task::of(&first.spec))
+    else {
+        return Ok(());
+    };
+    // Time for this change, and for the retry.
+    let delay_ms = i64::try_from((2 * GIVE_UP_AFTER).as_millis()).unwrap_or_default();
+    let spec = JobSpec {
+        run_after_ms: Some(UnixMillis(id::now().0 + delay_ms)),
+        ..task.spec(&jobs.ids.request(id::now()))
+    };
+    jobs.submit(spec).await.map(drop)
+}

@@ -1,0 +1,62 @@
+//! Artifacts are on one node, and are fetched through any.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::{
+    cluster::Cluster,
+    support::{get, post_json},
+};
+
+#[test]
+fn any_node_serves_the_artifacts_of_a_node_that_is_up() {
+    let mut cluster = Cluster::formed(3);
+    let job = post_json(
+        cluster.address(3),
+        "/api/v1/jobs",
+        &json!({ "kind": "any", "payload": null }),
+    )
+    .unwrap()
+    .json();
+    let id = job["id"].as_str().unwrap();
+    post_json(
+        cluster.address(3),
+        "/api/v1/claims",
+        &json!({ "worker": "node3", "slots": 1 }),
+    )
+    .unwrap();
+    let folder = cluster.data_dir(3).join(format!("artifacts/{id}/1"));
+    let content = Vec::from_iter((0..200_000_u32).flat_map(u32::to_le_bytes));
+    fs::create_dir_all(folder.join("a b")).unwrap();
+    fs::write(folder.join("a b/ü?.html"), &content).unwrap();
+    fs::write(folder.join("empty"), "").unwrap();
+    fs::write(folder.with_file_name("outside"), "secret").unwrap();
+    std::os::unix::fs::symlink("../outside", folder.join("link")).unwrap();
+
+    let base = format!("/api/v1/jobs/{id}/attempts/1/artifacts");
+    for node in [1, 3] {
+        let fetch = |path: &str| get(cluster.address(node), &format!("{base}{path}")).unwrap();
+        assert_eq!(
+            fetch("").json()["artifacts"],
+            json!([{ "path": "a b/ü?.html", "bytes": 800_000 }, { "path": "empty", "bytes": 0 }])
+        );
+        let page = fetch("/a%20b/%C3%BC%3F.html");
+        assert!(page.body == content);
+        assert_eq!(
+            page.header("content-security-policy"),
+            Some("sandbox allow-scripts")
+        );
+        assert_eq!(
+            ["/empty", "/link", "/../outside", "/..%2Foutside"].map(|path| fetch(path).status),
+            [200, 404, 404, 404]
+        );
+    }
+    cluster.kill(3);
+    let answer = get(cluster.address(1), &base).unwrap();
+    assert!(
+        answer.status == 503 && answer.text().contains("not replicated"),
+        "{}",
+        answer.text()
+    );
+}

@@ -1,0 +1,283 @@
+//! From webhooks to statuses, with a mock of GitHub's status API. The test is the worker.
+
+use std::{
+    fs,
+    sync::{Arc, Mutex},
+};
+
+use axum::{
+    Json, Router,
+    extract::Path,
+    http::{HeaderMap, StatusCode},
+    routing::post,
+};
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, runtime::Runtime};
+
+use crate::{
+    cluster::{Cluster, wait},
+    support::{Answer, exchange, get, post_json, request},
+};
+
+#[derive(Default)]
+struct Forge {
+    is_down: bool,
+    refused: usize,
+    statuses: Vec<(String, Value)>,
+}
+
+struct Team {
+    cluster: Cluster,
+    /// The node that gets all requests.
+    node: usize,
+    forge: Arc<Mutex<Forge>>,
+    _runtime: Runtime,
+}
+
+impl Team {
+    fn start(size: usize) -> Team {
+        let (runtime, forge) = (Runtime::new().unwrap(), Arc::<Mutex<Forge>>::default());
+        let state = Arc::clone(&forge);
+        let status =
+            async move |Path(commit): Path<String>, headers: HeaderMap, Json(body): Json<Value>| {
+                let mut forge = state.lock().unwrap();
+                if forge.is_down || headers["authorization"] != "Bearer the-token" {
+                    forge.refused += 1;
+                    return StatusCode::BAD_GATEWAY;
+                }
+                forge.statuses.push((commit, body));
+                StatusCode::CREATED
+            };
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let config = format!(
+            "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nforge = 'github'\nwebhook_secret_file = 'secret'\n\
+             token_file = 'token'\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n",
+            listener.local_addr().unwrap()
+        );
+        runtime.spawn(
+            axum::serve(
+                listener,
+                Router::new().route("/api/v3/repos/team/app/statuses/{commit}", post(status)),
+            )
+            .into_future(),
+        );
+        let mut cluster = Cluster::new(size);
+        cluster.set("MVM_CI_LEASE_MS", "6000");
+        for (name, text) in [
+            ("mvm-ci.toml", &*config),
+            ("secret", "hush\n"),
+            ("token", "the-token\n"),
+        ] {
+            fs::write(cluster.directory().join(name), text).unwrap();
+        }
+        (1..=size).for_each(|node| cluster.start(node));
+        (1..=size).for_each(|node| cluster.wait_ready(node));
+        Team {
+            cluster,
+            node: 1,
+            forge,
+            _runtime: runtime,
+        }
+    }
+
+    fn send(&self, secret: &str, body: &str) -> Answer {
+        let mac = Hmac::<sha2::Sha256>::new_from_slice(secret.as_bytes())
+            .unwrap()
+            .chain_update(body);
+        let signature = format!(
+            "sha256={}",
+            data_encoding::HEXLOWER.encode(&mac.finalize().into_bytes())
+        );
+        let headers = [
+            ("x-github-event", "push"),
+            ("x-hub-signature-256", &signature),
+        ];
+        exchange(
+            self.cluster.address(self.node),
+            &request("POST", "/api/v1/webhooks", &headers, body.as_bytes()),
+        )
+        .unwrap()
+    }
+
+    /// Delivers a push, and returns its job.
+    fn push(&self, branch: &str, before: &str, after: &str) -> String {
+        let task = wait("the push is stored", || {
+            let answer = self.send("hush", &push(branch, before, after));
+            answer.json()["task"]
+                .as_str()
+                .map(str::to_owned)
+                .ok_or(answer.text())
+        });
+        wait("the push has its job", || {
+            let task = self.job(&task);
+            task["result"]["jobs"][0]
+                .as_str()
+                .map(str::to_owned)
+                .ok_or(task.to_string())
+        })
+    }
+
+    fn job(&self, id: &str) -> Value {
+        get(
+            self.cluster.address(self.node),
+            &format!("/api/v1/jobs/{id}"),
+        )
+        .unwrap()
+        .json()["job"]
+            .clone()
+    }
+
+    fn post(&self, path: &str, body: &Value) -> Answer {
+        post_json(
+            self.cluster.address(self.node),
+            &format!("/api/v1/{path}"),
+            body,
+        )
+        .unwrap()
+    }
+
+    /// Claims whatever is ready, which must be this job alone, and ends it.
+    fn finish(&self, id: &str, report: &Value) {
+        wait("the job is finished", || {
+            let claims = self
+                .post(
+                    "claims",
+                    &json!({ "worker": "w", "slots": 9, "start": true }),
+                )
+                .json();
+            for claim in claims["claims"].as_array().into_iter().flatten() {
+                assert_eq!(claim["id"], id);
+                self.post(
+                    &format!("jobs/{id}/finish"),
+                    &json!({ "token": claim["token"], "report": report }),
+                );
+            }
+            self.job(id)["finished_at_ms"]
+                .as_i64()
+                .ok_or(claims.to_string())
+        });
+    }
+
+    /// Waits for the latest status of a commit, and returns the job that it links to.
+    #[track_caller]
+    fn status(&self, digit: &str, state: &str) -> String {
+        wait(state, || {
+            let forge = self.forge.lock().unwrap();
+            let latest = forge
+                .statuses
+                .iter()
+                .rfind(|(commit, _)| *commit == digit.repeat(40))
+                .filter(|(_, status)| status["state"] == state);
+            let link = latest.and_then(|(_, status)| {
+                status["target_url"]
+                    .as_str()?
+                    .strip_prefix("https://ci.example/jobs/")
+            });
+            link.map(str::to_owned)
+                .ok_or(format!("{:?}", forge.statuses))
+        })
+    }
+}
+
+fn push(branch: &str, before: &str, after: &str) -> String {
+    let name = format!("refs/heads/{branch}");
+    json!({ "ref": name, "before": before.repeat(40), "after": after.repeat(40), "repository": { "full_name": "team/app" } }).to_string()
+}
+
+fn success() -> Value {
+    json!({ "report": "succeeded", "result": null })
+}
+
+#[test]
+fn statuses_arrive_although_the_forge_is_down_and_the_leader_dies() {
+    let mut team = Team::start(3);
+    team.node = team.cluster.leader();
+    let job = team.push("main", "0", "a");
+    assert_eq!(team.status("a", "pending"), job);
+    team.forge.lock().unwrap().is_down = true;
+    team.finish(&job, &success());
+    wait("a post fails", || {
+        (team.forge.lock().unwrap().refused > 0)
+            .then_some(())
+            .ok_or(String::new())
+    });
+    team.cluster.kill(team.node);
+    team.node = 1 + team.node % 3;
+    team.forge.lock().unwrap().is_down = false;
+    assert_eq!(team.status("a", "success"), job);
+    assert_eq!(team.push("main", "0", "a"), job, "a replay at another node");
+
+    // A webhook is sent only once, here while there is no majority.
+    let other = 1 + team.node % 3;
+    team.cluster.kill(other);
+    assert_eq!(team.send("hush", &push("main", "a", "b")).status, 504);
+    team.cluster.start(other);
+    team.status("b", "pending");
+}
+
+#[test]
+fn a_push_cancels_only_the_older_jobs_of_its_branch() {
+    let team = Team::start(1);
+    let main = team.push("main", "0", "a");
+    team.finish(&main, &success());
+    team.status("a", "success");
+    let first = team.push("$(id)", "0", "a");
+    team.status("a", "pending");
+    let second = team.push("$(id)", "a", "b");
+    assert_eq!(
+        team.status("a", "success"),
+        main,
+        "the commit keeps its result"
+    );
+    let other = team.push("--upload-pack=x", "0", "c");
+    let newest = team.push("$(id)", "c", "d");
+    let _late = team.push("$(id)", "b", "c");
+    assert_eq!(team.status("b", "error"), second);
+    assert_eq!(
+        [first, second, other, newest].map(|id| team.job(&id)["state"].clone()),
+        ["cancelled", "cancelled", "pending", "pending"]
+    );
+}
+
+#[test]
+fn a_retry_updates_the_status() {
+    let team = Team::start(1);
+    let job = team.push("main", "0", "a");
+    team.finish(
+        &job,
+        &json!({ "report": "failed", "error": "exit code 1", "permanent": false }),
+    );
+    team.status("a", "failure");
+    assert_eq!(
+        team.post(&format!("jobs/{job}/retry"), &json!({})).status,
+        200
+    );
+    team.status("a", "pending");
+    team.finish(&job, &success());
+    team.status("a", "success");
+}
+
+#[test]
+fn bad_webhooks_change_nothing() {
+    let team = Team::start(1);
+    let body = push("main", "0", "a");
+    assert_eq!(team.send("wrong", &body).status, 403);
+    assert_eq!(team.send("hush", "{").status, 400);
+    assert_eq!(
+        team.send("hush", &(body + &" ".repeat(30_000_000))).status,
+        413
+    );
+    assert!(
+        team.post(
+            "jobs",
+            &json!({ "kind": mvm_node::TASK_KIND, "payload": {} })
+        )
+        .text()
+        .contains("only webhooks")
+    );
+    assert_eq!(
+        get(team.cluster.address(1), "/api/v1/jobs").unwrap().json()["jobs"],
+        json!([])
+    );
+}
