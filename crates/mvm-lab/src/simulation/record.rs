@@ -38,6 +38,8 @@ pub(super) struct End {
     /// In virtual time.
     pub(super) at_ns: u64,
     pub(super) verdict: String,
+    /// The last line of the failure, without paths. A script may fail otherwise after the same steps.
+    pub(super) failure: Option<String>,
 }
 
 impl Record {

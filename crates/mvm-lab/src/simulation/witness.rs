@@ -268,6 +268,7 @@ impl Witness {
         state.record.end = Some(End {
             at_ns: u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX),
             verdict: verdict.word().to_owned(),
+ failure: outcome.as_ref().err().map(gist),
         });
         let hashes = hashes
             .iter()
@@ -308,10 +309,11 @@ impl State {
         let has_same_course = self.steps.divergence.is_none() && end == self.record.end.as_ref();
         let difference = self.difference().or_else(|| {
             let how = end.map_or("was killed".to_owned(), |end| {
+let failure = end.failure.as_ref().map(|line| format!(" ({line})"));
                 format!(
-                    "ended at {} as {}",
+                    "ended at {} as {}{}",
                     precise(Duration::from_nanos(end.at_ns)),
-                    end.verdict
+end.verdict, failure.unwrap_or_default()
                 )
             });
             (!has_same_course).then(|| format!("the original {how}"))
@@ -348,6 +350,11 @@ impl State {
         let all = Vec::from_iter(inputs.chain(steps));
         (!all.is_empty()).then(|| all.join("; "))
     }
+}
+
+fn gist(failure: &Failure) -> String {
+    let words = failure.message.trim_end().lines().last().unwrap_or_default().split_whitespace();
+    Vec::from_iter(words.filter(|word| !word.contains('/'))).join(" ")
 }
 
 pub(super) fn files_of(image: &Image) -> Vec<PathBuf> {

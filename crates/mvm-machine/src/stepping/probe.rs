@@ -74,7 +74,7 @@ fn recall(place: &Path) -> Option<Probed> {
     (probed == Probed::Deterministic || files::is_younger(place, FAILURE_KEPT)).then_some(probed)
 }
 
-/// An error says nothing about QEMU.
+/// An error may be the host's or the kernel's, so it is not cached.
 async fn run_twice(
     cache: &Cache,
     qemu: &Path,
@@ -117,10 +117,9 @@ async fn run_twice(
     };
     // Side by side, so that each has the other as load.
     let (first, second) = tokio::try_join!(run(1), run(2))?;
-    Ok(match (first, second) {
-        (Err(why), _) | (_, Err(why)) => Probed::Unfit(why),
-        (Ok(first), Ok(second)) if first == second => Probed::Deterministic,
-        _ => Probed::Unfit("two runs of the same guest differed".to_owned()),
+    Ok(match first? == second? {
+        true => Probed::Deterministic,
+        false => Probed::Unfit("two runs of the same guest differed".to_owned()),
     })
 }
 

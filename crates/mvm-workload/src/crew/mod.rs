@@ -44,7 +44,7 @@ const OPERATION_ALLOWED: Duration = Duration::from_secs(5);
 const DRAIN_ALLOWED: Duration = Duration::from_secs(90);
 /// Between two operations of a client; more of them would only take longer to check.
 const PACE: Duration = Duration::from_millis(5);
-/// In a deterministic run, operations begin only at multiples of this. A virtual second of busy machines costs the host many seconds,
+/// In a deterministic run, most operations begin at multiples of this. A virtual second of busy machines costs the host many seconds,
 /// and operations that begin together still overlap.
 const SIMULATED_PACE: Duration = Duration::from_millis(200);
 /// A program that only reads is started again after so many errors in a row while no fault is in force. It may not reconnect by
@@ -58,7 +58,8 @@ const ROUND_PAUSE: u32 = 20;
 
 /// Returns the pause before a client's next operation, which is at least `pause`.
 fn paced(pause: Duration) -> Duration {
-    if !mvm_clock::is_simulated() {
+    // Every third one follows at once. Otherwise no read would come soon enough after a write to see a replica lag.
+    if mvm_clock::seeded_number().is_none_or(|number| number % 3 == 0) {
         return pause;
     }
     let late = (mvm_clock::unix_time() + pause).as_nanos() % SIMULATED_PACE.as_nanos();

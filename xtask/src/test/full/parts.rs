@@ -97,7 +97,8 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
         builds: Vec::new(),
         test,
         expected: Expected::OneTest,
-        limit: TEST_LIMIT,
+        // They take a quarter of an hour on a quiet host.
+        limit: match name.starts_with("deterministic::scenarios::") { true => LONG_LIMIT, false => TEST_LIMIT },
     }
 }
 

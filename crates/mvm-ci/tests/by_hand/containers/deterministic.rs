@@ -23,6 +23,7 @@ fn a_copy_of_the_project_at_another_path_replays_exactly_until_a_file_changes() 
         project
     });
     let said = project.check(&["test", ".", "--deterministic"], 0);
+    assert!(said.contains("power loss"), "{said}");
     let (_, folder) = said.trim_end().rsplit_once("run folder: ").unwrap();
     let replay = ["replay", folder, "--test", "."];
     let again = copy.check(&replay, 0);

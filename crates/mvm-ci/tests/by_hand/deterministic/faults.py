@@ -55,6 +55,8 @@ with subtest("disks"):
     write = "dd if=/dev/zero of=/data/file bs=4k count=5 oflag=direct"
     with n1.disk("vdb").slow(0.2):
         t.assertGreater(lasts(n1, write), 1)
+    with n1.disk("vdb").errors(read=1):
+        n1.fail("dd if=/data/file of=/dev/null bs=4k iflag=direct")
     with n1.disk("vdb").stall():
         writing = n1.exec_async(write)
         time.sleep(3)

@@ -6,7 +6,7 @@ import subprocess
 import time
 from pathlib import Path
 
-RACE = "for w in 1 2 3; do (for i in $(seq 30); do echo $w >> /data/race; done) & done; wait; md5sum < /data/race"
+RACE = "for w in 1 2 3; do (for i in $(seq 100); do echo $w >> /data/race; done) & done; wait; md5sum < /data/race"
 
 start_all()
 seen = [n1.succeed(RACE), n1.succeed("head -c 16 /dev/urandom | md5sum")]
@@ -25,4 +25,5 @@ with network.link(n1, n2).loss(0.3):
 n2.succeed("touch /data/big; sync; dd if=/dev/urandom of=/data/big bs=4k count=50 oflag=direct")
 n2.power_loss()
 seen += [n2.succeed("md5sum < /data/big"), random.random(), time.time()]
+print("race:", seen[0])
 print("seen:", seen)

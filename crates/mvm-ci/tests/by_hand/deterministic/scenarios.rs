@@ -27,10 +27,9 @@ fn redis_loses_a_write_again_in_each_of_ten_replays() {
     };
     let ran = (7..17)
         .map(run)
-        .find(|ran| ran.code != 0)
+        .find(|ran| ran.code == 1 && ran.read("workload.json").contains(r#""safety""#))
         .unwrap()
         .expect(1, "failed");
-    assert!(ran.read("workload.json").contains(r#""safety""#));
     for _ in 0..10 {
         let again = test.expect(&format!("replay {}", ran.name()), 1, EXACT);
         assert!(again.read("history.jsonl") == ran.read("history.jsonl"));

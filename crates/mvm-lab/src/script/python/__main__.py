@@ -38,9 +38,11 @@ def main(arguments: List[str]) -> int:
         repl.run(engine, names)
         verdict, message = "passed", None
     else:
+        if seed is not None:
+            engine.watch_modules(path)
         verdict, message = script.run(path, names)
         if seed is not None:
-            simulation.record_modules(engine, path)
+            engine.record_modules()
     preparation.end()
     flush()
     engine.tell("test", {"finished": {"verdict": verdict, "message": message}})

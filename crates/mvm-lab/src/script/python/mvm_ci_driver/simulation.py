@@ -38,15 +38,19 @@ class SteppedEngine(Engine):
 
     _now = 0
     _spins = 0
+    _folder: Path | None = None
+    _modules: frozenset[str] = frozenset()
 
     def _listen(self) -> None:
         pass
 
     def ask(self, area: str, what: Any) -> Any:
+        self.record_modules()
         self._spin()
         return super().ask(area, what)
 
     def wait(self, area: str, what: Any) -> Any:
+        self.record_modules()
         self._spin()
         return super().wait(area, what)
 
@@ -60,11 +64,27 @@ class SteppedEngine(Engine):
         duration = seconds if isinstance(seconds, float) else operator.index(seconds)
         if math.isnan(duration) or duration < 0:
             raise ValueError("sleep length must be non-negative")
+        self.record_modules()
         end = min(self._now + math.ceil(duration * NANOSECONDS), NEVER)
         if end == self._now:
             self._spin()
         while self._now < end:
             self._turn(end)
+
+    def watch_modules(self, script: str) -> None:
+        """Makes the modules that are imported from the script's folder from now on inputs of the run."""
+        self._folder, self._modules = Path(script).absolute().parent.resolve(), frozenset(sys.modules)
+
+    def record_modules(self) -> None:
+        """Reports the new ones. It is called before time passes, because a replay may stop at any moment."""
+        if self._folder is None or len(sys.modules) == len(self._modules):
+            return
+        new, self._modules = sys.modules.keys() - self._modules, frozenset(sys.modules)
+        for name in sorted(new):
+            file = Path(getattr(sys.modules[name], "__file__", None) or "/")
+            is_ours = name.partition(".")[0] in ("mvm_ci_driver", "test_driver")
+            if not is_ours and file.parent.resolve().is_relative_to(self._folder) and file.is_file():
+                self.tell("test", {"imported": {"name": name, "hash": hashlib.sha256(file.read_bytes()).hexdigest()}})
 
     def _spin(self) -> None:
         self._spins += 1
@@ -114,12 +134,3 @@ def begin(descriptor: int, seed: int) -> Engine:
     asyncio.BaseEventLoop.run_forever = refusal("asyncio")  # type: ignore[method-assign]
     random.seed(seed)
     return engine
-
-
-def record_modules(engine: Engine, script: str) -> None:
-    """Records the modules that the script has imported from its folder as inputs of the run."""
-    folder = Path(script).resolve().parent
-    for name, module in sorted(sys.modules.items()):
-        file = Path(getattr(module, "__file__", None) or "/").resolve()
-        if file.is_relative_to(folder / name.partition(".")[0]) or file == folder / f"{name}.py":
-            engine.tell("test", {"imported": {"name": name, "hash": hashlib.sha256(file.read_bytes()).hexdigest()}})
