@@ -14,12 +14,20 @@ use axum::{
 };
 use tracing::Instrument;
 
-use super::{App, labels, problem::Problem, rate::RateLimiter, routes};
+use super::{
+    App, labels,
+    pages::{self, login, session},
+    problem::Problem,
+    rate::RateLimiter,
+    routes,
+};
 use crate::{
     auth::{Identity, Scope, Tokens},
     id,
     store::Store,
 };
+
+const INVALID_TOKEN: &str = "Bearer error=\"invalid_token\"";
 
 /// What guards the interface; nothing by default, as on loopback.
 #[derive(Debug, Default)]
@@ -33,7 +41,7 @@ pub struct Guard {
 /// Lets a request pass to its handler, or answers it.
 pub(super) async fn admit<S: Store>(app: &App<S>, request: Request, next: Next) -> Response {
     match check(app, &request) {
-        Err(problem) => problem.into_response(),
+        Err(problem) => login::refuse(&request, problem),
         Ok(None) => next.run(request).await,
         Ok(Some(identity)) => {
             let span = tracing::info_span!("client", token = identity.name);
@@ -76,14 +84,46 @@ fn check<S: Store>(app: &App<S>, request: &Request) -> Result<Option<Identity>, 
     let (Some(tokens), Some(path)) = (&app.guard.tokens, path) else {
         return Ok(None);
     };
-    match needed(request.method(), path) {
-        None => Ok(None),
-        Some(scope) => identify(tokens, request.headers(), scope).map(Some),
+    let Some(scope) = needed(request.method(), path) else {
+        return Ok(None);
+    };
+    let session = session_token(app, request, path, scope)?;
+    let token = session
+        .as_deref()
+        .map_or_else(|| bearer_token(request.headers()), Ok)?;
+    identify(tokens, token, scope).map(Some)
+}
+
+/// Returns the token of a browser's login. A login allows only reads and the forms of pages, whatever else its token allows.
+fn session_token<S>(
+    app: &App<S>,
+    request: &Request,
+    path: &str,
+    needed: Scope,
+) -> Result<Option<String>, Problem> {
+    let headers = request.headers();
+    if headers.contains_key(header::AUTHORIZATION) {
+        return Ok(None);
     }
+    let Some(token) = session::token(&app.secret, headers, id::now()) else {
+        return Ok(None);
+    };
+    if needed == Scope::Read && request.method().is_safe() {
+        session::check_read(headers)?;
+    } else if pages::SCOPES.contains(&(path, Some(needed))) {
+        session::check_form(headers)?;
+    } else {
+        return Err(Problem::out_of_scope("a login does not allow this request")
+            .hint("send Authorization: Bearer mvm_..."));
+    }
+    Ok(Some(token))
 }
 
 /// The scope that a route needs. What is not listed is for administrators, whatever it does.
 fn needed(method: &Method, path: &str) -> Option<Scope> {
+    if let Some((_, scope)) = pages::SCOPES.iter().find(|(page, _)| *page == path) {
+        return *scope;
+    }
     // axum answers HEAD by the handler of GET.
     let method = match *method {
         Method::HEAD => "GET",
@@ -96,7 +136,7 @@ fn needed(method: &Method, path: &str) -> Option<Scope> {
     }
 }
 
-fn identify(tokens: &Tokens, headers: &HeaderMap, needed: Scope) -> Result<Identity, Problem> {
+fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
     let Some(value) = headers.get(header::AUTHORIZATION) else {
         return Err(unauthorized("the request has no token", "Bearer"));
     };
@@ -106,12 +146,13 @@ fn identify(tokens: &Tokens, headers: &HeaderMap, needed: Scope) -> Result<Ident
             .eq_ignore_ascii_case("bearer")
             .then_some(token.trim())
     });
-    let invalid = "Bearer error=\"invalid_token\"";
-    let token =
-        token.ok_or_else(|| unauthorized("the authorization is not a bearer token", invalid))?;
+    token.ok_or_else(|| unauthorized("the authorization is not a bearer token", INVALID_TOKEN))
+}
+
+fn identify(tokens: &Tokens, token: &str, needed: Scope) -> Result<Identity, Problem> {
     let identity = tokens
         .identify(token, id::now())
-        .map_err(|denied| unauthorized(denied.to_string(), invalid))?;
+        .map_err(|denied| unauthorized(denied.to_string(), INVALID_TOKEN))?;
     match identity.may(needed) {
         true => Ok(identity),
         false => Err(insufficient(&identity, needed)),

@@ -22,7 +22,7 @@ mod names;
 mod observe;
 mod openapi;
 mod output;
-mod page;
+mod pages;
 mod parts;
 mod problem;
 mod queue;
@@ -36,7 +36,6 @@ mod v1;
 mod view;
 mod webhooks;
 mod work;
-mod workflow;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -207,7 +206,7 @@ impl<S: Store> App<S> {
     pub fn router(self: Arc<Self>) -> Router {
         let public = routes::endpoints::<S>().into_iter();
         public
-            .fold(Router::new(), |router, endpoint| {
+            .fold(pages::router(), |router, endpoint| {
                 router.route(endpoint.route.path, endpoint.handler)
             })
             .fallback(not_found)

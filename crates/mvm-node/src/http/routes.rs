@@ -13,8 +13,8 @@ use schemars::JsonSchema;
 use serde_json::{Value, json};
 
 use super::{
-    App, artifacts, backups, cluster, events, host, metrics, openapi, output, page, queue,
-    schedules, v1, webhooks, work, workflow,
+    App, artifacts, backups, cluster, events, host, metrics, openapi, output, pages, queue,
+    schedules, v1, webhooks, work,
 };
 use crate::{auth::Scope, store::Store};
 
@@ -419,7 +419,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             openapi::openapi::<S>,
         )
         .answers::<shape::Document>(200, "OpenAPI 3.1"),
-        Endpoint::get(READ, "/", "HTML status page", page::page::<S>).reply(
+        Endpoint::get(READ, "/", "HTML status page", pages::list::page::<S>).reply(
             200,
             "the page",
             Content::Html,
@@ -428,7 +428,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             READ,
             "/workflows/{id}",
             "HTML status page of a workflow",
-            workflow::page::<S>,
+            pages::workflow::page::<S>,
         )
         .reply(200, "the page", Content::Html)
         .problem(404)

@@ -2,6 +2,9 @@
 //!
 //! What a green run does not prove: that other browsers say where a page is from.
 
+mod pages;
+mod site;
+
 use std::{
     env,
     fs::{self, File},
@@ -57,10 +60,7 @@ const REQUESTS: &str = "
 
 #[test]
 fn pages_of_others_submit_no_jobs_and_its_own_do() {
-    let has_browser = env::var_os("PATH")
-        .is_some_and(|path| env::split_paths(&path).any(|one| one.join("chromium").is_file()));
-    if !has_browser {
-        step("skipped: this host has no chromium in PATH");
+    if !has_browser() {
         return;
     }
     let guarded = Cluster::formed(1);
@@ -93,6 +93,15 @@ fn pages_of_others_submit_no_jobs_and_its_own_do() {
     let refused = browser.open(&format!("http://evil.example:{}/", node.port()));
     assert!(refused.contains("\"status\":403"), "{refused}");
     assert!(refused.contains("allowed_hosts"), "{refused}");
+}
+
+fn has_browser() -> bool {
+    let found = env::var_os("PATH")
+        .is_some_and(|path| env::split_paths(&path).any(|one| one.join("chromium").is_file()));
+    if !found {
+        step("skipped: this host has no chromium in PATH");
+    }
+    found
 }
 
 /// Serves a page from a port of its own; gives its address.

@@ -1,26 +1,21 @@
-//! The page for people about one workflow, at `/workflows/{id}`: where it stands, what it did and what it logged, as this node's replica
-//! has it. As [`super::page`], it is rendered here and loads nothing.
+//! `GET /workflows/{id}`: the state, journal and log of a workflow.
 
-use std::{collections::VecDeque, fmt::Write as _, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
-use axum::{
-    extract::State,
-    http::header,
-    response::{Html, IntoResponse, Response},
-};
+use axum::{extract::State, response::Response};
+use maud::{Markup, html};
 use mvm_flow::record::{Reader, Record, What};
 use mvm_queue::{Answer, Execution, FLOW_KIND, FRAMES_BYTES_MAX, Job, JobId, Query};
 
 use super::{
-    App,
-    asking::NamedJob,
-    page::{self, escape},
-    problem::Problem,
+    layout::{Viewer, badge, fact, table},
+    replica::ask,
+    text::{cut, job_href, time},
 };
 use crate::{
-    consensus::{Barrier, Reading},
     flow::Payload,
-    store::{Deadline, Store},
+    http::{App, asking::NamedJob, problem::Problem},
+    store::Store,
 };
 
 /// The latest records shown.
@@ -34,9 +29,9 @@ const LINE_CHARS_SHOWN: usize = 64 * 1024;
 /// A text is cut after so many characters.
 const CHARS_SHOWN: usize = 400;
 
-/// `GET /workflows/{id}`
-pub(super) async fn page<S: Store>(
+pub(in crate::http) async fn page<S: Store>(
     State(app): State<Arc<App<S>>>,
+    viewer: Viewer,
     NamedJob(job): NamedJob,
 ) -> Result<Response, Problem> {
     let id = job.0.clone();
@@ -56,18 +51,7 @@ pub(super) async fn page<S: Store>(
     };
     let journal = journal(&app, &job).await?;
     let body = render(&found, execution.as_ref(), &journal);
-    Ok(html(&id, &body))
-}
-
-async fn ask<S: Store>(app: &App<S>, query: Query) -> Result<Answer, Problem> {
-    let reading = app
-        .store
-        .read_quoted(Barrier::Local, query, Deadline::starting_now());
-    match reading.await {
-        Reading::Done { answer, .. } => Ok(answer),
-        Reading::Unavailable { cause } => Err(Problem::unavailable(&cause)),
-        Reading::Broken { detail } => Err(Problem::broken(detail)),
-    }
+    Ok(viewer.page(&format!("Workflow {id}"), body))
 }
 
 /// What the journal says, or why nobody understands it.
@@ -90,44 +74,22 @@ async fn journal<S: Store>(app: &App<S>, job: &JobId) -> Result<Result<Rows, Str
                 Err(error) => return Ok(Err(error.to_string())),
             }
         }
-        // A local read does not wait.
-        tokio::task::yield_now().await;
     }
     Ok(Ok(rows))
 }
 
-fn html(id: &str, body: &str) -> Response {
-    let text = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head><meta charset=\"utf-8\">\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
-         <title>mvm-ci workflow {id}</title>\n<style>{style}</style></head>\n<body>\n\
-         <header><h1>mvm-ci <span>workflow {id}</span></h1></header>\n{body}\n\
-         <footer><a href=\"/\">status page</a></footer>\n</body>\n</html>\n",
-        id = escape(id),
-        style = page::STYLE,
-    );
-    let headers = [
-        (header::CONTENT_SECURITY_POLICY, page::POLICY),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
-    (headers, Html(text)).into_response()
-}
-
-fn render(job: &Job, execution: Option<&Execution>, journal: &Result<Rows, String>) -> String {
-    let mut body = facts(job, execution);
-    match journal {
-        Err(why) => {
-            let _ = write!(body, "<p class=\"bad\">{}</p>", escape(why));
-        }
-        Ok(rows) => {
-            body += &rows.timeline();
-            body += &rows.log();
+fn render(job: &Job, execution: Option<&Execution>, journal: &Result<Rows, String>) -> Markup {
+    html! {
+        h1 { "Workflow " a href=(job_href(&job.id)) { (job.id) } }
+        (facts(job, execution))
+        @match journal {
+            Ok(rows) => { (rows.tables()) }
+            Err(why) => { p.alert { (why) } }
         }
     }
-    body
 }
 
-fn facts(job: &Job, execution: Option<&Execution>) -> String {
+fn facts(job: &Job, execution: Option<&Execution>) -> Markup {
     let waits = job.waits_for.map_or(String::new(), |what| {
         let until = job
             .wakes_at_ms()
@@ -147,35 +109,27 @@ fn facts(job: &Job, execution: Option<&Execution>) -> String {
         Err(why) => (why, String::new()),
     };
     let owner = job.claimed_by.as_deref().unwrap_or("unassigned");
-    let mut facts = format!(
-        "<p><span class=\"state {state}\">{state}</span>{waits}</p>\n<table>\
-         <tr><th>workflow<td>{what}</tr><tr><th>input<td><code>{input}</code></tr>\
-         <tr><th>owner<td>{owner} (claim {token})</tr>",
-        state = job.state,
-        what = escape(&what),
-        input = escape(&cut(&input, CHARS_SHOWN)),
-        owner = escape(owner),
-        token = job.token,
-    );
-    if let Some(error) = &job.error {
-        let _ = write!(facts, "<tr><th>error<td>{}</tr>", escape(error));
+    html! {
+        p { (badge(job.state.as_str())) (waits) }
+        @if let Some(error) = &job.error { p.alert { (error) } }
+        dl.facts.card {
+            (fact("Workflow", what))
+            (fact("Input", cut(&input, CHARS_SHOWN)))
+            (fact("Owner", format!("{owner} (claim {})", job.token)))
+            @if let Some(execution) = execution {
+                (fact("Journal", format!("{} frames, {} bytes", execution.frames, execution.bytes)))
+                (fact("Inbox", format!("{} messages", execution.messages)))
+            }
+        }
     }
-    if let Some(execution) = execution {
-        let _ = write!(
-            facts,
-            "<tr><th>journal<td>{} frames, {} bytes</tr><tr><th>inbox<td>{} messages</tr>",
-            execution.frames, execution.bytes, execution.messages
-        );
-    }
-    facts + "</table>"
 }
 
 /// The rows of the tables, for the latest records of a journal.
 #[derive(Default)]
 struct Rows {
-    timeline: VecDeque<String>,
+    timeline: VecDeque<Markup>,
     records_skipped: usize,
-    log: VecDeque<String>,
+    log: VecDeque<Markup>,
     log_bytes: usize,
     lines_skipped: usize,
 }
@@ -190,47 +144,33 @@ impl Rows {
         let Some(row) = log_row(record) else {
             return;
         };
-        self.log_bytes += row.len();
+        self.log_bytes += row.0.len();
         self.log.push_back(row);
         while self.log_bytes > LOG_BYTES_SHOWN
             && let Some(oldest) = self.log.pop_front()
         {
-            self.log_bytes -= oldest.len();
+            self.log_bytes -= oldest.0.len();
             self.lines_skipped += 1;
         }
     }
 
-    /// What the workflow did, the latest last.
-    fn timeline(&self) -> String {
-        format!(
-            "<h2>Journal</h2>\n{}<table><tr><th>time<th>event<th>detail</tr>{}</table>",
-            not_shown(self.records_skipped, "records"),
-            String::from_iter(self.timeline.iter().map(String::as_str))
-        )
-    }
-
-    fn log(&self) -> String {
-        if self.log.is_empty() {
-            return String::new();
+    fn tables(&self) -> Markup {
+        html! {
+            h2 { "Journal" }
+            @if self.records_skipped > 0 { p { (self.records_skipped) " earlier records are not shown" } }
+            (table(&["Time", "Event", "Detail"], html! { @for row in &self.timeline { (row) } }))
+            @if !self.log.is_empty() {
+                h2 { "Log" }
+                @if self.lines_skipped > 0 { p { (self.lines_skipped) " earlier lines are not shown" } }
+                (table(&["Time", "Level", "Line"], html! { @for row in &self.log { (row) } }))
+            }
         }
-        format!(
-            "<h2>Log</h2>\n{}<table><tr><th>time<th>level<th>line</tr>{}</table>",
-            not_shown(self.lines_skipped, "lines"),
-            String::from_iter(self.log.iter().map(String::as_str))
-        )
     }
 }
 
-fn not_shown(skipped: usize, what: &str) -> String {
-    match skipped {
-        0 => String::new(),
-        _ => format!("<p>{skipped} earlier {what} are not shown</p>"),
-    }
-}
-
-fn timeline_row(record: &Record) -> String {
+fn timeline_row(record: &Record) -> Markup {
     let (at, what, with) = match record {
-        Record::Began { .. } => return String::new(),
+        Record::Began { .. } => return Markup::default(),
         Record::Taken { epoch, by, at } => {
             (at, format!("taken by {by}"), format!("owner {}", epoch.0))
         }
@@ -246,15 +186,10 @@ fn timeline_row(record: &Record) -> String {
             serde_json::to_string(answer).unwrap_or_default(),
         ),
     };
-    format!(
-        "<tr><td>{}<td>{}<td><code>{}</code></tr>",
-        time(at.0),
-        escape(&cut(&what, CHARS_SHOWN)),
-        escape(&cut(&with, CHARS_SHOWN))
-    )
+    html! { tr { td { (time(at.0)) } td.wrap { (cut(&what, CHARS_SHOWN)) } td.wrap { code { (cut(&with, CHARS_SHOWN)) } } } }
 }
 
-fn log_row(record: &Record) -> Option<String> {
+fn log_row(record: &Record) -> Option<Markup> {
     let Record::Answered {
         what: Some(What::Log { level, text }),
         at,
@@ -263,27 +198,7 @@ fn log_row(record: &Record) -> Option<String> {
     else {
         return None;
     };
-    Some(format!(
-        "<tr><td>{}<td>{}<td>{}</tr>",
-        time(at.0),
-        escape(level),
-        escape(&cut(text, LINE_CHARS_SHOWN))
-    ))
-}
-
-fn cut(text: &str, chars_max: usize) -> String {
-    let mut shown: String = text.chars().take(chars_max).collect();
-    if shown.len() < text.len() {
-        shown.push('\u{2026}');
-    }
-    shown
-}
-
-fn time(millis: i64) -> String {
-    match jiff::Timestamp::from_millisecond(millis) {
-        Ok(time) => format!("{time:.3}"),
-        Err(_) => format!("{millis} ms"),
-    }
+    Some(html! { tr { td { (time(at.0)) } td { (level) } td { (cut(text, LINE_CHARS_SHOWN)) } } })
 }
 
 #[cfg(test)]
@@ -336,7 +251,7 @@ mod tests {
         };
         let mut rows = Rows::default();
         records.iter().for_each(|record| rows.push(record));
-        let html = render(&job, None, &Ok(rows));
+        let html = render(&job, None, &Ok(rows)).0;
         for markup in ["<script>", "<b>", "<i>", "<u>", "<s>", "<img>"] {
             assert!(!html.contains(markup), "{markup} in {html}");
         }

@@ -1,0 +1,102 @@
+//! `GET /nodes`: the members, the workers that this node knows, and the jobs that run anywhere in the cluster.
+
+use std::{sync::Arc, time::Instant};
+
+use axum::{extract::State, response::Response};
+use maud::{Markup, html};
+use mvm_queue::JobState;
+
+use super::{
+    layout::{Viewer, badge, or_note, table},
+    replica,
+    summary::Summary,
+    text,
+};
+use crate::{
+    http::{App, problem::Problem},
+    store::{Status, Store},
+};
+
+pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>, viewer: Viewer) -> Response {
+    let status = app.store.status().await;
+    let running = or_note(running(&app).await);
+    let content = html! {
+        div #nodes data-live data-poll-ms="3000" {
+            (outage(&status))
+            h1 { "Nodes" }
+            p.muted {
+                "Node " (status.node) @if status.unavailable.is_none() { " has a quorum" }
+                ": term " (status.term) ", log " (status.last_log_index) ", applied " (status.applied_index)
+            }
+            (members(&status, if app.host.speaks_tls { "https" } else { "http" }))
+            h2 { "Workers of this node" }
+            (workers(&app))
+            h2 { "Running in the cluster" }
+            (running)
+        }
+        p.row { @for path in ["/cluster", "/queue/list", "/queue/stats", "/ready"] { a href=(path) { (path) } } }
+    };
+    viewer.page("Nodes", content)
+}
+
+/// A warning if the node has no quorum.
+pub(super) fn outage(status: &Status) -> Markup {
+    html! { @if let Some(cause) = &status.unavailable { p.alert { "This page may be out of date: " (cause) } } }
+}
+
+fn members(status: &Status, scheme: &str) -> Markup {
+    let rows = html! {
+        @for member in &status.members {
+            tr {
+                td { (member.id) @if member.id == status.node { " (this node)" } }
+                td { a href={ (scheme) "://" (member.http) (super::NODES) } { (member.http) } }
+                td { @if status.leader == Some(member.id) { "leader" } @else if member.voter { "voter" } @else { "not joined" } }
+            }
+        }
+    };
+    table(&["Node", "Address", "Role"], rows)
+}
+
+fn workers<S>(app: &App<S>) -> Markup {
+    let control = &app.host.control;
+    let rows = html! {
+        tr {
+            td { "node" (app.node) @if control.is_draining() { " " (badge("draining")) } }
+            td { (control.busy()) " of " (control.slots()) }
+            td.wrap { (text::words(&app.host.kinds)) }
+            td.wrap { (text::words(&app.host.labels)) }
+            td.muted { "built in" }
+        }
+        @for (presence, silent) in app.roster.list(Instant::now()) {
+            tr {
+                td { (presence.worker) }
+                td { (presence.busy) " of " (presence.slots) }
+                td.wrap { @if presence.kinds.is_empty() { "any" } @else { (text::words(&presence.kinds)) } }
+                td.wrap { (text::words(&presence.labels)) }
+                td.muted { (text::duration(silent)) " ago" }
+            }
+        }
+    };
+    table(
+        &["Worker", "Busy slots", "Kinds", "Labels", "Last contact"],
+        rows,
+    )
+}
+
+async fn running<S: Store>(app: &App<S>) -> Result<Markup, Problem> {
+    let (started, more_started) = replica::jobs(app, Some(JobState::InProgress), None).await?;
+    let (claimed, more_claimed) = replica::jobs(app, Some(JobState::Claimed), None).await?;
+    let rows = html! {
+        @for job in started.iter().chain(&claimed) {
+            tr {
+                td { (job.claimed_by.as_deref().unwrap_or_default()) }
+                td.wrap { a href=(text::job_href(&job.id)) { (Summary::of(job).name) } }
+                td { (badge(job.state.as_str())) }
+            }
+        }
+    };
+    Ok(html! {
+        @if rows.0.is_empty() { p.note { "No running jobs found." } } @else { (table(&["Worker", "Job", "State"], rows)) }
+        @if more_started.or(more_claimed).is_some() { p.muted { "Older jobs are not shown." } }
+    })
+}
