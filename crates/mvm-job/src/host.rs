@@ -148,7 +148,7 @@ impl Machines {
             .iter_mut()
             .filter_map(|source| source.token_file.as_mut());
         for path in tokens.chain(&mut self.image_folders) {
-            let found = path.metadata().and_then(|_| std::path::absolute(&path));
+            let found = std::fs::File::open(&path).and_then(|_| std::path::absolute(&path));
             *path = found
                 .map_err(|error| format!("could not use {}: {error}", quoted(path.display())))?;
         }
@@ -160,6 +160,11 @@ impl Machines {
         self.sizes.keys().filter_map(|name| size_label(name))
     }
 
+    /// Returns the size of jobs that ask for none.
+    pub fn default_size(&self) -> Size {
+        self.sizes.get(DEFAULT_SIZE).copied().unwrap_or_default()
+    }
+
     /// Returns the size that a job's labels ask for.
     pub(crate) fn size(&self, labels: &BTreeSet<String>) -> Result<Size, String> {
         match Vec::from_iter(
@@ -168,7 +173,7 @@ impl Machines {
                 .filter_map(|label| label.strip_prefix(SIZE_PREFIX)),
         )[..]
         {
-            [] => Ok(self.sizes.get(DEFAULT_SIZE).copied().unwrap_or_default()),
+            [] => Ok(self.default_size()),
             [name] => self
                 .sizes
                 .get(name)

@@ -225,7 +225,7 @@ fn validate_cache(name: &str, path: &str) -> Result<(), String> {
         .iter()
         .any(|reserved| folder.starts_with(reserved));
     let problem = if path.starts_with(['~', '$']) {
-        "is not expanded; write it in full, such as /root/.cache"
+        "is not expanded; write it as an absolute path"
     } else if has_parent(path) {
         "must not contain `..`"
     } else if is_reserved || Path::new(WORKSPACE).starts_with(folder) {

@@ -39,7 +39,7 @@ fn ordinary_jobs_are_permitted() {
         json!({ "image": "oci:/srv/images/a", "revision": "refs/heads/--upload-pack=x" }),
         json!({ "repository": "/srv/git/a b", "branch": "--upload-pack=x" }),
         json!({ "repository": "http://FORGE.example:80/team/b.git" }),
-        json!({ "caches": { "a": "target", "b": "/root/.cache" }, "artifacts": ["a..b", "**/*.html"] }),
+        json!({ "caches": { "a": "target", "b": "/var/cache/a" }, "artifacts": ["a..b", "**/*.html"] }),
     ] {
         attempt(&fields, &[]).unwrap();
     }

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _},
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -20,7 +20,8 @@ use crate::{
 };
 
 const PIECE_BYTES: u64 = 256 * 1024;
-const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A job's page waits so long for a node that hangs.
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The artifacts of a cluster; none by default.
 #[derive(Clone, Debug, Default)]
@@ -35,8 +36,17 @@ pub(crate) struct Artifacts {
 pub(crate) struct Request {
     pub(crate) job: JobId,
     pub(crate) attempt: FencingToken,
-    /// A file and an offset, for the bytes from there on. Without them, the response is the list of files as JSON.
-    pub(crate) piece: Option<(String, u64)>,
+    pub(crate) part: Part,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) enum Part {
+    /// All files, as JSON.
+    List,
+    /// The size of a file as JSON; null if there is none.
+    Size(String),
+    /// Some bytes of a file, from an offset on.
+    Piece(String, u64),
 }
 
 impl Artifacts {
@@ -63,22 +73,34 @@ impl Artifacts {
     /// Reads from this node's disk.
     pub(crate) async fn answer(
         &self,
-        Request {
-            job,
-            attempt,
-            piece,
-        }: Request,
+        Request { job, attempt, part }: Request,
     ) -> io::Result<Bytes> {
         let folder = self
             .data_dir
             .as_ref()
             .and_then(|data_dir| artifacts_folder(data_dir, &job, attempt));
-        let reading = move || match (folder.filter(|folder| folder.exists()), piece) {
-            (Some(folder), Some((path, offset))) => read(&folder, path.as_ref(), offset),
-            (None, Some(_)) => Err(io::ErrorKind::NotFound.into()),
-            (folder, None) => Ok(serde_json::to_vec(
-                &folder.map_or(Ok(Vec::new()), |folder| list(&folder))?,
-            )?),
+        let reading = move || {
+            let root = folder.and_then(|folder| folder.canonicalize().ok());
+            // A path with `..` or a link is not its own canonical form.
+            let find = |path: &str| {
+                let (root, file) = root.as_ref().map(|root| (root, root.join(path)))?;
+                (file.starts_with(root) && file.canonicalize().ok()? == file && file.is_file())
+                    .then_some(file)
+            };
+            match part {
+                Part::List => Ok(serde_json::to_vec(
+                    &root.as_deref().map_or(Ok(Vec::new()), list)?,
+                )?),
+                Part::Size(path) => Ok(serde_json::to_vec(
+                    &find(&path)
+                        .map(fs::metadata)
+                        .transpose()?
+                        .map(|file| file.len()),
+                )?),
+                Part::Piece(path, offset) => {
+                    read(&find(&path).ok_or(io::ErrorKind::NotFound)?, offset)
+                }
+            }
         };
         Ok(tokio::task::spawn_blocking(reading).await??.into())
     }
@@ -104,14 +126,8 @@ fn list(root: &Path) -> io::Result<Vec<Artifact>> {
     Ok(files)
 }
 
-fn read(root: &Path, path: &Path, offset: u64) -> io::Result<Vec<u8>> {
-    if !path
-        .components()
-        .all(|part| matches!(part, Component::Normal(_)))
-    {
-        return Err(io::ErrorKind::InvalidFilename.into());
-    }
-    let (mut file, mut piece) = (File::open(root.join(path))?, Vec::new());
+fn read(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
+    let (mut file, mut piece) = (File::open(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(offset))?;
     match file.take(PIECE_BYTES).read_to_end(&mut piece)? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),

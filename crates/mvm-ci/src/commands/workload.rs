@@ -10,14 +10,16 @@ use std::{
 use anyhow::Context;
 use mvm_lab::{
     container,
-    scenario::Scenario,
+    scenario::{Failure, Scenario},
     script::{self, ScriptTest, Workload},
     topology::{Definition, Selection},
+    verdict::Verdict,
 };
 use mvm_text::listed;
 use mvm_workload::{
     PlanError, Scripted, clients,
     hunt::EPISODE,
+    saved::HISTORY,
     spec::{Request, Source, Spec},
 };
 use tokio::sync::OnceCell;
@@ -32,6 +34,29 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct BadClient(String);
+
+/// Keeps a script from passing without the workload that flags ask for.
+fn requiring_workload(mut scenario: Scenario) -> Scenario {
+    let script = scenario.run;
+    scenario.run = Box::new(move |run| {
+        let steps = script(run);
+        Box::pin(async move {
+            steps.await?;
+            run.folder
+                .path()
+                .join(HISTORY)
+                .exists()
+                .then_some(())
+                .ok_or_else(|| Failure {
+                    verdict: Verdict::Unknown,
+                    message:
+                        "the flags ask for a workload, but the script did not call `workload.run()`"
+                            .to_owned(),
+                })
+        })
+    });
+    scenario
+}
 
 /// A test that can be run.
 pub(super) struct Test {
@@ -124,9 +149,19 @@ impl Test {
         let recipe = Some(Recipe::of(path, &request));
         let spec = Spec::new(&topology, &section, request.clone())?;
         let scenario = if request.has_script {
+            let is_asked_for = needs_workload
+                || request.faults.is_some()
+                || request.time.is_some()
+                || request.kind.is_some()
+                || request.clients.is_some();
             let workload: Arc<dyn Workload> =
                 Arc::new(Scripted::with(topology.clone(), section, request));
-            ScriptTest::of(test)?.scenario_with(Some(workload))
+            let scenario = ScriptTest::of(test)?.scenario_with(Some(workload));
+            if is_asked_for {
+                requiring_workload(scenario)
+            } else {
+                scenario
+            }
         } else {
             spec.clone().scenario(name, topology)
         };

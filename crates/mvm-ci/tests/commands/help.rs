@@ -16,14 +16,15 @@ fn help_tells_every_flag() {
             Usage: mvm-ci job [OPTIONS] <COMMAND>
 
             Commands:
-              submit  Submits a job, and prints its id
-              list    Lists jobs, the newest first
-              show    Shows a job and its attempts
-              logs    Prints a job's stdout and stderr
-              cancel  Cancels a job; if it is running, its worker stops it
-              retry   Retries a job that failed, is dead, or was cancelled because another one failed
-              wait    Waits until jobs have ended
-              help    Print this message or the help of the given subcommand(s)
+              submit     Submits a job, and prints its id
+              list       Lists jobs, the newest first
+              show       Shows a job and its attempts
+              logs       Prints a job's stdout and stderr
+              cancel     Cancels a job; if it is running, its worker stops it
+              retry      Retries a job that failed, is dead, or was cancelled because another one failed
+              wait       Waits until jobs have ended
+              artifacts  Lists or downloads the files that a job has kept
+              help       Print this message or the help of the given subcommand(s)
 
             Options:
               -h, --help  Print help
@@ -78,6 +79,20 @@ fn help_tells_every_flag() {
                   --follow                   Streams the job's output until it has ended; the exit code shows
                                              the result
               -h, --help                     Print help
+
+            Jobs in a machine:
+                  --image <IMAGE>       Runs the job in a fresh machine from this container image, by default
+                                        for at most 1h
+                  --name <NAME>         Name of the job in lists
+                  --repo <URL>          Git repository to check out in /workspace
+                  --rev <REV>           Branch, tag or full commit id [default: the default branch]
+                  --size <NAME>         Size of the machine, from the hosts' machines.sizes
+                  --network <NETWORK>   Network of the machine; public reaches only the internet [default: none]
+                                        [possible values: none, public]
+                  --cache <NAME=PATH>   Folder that is kept between jobs of the repository on one host
+                  --artifact <PATH>     File, folder or glob pattern in the workspace to keep
+                  --secret <NAME=FILE>  Variable with the content of a file, hidden from readers and masked in
+                                        the output
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
@@ -188,6 +203,20 @@ fn help_tells_every_flag() {
                   --time-limit <DURATION>    Time limit for each attempt: 90s, 10m, 1h 30m
                   --concurrency <KEY=LIMIT>  Runs at most LIMIT jobs with this key at once
               -h, --help                     Print help
+
+            Jobs in a machine:
+                  --image <IMAGE>       Runs the job in a fresh machine from this container image, by default
+                                        for at most 1h
+                  --name <NAME>         Name of the job in lists
+                  --repo <URL>          Git repository to check out in /workspace
+                  --rev <REV>           Branch, tag or full commit id [default: the default branch]
+                  --size <NAME>         Size of the machine, from the hosts' machines.sizes
+                  --network <NETWORK>   Network of the machine; public reaches only the internet [default: none]
+                                        [possible values: none, public]
+                  --cache <NAME=PATH>   Folder that is kept between jobs of the repository on one host
+                  --artifact <PATH>     File, folder or glob pattern in the workspace to keep
+                  --secret <NAME=FILE>  Variable with the content of a file, hidden from readers and masked in
+                                        the output
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next

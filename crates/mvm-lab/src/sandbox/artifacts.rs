@@ -100,9 +100,10 @@ fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<usize> 
         }
         fs::create_dir_all(path.with_file_name(""))?;
         bytes += match link.filter(|_| kind.is_hard_link()) {
-            Some(original) => fs::copy(folder.join(plain(&original)?), path)?,
-            None => io::copy(&mut entry, &mut File::create_new(path)?).map(|_| 0)?,
+            Some(original) => fs::copy(folder.join(plain(&original)?), &path)?,
+            None => io::copy(&mut entry, &mut File::create_new(&path)?).map(|_| 0)?,
         };
+        File::open(path)?.sync_data()?;
         count += 1;
     }
     Ok(count)

@@ -50,25 +50,20 @@ impl Sandbox {
 
     pub(super) async fn mount_caches(&self, owner: &str) -> Result<(), SandboxError> {
         for (cache, place) in self.plan.caches.iter().zip(1..) {
-            match self
-                .step(&[
-                    "mount_cache",
-                    &device(place),
-                    &cache.target.to_string_lossy(),
-                    owner,
-                ])
-                .await
-            {
-                Err(SandboxError::Trouble(why)) if !cache.is_read_only => {
-                    // It may be new.
-                    let _ = fs::remove_file(&cache.file);
-                    return Err(trouble(format_args!(
-                        "could not mount the cache {}, which is empty from now on: {why}",
-                        cache.name
-                    )));
-                }
-                mounted => mounted?,
-            };
+            let words = [
+                "mount_cache",
+                &device(place),
+                &cache.target.to_string_lossy(),
+                owner,
+            ];
+            if self.step(&words).await?.trim() == "damaged" {
+                // No command has run yet, so a fork cannot cause this. The file may be new.
+                let _ = fs::remove_file(&cache.file);
+                return Err(trouble(format_args!(
+                    "could not mount the cache {}, which is empty from now on",
+                    cache.name
+                )));
+            }
         }
         Ok(())
     }

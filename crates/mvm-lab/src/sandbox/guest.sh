@@ -9,16 +9,18 @@ refuse() {
     exit 64
 }
 
-# OWNER [FOLDER]: removes the shared directory, which no host serves, and unpacks FOLDER of the source disk.
+# OWNER BYTES: removes the shared directory, which no host serves, and unpacks an archive of this size from the source disk.
 enter() {
     umount -l /.mvm/tmp/shared
-    if [[ $2 ]]; then
-        tar -x -o -f /dev/vdb -C "$workspace" --strip-components=1 "$2" || refuse "could not unpack the source; is disk_mib large enough?"
+    if (($2)); then
+        # Given the disk itself, tar would read all of it. With -m, sources are newer than any output in a cache.
+        dd if=/dev/vdb bs=64k count=$((($2 + 65535) / 65536)) status=none | tar -x -m -o -C "$workspace" --strip-components=1 ||
+            refuse "could not unpack the source; is disk_mib large enough?"
     fi
     [[ $1 == 0:0 ]] || chown -R -h "$1" "$workspace"
 }
 
-# DEVICE TARGET OWNER: the job gets a folder of the disk, so that it sees no lost+found.
+# DEVICE TARGET OWNER: the job gets a folder of the disk, so that it sees no lost+found. Prints "damaged" if it is.
 mount_cache() {
     local place=/.mvm/run/$1 parent=$2 missing=()
     while [[ $parent && ! -e $parent ]]; do
@@ -26,7 +28,7 @@ mount_cache() {
         parent=${parent%/*}
     done
     mkdir -p "$place" "$2" || refuse "could not create the folder $2 for a cache"
-    mount -t ext4 -o noinit_itable "/dev/$1" "$place"
+    mount -t ext4 -o noinit_itable "/dev/$1" "$place" || { echo damaged && return; }
     mkdir -p "$place/content"
     # An image with another user may have filled it.
     [[ $(stat -c %u:%g "$place/content") == "$3" ]] || chown -R -h "$3" "$place/content"
@@ -47,17 +49,18 @@ close_cache() {
 
 # PATTERN...: writes the matches to the source disk as an archive, and prints warnings.
 pack() {
-    local pattern path matched paths=() IFS=
+    local pattern path matched parent outermost=() IFS=
+    local -A paths=()
     shopt -s globstar nullglob dotglob
     cd "$workspace"
     for pattern; do
-        matched=
+        matched='' pattern=${pattern#./}
         for path in ./${pattern%/}; do
             [[ -e $path || -L $path ]] || continue
             matched=yes
             cd -P "${path%/*}"
             if [[ $PWD/ == "$workspace"/* ]]; then
-                paths+=("$path")
+                paths[${path%/}]=yes
             else
                 echo "the artifact \"${path#./}\" is not kept, because a link leads out of the workspace"
             fi
@@ -65,8 +68,17 @@ pack() {
         done
         [[ $matched ]] || echo "no file matches the artifact path \"$pattern\""
     done
-    if ((${#paths[@]})); then
-        tar -c -f /dev/vdb "${paths[@]}"
+    # A folder is packed with all that is in it.
+    for path in "${!paths[@]}"; do
+        parent=$path
+        while [[ $parent == */* ]]; do
+            parent=${parent%/*}
+            [[ ${paths[$parent]-} ]] && continue 2
+        done
+        outermost+=("$path")
+    done
+    if ((${#outermost[@]})); then
+        tar -c -f /dev/vdb "${outermost[@]}"
     else
         head -c 1024 /dev/zero >/dev/vdb
     fi

@@ -18,18 +18,21 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
-    client::{Event as CommandEvent, ExitStatus},
-    container::{AGENT, BASH, CONTENT, MODE, RUN, TOOLS},
+    client::{AgentError, Event as CommandEvent, ExitStatus, Running},
+    container::{AGENT, BASH, MODE, RUN, TOOLS},
 };
+use mvm_clock::{sleep, timeout};
 use mvm_disk::{Chain, Layer};
 use mvm_machine::{accelerator::Accelerator, cache::Lease, data_disk::DataDisk};
+use rustix::process::Signal;
 
 pub use self::caches::CacheDisk;
 use crate::{
     container::{self, images::ImageError},
     environment::{Environment, EnvironmentOptions, UnfitError},
     event::Recorder,
-    lab::{Lab, StartBy},
+    host_memory::MemoryError,
+    lab::{Lab, LabError, StartBy},
     lock::lock,
     node::Node,
     run_folder::RunFolder,
@@ -39,11 +42,13 @@ use crate::{
         Container, MachineConfig, Topology,
         container::{Content, Hook, Mount},
     },
+    wait::POLL_INTERVAL,
 };
 
 const SCRIPT: &str = include_str!("guest.sh");
 /// For unpacking or packing a whole disk under emulation.
 const STEP_ALLOWED: Duration = Duration::from_secs(15 * 60);
+const KILL_ALLOWED: Duration = Duration::from_secs(2);
 /// The exit code of the script if the job is the cause.
 const REFUSED: i32 = 64;
 
@@ -88,13 +93,12 @@ pub struct Sandbox {
 
 /// Boots a minimal machine, to show that this host can run sandboxes.
 #[boxed]
-pub async fn trial(logs: &Path, require_kvm: bool) -> Result<(), SandboxError> {
-    let lab = build(
-        MachineConfig::new("trial").with_data_disk_mib(16),
-        logs,
-        require_kvm,
-    )
-    .await?;
+pub async fn trial(logs: &Path, memory_mib: u32, require_kvm: bool) -> Result<(), SandboxError> {
+    let machine = MachineConfig {
+        memory_mib,
+        ..MachineConfig::new("trial").with_data_disk_mib(16)
+    };
+    let lab = build(machine, logs, require_kvm).await?;
     lab.start_all().await.map_err(trouble)?;
     lab.end().await;
     Ok(())
@@ -113,16 +117,13 @@ impl Sandbox {
             plan,
             leases: Vec::new(),
         };
-        sandbox.insert_source().await?;
+        let source_bytes = sandbox.insert_source().await?;
         sandbox.insert_caches()?;
         sandbox.lab.start_all().await.map_err(trouble)?;
         let owner = sandbox.owner().await?;
-        let content = if sandbox.plan.source.is_some() {
-            CONTENT
-        } else {
-            ""
-        };
-        sandbox.step(&["enter", &owner, content]).await?;
+        sandbox
+            .step(&["enter", &owner, &source_bytes.to_string()])
+            .await?;
         sandbox.mount_caches(&owner).await?;
         Ok(sandbox)
     }
@@ -143,20 +144,15 @@ impl Sandbox {
             .command(AGENT)
             .args([MODE, RUN]);
         let mut running = command.spawn().await.map_err(stopped)?.unlimited();
-        let relay = async {
-            while let Some(event) = running.next_event().await.map_err(stopped)? {
-                match event {
-                    CommandEvent::Stdout(bytes) => pass_on(io::stdout(), &bytes)?,
-                    CommandEvent::Stderr(bytes) => pass_on(io::stderr(), &bytes)?,
-                    CommandEvent::StdoutClosed => {}
-                    CommandEvent::Exit(status) => return Ok(status),
-                }
-            }
-            Err(trouble("the machine reported no exit status"))
-        };
-        mvm_clock::timeout(limit, relay)
-            .await
-            .unwrap_or(Ok(ExitStatus::TimedOut))
+        let mut status = None;
+        if let Ok(relayed) = timeout(limit, relay(&mut running, &mut status)).await {
+            relayed.map_err(stopped)?;
+            return status.ok_or_else(|| trouble("the machine reported no exit status"));
+        }
+        // At this signal, the container's supervisor kills all its processes. The guest may not respond any more.
+        let _ = running.signal(Signal::USR1.as_raw());
+        let _ = timeout(KILL_ALLOWED, relay(&mut running, &mut None)).await;
+        Ok(status.unwrap_or(ExitStatus::TimedOut))
     }
 
     /// Kills the machine, and keeps the lab's cache within its limit.
@@ -181,9 +177,10 @@ impl Sandbox {
         Ok(())
     }
 
-    async fn insert_source(&self) -> Result<(), SandboxError> {
+    /// Returns the size of the archive.
+    async fn insert_source(&self) -> Result<u64, SandboxError> {
         let Some(source) = self.plan.source.clone() else {
-            return Ok(());
+            return Ok(0);
         };
         let path = self.node().scratch_file("source");
         let file = File::create(&path).map_err(trouble)?;
@@ -202,13 +199,14 @@ impl Sandbox {
             .map_err(trouble)?
             .map_err(|error| trouble(format_args!("could not pack the source: {error}")))?;
         let archive = Layer::raw(&path).map_err(trouble)?;
-        if archive.size_bytes() > self.disk(0).bytes {
+        let bytes = archive.size_bytes();
+        if bytes > self.disk(0).bytes {
             return Err(SandboxError::Invalid(format!(
                 "the source is larger than the machine's disk of {} MiB",
                 self.plan.disk_mib
             )));
         }
-        self.insert(0, archive)
+        self.insert(0, archive).map(|()| bytes)
     }
 
     /// Returns the image's user as `UID:GID`.
@@ -335,17 +333,31 @@ async fn build(
             environment.accelerator.reason
         )));
     }
-    // It has no faults to draw.
-    Lab::build(
-        &topology,
-        &Arc::new(environment),
-        StartBy::Snapshot,
-        Seed(0),
-        &folder,
-        &recorder,
-    )
-    .await
-    .map_err(trouble)
+    let (environment, mut has_warned) = (Arc::new(environment), false);
+    loop {
+        // It has no faults to draw, so any seed will do.
+        match Lab::build(
+            &topology,
+            &environment,
+            StartBy::Snapshot,
+            Seed(0),
+            &folder,
+            &recorder,
+        )
+        .await
+        {
+            // Other jobs will end. The caller limits the wait.
+            Err(LabError::Memory(short @ MemoryError::TooMany { .. }))
+                if topology.machines[0].is_sandbox() =>
+            {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!("waiting for memory: {short}");
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            built => return built.map_err(trouble),
+        }
+    }
 }
 
 fn blame(error: UnfitError) -> SandboxError {
@@ -360,9 +372,20 @@ fn blame(error: UnfitError) -> SandboxError {
     trouble(error)
 }
 
-fn pass_on(mut stream: impl io::Write, bytes: &[u8]) -> Result<(), SandboxError> {
-    stream
-        .write_all(bytes)
-        .and_then(|()| stream.flush())
-        .map_err(trouble)
+/// Passes a command's output on to its end, which may come after its exit status.
+async fn relay(running: &mut Running, status: &mut Option<ExitStatus>) -> Result<(), AgentError> {
+    while let Some(event) = running.next_event().await? {
+        match event {
+            CommandEvent::Stdout(bytes) => pass_on(io::stdout(), &bytes),
+            CommandEvent::Stderr(bytes) => pass_on(io::stderr(), &bytes),
+            CommandEvent::StdoutClosed => {}
+            CommandEvent::Exit(exit) => *status = Some(exit),
+        }
+    }
+    Ok(())
+}
+
+fn pass_on(mut stream: impl io::Write, bytes: &[u8]) {
+    // It fails only if the reader is gone.
+    let _ = stream.write_all(bytes).and_then(|()| stream.flush());
 }

@@ -268,7 +268,7 @@ impl Witness {
         state.record.end = Some(End {
             at_ns: u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX),
             verdict: verdict.word().to_owned(),
- failure: outcome.as_ref().err().map(gist),
+            failure: outcome.as_ref().err().map(gist),
         });
         let hashes = hashes
             .iter()
@@ -309,11 +309,12 @@ impl State {
         let has_same_course = self.steps.divergence.is_none() && end == self.record.end.as_ref();
         let difference = self.difference().or_else(|| {
             let how = end.map_or("was killed".to_owned(), |end| {
-let failure = end.failure.as_ref().map(|line| format!(" ({line})"));
+                let failure = end.failure.as_ref().map(|line| format!(" ({line})"));
                 format!(
                     "ended at {} as {}{}",
                     precise(Duration::from_nanos(end.at_ns)),
-end.verdict, failure.unwrap_or_default()
+                    end.verdict,
+                    failure.unwrap_or_default()
                 )
             });
             (!has_same_course).then(|| format!("the original {how}"))
@@ -353,7 +354,13 @@ end.verdict, failure.unwrap_or_default()
 }
 
 fn gist(failure: &Failure) -> String {
-    let words = failure.message.trim_end().lines().last().unwrap_or_default().split_whitespace();
+    let words = failure
+        .message
+        .trim_end()
+        .lines()
+        .last()
+        .unwrap_or_default()
+        .split_whitespace();
     Vec::from_iter(words.filter(|word| !word.contains('/'))).join(" ")
 }
 

@@ -1,13 +1,17 @@
 //! Turns a push into jobs, and cancels those that it supersedes.
 
-use mvm_queue::{Filter, Job, JobId, JobState};
+use mvm_queue::{Concurrency, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
-    Jobs, Repository, Task,
+    Jobs, Repository, TASK_KIND, Task,
+    repository::JobSettings,
     task::{Check, key},
     webhook::Push,
 };
-use crate::store::Store;
+use crate::{id, store::Store};
+
+/// Longer than a task is retried.
+const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
 
 /// Returns the push's jobs. `task` is the job that does this.
 pub(super) async fn dispatch<S: Store>(
@@ -16,40 +20,104 @@ pub(super) async fn dispatch<S: Store>(
     task: &JobId,
     push: &Push,
 ) -> Result<Vec<JobId>, String> {
-    // All secrets are read before any job is submitted.
-    let specs: Vec<_> = repository
-        .jobs_for(push)
-        .map(|job| Ok((job.name.clone(), job.spec(push)?)))
-        .collect::<Result<_, String>>()?;
-    // The keys of a branch's jobs begin alike, which tells them from jobs that were submitted by hand.
-    let branch_key = key(&[
+    let branch_key = branch_key(push);
+    let newer = newer_push(jobs, task, push).await?;
+    if newer.as_ref().is_none_or(|newer| {
+        push.before
+            .as_ref()
+            .is_some_and(|before| *before != newer.revision)
+    }) {
+        cancel_superseded(jobs, push, &branch_key).await?;
+    }
+    if newer.is_some() {
+        return Ok(Vec::new());
+    }
+    // A job whose secret cannot be read must not hold up the others.
+    let mut submitted = Vec::new();
+    for job in repository.jobs_for(push) {
+        submitted.push(submit(jobs, task, push, job).await);
+    }
+    submitted.into_iter().collect()
+}
+
+async fn submit<S: Store>(
+    jobs: &Jobs<'_, S>,
+    task: &JobId,
+    push: &Push,
+    settings: &JobSettings,
+) -> Result<JobId, String> {
+    let (name, branch_key) = (settings.name.clone(), branch_key(push));
+    let job_key = format!("{branch_key}:{}", key(&[&task.0, &name]));
+    // An earlier attempt may have submitted it with another secret, and then the queue would refuse the key.
+    let job = match jobs.of_key(job_key.clone()).await? {
+        Some(job) => job.id,
+        None => {
+            // A cancelled job takes a while to stop, and two deployments must not overlap.
+            let concurrency = Some(Concurrency {
+                key: key(&[&branch_key, &name]),
+                limit: 1,
+            });
+            jobs.submit(JobSpec {
+                idempotency_key: Some(job_key),
+                concurrency,
+                ..settings.spec(push)?
+            })
+            .await?
+            .0
+        }
+    };
+    let check = Check {
+        push: push.clone(),
+        name,
+        job: job.clone(),
+    };
+    jobs.submit(Task::Report(check).spec(&job.0)).await?;
+    Ok(job)
+}
+
+/// The keys of a branch's jobs begin with this, which tells them from jobs that were submitted by hand.
+fn branch_key(push: &Push) -> String {
+    key(&[
         push.repository.identity(),
         &push.branch,
         &push.fork.to_string(),
-    ]);
-    cancel_superseded(jobs, push, &branch_key).await?;
-    let mut submitted = Vec::new();
-    for (name, mut spec) in specs {
-        let job_key = format!("{branch_key}:{}", key(&[&task.0, &name]));
-        spec.idempotency_key = Some(job_key.clone());
-        // An earlier attempt may have submitted it with another secret, and then the queue would refuse the key.
-        let job = match jobs.of_key(job_key).await? {
-            Some(job) => job.id,
-            None => jobs.submit(spec).await?.0,
-        };
-        let check = Check {
-            repository: push.repository.clone(),
-            revision: push.revision.clone(),
-            name,
-            job: job.clone(),
-        };
-        jobs.submit(Task::Report(check).spec(&job.0)).await?;
-        submitted.push(job);
-    }
-    Ok(submitted)
+    ])
 }
 
-/// Webhooks may arrive in any order, so a push cancels only the jobs of the commit that it replaces, if that is known.
+/// Returns the push that has replaced this one already. Webhooks may arrive in any order, and a task that is retried may be overtaken.
+async fn newer_push<S: Store>(
+    jobs: &Jobs<'_, S>,
+    task: &JobId,
+    push: &Push,
+) -> Result<Option<Push>, String> {
+    let of_branch = |job: Job| match Task::of(&job.spec)? {
+        Task::Dispatch(other) if branch_key(&other) == branch_key(push) => Some((job.id, other)),
+        Task::Dispatch(_) | Task::Report(_) => None,
+    };
+    let since = UnixMillis(id::now().0 - REORDERED_WITHIN_MS);
+    let filter = Filter {
+        label: Some(TASK_KIND.to_owned()),
+        created_from_ms: Some(since),
+        ..Filter::default()
+    };
+    let pushes = jobs.recent(filter, of_branch).await?;
+    let mut parts = pushes.split(|(id, _)| id == task);
+    let (later, earlier) = (
+        parts.next().unwrap_or_default(),
+        parts.next().unwrap_or_default(),
+    );
+    let replaces = |newer: &Push, older: &Push| newer.before.as_ref() == Some(&older.revision);
+    let overtaking = later
+        .iter()
+        .find(|(_, other)| other.before.is_none() || replaces(other, push));
+    // If each replaces the other, the branch was reset, and the order of arrival decides.
+    let early = earlier
+        .first()
+        .filter(|(_, other)| replaces(other, push) && !replaces(push, other));
+    Ok(overtaking.or(early).map(|(_, newer)| newer.clone()))
+}
+
+/// Cancels the jobs of the commit that a push replaces, or of all others on its branch if the forge does not name one.
 async fn cancel_superseded<S: Store>(
     jobs: &Jobs<'_, S>,
     push: &Push,

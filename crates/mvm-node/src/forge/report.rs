@@ -3,7 +3,9 @@
 use mvm_queue::{DependencyFailure, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
-    Jobs, Repository, TASK_KIND, Task, status,
+    Jobs, Repository, TASK_KIND, Task,
+    repository::Forge,
+    status,
     task::{Check, key},
 };
 use crate::{
@@ -18,10 +20,13 @@ pub(super) async fn report<S: Store>(
     task: &JobId,
     check: &Check,
 ) -> Result<(), String> {
-    let mut job = jobs
-        .get(&check.job)
-        .await?
-        .ok_or("the job is no longer kept; see retain_jobs")?;
+    let Some(job) = jobs.get(&check.job).await? else {
+        tracing::warn!(
+            job = check.job.0,
+            "a job was removed before its status was posted; see retain_jobs"
+        );
+        return Ok(());
+    };
     if !job.state.is_finished() {
         let next = JobSpec {
             dependencies: vec![job.id.clone()],
@@ -29,17 +34,29 @@ pub(super) async fn report<S: Store>(
             ..Task::Report(check.clone()).spec(&task.0)
         };
         jobs.submit(next).await?;
-    } else if job.state == JobState::Cancelled {
-        job = substitute(jobs, check).await?.unwrap_or(job);
     }
+    let job = match repository.forge {
+        // It keeps the statuses of branches apart.
+        Forge::GitLab => job,
+        Forge::GitHub | Forge::Gitea => substitute(jobs, check, job.state).await?.unwrap_or(job),
+    };
     status::post(repository, check, &job).await
 }
 
-/// Returns the latest job of the same status that was not cancelled. A branch that starts at a tested commit and moves on must not leave
-/// that commit marked as cancelled.
-async fn substitute<S: Store>(jobs: &Jobs<'_, S>, check: &Check) -> Result<Option<Job>, String> {
+/// Returns a recent job of the same commit that says more about it. Neither a branch that starts at a tested commit and moves on, nor a
+/// fork that names that commit, must replace its result.
+async fn substitute<S: Store>(
+    jobs: &Jobs<'_, S>,
+    check: &Check,
+    state: JobState,
+) -> Result<Option<Job>, String> {
+    if state != JobState::Cancelled && !check.push.fork {
+        return Ok(None);
+    }
     let sibling = |task: Job| match Task::of(&task.spec)? {
-        Task::Report(other) if other.status_key() == check.status_key() => Some(other.job),
+        Task::Report(other) if other.status_key() == check.status_key() && !other.push.fork => {
+            Some(other.job)
+        }
         Task::Report(_) | Task::Dispatch(_) => None,
     };
     for id in jobs
@@ -73,6 +90,13 @@ pub(crate) async fn expect_retry<S: Store>(jobs: &Jobs<'_, S>, job: &JobId) -> R
     else {
         return Ok(());
     };
+    if jobs
+        .get(job)
+        .await?
+        .is_none_or(|job| matches!(job.state, JobState::Completed | JobState::Cancelled))
+    {
+        return Ok(());
+    }
     // Time for this change, and for the retry.
     let delay_ms = i64::try_from((2 * GIVE_UP_AFTER).as_millis()).unwrap_or_default();
     let spec = JobSpec {

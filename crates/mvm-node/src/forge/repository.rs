@@ -134,7 +134,7 @@ impl Repository {
         let path = path
             .filter(is_whole)
             .filter(|_| is_http(settings.url.url()));
-        let path = path.ok_or("the url must be http(s)://HOST/OWNER/NAME; set forge_url if the forge is served below a path")?;
+        let path = path.ok_or("the url must be http(s)://HOST/OWNER/NAME; set forge_url if the forge's own URL has a path")?;
         secret("webhook_secret_file", &settings.webhook_secret_file)?;
         secret("token_file", &settings.token_file)?;
         let repository = Self {

@@ -100,7 +100,7 @@ impl<S: Store> Runner<S> {
             Task::Dispatch(push) => Ok(
                 json!({ "jobs": dispatch(&jobs, find(&push.repository)?, &claim.job, push).await? }),
             ),
-            Task::Report(check) => report(&jobs, find(&check.repository)?, &claim.job, check)
+            Task::Report(check) => report(&jobs, find(&check.push.repository)?, &claim.job, check)
                 .await
                 .map(|()| Value::Null),
         }

@@ -86,11 +86,15 @@ pub(super) fn request(
         JobState::Dead => ("error", "failed", "All attempts failed or were lost"),
         JobState::Cancelled => ("error", "canceled", "Cancelled"),
     };
-    let body = json!({
+    let mut body = json!({
         "state": if *forge == Forge::GitLab { on_gitlab } else { usual },
         "context": format!("mvm-ci/{}", check.name),
         "description": description,
         "target_url": format!("{public_url}/jobs/{job}"),
     });
-    (format!("{project}/statuses/{}", check.revision), body)
+    if *forge == Forge::GitLab {
+        // Without it, GitLab picks any branch with the commit, and finds none for a fork.
+        body["ref"] = json!(check.push.branch);
+    }
+    (format!("{project}/statuses/{}", check.push.revision), body)
 }

@@ -1,6 +1,5 @@
 //! The tasks of pushes, as jobs of the queue.
 
-use mvm_job::RepositoryUrl;
 use mvm_queue::{ATTEMPTS_MAX, Concurrency, JobId, JobSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -23,8 +22,8 @@ pub(crate) enum Task {
 /// A job, and the commit status that shows it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Check {
-    pub(super) repository: RepositoryUrl,
-    pub(super) revision: String,
+    #[serde(flatten)]
+    pub(super) push: Push,
     pub(super) name: String,
     pub(super) job: JobId,
 }
@@ -32,14 +31,18 @@ pub(crate) struct Check {
 impl Check {
     /// Identifies the status, which the jobs of several branches may share.
     pub(super) fn status_key(&self) -> String {
-        key(&[self.repository.identity(), &self.revision, &self.name])
+        key(&[
+            self.push.repository.identity(),
+            &self.push.revision,
+            &self.name,
+        ])
     }
 }
 
 impl Task {
     /// Returns the job. There is only one for each `cause`.
     pub(crate) fn spec(&self, cause: &str) -> JobSpec {
-        // The pushes of a repository keep their order, and so do the posts of a status. A slow forge delays no push.
+        // The pushes of a repository are handled one at a time, and so are the posts of a status.
         let (serial, priority) = match self {
             Self::Dispatch(push) => (key(&[push.repository.identity()]), 1),
             Self::Report(check) => (check.status_key(), 0),

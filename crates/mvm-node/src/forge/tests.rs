@@ -44,9 +44,12 @@ fn deliver(
 ) -> Result<(Delivery, Value), NoJobs> {
     let (repositories, _file) =
         configure(forge, "https://forge.example/Team/app.git", JOBS).unwrap();
+    let inner = url::form_urlencoded::parse(body.as_bytes())
+        .find(|(key, _)| key == "payload" && forge != "github");
+    let signed = inner.map_or(body.into(), |(_, json)| json.into_owned());
     let mac = Hmac::<sha2::Sha256>::new_from_slice(secret.as_bytes())
         .unwrap()
-        .chain_update(body);
+        .chain_update(signed);
     let signature = data_encoding::HEXLOWER.encode(&mac.finalize().into_bytes());
     let proof = match forge {
         "github" => (
@@ -212,12 +215,20 @@ fn each_forge_gets_its_own_route_and_states() {
     ] {
         let repository = &configure(forge, url, &format!("{more}\n{JOBS}")).unwrap().0[0];
         let check = Check {
-            repository: repository.url.clone(),
-            revision: "abc".into(),
+            push: webhook::Push {
+                repository: repository.url.clone(),
+                revision: "abc".into(),
+                before: None,
+                branch: "main".into(),
+                fork: false,
+            },
             name: "test".into(),
             job: JobId("J".into()),
         };
-        let body = json!({ "state": failed, "context": "mvm-ci/test", "description": "Failed", "target_url": "https://ci.example/jobs/J" });
+        let mut body = json!({ "state": failed, "context": "mvm-ci/test", "description": "Failed", "target_url": "https://ci.example/jobs/J" });
+        if forge == "gitlab" {
+            body["ref"] = json!("main");
+        }
         assert_eq!(
             status::request(repository, &check, &check.job, JobState::Failed),
             (format!("{project}/statuses/abc"), body)

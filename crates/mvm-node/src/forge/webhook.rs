@@ -1,4 +1,6 @@
-//! Verifies and reads the webhooks of GitHub, Gitea, Forgejo and GitLab. No body is parsed before it is verified.
+//! Verifies and reads the webhooks of GitHub, Gitea, Forgejo and GitLab. No JSON is parsed before it is verified.
+
+use std::borrow::Cow;
 
 use axum::http::HeaderMap;
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -81,7 +83,9 @@ pub(crate) fn read(
             ));
         }
     };
-    let payload = json(body)?;
+    let body = json(body);
+    let payload = serde_json::from_slice(&body)
+        .map_err(|error| NoJobs::Invalid(format!("its JSON is invalid: {error}")))?;
     let path = text(&payload, "/project/path_with_namespace")
         .or_else(|_| text(&payload, "/repository/full_name"))?;
     let repository = verified
@@ -103,7 +107,7 @@ pub(crate) fn read(
     let given = header(headers, &["idempotency-key", "x-gitlab-event-uuid"])
         .filter(|_| repository.forge == Forge::GitLab);
     let id = blake3::Hasher::new()
-        .update(body)
+        .update(&body)
         .update(given.unwrap_or_default().as_bytes())
         .finalize()
         .to_string();
@@ -132,21 +136,26 @@ fn is_verified(repository: &Repository, headers: &HeaderMap, body: &[u8]) -> boo
             let signature = HEXLOWER_PERMISSIVE
                 .decode(proof.as_bytes())
                 .unwrap_or_default();
+            // Gitea signs the JSON within a form, and GitHub the whole form.
+            let signed = if repository.forge == Forge::Gitea {
+                json(body)
+            } else {
+                body.into()
+            };
             Hmac::<Sha256>::new_from_slice(secret.as_bytes())
-                .is_ok_and(|mac| mac.chain_update(body).verify_slice(&signature).is_ok())
+                .is_ok_and(|mac| mac.chain_update(signed).verify_slice(&signature).is_ok())
         }
     }
 }
 
-/// By default, GitHub sends the JSON in a form.
-fn json(body: &[u8]) -> Result<Value, NoJobs> {
+/// Returns the JSON of a body, which GitHub by default sends in a form.
+fn json(body: &[u8]) -> Cow<'_, [u8]> {
     let field = body
         .starts_with(b"payload=")
-        .then(|| url::form_urlencoded::parse(body).next())
-        .flatten();
-    let json = field.as_ref().map_or(body, |(_, value)| value.as_bytes());
-    serde_json::from_slice(json)
-        .map_err(|error| NoJobs::Invalid(format!("its JSON is invalid: {error}")))
+        .then(|| url::form_urlencoded::parse(body).next());
+    field.flatten().map_or(body.into(), |(_, value)| {
+        value.into_owned().into_bytes().into()
+    })
 }
 
 fn branch_push(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJobs> {

@@ -14,6 +14,7 @@ use mvm_api::{Artifact, Artifacts};
 use mvm_queue::{Answer, Attempt, FencingToken, JobId, Query};
 use mvm_text::quoted;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 
 use super::{
     App,
@@ -21,7 +22,7 @@ use super::{
     problem::Problem,
 };
 use crate::{
-    artifacts::Request,
+    artifacts::{Part, Request},
     consensus::Barrier,
     store::{Deadline, Store},
 };
@@ -51,19 +52,13 @@ pub(super) async fn file<S: Store>(
     Named((job, token, path)): Named<(JobId, String, String)>,
 ) -> Result<Response, Problem> {
     let attempt = attempt(&app, &job, &token).await?;
-    // A path that is listed leads nowhere else.
-    let found = list(&app, &job, &attempt)
-        .await?
-        .into_iter()
-        .find(|artifact| artifact.path == path);
-    let bytes = found
-        .ok_or_else(|| {
-            Problem::not_found(format!(
-                "the attempt has no artifact {}, or it has expired",
-                quoted(&path)
-            ))
-        })?
-        .bytes;
+    let bytes: Option<u64> = ask(&app, &job, &attempt, Part::Size(path.clone())).await?;
+    let bytes = bytes.ok_or_else(|| {
+        Problem::not_found(format!(
+            "the attempt has no artifact {}, or it has expired",
+            quoted(&path)
+        ))
+    })?;
     let headers = [
         (header::CONTENT_TYPE, media_type(&path)),
         (header::CONTENT_SECURITY_POLICY, SANDBOX),
@@ -76,7 +71,7 @@ pub(super) async fn file<S: Store>(
             Request {
                 job: job.clone(),
                 attempt: attempt.token,
-                piece: Some((path.clone(), offset)),
+                part: Part::Piece(path.clone(), offset),
             },
         );
         async move {
@@ -107,21 +102,7 @@ pub(super) async fn list<S: Store>(
         worker,
         ..
     } = attempt;
-    let listed = app
-        .host
-        .artifacts
-        .ask(
-            *node,
-            Request {
-                job: job.clone(),
-                attempt: *token,
-                piece: None,
-            },
-        )
-        .await;
-    let listed = listed
-        .and_then(|json| Ok(serde_json::from_slice::<Vec<Artifact>>(&json)?))
-        .map_err(|error| Problem::artifacts_unavailable(*node, &error))?;
+    let listed: Vec<Artifact> = ask(app, job, attempt, Part::List).await?;
     // A remote worker's attempt has the node through which it claimed.
     if listed.is_empty() && *worker != format!("node{node}") {
         return Err(Problem::not_found(format!(
@@ -136,6 +117,28 @@ pub(super) fn href(job: &JobId, attempt: FencingToken, path: &str) -> String {
         "/api/v1/jobs/{job}/attempts/{attempt}/artifacts/{}",
         utf8_percent_encode(path, ESCAPED)
     )
+}
+
+async fn ask<S, T: DeserializeOwned>(
+    app: &App<S>,
+    job: &JobId,
+    attempt: &Attempt,
+    part: Part,
+) -> Result<T, Problem> {
+    let json = app
+        .host
+        .artifacts
+        .ask(
+            attempt.node,
+            Request {
+                job: job.clone(),
+                attempt: attempt.token,
+                part,
+            },
+        )
+        .await;
+    json.and_then(|json| Ok(serde_json::from_slice(&json)?))
+        .map_err(|error| Problem::artifacts_unavailable(attempt.node, &error))
 }
 
 async fn attempt<S: Store>(app: &App<S>, job: &JobId, token: &str) -> Result<Attempt, Problem> {

@@ -3,6 +3,7 @@
 use std::{
     convert::Infallible,
     env,
+    ffi::OsString,
     fs::{self, DirBuilder},
     io,
     os::unix::fs::DirBuilderExt as _,
@@ -69,6 +70,8 @@ impl MachineHost {
 
     /// Boots a machine. The error says what the host lacks.
     pub(super) async fn trial(self: &Arc<Self>, isolation: &Isolation) -> Result<(), String> {
+        // They may be why the disk has no room.
+        self.remove_old_files().await;
         let mut runner = self
             .start(isolation, None, Vec::new())
             .map_err(|error| error.to_string())?;
@@ -82,15 +85,17 @@ impl MachineHost {
     /// Keeps caches and artifacts within their limits.
     pub(super) async fn enforce_retention(self: Arc<Self>) -> Infallible {
         loop {
-            let host = Arc::clone(&self);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || {
-                retention::enforce(&host.settings, &host.data_dir)
-            })
-            .await
-            {
-                tracing::warn!(%error, "could not remove old caches or artifacts");
-            }
+            self.remove_old_files().await;
             let _ = tokio::time::timeout(RETENTION_PERIOD, self.job_ended.notified()).await;
+        }
+    }
+
+    async fn remove_old_files(self: &Arc<Self>) {
+        let host = Arc::clone(self);
+        let removing =
+            tokio::task::spawn_blocking(move || retention::enforce(&host.settings, &host.data_dir));
+        if let Ok(Err(error)) = removing.await {
+            tracing::warn!(%error, "could not remove old caches or artifacts");
         }
     }
 
@@ -110,13 +115,12 @@ impl MachineHost {
             .private_directory_under(running)
             .priority(PRIORITY)
             .output(OUTPUT_LIMITS)
+            // Unless the worker has one: the lab's cache must outlive the job.
+            .env("HOME", &self.data_dir)
             // A local engine has images that no permitted registry has.
             .env("MVM_CI_IMAGE_ENGINES", "");
-        spec.environment.extend(
-            INHERITED
-                .split(' ')
-                .filter_map(|name| Some((name.into(), env::var_os(name)?))),
-        );
+        spec.environment
+            .extend(INHERITED.split(' ').filter_map(inherited));
         let secrets = attempt
             .iter()
             .flat_map(|attempt| attempt.job.secret_environment.values());
@@ -141,6 +145,18 @@ impl MachineHost {
             is_lost: false,
         })
     }
+}
+
+/// The runner has another working directory, so paths become absolute.
+fn inherited(name: &str) -> Option<(OsString, OsString)> {
+    let value = env::var_os(name)?;
+    let is_path = ["_CACHE", "_GUESTS", "_CONFIG", "_FILE", "_CAINFO"]
+        .iter()
+        .any(|end| name.ends_with(end));
+    let absolute = std::path::absolute(&value)
+        .ok()
+        .filter(|_| is_path && !Path::new(&value).starts_with("~"));
+    Some((name.into(), absolute.map_or(value, OsString::from)))
 }
 
 /// The process that runs one job's machine.

@@ -146,7 +146,13 @@ fn each_route_asks_for_its_scope() {
         for authorization in nobody {
             let answer = ask(authorization.as_deref());
             let Some(_) = route.scope else {
-                assert_eq!(answer.status, 200, "{route:?}: {answer:?}");
+                // This node has no repositories.
+                let expected = if path.ends_with("/webhooks") {
+                    404
+                } else {
+                    200
+                };
+                assert_eq!(answer.status, expected, "{route:?}: {answer:?}");
                 continue;
             };
             assert_eq!(answer.status, 401, "{route:?}: {answer:?}");
@@ -194,6 +200,9 @@ fn each_route_asks_for_its_scope() {
         read   GET  /api/v1/jobs/{id}/log/events
         submit POST /api/v1/jobs/{id}/cancel
         submit POST /api/v1/jobs/{id}/retry
+        read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts
+        read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}
+        open   POST /api/v1/webhooks
         read   GET  /api/v1/schedules
         submit PUT  /api/v1/schedules/{name}
         submit DELETE /api/v1/schedules/{name}

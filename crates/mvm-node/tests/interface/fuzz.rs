@@ -102,7 +102,8 @@ fn case(node: &Node, operation: &Operation, draw: &mut Draw) -> Option<Case> {
             headers.push((name.to_lowercase(), value));
         }
     }
-    let takes_query = query.len() + usize::from(operation.path.ends_with("/log"));
+    let takes_query =
+        query.len() + usize::from(operation.method == "GET" && operation.path.ends_with("/log"));
     if takes_query > 0 && draw.often(10) {
         query.push(
             draw.one(&["x=1", "%zz=1", "limit=%f", "%ff=1", "limit=1&limit=1"])

@@ -84,7 +84,9 @@ pub(super) async fn guards(run: &mut Run) {
             let headers = [("authorization", bearer.as_str())];
             refused |= run.example(operation, "x", &headers).await.status == 403;
         }
-        assert_eq!(refused, tells(operation, "403"), "{about}");
+        // A webhook is refused for its signature, and never for a token.
+        let has_scope = tells(operation, "403") && operation.path != "/api/v1/webhooks";
+        assert_eq!(refused, has_scope, "{about}");
     }
 
     let guard = Guard {

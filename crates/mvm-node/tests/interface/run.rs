@@ -22,11 +22,34 @@ use super::{
 
 const JSON: &str = "application/json";
 
-/// What no store in memory answers: `http/output.rs` and `mvm-ci/tests/commands/worker.rs` show output on a disk.
-const ELSEWHERE: (&str, [u16; 3]) = (
-    "/api/v1/jobs/{id}/attempts/{attempt}/{stream}",
-    [200, 307, 503],
-);
+/// What no store in memory answers: `http/output.rs` and `mvm-ci/tests/commands/worker.rs` show output on a disk, and `tests/processes`
+/// artifacts and webhooks.
+const ELSEWHERE: [(&str, &[u16]); 4] = [
+    (
+        "/api/v1/jobs/{id}/attempts/{attempt}/{stream}",
+        &[200, 307, 503],
+    ),
+    (
+        "/api/v1/jobs/{id}/attempts/{attempt}/artifacts",
+        &[200, 503],
+    ),
+    (
+        "/api/v1/jobs/{id}/attempts/{attempt}/artifacts/{path}",
+        &[200, 503],
+    ),
+    ("/api/v1/webhooks", &[200, 202, 400, 403, 413, 504]),
+];
+
+fn is_elsewhere(path: &str, status: u16) -> bool {
+    ELSEWHERE
+        .iter()
+        .any(|(route, statuses)| *route == path && statuses.contains(&status))
+}
+
+fn is_expected(operation: &Operation, status: &str) -> bool {
+    operation.told["responses"].get(status).is_some()
+        && !is_elsewhere(&operation.path, status.parse().unwrap())
+}
 
 /// Calls by method, path and body; each answer is judged, and remembered by operation and status.
 pub(super) struct Run {
@@ -157,7 +180,7 @@ async fn whatever_a_run_is_answered_is_told_and_whatever_is_told_can_be_had() {
     // A body that takes its time would take ten seconds.
     let missing: Vec<_> = told
         .filter(|one| one.2 != 408 && !run.seen.contains(one))
-        .filter(|one| one.1 != ELSEWHERE.0 || !ELSEWHERE.1.contains(&one.2))
+        .filter(|one| !is_elsewhere(&one.1, one.2))
         .collect();
     assert!(missing.is_empty(), "told and never seen: {missing:#?}");
 }
@@ -405,7 +428,7 @@ async fn refusals(run: &mut Run) {
         201
     );
     for operation in run.node.operations() {
-        let has = |status: &str| operation.told["responses"].get(status).is_some();
+        let has = |status: &str| is_expected(&operation, status);
         let path = filled(&operation, &finished);
         if has("404") {
             assert_eq!(
@@ -483,14 +506,14 @@ async fn outages(run: &mut Run) {
         .unwrap()
         .to_owned();
     for operation in run.node.operations() {
-        let has = |status: &str| operation.told["responses"].get(status).is_some();
+        let has = |status: &str| is_expected(&operation, status);
         // Streams read the replica and nothing else, and so does a page, which has none before the node joins.
         let is_stream = operation.path.ends_with("/events");
         let unavailable = match &*operation.path {
             "/workflows/{id}" => Unavailable::Forming,
             _ => Unavailable::NoLeader,
         };
-        if has("503") && !is_stream && operation.path != ELSEWHERE.0 {
+        if has("503") && !is_stream {
             run.node
                 .store
                 .set_outage(Some(Outage::Unavailable(unavailable)));

@@ -90,7 +90,14 @@ impl Team {
             data_encoding::HEXLOWER.encode(&mac.finalize().into_bytes())
         );
         let headers = [
-            ("x-github-event", "push"),
+            (
+                "x-github-event",
+                if body.contains("pull_request") {
+                    "pull_request"
+                } else {
+                    "push"
+                },
+            ),
             ("x-hub-signature-256", &signature),
         ];
         exchange(
@@ -102,8 +109,16 @@ impl Team {
 
     /// Delivers a push, and returns its job.
     fn push(&self, branch: &str, before: &str, after: &str) -> String {
+        self.deliver(&push(branch, before, after))[0]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    }
+
+    /// Returns the jobs that a webhook starts.
+    fn deliver(&self, body: &str) -> Vec<Value> {
         let task = wait("the push is stored", || {
-            let answer = self.send("hush", &push(branch, before, after));
+            let answer = self.send("hush", body);
             answer.json()["task"]
                 .as_str()
                 .map(str::to_owned)
@@ -111,9 +126,9 @@ impl Team {
         });
         wait("the push has its job", || {
             let task = self.job(&task);
-            task["result"]["jobs"][0]
-                .as_str()
-                .map(str::to_owned)
+            task["result"]["jobs"]
+                .as_array()
+                .cloned()
                 .ok_or(task.to_string())
         })
     }
@@ -232,12 +247,18 @@ fn a_push_cancels_only_the_older_jobs_of_its_branch() {
     );
     let other = team.push("--upload-pack=x", "0", "c");
     let newest = team.push("$(id)", "c", "d");
-    let _late = team.push("$(id)", "b", "c");
+    assert!(
+        team.deliver(&push("$(id)", "b", "c")).is_empty(),
+        "it comes late"
+    );
     assert_eq!(team.status("b", "error"), second);
     assert_eq!(
         [first, second, other, newest].map(|id| team.job(&id)["state"].clone()),
         ["cancelled", "cancelled", "pending", "pending"]
     );
+    let reset = team.push("$(id)", "d", "c");
+    assert_eq!(team.job(&reset)["state"], "pending");
+    team.status("d", "error");
 }
 
 #[test]
@@ -249,10 +270,12 @@ fn a_retry_updates_the_status() {
         &json!({ "report": "failed", "error": "exit code 1", "permanent": false }),
     );
     team.status("a", "failure");
-    assert_eq!(
-        team.post(&format!("jobs/{job}/retry"), &json!({})).status,
-        200
-    );
+    wait("the job is retried", || {
+        let answer = team.post(&format!("jobs/{job}/retry"), &json!({}));
+        (team.job(&job)["state"] == "pending")
+            .then_some(())
+            .ok_or(answer.text())
+    });
     team.status("a", "pending");
     team.finish(&job, &success());
     team.status("a", "success");
@@ -280,4 +303,17 @@ fn bad_webhooks_change_nothing() {
         get(team.cluster.address(1), "/api/v1/jobs").unwrap().json()["jobs"],
         json!([])
     );
+}
+
+#[test]
+fn a_fork_does_not_replace_the_result_of_a_branch() {
+    let team = Team::start(1);
+    let job = team.push("main", "0", "a");
+    team.status("a", "pending");
+    team.finish(&job, &success());
+    team.status("a", "success");
+    team.forge.lock().unwrap().statuses.clear();
+    let request = json!({ "head": { "sha": "a".repeat(40), "repo": { "id": 2 } }, "base": { "repo": { "id": 1 } } });
+    team.deliver(&json!({ "action": "opened", "number": 1, "pull_request": request, "repository": { "full_name": "team/app" } }).to_string());
+    assert_eq!(team.status("a", "success"), job);
 }

@@ -98,7 +98,10 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
         test,
         expected: Expected::OneTest,
         // They take a quarter of an hour on a quiet host.
-        limit: match name.starts_with("deterministic::scenarios::") { true => LONG_LIMIT, false => TEST_LIMIT },
+        limit: match name.starts_with("deterministic::scenarios::") {
+            true => LONG_LIMIT,
+            false => TEST_LIMIT,
+        },
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path, process::Stdio, time::Duration};
 
-use mvm_job::{RepositoryUrl, Source, read_secret};
+use mvm_job::{RepositoryUrl, Source, order::Attempt, read_secret};
 use mvm_lab::sandbox::SandboxError::{self, Invalid, Trouble};
 use mvm_text::quoted;
 use tokio::{
@@ -12,8 +12,10 @@ use tokio::{
 
 use super::{SOURCE, say};
 
-/// The pauses before further fetches from a server that is down.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// The pauses in seconds before further fetches from a server that is down. The first attempt soon gives way to another host; later ones
+/// wait for a restart of the forge.
+const FIRST_PAUSES: &[u64] = &[1, 5];
+const LATER_PAUSES: &[u64] = &[5, 15, 40, 60];
 const BLOCK_BYTES: u64 = 4096;
 /// Git has one exit code for all failures. These parts of its messages mean that the revision is missing.
 const NO_REVISION: [&str; 4] = [
@@ -23,7 +25,9 @@ const NO_REVISION: [&str; 4] = [
     "invalid refspec",
 ];
 /// These mean that the server is up, and does not give us the repository.
-const NO_ACCESS: [&str; 7] = [
+const NO_ACCESS: [&str; 9] = [
+    "not exported",
+    "could not be found",
     "' not found",
     "Repository not found",
     "does not appear to be a git repository",
@@ -31,6 +35,14 @@ const NO_ACCESS: [&str; 7] = [
     "could not read Username",
     "error: 403",
     "Permission denied (",
+];
+/// These mean that no host can check the commit out.
+const UNUSABLE: [&str; 5] = [
+    "does not support shallow",
+    "mismatched algorithms",
+    "invalid path",
+    "File name too long",
+    "non-commit",
 ];
 const HELPER: &str =
     r#"!f() { printf 'username=%s\npassword=%s\n' "$SOURCE_USER" "$SOURCE_TOKEN"; }; f"#;
@@ -46,16 +58,22 @@ pub(super) async fn check_out(
     url: &RepositoryUrl,
     revision: &str,
     source: Option<&Source>,
-    disk_mib: u32,
+    attempt: &Attempt,
 ) -> Result<Checkout, SandboxError> {
+    let disk_mib = attempt.size.disk_mib;
+    let pauses = if attempt.token.0 > 1 {
+        LATER_PAUSES
+    } else {
+        FIRST_PAUSES
+    };
     fs::create_dir(SOURCE).map_err(not_run)?;
     succeed(&["init", "--quiet", "--template="]).await?;
     succeed(&["remote", "add", "origin", url.url().as_str()]).await?;
     let mut fetched = fetch(url, revision, source).await;
-    for delay in RETRY_DELAYS {
+    for pause in pauses {
         let Err(Trouble(why)) = &fetched else { break };
         tracing::warn!("{why}; trying again");
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(Duration::from_secs(*pause)).await;
         fetched = fetch(url, revision, source).await;
     }
     fetched?;
@@ -138,7 +156,7 @@ async fn fetch(
             "{url} does not exist, or this host has no valid token for it: {said}"
         )))
     } else {
-        Err(Trouble(format!("could not fetch {url}: {said}")))
+        Err(failure(format!("could not fetch {url}: {said}")))
     }
 }
 
@@ -177,7 +195,7 @@ async fn succeed(arguments: &[&str]) -> Result<String, SandboxError> {
     let output = git(arguments).output().await.map_err(not_run)?;
     match output.status.success() {
         true => Ok(one_line(&output.stdout)),
-        false => Err(Trouble(format!(
+        false => Err(failure(format!(
             "git {} failed: {}",
             arguments[0],
             one_line(&output.stderr)
@@ -200,6 +218,13 @@ fn git(arguments: &[&str]) -> Command {
         ("LC_ALL", "C"),
     ]);
     command
+}
+
+fn failure(message: String) -> SandboxError {
+    match UNUSABLE.iter().any(|part| message.contains(part)) {
+        true => Invalid(message),
+        false => Trouble(message),
+    }
 }
 
 fn one_line(bytes: &[u8]) -> String {

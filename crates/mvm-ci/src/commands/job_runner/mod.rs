@@ -8,10 +8,10 @@ mod watchdog;
 use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
-use futures_util::future::join_all;
+use futures_util::{TryFutureExt as _, future::join_all};
 use mvm_gateway::Policy;
 use mvm_job::{
-    Network,
+    Machines, Network,
     order::{
         Attempt, ENDING_FILE, Ending, ORDER_FILE, Order, STARTED_PIPE, WORKSPACE, artifacts_folder,
     },
@@ -22,17 +22,21 @@ use mvm_lab::{
     topology::MachineConfig,
 };
 use mvm_text::{counted, duration::show};
-use tokio::{net::lookup_host, time::timeout};
+use tokio::{
+    net::lookup_host,
+    process::Command,
+    time::{Instant, timeout, timeout_at},
+};
 
-use self::checkout::Checkout;
+use self::{checkout::Checkout, watchdog::watched};
 use super::output;
 
 const LOGS: &str = "logs";
 const SOURCE: &str = "source";
 /// For the checkout, the pull and the boot together.
 const PREPARATION_ALLOWED: Duration = Duration::from_secs(30 * 60);
-/// For artifacts after a timeout. The leader ends the attempt 15 s after its limit.
-const TIMEOUT_GRACE: Duration = Duration::from_secs(5);
+/// For artifacts and caches beyond the time limit. The leader ends the attempt 15 s after its limit.
+const SAVING_GRACE: Duration = Duration::from_secs(7);
 /// The status of a process after `SIGKILL`.
 const KILLED: i32 = 137;
 
@@ -42,29 +46,59 @@ pub(super) async fn run(folder: &Path) -> anyhow::Result<ExitCode> {
         serde_json::from_slice(&fs::read(&file).context("could not read the order")?)?;
     fs::remove_file(file)?;
     let logs = std::path::absolute(LOGS)?;
-    let work = async {
-        let Some(attempt) = &order.attempt else {
-            in_time(sandbox::trial(&logs, order.machines.require_kvm)).await?;
-            return Ok(Ending::Succeeded { commit: None });
-        };
-        let (sandbox, commit) = in_time(prepare(&order, attempt, &logs)).await?;
-        fs::write(folder.join(STARTED_PIPE), "\n")
-            .map_err(|error| SandboxError::Trouble(error.to_string()))?;
-        let status = sandbox.run(attempt.time_limit).await?;
-        keep_files(&sandbox, &order, attempt, status).await;
-        sandbox.end().await;
-        Ok(ending(status, attempt, commit))
+    let ended = match &order.attempt {
+        Some(attempt) => run_attempt(&order, attempt, folder, &logs).await,
+        None => watched(&order, &logs, in_time(trial(&order.machines, &logs))).await,
     };
-    let ending = tokio::select! {
-        biased;
-        ending = watchdog::watch(&logs, order.machines.reserve_mib) => ending,
-        ended = work => ended.unwrap_or_else(|error| match error {
-            SandboxError::Invalid(reason) => Ending::Invalid(reason),
-            SandboxError::Trouble(reason) => Ending::Lost(reason),
-        }),
-    };
+    let ending = ended.unwrap_or_else(|error| match error {
+        SandboxError::Invalid(reason) => Ending::Invalid(reason),
+        SandboxError::Trouble(reason) => Ending::Lost(reason),
+    });
     fs::write(folder.join(ENDING_FILE), serde_json::to_vec(&ending)?)?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn run_attempt(
+    order: &Order,
+    attempt: &Attempt,
+    folder: &Path,
+    logs: &Path,
+) -> Result<Ending, SandboxError> {
+    let (sandbox, commit) = watched(order, logs, in_time(prepare(order, attempt, logs))).await?;
+    fs::write(folder.join(STARTED_PIPE), "\n")
+        .map_err(|error| SandboxError::Trouble(error.to_string()))?;
+    let deadline = Instant::now() + attempt.time_limit + SAVING_GRACE;
+    let status = watched(order, logs, sandbox.run(attempt.time_limit)).await?;
+    // Nothing changes the result from here on.
+    let saving = timeout_at(deadline, keep_files(&sandbox, order, attempt, status));
+    let saving = saving.map_err(|_| SandboxError::Trouble("the job's time limit is over".into()));
+    if let Err(error) = watched(order, logs, saving).await {
+        tracing::warn!("not all artifacts and caches are saved: {error}");
+    }
+    sandbox.end().await;
+    Ok(ending(status, attempt, commit))
+}
+
+/// Checks all that jobs need of the host, so that it does not claim and lose one after the other.
+async fn trial(machines: &Machines, logs: &Path) -> Result<Ending, SandboxError> {
+    for (program, package) in [("git", "git"), ("sqfstar", "squashfs-tools")] {
+        Command::new(program)
+            .arg("--help")
+            .output()
+            .await
+            .map_err(|_| {
+                SandboxError::Trouble(format!(
+                    "could not run {program}; install the package {package}"
+                ))
+            })?;
+    }
+    sandbox::trial(
+        logs,
+        machines.default_size().memory_mib,
+        machines.require_kvm,
+    )
+    .await?;
+    Ok(Ending::Succeeded { commit: None })
 }
 
 async fn in_time<T>(
@@ -91,10 +125,7 @@ async fn prepare(
     let checkout = match &job.repository {
         Some(url) => {
             let revision = job.revision.as_deref().unwrap_or("HEAD");
-            Some(
-                checkout::check_out(url, revision, order.machines.source(url), size.disk_mib)
-                    .await?,
-            )
+            Some(checkout::check_out(url, revision, order.machines.source(url), attempt).await?)
         }
         None => None,
     };
@@ -132,7 +163,11 @@ async fn prepare(
 
 /// A member whose name does not resolve may be gone, which must not stop all jobs.
 async fn addresses(members: &[String]) -> Vec<IpAddr> {
-    let resolved = join_all(members.iter().map(lookup_host)).await;
+    let resolve = async |member| {
+        let resolved = lookup_host(member).await;
+        resolved.inspect_err(|error| tracing::warn!("could not resolve the member {member}, so a public address of it is not blocked: {error}"))
+    };
+    let resolved = join_all(members.iter().map(resolve)).await;
     resolved
         .into_iter()
         .flatten()
@@ -170,15 +205,11 @@ fn environment(
     all
 }
 
-/// Saves artifacts and caches. Neither changes the job's result.
 async fn keep_files(sandbox: &Sandbox, order: &Order, attempt: &Attempt, status: ExitStatus) {
-    let artifacts = async {
-        let patterns = &attempt.job.artifacts;
-        let Some(target) = artifacts_folder(&order.data_dir, &attempt.id, attempt.token)
-            .filter(|_| !patterns.is_empty())
-        else {
-            return;
-        };
+    let patterns = &attempt.job.artifacts;
+    if let Some(target) = artifacts_folder(&order.data_dir, &attempt.id, attempt.token)
+        .filter(|_| !patterns.is_empty())
+    {
         match sandbox
             .keep_artifacts(patterns, target, order.machines.artifacts_mib)
             .await
@@ -186,16 +217,8 @@ async fn keep_files(sandbox: &Sandbox, order: &Order, attempt: &Attempt, status:
             Ok(count) => say(&format!("kept {}", counted(count, "artifact", "artifacts"))),
             Err(error) => tracing::warn!("no artifacts are kept: {error}"),
         }
-    };
-    if status != ExitStatus::TimedOut {
-        artifacts.await;
-        sandbox.close_caches(status).await;
-    } else if timeout(TIMEOUT_GRACE, artifacts).await.is_err() {
-        tracing::warn!(
-            "no artifacts are kept: after a timeout, they may take only {}",
-            show(TIMEOUT_GRACE)
-        );
     }
+    sandbox.close_caches(status).await;
 }
 
 fn ending(status: ExitStatus, attempt: &Attempt, commit: Option<String>) -> Ending {

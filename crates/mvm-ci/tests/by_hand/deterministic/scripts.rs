@@ -20,7 +20,9 @@ fn the_same_seed_gives_the_same_run_on_a_quiet_a_busy_and_a_stalling_host() {
     }
     // The order of the writes depends on the schedule alone.
     let race = |line: &str| test.expect(line, 0, "passed").after("race: ").to_owned();
-    assert!((8..16).any(|seed| race(&format!("test . --deterministic --seed {seed}")) != quiet.after("race: ")));
+    assert!((8..16).any(
+        |seed| race(&format!("test . --deterministic --seed {seed}")) != quiet.after("race: ")
+    ));
     let without = || race("NORMAL=1 test . --seed 7");
     let first = without();
     assert!((0..8).any(|_| without() != first));
@@ -28,12 +30,18 @@ fn the_same_seed_gives_the_same_run_on_a_quiet_a_busy_and_a_stalling_host() {
 
 #[test]
 fn a_replay_with_another_failure_or_module_is_not_exact() {
-    let test = Test::script("import os, sys\nsys.path.append('lib')\nimport helper\nn1.start()\nassert False, os.environ.get('PLANT', 'a')\n");
+    let test = Test::script(
+        "import os, sys\nsys.path.append('lib')\nimport helper\nn1.start()\nassert False, os.environ.get('PLANT', 'a')\n",
+    );
     std::fs::create_dir(test.path().join("lib")).unwrap();
     test.write("lib/helper.py", "");
     let replay = format!("replay {}", test.expect(RUN, 1, "AssertionError: a").name());
     test.expect(&replay, 1, EXACT);
-    test.expect(&format!("PLANT=b {replay}"), 1, "as failed (AssertionError: a)");
+    test.expect(
+        &format!("PLANT=b {replay}"),
+        1,
+        "as failed (AssertionError: a)",
+    );
     test.write("lib/helper.py", "# changed");
     test.expect(&replay, 1, "the module helper differs");
 }

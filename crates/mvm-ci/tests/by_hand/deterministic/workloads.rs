@@ -33,3 +33,18 @@ fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candid
     let changed = test.expect(&format!("replay {}", ran.name()), 3, "client.sh differs");
     assert!(!changed.said.contains(EXACT));
 }
+
+#[test]
+fn a_script_that_skips_the_requested_workload_does_not_pass() {
+    let test = Test::new(&[
+        ("topology.toml", TOPOLOGY),
+        ("client.sh", CLIENT),
+        ("test.py", ""),
+    ]);
+    for line in [
+        "test . --faults kill",
+        "test . --faults kill --deterministic",
+    ] {
+        test.expect(line, 3, "did not call `workload.run()`");
+    }
+}

@@ -85,6 +85,12 @@ fn artifacts_are_plain_files_of_the_workspace_within_the_limit() {
         format!("a/b/report.html:two\nout/a b:one\nout/{long}:one\n")
     );
 
+    let nested = ci.submit(
+        &["--artifact", "a/**", "--artifact", "**"],
+        "mkdir -p a/b/c; head -c 600000 /dev/zero >a/b/c/file",
+    );
+    assert_has(&ci.ends(&nested, "completed"), &["kept 1 artifact"]);
+
     let id = ci.submit(
         &["--artifact", "*"],
         "touch a; head -c 2000000 /dev/zero >big",

@@ -37,9 +37,10 @@ fn a_killed_machine_is_a_lost_attempt_and_a_killed_node_leaves_no_machine() {
 
 #[test]
 fn a_remote_worker_takes_only_its_kinds_and_sizes() {
+    // The disk is sparse, and too large for a checkout that reads all of it.
     let ci = Ci::start_with(
         0,
-        "host_jobs = false\nsizes.two = { cpus = 2, memory_mib = 256, disk_mib = 64 }",
+        "host_jobs = false\nsizes.two = { cpus = 2, memory_mib = 256, disk_mib = 131072 }",
     );
     let _worker = spawn(
         &ci.project,
@@ -59,7 +60,10 @@ fn a_remote_worker_takes_only_its_kinds_and_sizes() {
     ];
     assert_has(
         &ci.ends(
-            &ci.submit(&["--size", "two"], "echo cpus: $(nproc)"),
+            &ci.submit(
+                &["--size", "two", "--repo", &ci.path("repo")],
+                "echo cpus: $(nproc)",
+            ),
             "completed",
         ),
         &["cpus: 2"],
@@ -77,6 +81,25 @@ fn a_host_without_room_claims_nothing() {
         ci.log().matches("machines.reserve_mib").count() > 1
     });
     assert_eq!(ci.show(&id)["job"]["attempts"], 0);
+}
+
+#[test]
+fn a_worker_without_git_does_not_start() {
+    let ci = Ci::start_with(0, "");
+    let mut worker = ci.project.command(&[
+        "worker",
+        "--server",
+        &ci.server,
+        "--config",
+        "worker.toml",
+        "--data-dir",
+        "worker",
+    ]);
+    let output = worker.env("PATH", ci.path("repo")).output().unwrap();
+    assert_has(
+        &String::from_utf8_lossy(&output.stderr),
+        &["install the package git"],
+    );
 }
 
 #[test]

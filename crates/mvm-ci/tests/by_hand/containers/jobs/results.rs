@@ -34,8 +34,11 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
     assert!(!ci.show(&id).to_string().contains("horse"));
     // The lab and `mvm-ci run` have this exit code for their own trouble.
     assert_has(
-        &ci.ends(&ci.submit(&[], "(exit 125)\ntrue"), "failed"),
-        &["exit code 125"],
+        &ci.ends(
+            &ci.submit(&[], "seq 50000 >lines; cat lines; (exit 125)\ntrue"),
+            "failed",
+        ),
+        &["\n50000\nexit code 125"],
     );
     assert_has(
         &ci.ends(&ci.submit(&["--time-limit", "1s"], "sleep 999"), "failed"),
