@@ -252,6 +252,11 @@ async fn run(
     keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
 
     if !repositories.is_empty() {
+        if config.slots > 0 && machines.is_none() {
+            tracing::warn!(
+                "this node has no [machines], so the jobs of pushes wait for another node or a worker"
+            );
+        }
         keeper.spawn(forge::run(
             Arc::clone(&store),
             config.node_id,

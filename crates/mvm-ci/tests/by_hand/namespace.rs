@@ -13,6 +13,7 @@ pub(crate) struct Namespace(Child);
 
 impl Namespace {
     /// Returns `None`, and reports the test as skipped, if this host has no such namespaces for us.
+    #[allow(clippy::print_stdout, reason = "the test runner reads this line")]
     pub(crate) fn start() -> Option<Namespace> {
         let probe = unshare()
             .args(["ip", "link", "add", "type", "veth"])

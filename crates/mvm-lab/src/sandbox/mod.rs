@@ -5,6 +5,7 @@
 
 mod artifacts;
 mod caches;
+mod memory;
 
 use std::{
     collections::BTreeMap,
@@ -137,22 +138,28 @@ impl Sandbox {
                 self.node().agent_error(error)
             ))
         };
-        let command = self
-            .node()
-            .agent()
-            .map_err(trouble)?
+        let agent = self.node().agent().map_err(trouble)?;
+        let mut running = agent
             .command(AGENT)
-            .args([MODE, RUN]);
-        let mut running = command.spawn().await.map_err(stopped)?.unlimited();
+            .args([MODE, RUN])
+            .spawn()
+            .await
+            .map_err(stopped)?
+            .unlimited();
         let mut status = None;
-        if let Ok(relayed) = timeout(limit, relay(&mut running, &mut status)).await {
-            relayed.map_err(stopped)?;
-            return status.ok_or_else(|| trouble("the machine reported no exit status"));
-        }
+        let cut_short = tokio::select! {
+            biased;
+            () = sleep(limit) => ExitStatus::TimedOut,
+            () = memory::exhausted(&agent) => ExitStatus::Signal(Signal::KILL.as_raw()),
+            relayed = relay(&mut running, &mut status) => {
+                relayed.map_err(stopped)?;
+                return status.ok_or_else(|| trouble("the machine reported no exit status"));
+            }
+        };
         // At this signal, the container's supervisor kills all its processes. The guest may not respond any more.
         let _ = running.signal(Signal::USR1.as_raw());
         let _ = timeout(KILL_ALLOWED, relay(&mut running, &mut None)).await;
-        Ok(status.unwrap_or(ExitStatus::TimedOut))
+        Ok(status.unwrap_or(cut_short))
     }
 
     /// Kills the machine, and keeps the lab's cache within its limit.

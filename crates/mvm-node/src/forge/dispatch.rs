@@ -4,7 +4,6 @@ use mvm_queue::{Concurrency, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
     Jobs, Repository, TASK_KIND, Task,
-    repository::JobSettings,
     task::{Check, key},
     webhook::Push,
 };
@@ -32,21 +31,26 @@ pub(super) async fn dispatch<S: Store>(
     if newer.is_some() {
         return Ok(Vec::new());
     }
-    // A job whose secret cannot be read must not hold up the others.
+    // All secrets are read first: with only some of its statuses, the commit would look green.
+    let specs = repository
+        .jobs_for(push)
+        .map(|job| Ok((job.name.clone(), job.spec(push)?)));
+    let specs: Vec<_> = specs.collect::<Result<_, String>>()?;
     let mut submitted = Vec::new();
-    for job in repository.jobs_for(push) {
-        submitted.push(submit(jobs, task, push, job).await);
+    for (name, spec) in specs {
+        submitted.push(submit(jobs, task, push, name, spec).await?);
     }
-    submitted.into_iter().collect()
+    Ok(submitted)
 }
 
 async fn submit<S: Store>(
     jobs: &Jobs<'_, S>,
     task: &JobId,
     push: &Push,
-    settings: &JobSettings,
+    name: String,
+    spec: JobSpec,
 ) -> Result<JobId, String> {
-    let (name, branch_key) = (settings.name.clone(), branch_key(push));
+    let branch_key = branch_key(push);
     let job_key = format!("{branch_key}:{}", key(&[&task.0, &name]));
     // An earlier attempt may have submitted it with another secret, and then the queue would refuse the key.
     let job = match jobs.of_key(job_key.clone()).await? {
@@ -60,7 +64,7 @@ async fn submit<S: Store>(
             jobs.submit(JobSpec {
                 idempotency_key: Some(job_key),
                 concurrency,
-                ..settings.spec(push)?
+                ..spec
             })
             .await?
             .0

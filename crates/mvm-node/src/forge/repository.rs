@@ -176,6 +176,12 @@ impl Repository {
                 )));
             }
             for pattern in job.branches.iter().flatten() {
+                if pattern.starts_with("refs/") {
+                    return Err(of_job(format!(
+                        "write the branch {} without refs/heads/",
+                        quoted(pattern)
+                    )));
+                }
                 Pattern::new(pattern).map_err(|error| {
                     of_job(format!("branch pattern {}: {}", quoted(pattern), error.msg))
                 })?;

@@ -241,6 +241,7 @@ fn mistakes_in_a_configuration_are_named() {
     for (right, wrong, cause) in [
         (JOBS, "", "1 to 64 tables"),
         ("deploy", "Test", "must be unique"),
+        ("main", "refs/heads/main", "without refs/heads/"),
         ("pull/*", "[", "branch pattern"),
         ("\"true\"", "' '", "needs a command"),
         (

@@ -61,7 +61,10 @@ pub(super) async fn receive<S: Store>(
                 "could not use the webhook: {why}"
             )));
         }
-        Err(NoJobs::Unverified) => return Err(Problem::unverified_webhook()),
+        Err(NoJobs::Unverified) => {
+            tracing::warn!("refused a webhook whose signature or token matches no [[repository]]");
+            return Err(Problem::unverified_webhook());
+        }
     };
     // The task outlives the request on purpose.
     match timeout(

@@ -53,6 +53,12 @@ fn any_node_serves_the_artifacts_of_a_node_that_is_up() {
         );
     }
     cluster.kill(3);
+    assert!(
+        get(cluster.address(1), "/nodes")
+            .unwrap()
+            .text()
+            .contains("3 <strong>does not respond")
+    );
     let answer = get(cluster.address(1), &base).unwrap();
     assert!(
         answer.status == 503 && answer.text().contains("not replicated"),

@@ -52,7 +52,8 @@ impl Team {
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
             "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nforge = 'github'\nwebhook_secret_file = 'secret'\n\
-             token_file = 'token'\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n",
+             token_file = 'token'\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n\
+             [[repository.job]]\nname = 'deploy'\nimage = 'rust:1'\ncommand = 'true'\nbranches = ['release']\nsecrets.KEY = 'key'\n",
             listener.local_addr().unwrap()
         );
         runtime.spawn(
@@ -67,6 +68,7 @@ impl Team {
         for (name, text) in [
             ("mvm-ci.toml", &*config),
             ("secret", "hush\n"),
+            ("key", "a key"),
             ("token", "the-token\n"),
         ] {
             fs::write(cluster.directory().join(name), text).unwrap();
@@ -316,4 +318,26 @@ fn a_fork_does_not_replace_the_result_of_a_branch() {
     let request = json!({ "head": { "sha": "a".repeat(40), "repo": { "id": 2 } }, "base": { "repo": { "id": 1 } } });
     team.deliver(&json!({ "action": "opened", "number": 1, "pull_request": request, "repository": { "full_name": "team/app" } }).to_string());
     assert_eq!(team.status("a", "success"), job);
+}
+
+#[test]
+fn a_push_starts_no_job_until_all_secrets_can_be_read() {
+    let team = Team::start(1);
+    let (key, body) = (
+        team.cluster.directory().join("key"),
+        push("release", "0", "a"),
+    );
+    fs::remove_file(&key).unwrap();
+    team.send("hush", &body);
+    let jobs = wait("the task fails", || {
+        let answer = get(team.cluster.address(1), "/api/v1/jobs").unwrap();
+        answer
+            .text()
+            .contains("secrets.KEY")
+            .then(|| answer.json()["jobs"].take())
+            .ok_or(answer.text())
+    });
+    assert_eq!(jobs.as_array().unwrap().len(), 1, "{jobs}");
+    fs::write(key, "a key").unwrap();
+    assert_eq!(team.deliver(&body).len(), 2);
 }

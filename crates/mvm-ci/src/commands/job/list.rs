@@ -96,6 +96,7 @@ fn header() -> Vec<Cell> {
 fn row(job: &JobView) -> Vec<Cell> {
     let about = match (&job.waits_for, &job.error, &job.claimed_by) {
         (Some(WaitsFor::Paused), _, _) => "paused".to_owned(),
+        (Some(WaitsFor::Backoff), Some(error), _) => format!("waits for backoff: {error}"),
         (Some(waits_for), _, _) => format!("waits for {}", waits_for.as_str().replace('_', " ")),
         (None, Some(error), _) => error.clone(),
         (None, None, Some(worker)) => format!("worker {worker}"),

@@ -42,7 +42,7 @@ fn moved_enums_keep_their_paths_variants_and_names() {
 macro_rules! fields {
     ($struct:ident { $($field:ident),* } $(, $trait:path)*) => {
         const _: fn(mvm_client::$struct) = |mvm_client::$struct { $($field),* }| {
-            fn has_traits(_: impl Clone + std::fmt::Debug + PartialEq + serde::de::DeserializeOwned $(+ $trait)*) {}
+            fn has_traits<T: Clone + std::fmt::Debug + PartialEq + serde::de::DeserializeOwned $(+ $trait)*>(_: T) {}
             has_traits(mvm_client::$struct { $($field),* });
         };
     };

@@ -138,7 +138,7 @@ fn failure(job: &Job, attempt: Option<&Attempt>, output: &Terminal) -> Markup {
     // A worker can report the reason of a loss only in the output.
     let last_line = output
         .last_line()
-        .filter(|_| matches!(outcome, Some(AttemptOutcome::Lost | AttemptOutcome::Failed)));
+        .filter(|_| outcome == Some(AttemptOutcome::Lost));
     html! {
         @if let Some(reason) = reason {
             div #reason .alert {

@@ -1,10 +1,15 @@
 //! `GET /nodes`: the members, the workers that this node knows, and the jobs that run anywhere in the cluster.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{extract::State, response::Response};
+use futures_util::future::join_all;
 use maud::{Markup, html};
 use mvm_queue::JobState;
+use serde::de::IgnoredAny;
 
 use super::{
     layout::{Viewer, badge, or_note, table},
@@ -14,12 +19,22 @@ use super::{
 };
 use crate::{
     http::{App, problem::Problem},
-    store::{Status, Store},
+    protocol,
+    store::{Exchange, Status, Store},
 };
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>, viewer: Viewer) -> Response {
     let status = app.store.status().await;
     let running = or_note(running(&app).await);
+    let silent = join_all(
+        status
+            .members
+            .iter()
+            .map(|member| is_silent(&app, member.id)),
+    )
+    .await;
     let content = html! {
         div #nodes data-live data-poll-ms="3000" {
             (outage(&status))
@@ -28,7 +43,7 @@ pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>, viewer: Viewe
                 "Node " (status.node) @if status.unavailable.is_none() { " has a quorum" }
                 ": term " (status.term) ", log " (status.last_log_index) ", applied " (status.applied_index)
             }
-            (members(&status, if app.host.speaks_tls { "https" } else { "http" }))
+            (members(&status, &silent, if app.host.speaks_tls { "https" } else { "http" }))
             h2 { "Workers of this node" }
             (workers(&app))
             h2 { "Running in the cluster" }
@@ -44,11 +59,26 @@ pub(super) fn outage(status: &Status) -> Markup {
     html! { @if let Some(cause) = &status.unavailable { p.alert { "This page may be out of date: " (cause) } } }
 }
 
-fn members(status: &Status, scheme: &str) -> Markup {
+async fn is_silent<S>(app: &App<S>, node: u64) -> bool {
+    let Some(peers) = app
+        .host
+        .artifacts
+        .peers
+        .as_ref()
+        .filter(|_| node != app.node)
+    else {
+        return false;
+    };
+    let asking =
+        peers.call::<_, IgnoredAny>(node, protocol::STANDING, &(), Instant::now() + PEER_TIMEOUT);
+    !matches!(asking.await, Exchange::Answered(_))
+}
+
+fn members(status: &Status, silent: &[bool], scheme: &str) -> Markup {
     let rows = html! {
-        @for member in &status.members {
+        @for (member, is_silent) in status.members.iter().zip(silent) {
             tr {
-                td { (member.id) @if member.id == status.node { " (this node)" } }
+                td { (member.id) @if member.id == status.node { " (this node)" } @if *is_silent { " " strong { "does not respond" } } }
                 td { a href={ (scheme) "://" (member.http) (super::NODES) } { (member.http) } }
                 td { @if status.leader == Some(member.id) { "leader" } @else if member.voter { "voter" } @else { "not joined" } }
             }

@@ -111,3 +111,16 @@ fn time_does_not_count_during_a_fetch_and_a_forge_that_is_down_loses_the_attempt
         &["this attempt is lost: could not fetch"],
     );
 }
+
+#[test]
+fn a_job_that_runs_out_of_memory_fails_with_that_reason() {
+    let ci = Ci::start("");
+    let id = ci.submit(
+        &[],
+        r#"exec awk 'BEGIN { for (;;) kept[n++] = sprintf("%200000d", n) }'"#,
+    );
+    assert_has(
+        &ci.ends(&id, "failed"),
+        &["run out of its 256 MiB of memory"],
+    );
+}

@@ -1,0 +1,39 @@
+//! Notices a guest that is out of memory. Its kernel may search the last pages of its page cache for ever and kill nothing, so that the
+//! job would make no progress until its time limit.
+
+use std::time::Duration;
+
+use mvm_agent::client::Agent;
+use mvm_clock::sleep;
+
+const PERIOD: Duration = Duration::from_secs(1);
+const PERIODS_MAX: u32 = 5;
+/// 4 MiB. A larger page cache may be replaced all the time by a program that reads large files.
+const STARVED_PAGES: u64 = 1024;
+
+/// Returns once the page cache has been tiny, and stalled allocations have searched all of it, in several periods in a row.
+pub(super) async fn exhausted(agent: &Agent) {
+    let (mut before, mut periods) = (0, 0);
+    while periods < PERIODS_MAX {
+        sleep(PERIOD).await;
+        let Some((cached, scanned)) = page_cache(agent).await else {
+            continue;
+        };
+        let is_starved = cached < STARVED_PAGES && scanned.saturating_sub(before) > cached;
+        (before, periods) = (scanned, if is_starved { periods + 1 } else { 0 });
+    }
+}
+
+/// Returns its pages, and how many pages stalled allocations have ever scanned.
+async fn page_cache(agent: &Agent) -> Option<(u64, u64)> {
+    let (bytes, _mode) = agent.download("/proc/vmstat", 64 << 10).await.ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let counter = |name| {
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+    };
+    Some((
+        counter("nr_active_file")?.saturating_add(counter("nr_inactive_file")?),
+        counter("pgscan_direct")?,
+    ))
+}
