@@ -65,7 +65,8 @@ impl Filters {
     fn admit(&self, job: &Job, summary: &Summary) -> bool {
         let [_, name, branch, commit, repository, kind] = &self.0;
         let contains = |text: &str, part: &str| text.to_lowercase().contains(&part.to_lowercase());
-        let is_routine = job.spec.kind == TASK_KIND && job.error.is_none();
+        let is_routine =
+            job.spec.kind == TASK_KIND && !matches!(job.state, JobState::Failed | JobState::Dead);
         (*kind == job.spec.kind || kind.is_empty() && !is_routine)
             && (branch.is_empty() || *branch == summary.branch)
             && summary
