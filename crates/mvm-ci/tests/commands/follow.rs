@@ -7,6 +7,7 @@ use std::{
 
 use expect_test::expect;
 use mvm_queue::Report;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::node::Node;
@@ -112,4 +113,17 @@ fn an_interrupt_leaves_the_job_running() {
         mvm-ci: job JOB
         mvm-ci: job JOB continues; `mvm-ci job logs --follow JOB` shows its output, `mvm-ci job cancel JOB` stops it
     "#]].assert_eq(&told.replace(id, "JOB"));
+}
+
+#[test]
+fn an_interrupt_is_caught_as_soon_as_the_id_is_printed() {
+    let node = Node::streaming(String::new());
+    for flag in ["--wait", "--follow"].repeat(10) {
+        let mut command = node.command(&["job", "submit", "--json", flag, "--", "true"]);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+        let status = child.wait().unwrap();
+        assert_eq!(status.code(), Some(130), "{flag}: {status}");
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, Write as _},
-    pin::pin,
     process::ExitCode,
     time::Duration,
 };
@@ -10,6 +9,7 @@ use std::{
 use mvm_client::{Client, ClientError, Consistency, FollowJob, JobEvent, JobView};
 use mvm_queue::JobId;
 use serde_json::json;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
     commands::output::{self, Cell},
@@ -21,14 +21,23 @@ pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The longest one.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Catches Ctrl-C from now on. `tokio::signal::ctrl_c` would do so only once it is polled, which may be after the first output.
+pub(super) fn catch_interrupt() -> io::Result<Signal> {
+    signal(SignalKind::interrupt())
+}
+
 /// Waits until jobs have ended, and tells how.
-pub(super) async fn wait(client: &Client, ids: &[JobId], json: bool) -> anyhow::Result<ExitCode> {
-    let mut interrupt = pin!(tokio::signal::ctrl_c());
+pub(super) async fn wait(
+    client: &Client,
+    ids: &[JobId],
+    mut interrupt: Signal,
+    json: bool,
+) -> anyhow::Result<ExitCode> {
     let mut worst = 0;
     for id in ids {
         let job = tokio::select! {
             job = ended(client, id) => job?,
-            _ = &mut interrupt => return interrupted(id),
+            _ = interrupt.recv() => return interrupted(id),
         };
         tell_end(&job, json)?;
         worst = worst.max(exit_codes::of_state(job.state));

@@ -10,6 +10,7 @@ use mvm_client::{Chunk, Client, Consistency, LogEvent, LogPlace};
 use mvm_queue::{FencingToken, JobId, Stream};
 use mvm_text::counted;
 use serde_json::json;
+use tokio::signal::unix::Signal;
 
 use super::{end, waits};
 use crate::{
@@ -29,7 +30,7 @@ pub(super) async fn logs(
     if arguments.follow {
         // Before the first claim, that is the one to come.
         let beginning = LogPlace::beginning_of(attempt.max(FencingToken(1)));
-        return follow(client, id, beginning, json).await;
+        return follow(client, id, beginning, end::catch_interrupt()?, json).await;
     }
     if attempt > latest || attempt == FencingToken(0) {
         let times = counted(latest.0, "time", "times");
@@ -56,16 +57,16 @@ pub(super) async fn follow(
     client: &Client,
     id: &JobId,
     from: LogPlace,
+    mut interrupt: Signal,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let mut interrupt = pin!(tokio::signal::ctrl_c());
     let mut waits = pin!(waits::tell(client, id));
     let mut follow = client.follow_log(id, from);
     let mut latest = from.attempt;
     let job = loop {
         let event = tokio::select! {
             event = follow.next() => event?,
-            _ = &mut interrupt => return end::interrupted(id),
+            _ = interrupt.recv() => return end::interrupted(id),
             () = &mut waits => continue,
         };
         match event {

@@ -26,6 +26,8 @@ pub(super) async fn job(arguments: JobArgs, machine: &MachineFlags) -> anyhow::R
         JobCommand::Logs(arguments) => logs::logs(&client, &arguments, json).await,
         JobCommand::Cancel(arguments) => change::cancel(&client, &arguments.id, json).await,
         JobCommand::Retry(arguments) => change::retry(&client, &arguments.id, json).await,
-        JobCommand::Wait(arguments) => end::wait(&client, &arguments.ids, json).await,
+        JobCommand::Wait(arguments) => {
+            end::wait(&client, &arguments.ids, end::catch_interrupt()?, json).await
+        }
     }
 }

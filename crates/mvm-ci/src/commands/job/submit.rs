@@ -24,13 +24,14 @@ pub(super) async fn submit(
 ) -> anyhow::Result<ExitCode> {
     let (wait, follow) = (arguments.wait, arguments.follow);
     let submitted = client.submit(&spec(arguments, machine)?).await?;
+    let interrupt = end::catch_interrupt()?;
     tell(&submitted, json, follow)?;
     if follow {
         let beginning = LogPlace::beginning_of(FencingToken(1));
-        return logs::follow(client, &submitted.id, beginning, json).await;
+        return logs::follow(client, &submitted.id, beginning, interrupt, json).await;
     }
     if wait {
-        return end::wait(client, &[submitted.id], json).await;
+        return end::wait(client, &[submitted.id], interrupt, json).await;
     }
     Ok(ExitCode::SUCCESS)
 }
