@@ -70,8 +70,9 @@ impl Served {
         body: &Value,
     ) -> Option<(u16, String)> {
         let body = body.to_string();
+        // In HTTP/1.1, any list may come in chunks.
         let request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\ncontent-type: application/json\r\n\
+            "{method} {path} HTTP/1.0\r\nhost: node\r\nconnection: close\r\ncontent-type: application/json\r\n\
              content-length: {}\r\n\r\n{body}",
             body.len()
         );

@@ -370,23 +370,7 @@ fn list(answer: &Answer) -> List {
 #[track_caller]
 fn send(address: SocketAddr, method: &str, path: &str, body: &str) -> Answer {
     let headers = [("content-type", "application/json")];
-    let mut answer = exchange(address, &request(method, path, &headers, body.as_bytes())).unwrap();
+    let answer = exchange(address, &request(method, path, &headers, body.as_bytes())).unwrap();
     assert!(answer.status < 300, "{path}: {}", answer.text());
-    if answer.header("transfer-encoding") == Some("chunked") {
-        answer.body = join_chunks(&answer.text()).into_bytes();
-    }
     answer
-}
-
-fn join_chunks(mut chunks: &str) -> String {
-    let mut body = String::new();
-    loop {
-        let (length, rest) = chunks.split_once("\r\n").unwrap();
-        let length = usize::from_str_radix(length, 16).unwrap();
-        if length == 0 {
-            return body;
-        }
-        body += &rest[..length];
-        chunks = &rest[length + 2..];
-    }
 }

@@ -73,11 +73,30 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<Answer> {
         .filter_map(|line| line.split_once(": "))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
-    Some(Answer {
+    let mut answer = Answer {
         status,
         headers,
         body: bytes[end + 4..].to_vec(),
-    })
+    };
+    if answer.header("transfer-encoding") == Some("chunked") {
+        answer.body = join_chunks(&answer.body)?;
+    }
+    Some(answer)
+}
+
+/// Returns nothing if the last chunk is missing.
+fn join_chunks(mut chunks: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let digits = chunks.iter().position(|byte| *byte == b'\r')?;
+        let length = usize::from_str_radix(str::from_utf8(&chunks[..digits]).ok()?, 16).ok()?;
+        if length == 0 {
+            return Some(body);
+        }
+        let (chunk, rest) = chunks.get(digits + 2..)?.split_at_checked(length)?;
+        body.extend_from_slice(chunk);
+        chunks = rest.get(2..)?;
+    }
 }
 
 /// Composes a request.
