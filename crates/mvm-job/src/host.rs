@@ -166,7 +166,7 @@ impl Machines {
     }
 
     /// Returns the size that a job's labels ask for.
-    pub(crate) fn size(&self, labels: &BTreeSet<String>) -> Result<Size, String> {
+    pub fn size(&self, labels: &BTreeSet<String>) -> Result<Size, String> {
         match Vec::from_iter(
             labels
                 .iter()
@@ -194,7 +194,7 @@ impl Machines {
     }
 
     /// Checks that the host may fetch a job's image and repository.
-    pub(crate) fn permit(&self, job: &MachineJob) -> Result<(), String> {
+    pub fn permit(&self, job: &MachineJob) -> Result<(), String> {
         let image = job.image_source()?;
         if let Some(name) = image.repository()
             && !self

@@ -252,10 +252,15 @@ async fn run(
     keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
 
     if !repositories.is_empty() {
-        if config.slots > 0 && machines.is_none() {
-            tracing::warn!(
+        match &machines {
+            _ if config.slots == 0 => {}
+            None => tracing::warn!(
                 "this node has no [machines], so the jobs of pushes wait for another node or a worker"
-            );
+            ),
+            Some(machines) => repositories
+                .iter()
+                .flat_map(|repository| repository.warnings(machines, &config.labels))
+                .for_each(|warning| tracing::warn!("{warning}")),
         }
         keeper.spawn(forge::run(
             Arc::clone(&store),

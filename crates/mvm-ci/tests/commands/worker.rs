@@ -70,9 +70,10 @@ fn jobs_run_are_told_of_and_leave_nothing() {
     assert!(told.ends_with("the end\n"));
     let (status, whole) = node.ask_for_text("GET", &place, &Value::Null).unwrap();
     assert_eq!(status, 200);
-    // In chunks, between which are their lengths.
-    assert_eq!(whole.matches('x').count(), 3_000_000);
-    assert!(whole.contains("the end\n"));
+    assert_eq!(
+        whole.split_at(3_000_000),
+        (&*"x".repeat(3_000_000), "the end\n")
+    );
     let (status, _) = node
         .ask("GET", &place.replace(&flood, &done), &Value::Null)
         .unwrap();
@@ -348,4 +349,13 @@ fn the_job_of_the_readme_succeeds() {
     let arguments: Vec<_> = command.split_whitespace().skip(1).collect();
     let (code, output, told) = Served::start().command(&arguments);
     assert_eq!(code, 0, "{output}{told}");
+}
+
+#[test]
+fn a_node_without_machines_leaves_that_kind_to_users() {
+    let node = Served::start();
+    let id = node.submit(&json!({"kind": "machine", "payload": {"reboot": "db1"}}));
+    let offer = json!({"worker": "ours", "kinds": ["machine"]});
+    let (_, answer) = node.ask("POST", "/api/v1/claims", &offer).unwrap();
+    assert_eq!(answer["claims"][0]["id"], id, "{answer}");
 }

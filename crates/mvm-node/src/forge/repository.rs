@@ -7,7 +7,7 @@ use std::{
 
 use glob::Pattern;
 use mvm_job::{
-    MachineJob, Network, RepositoryUrl, Source, read_secret, script_command, size_label,
+    MachineJob, Machines, Network, RepositoryUrl, Source, read_secret, script_command, size_label,
 };
 use mvm_queue::JobSpec;
 use mvm_text::quoted;
@@ -157,13 +157,6 @@ impl Repository {
                 "it must have 1 to {JOBS_MAX} tables [[repository.job]]"
             ));
         }
-        let example = Push {
-            repository: self.url.clone(),
-            revision: "0".repeat(40),
-            before: None,
-            branch: "main".into(),
-            fork: false,
-        };
         let mut names = BTreeSet::new();
         for job in &self.jobs {
             let of_job = |problem: String| format!("job {}: {problem}", quoted(&job.name));
@@ -186,9 +179,44 @@ impl Repository {
                     of_job(format!("branch pattern {}: {}", quoted(pattern), error.msg))
                 })?;
             }
-            job.spec(&example).map_err(of_job)?;
+            job.spec(&self.example_push()).map_err(of_job)?;
         }
         Ok(())
+    }
+
+    fn example_push(&self) -> Push {
+        Push {
+            repository: self.url.clone(),
+            revision: "0".repeat(40),
+            before: None,
+            branch: "main".into(),
+            fork: false,
+        }
+    }
+
+    /// Says which of its jobs a host with these settings and labels cannot run. They are no errors, because another host may differ.
+    pub(crate) fn warnings(&self, machines: &Machines, labels: &[String]) -> Vec<String> {
+        let check = |job: &JobSettings| {
+            let spec = job.spec(&self.example_push())?;
+            machines
+                .size(&spec.labels)
+                .map_err(|problem| format!("will wait for another host: {problem}"))?;
+            match job.labels.iter().all(|label| labels.contains(label)) {
+                true => machines
+                    .permit(&MachineJob::parse(&spec.payload)?)
+                    .map_err(|problem| format!("will fail here: {problem}")),
+                false => Ok(()),
+            }
+        };
+        let warning = |job: &JobSettings| {
+            Some(format!(
+                "job {} of {} {}",
+                quoted(&job.name),
+                self.url,
+                check(job).err()?
+            ))
+        };
+        self.jobs.iter().filter_map(warning).collect()
     }
 
     pub(super) fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {

@@ -43,7 +43,7 @@ pub(super) async fn set<S: Store>(
         mut job,
     } = body::json(&headers, body).await?;
     let request = request_id(&app, &headers)?;
-    v1::check_spec(&job)?;
+    v1::check_spec(&app, &job)?;
     // Each of its workflows runs what is deployed now.
     let mut pinned = job.clone();
     // Kept as text meanwhile, which is much smaller.

@@ -63,7 +63,7 @@ pub(super) async fn submit<S: Store>(
     mut spec: JobSpec,
 ) -> Answered {
     let request = request_id(app, headers)?;
-    check_spec(&spec)?;
+    check_spec(app, &spec)?;
     // The store remembers requests for a while, and keys for as long as their jobs.
     spec.idempotency_key
         .get_or_insert_with(|| request.0.clone());
@@ -100,7 +100,7 @@ pub(super) async fn submit<S: Store>(
 }
 
 /// Checks what the node's own workers would refuse.
-pub(super) fn check_spec(spec: &JobSpec) -> Result<(), Problem> {
+pub(super) fn check_spec<S>(app: &App<S>, spec: &JobSpec) -> Result<(), Problem> {
     check_kind(&spec.kind)?;
     if spec.kind == FETCH_KIND {
         check_url(spec.payload.get("url").and_then(Value::as_str))?;
@@ -114,7 +114,8 @@ pub(super) fn check_spec(spec: &JobSpec) -> Result<(), Problem> {
             spec.kind
         )));
     }
-    if spec.kind == mvm_job::KIND {
+    // Without `[machines]`, the name may be that of a user's own kind, as in earlier releases.
+    if spec.kind == mvm_job::KIND && app.host.kinds.contains(mvm_job::KIND) {
         mvm_job::MachineJob::parse(&spec.payload).map_err(Problem::bad_request)?;
     }
     if spec.kind == PROCESS_KIND {

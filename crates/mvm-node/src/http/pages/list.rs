@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use mvm_queue::{Cursor, Job, JobState};
 
 use super::{
-    layout::{Viewer, badge, or_note, table},
+    layout::{Viewer, badge, table},
     nodes, replica,
     summary::Summary,
     text,
@@ -40,7 +40,10 @@ pub(in crate::http) async fn page<S: Store>(
     let filters = Filters(FILTERS.map(|name| text::parameter(query.as_deref(), name)));
     let after = text::parameter(query.as_deref(), "after");
     let status = app.store.status().await;
-    let results = or_note(results(&app, &filters, &after).await);
+    let results = match results(&app, &filters, &after).await {
+        Ok(results) => results,
+        Err(problem) => return viewer.error(problem),
+    };
     let content = html! {
         h1 { "Jobs" }
         (filters.form())
@@ -65,8 +68,7 @@ impl Filters {
     fn admit(&self, job: &Job, summary: &Summary) -> bool {
         let [_, name, branch, commit, repository, kind] = &self.0;
         let contains = |text: &str, part: &str| text.to_lowercase().contains(&part.to_lowercase());
-        let is_routine =
-            job.spec.kind == TASK_KIND && !matches!(job.state, JobState::Failed | JobState::Dead);
+        let is_routine = job.spec.kind == TASK_KIND && job.error.is_none();
         (*kind == job.spec.kind || kind.is_empty() && !is_routine)
             && (branch.is_empty() || *branch == summary.branch)
             && summary
@@ -210,12 +212,13 @@ mod tests {
             change,
         });
         let mut job = replica::job(&app, &id).await.unwrap();
-        for (state, kind, is_listed) in [
-            (JobState::Completed, "", false),
-            (JobState::Completed, TASK_KIND, true),
-            (JobState::Dead, "", true),
+        for (state, error, kind, is_listed) in [
+            (JobState::Completed, None, "", false),
+            (JobState::Completed, None, TASK_KIND, true),
+            (JobState::Pending, Some("502"), "", true),
+            (JobState::Dead, Some("502"), "", true),
         ] {
-            job.state = state;
+            (job.state, job.error) = (state, error.map(String::from));
             let filters = Filters(["", "", "", "", "", kind].map(String::from));
             assert_eq!(
                 filters.admit(&job, &Summary::of(&job)),

@@ -267,7 +267,14 @@ fn filters_and_pages_list_each_job_once() {
         listed.reverse();
         assert_eq!(listed, expected, "{query}");
     }
-    assert!(site.get("/?state=odd").text().contains("unknown state"));
+    for (query, cause) in [("/?state=odd", "unknown state"), ("/?after=odd", "odd")] {
+        let page = site.get(query);
+        assert!(
+            page.status == 400 && page.text().contains(cause),
+            "{query}: {}",
+            page.status
+        );
+    }
 }
 
 impl Browser {
