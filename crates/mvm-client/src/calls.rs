@@ -317,13 +317,16 @@ impl Attempts {
         }
     }
 
-    /// A ticket's node that is down is silent. A last dial that the deadline cuts would replace the cause by "no answer", and make a
-    /// change that was never sent count as unknown.
+    /// A last dial that the deadline cuts would replace the cause by "no answer", and make a change that was never sent count as unknown.
     fn would_cut_a_dial(&self, server: usize, left: Duration) -> bool {
+        const REFUSED_WITHIN: Duration = Duration::from_millis(100);
         let options = &self.client.options;
-        options.servers[server].ticket().is_some()
-            && matches!(self.causes[server], Some(Cause::Connect { .. }))
-            && left < options.connect_timeout
+        let needed = match options.servers[server].ticket() {
+            // A ticket's node that is down is silent.
+            Some(_) => options.connect_timeout,
+            None => REFUSED_WITHIN,
+        };
+        matches!(self.causes[server], Some(Cause::Connect { .. })) && left < needed
     }
 
     /// Waits for what comes of asking a server. If that says nothing for two fifths of its time, usually 2 s, tells that the
@@ -435,5 +438,32 @@ impl Attempts {
             },
             _ => ClientError::Unreachable { elapsed, causes },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_is_down_is_not_dialled_again_at_the_last_moment() {
+        let client = Client::new(crate::Options::new(vec![
+            "http://127.0.0.1:1".parse().unwrap(),
+        ]))
+        .unwrap();
+        let mut attempts = Attempts::new(&client, 0);
+        let cuts = |attempts: &Attempts| {
+            [1, 500].map(|left| attempts.would_cut_a_dial(0, Duration::from_millis(left)))
+        };
+        assert_eq!(cuts(&attempts), [false, false]);
+        attempts
+            .judge::<()>(
+                0,
+                Tried::go_on(Cause::Connect {
+                    why: "refused".into(),
+                }),
+            )
+            .unwrap();
+        assert_eq!(cuts(&attempts), [true, false]);
     }
 }
