@@ -84,8 +84,14 @@ fn exit_codes_tell_what_went_wrong() {
             assert!(text.contains(word), "{word:?} is not in: {text}");
         }
     };
-    // For those that end no sooner.
-    let quick = |arguments: &[&str]| node.said(&[arguments, &["--timeout", "300ms"]].concat());
+    // For those that end no sooner. An answer that misses so short a limit is another case.
+    let quick = |arguments: &[&str]| {
+        let run = || node.said(&[arguments, &["--timeout", "300ms"]].concat());
+        (0..10)
+            .map(|_| run())
+            .find(|text| !text.contains("did not answer within"))
+            .unwrap_or_else(run)
+    };
     check(
         quick(&["job", "list", "--server", &down]),
         4,

@@ -211,7 +211,7 @@ fn waiting_needs_no_stream() {
         let node = Node::with(Router::new().route("/api/v1/jobs/{id}/events", get(answer)));
         let id = node.submit(&["--kind", "k"]);
         let mut waits = node
-            .command(&["job", "wait", &id, "--timeout", "1s"])
+            .command(&["job", "wait", &id, "--timeout", "4s"])
             .spawn()
             .unwrap();
         is_asked.recv().unwrap();

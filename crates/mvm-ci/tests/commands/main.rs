@@ -14,6 +14,8 @@ mod follow;
 mod generate;
 mod help;
 mod host;
+#[path = "../../../mvm-node/tests/support/mod.rs"]
+mod http;
 mod invariants;
 mod life;
 mod loopback;

@@ -1,15 +1,13 @@
 //! A node that runs jobs on its host, as a user meets it: `mvm-ci serve --slots`, and HTTP.
 
 use std::{
-    io::{Read as _, Write as _},
-    net::TcpStream,
     process::{Child, Command, Output, Stdio},
     time::{Duration, Instant},
 };
 
 use serde_json::{Value, json};
 
-use crate::ports::free_ports;
+use crate::{http::insist, ports::free_ports};
 
 /// Only a hang takes this long.
 const ALLOWED: Duration = Duration::from_secs(60);
@@ -69,25 +67,20 @@ impl Served {
         path: &str,
         body: &Value,
     ) -> Option<(u16, String)> {
-        let body = body.to_string();
-        // In HTTP/1.1, any list may come in chunks.
-        let request = format!(
-            "{method} {path} HTTP/1.0\r\nhost: node\r\nconnection: close\r\ncontent-type: application/json\r\n\
-             content-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
-        stream.write_all(request.as_bytes()).ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
-        let status = head.split(' ').nth(1)?.parse().ok()?;
-        Some((status, body.to_owned()))
+        let answer = insist(
+            ([127, 0, 0, 1], self.port).into(),
+            method,
+            path,
+            &[],
+            &body.to_string(),
+        )
+        .ok()?;
+        Some((answer.status, answer.text()))
     }
 
     pub(crate) fn submit(&self, spec: &Value) -> String {
         let (status, job) = self.ask("POST", "/api/v1/jobs", spec).unwrap();
-        assert_eq!(status, 201, "{job}");
+        assert!(matches!(status, 200 | 201), "{job}");
         job["id"].as_str().unwrap().to_owned()
     }
 

@@ -5,27 +5,33 @@ use std::fs;
 use serde_json::json;
 
 use crate::{
-    cluster::Cluster,
-    support::{get, post_json},
+    cluster::{Cluster, wait},
+    support::{get, insist},
 };
 
 #[test]
 fn any_node_serves_the_artifacts_of_a_node_that_is_up() {
     let mut cluster = Cluster::formed(3);
-    let job = post_json(
-        cluster.address(3),
-        "/api/v1/jobs",
-        &json!({ "kind": "any", "payload": null }),
-    )
-    .unwrap()
-    .json();
+    let post = |path, body| {
+        insist(cluster.address(3), "POST", path, &[], body)
+            .unwrap()
+            .json()
+    };
+    let job = post("/api/v1/jobs", r#"{"kind": "any", "payload": null}"#);
     let id = job["id"].as_str().unwrap();
-    post_json(
-        cluster.address(3),
-        "/api/v1/claims",
-        &json!({ "worker": "node3", "slots": 1 }),
-    )
-    .unwrap();
+    for node in [3, 1] {
+        wait("the replica has the attempt", || {
+            post("/api/v1/claims", r#"{"worker": "node3"}"#);
+            let answer = get(
+                cluster.address(node),
+                &format!("/api/v1/jobs/{id}/attempts?consistency=local"),
+            )
+            .unwrap();
+            answer.json()["attempts"][0]["token"]
+                .as_i64()
+                .ok_or(answer.text())
+        });
+    }
     let folder = cluster.data_dir(3).join(format!("artifacts/{id}/1"));
     let content = Vec::from_iter((0..200_000_u32).flat_map(u32::to_le_bytes));
     fs::create_dir_all(folder.join("a b")).unwrap();

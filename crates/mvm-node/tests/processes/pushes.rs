@@ -17,7 +17,7 @@ use tokio::{net::TcpListener, runtime::Runtime};
 
 use crate::{
     cluster::{Cluster, wait},
-    support::{Answer, exchange, get, post_json, request},
+    support::{Answer, exchange, insist, request},
 };
 
 #[derive(Default)]
@@ -136,19 +136,19 @@ impl Team {
     }
 
     fn job(&self, id: &str) -> Value {
-        get(
-            self.cluster.address(self.node),
-            &format!("/api/v1/jobs/{id}"),
-        )
-        .unwrap()
-        .json()["job"]
-            .clone()
+        self.ask("GET", &format!("jobs/{id}"), "").json()["job"].take()
     }
 
     fn post(&self, path: &str, body: &Value) -> Answer {
-        post_json(
+        self.ask("POST", path, &body.to_string())
+    }
+
+    fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+        insist(
             self.cluster.address(self.node),
+            method,
             &format!("/api/v1/{path}"),
+            &[],
             body,
         )
         .unwrap()
@@ -301,10 +301,7 @@ fn bad_webhooks_change_nothing() {
         .text()
         .contains("only webhooks")
     );
-    assert_eq!(
-        get(team.cluster.address(1), "/api/v1/jobs").unwrap().json()["jobs"],
-        json!([])
-    );
+    assert_eq!(team.ask("GET", "jobs", "").json()["jobs"], json!([]));
 }
 
 #[test]
@@ -330,7 +327,7 @@ fn a_push_starts_no_job_until_all_secrets_can_be_read() {
     fs::remove_file(&key).unwrap();
     team.send("hush", &body);
     let jobs = wait("the task fails", || {
-        let answer = get(team.cluster.address(1), "/api/v1/jobs").unwrap();
+        let answer = team.ask("GET", "jobs", "");
         answer
             .text()
             .contains("secrets.KEY")

@@ -8,7 +8,8 @@
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
-    time::Duration,
+    sync::atomic::{AtomicU64, Ordering},
+    time::{Duration, Instant},
 };
 
 use serde_json::Value;
@@ -111,6 +112,33 @@ pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: 
     let mut bytes = (text + "\r\n").into_bytes();
     bytes.extend_from_slice(body);
     bytes
+}
+
+/// Repeats a request under one idempotency key while the node is unavailable or its outcome is unknown, as clients must.
+pub(crate) fn insist(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> std::io::Result<Answer> {
+    static REQUESTS: AtomicU64 = AtomicU64::new(0);
+    let key = format!("request-{}", REQUESTS.fetch_add(1, Ordering::Relaxed));
+    let ours = [
+        ("idempotency-key", &*key),
+        ("content-type", "application/json"),
+    ];
+    let (request, began) = (
+        request(method, path, &[headers, &ours].concat(), body.as_bytes()),
+        Instant::now(),
+    );
+    loop {
+        let answer = exchange(address, &request)?;
+        if !matches!(answer.status, 503 | 504) || began.elapsed() > HANG {
+            return Ok(answer);
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 pub(crate) fn get(address: SocketAddr, path: &str) -> std::io::Result<Answer> {

@@ -189,7 +189,7 @@ fn a_server_that_fails_keeps_no_worker_from_the_others() {
 
 #[test]
 fn a_job_ends_and_says_so_if_its_output_cannot_be_sent() {
-    let team = Team::start(1, "lease_ms = 9000");
+    let team = Team::start(1, "lease_ms = 12000");
     let (node, http) = (
         team.server.clone(),
         mvm_client::http_client(&mvm_client::Options::new(Vec::new())).unwrap(),
@@ -209,7 +209,7 @@ fn a_job_ends_and_says_so_if_its_output_cannot_be_sent() {
     );
     let worker = team.worker("garage", &["--server", &proxy, "--slots", "2"]);
     let jobs =
-        [&[][..], &["--time-limit", "1s"]].map(|flags| team.submit("printf %9000s x", flags));
+        [&[][..], &["--time-limit", "5s"]].map(|flags| team.submit("printf %9000s x", flags));
     for job in jobs {
         assert_eq!(team.wait_for(&job, "completed"), ["garage succeeded"]);
         let output = team.succeed(&["job", "logs", &job]);

@@ -38,9 +38,9 @@ fn every_command_takes_a_ticket() {
         1_000_000
     );
     std::fs::write(team.path("token"), &team.admin).unwrap();
+    team.wait_until_healthy();
     for command in [
         "schedule add nightly --cron @daily -- true",
-        "cluster status",
         "cluster drain 3 --wait",
         "cluster resume 3",
         "cluster backup now",

@@ -51,6 +51,7 @@ fn a_job_is_followed_live_and_controlled_on_a_phone_without_scripts() {
         json!({ "report": "failed", "error": MARKUP, "permanent": true }),
     );
     browser.shows("#reason", MARKUP);
+    browser.shows("#retry", "Retry");
     browser.shows("details[open]", "***");
     browser.check_page();
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster::Cluster,
-    support::{Answer, exchange, request},
+    support::{Answer, exchange, insist, request},
 };
 
 pub(super) struct Site {
@@ -64,15 +64,14 @@ impl Site {
 
     fn as_admin(&self, method: &str, path: &str, body: &str) -> Answer {
         let bearer = format!("Bearer {}", self.admin.expose());
-        self.send(
+        insist(
+            self.cluster.address(1),
             method,
             path,
-            &[
-                ("authorization", &bearer),
-                ("content-type", "application/json"),
-            ],
+            &[("authorization", &bearer)],
             body,
         )
+        .unwrap()
     }
 
     pub(super) fn get(&self, path: &str) -> Answer {

@@ -97,10 +97,14 @@ impl Ci {
 
     #[track_caller]
     fn job(&self, arguments: &[&str], code: i32) -> String {
-        self.project.check(
+        let text = self.project.check(
             &[&["job", "--server", &self.server], arguments].concat(),
             code,
-        )
+        );
+        // The notice that a node is slow.
+        text.split_inclusive('\n')
+            .filter(|line| !line.contains("; trying for "))
+            .collect()
     }
 
     fn path(&self, name: &str) -> String {

@@ -38,7 +38,7 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
             &ci.submit(&[], "seq 50000 >lines; cat lines; (exit 125)\ntrue"),
             "failed",
         ),
-        &["\n50000\nexit code 125"],
+        &["\n50000\n", "exit code 125"],
     );
     assert_has(
         &ci.ends(&ci.submit(&["--time-limit", "1s"], "sleep 999"), "failed"),
