@@ -92,32 +92,26 @@ impl Gitea {
 
     /// Commits `script` as `ci.sh`, pushes that to a branch of `OWNER/app`, and returns the commit.
     pub(crate) fn push(&self, owner: &str, branch: &str, script: &str) -> String {
-        let clone = self.folder.join("clone");
-        let settings = [
-            "-c",
-            "user.name=t",
-            "-c",
-            "user.email=t@example.org",
-            "-c",
-            "credential.helper=",
-        ];
-        let git = |words: &[&str]| {
-            succeed(
-                Command::new("git")
-                    .args(settings)
-                    .args(words)
-                    .current_dir(&clone),
-            )
-        };
-        fs::write(clone.join("ci.sh"), script).unwrap();
-        git(&["add", "."]);
-        git(&["commit", "--allow-empty", "-m", "a change"]);
-        git(&[
-            "push",
-            &format!("http://team:{}@{}/{owner}/app", self.token, self.address),
-            &format!("HEAD:refs/heads/{branch}"),
-        ]);
-        git(&["rev-parse", "HEAD"])
+        fs::write(self.folder.join("clone/ci.sh"), script).unwrap();
+        self.git(&["add", "."]);
+        self.git(&["commit", "--allow-empty", "-m", "a change"]);
+        self.set_branch(owner, branch, "HEAD");
+        self.git(&["rev-parse", "HEAD"])
+    }
+
+    pub(crate) fn set_branch(&self, owner: &str, branch: &str, revision: &str) {
+        let url = format!("http://team:{}@{}/{owner}/app", self.token, self.address);
+        self.git(&["push", &url, &format!("+{revision}:refs/heads/{branch}")]);
+    }
+
+    fn git(&self, words: &[&str]) -> String {
+        let settings = "-c user.name=t -c user.email=t@example.org -c credential.helper=";
+        succeed(
+            Command::new("git")
+                .args(settings.split(' '))
+                .args(words)
+                .current_dir(self.folder.join("clone")),
+        )
     }
 
     /// Waits until a commit's status has this state, and returns its link.

@@ -10,6 +10,9 @@
 //! webhook is answered, survives its node, and is retried. All of its steps may be repeated.
 
 mod dispatch;
+mod head;
+mod history;
+mod http;
 mod jobs;
 mod report;
 mod repository;

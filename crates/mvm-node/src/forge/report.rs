@@ -1,6 +1,6 @@
 //! Keeps a commit's status in step with its job. A report posts the state that the job has now, so a late one is never out of date.
 
-use mvm_queue::{DependencyFailure, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
+use mvm_queue::{Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
     Jobs, Repository, TASK_KIND, Task,
@@ -28,11 +28,7 @@ pub(super) async fn report<S: Store>(
         return Ok(());
     };
     if !job.state.is_finished() {
-        let next = JobSpec {
-            dependencies: vec![job.id.clone()],
-            on_dependency_failure: DependencyFailure::Run,
-            ..Task::Report(check.clone()).spec(&task.0)
-        };
+        let next = Task::Report(check.clone()).spec_after(&task.0, &job.id);
         jobs.submit(next).await?;
     }
     let job = match repository.forge {
@@ -54,23 +50,19 @@ async fn substitute<S: Store>(
         return Ok(None);
     }
     let sibling = |task: Job| match Task::of(&task.spec)? {
-        Task::Report(other) if other.status_key() == check.status_key() && !other.push.fork => {
-            Some(other.job)
-        }
+        Task::Report(other) if other.status_key() == check.status_key() => Some(other),
         Task::Report(_) | Task::Dispatch(_) => None,
     };
-    for id in jobs
-        .recent(
-            Filter {
-                label: Some(TASK_KIND.to_owned()),
-                ..Filter::default()
-            },
-            sibling,
-        )
-        .await?
-    {
+    let filter = Filter {
+        label: Some(TASK_KIND.to_owned()),
+        ..Filter::default()
+    };
+    let mut siblings = jobs.recent(filter, sibling).await?;
+    siblings.retain(|other| !other.push.fork || state == JobState::Cancelled);
+    siblings.sort_by_key(|other| other.push.fork);
+    for other in siblings {
         if let Some(job) = jobs
-            .get(&id)
+            .get(&other.job)
             .await?
             .filter(|job| job.state != JobState::Cancelled)
         {

@@ -189,6 +189,7 @@ impl Repository {
             repository: self.url.clone(),
             revision: "0".repeat(40),
             before: None,
+            updated_ms: None,
             branch: "main".into(),
             fork: false,
         }

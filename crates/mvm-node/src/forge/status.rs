@@ -1,35 +1,28 @@
 //! Commit statuses in the API of each forge.
 
-use std::time::Duration;
-
-use mvm_flow::http::{client, in_full};
 use mvm_queue::{Job, JobId, JobState};
-use reqwest::{Client, StatusCode, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{StatusCode, header::CONTENT_TYPE};
 use serde_json::{Value, json};
 
 use super::{
-    Repository,
+    Repository, http,
     repository::{Forge, secret},
     task::Check,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-const USER_AGENT: &str = concat!("mvm-ci/", env!("CARGO_PKG_VERSION"));
 const QUOTED_CHARACTERS_MAX: usize = 300;
 
 pub(super) async fn post(repository: &Repository, check: &Check, job: &Job) -> Result<(), String> {
-    let failed = |error| format!("could not post the commit's status: {}", in_full(&error));
+    let failed = |error| {
+        format!(
+            "could not post the commit's status: {}",
+            http::describe(&error)
+        )
+    };
     let (url, body) = request(repository, check, &job.id, job.state);
     let token = secret("token_file", &repository.token_file)?;
-    // A redirect would turn the request into a GET, which succeeds and posts nothing.
-    let client = client(|| {
-        Client::builder()
-            .timeout(TIMEOUT)
-            .redirect(Policy::none())
-            .user_agent(USER_AGENT)
-    })
-    .map_err(failed)?;
-    let request = client
+    let request = http::client()
+        .map_err(failed)?
         .post(&url)
         .bearer_auth(token.trim())
         .header(CONTENT_TYPE, "application/json")

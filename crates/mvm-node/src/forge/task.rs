@@ -1,6 +1,6 @@
 //! The tasks of pushes, as jobs of the queue.
 
-use mvm_queue::{ATTEMPTS_MAX, Concurrency, JobId, JobSpec};
+use mvm_queue::{ATTEMPTS_MAX, Concurrency, DependencyFailure, JobId, JobSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -58,6 +58,15 @@ impl Task {
             }),
             idempotency_key: Some(key(&[cause])),
             ..JobSpec::new(TASK_KIND, json!(self))
+        }
+    }
+
+    /// Returns a job that waits until another has ended, in any state.
+    pub(super) fn spec_after(&self, cause: &str, other: &JobId) -> JobSpec {
+        JobSpec {
+            dependencies: vec![other.clone()],
+            on_dependency_failure: DependencyFailure::Run,
+            ..self.spec(cause)
         }
     }
 

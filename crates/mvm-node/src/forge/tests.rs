@@ -157,12 +157,14 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
                     "Merge Request Hook",
                     json!({ "object_attributes": {
                         "action": action, "iid": 7, "source_project_id": source, "target_project_id": 1, "last_commit": { "id": commit },
+                        "updated_at": "1970-01-01 00:00:05 UTC",
                     }}),
                 ),
                 _ => (
                     "pull_request",
                     json!({ "action": action, "number": 7, "pull_request": {
                         "head": { "ref": "main", "sha": commit, "repo": { "id": source } }, "base": { "repo": { "id": 1 } },
+                        "updated_at": "1970-01-01T01:00:05+01:00",
                     }}),
                 ),
             };
@@ -171,8 +173,8 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
         for source in [json!(2), Value::Null] {
             let (Delivery { push, .. }, jobs) = send(new, source).unwrap();
             assert_eq!(
-                (&*push.branch, &push.revision, push.fork),
-                ("pull/7", &commit, true)
+                (&*push.branch, &push.revision, push.fork, push.updated_ms),
+                ("pull/7", &commit, true, Some(5000))
             );
             assert_eq!(jobs, json!([["test", null]]));
         }
@@ -219,6 +221,7 @@ fn each_forge_gets_its_own_route_and_states() {
                 repository: repository.url.clone(),
                 revision: "abc".into(),
                 before: None,
+                updated_ms: None,
                 branch: "main".into(),
                 fork: false,
             },
@@ -285,4 +288,23 @@ fn jobs_that_this_host_cannot_run_get_a_warning() {
     expect_test::expect![[r#"
         job "big" of https://forge.example/team/app will wait for another host: this host has no size lrage in machines.sizes
         job "private" of https://forge.example/team/app will fail here: this host does not allow the image forge.example/team/a; add its registry to machines.registries"#]].assert_eq(&warnings.join("\n"));
+}
+
+#[test]
+fn the_payload_has_the_settings_of_its_job_and_marks_a_fork() {
+    let job = "[[job]]\nname = 't'\nimage = 'a'\ncommand = 'true'\nnetwork = 'public'\ncaches.build = 'target'\nartifacts = ['site']";
+    let (repositories, _file) = configure("gitea", "https://forge.example/team/app", job).unwrap();
+    let push = json!({ "repository": repositories[0].url, "revision": "a".repeat(40), "branch": "pull/1", "fork": true });
+    let push = serde_json::from_value(push).unwrap();
+    let payload = repositories[0]
+        .jobs_for(&push)
+        .next()
+        .unwrap()
+        .spec(&push)
+        .unwrap()
+        .payload;
+    assert_eq!(
+        json!(["fork", "network", "caches", "artifacts"].map(|field| &payload[field])),
+        json!([true, "public", { "build": "target" }, ["site"]])
+    );
 }

@@ -17,6 +17,7 @@ use super::{
 };
 
 const BRANCH_BYTES_MAX: usize = 1024;
+const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
 
 /// A new commit of a branch, or of a fork's pull request.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -24,8 +25,10 @@ pub(crate) struct Push {
     /// As configured; never a URL from the webhook.
     pub(super) repository: RepositoryUrl,
     pub(super) revision: String,
-    /// The commit that it replaces, if the forge reports that.
+    /// The commit that it replaces; none for a new branch or a pull request.
     pub(super) before: Option<String>,
+    /// When a pull request was changed, on the forge's clock.
+    pub(super) updated_ms: Option<i64>,
     /// `pull/NUMBER` for a fork.
     pub(super) branch: String,
     pub(super) fork: bool,
@@ -168,13 +171,16 @@ fn branch_push(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJob
         )));
     }
     let revision = commit(payload, "/after")?;
-    if revision.bytes().all(|digit| digit == b'0') {
+    if revision == NO_COMMIT {
         return Err(NoJobs::Ignored("the branch was deleted"));
     }
     Ok(Push {
         repository,
         revision,
-        before: commit(payload, "/before").ok(),
+        before: commit(payload, "/before")
+            .ok()
+            .filter(|before| before != NO_COMMIT),
+        updated_ms: None,
         branch: branch.to_owned(),
         fork: false,
     })
@@ -196,7 +202,8 @@ fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJo
             &payload["number"],
         )?,
         revision: commit(payload, "/pull_request/head/sha")?,
-        before: commit(payload, "/before").ok(),
+        before: None,
+        updated_ms: updated_ms(request),
         fork: true,
     })
 }
@@ -218,12 +225,23 @@ fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJ
             &request["iid"],
         )?,
         revision: commit(payload, "/object_attributes/last_commit/id")?,
-        before,
+        before: None,
+        updated_ms: updated_ms(request),
         fork: true,
     })
 }
 
 const NO_NEW_COMMIT: NoJobs = NoJobs::Ignored("the pull request has no new commit");
+
+/// GitLab writes either RFC 3339 or `2026-01-02 03:04:05 UTC`.
+fn updated_ms(request: &Value) -> Option<i64> {
+    let time = request["updated_at"]
+        .as_str()?
+        .replace(" UTC", "Z")
+        .replace(" +", "+")
+        .replace(" -", "-");
+    time.parse().ok().map(jiff::Timestamp::as_millisecond)
+}
 
 fn fork_branch(source: &Value, target: &Value, number: &Value) -> Result<String, NoJobs> {
     if source == target && !source.is_null() {

@@ -73,11 +73,9 @@ pub(super) async fn receive<S: Store>(
     )
     .await
     {
-        Ok(Ok(Some((task, false)))) => answer(
-            StatusCode::ACCEPTED,
-            Some(task),
-            "the push is stored, and its jobs will run",
-        ),
+        Ok(Ok(Some((task, false)))) => {
+            answer(StatusCode::ACCEPTED, Some(task), "the push is stored")
+        }
         Ok(Ok(Some((task, true)))) => answer(
             StatusCode::OK,
             Some(task),

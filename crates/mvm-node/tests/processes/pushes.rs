@@ -9,7 +9,7 @@ use axum::{
     Json, Router,
     extract::Path,
     http::{HeaderMap, StatusCode},
-    routing::post,
+    routing::{get, post},
 };
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
@@ -49,6 +49,12 @@ impl Team {
                 forge.statuses.push((commit, body));
                 StatusCode::CREATED
             };
+        let refs = async || {
+            format!(
+                "001e# service=git-upload-pack\n00000047{} refs/heads/reset\0multi_ack\n0000",
+                "a".repeat(40)
+            )
+        };
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
             "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nforge = 'github'\nwebhook_secret_file = 'secret'\n\
@@ -59,12 +65,15 @@ impl Team {
         runtime.spawn(
             axum::serve(
                 listener,
-                Router::new().route("/api/v3/repos/team/app/statuses/{commit}", post(status)),
+                Router::new()
+                    .route("/api/v3/repos/team/app/statuses/{commit}", post(status))
+                    .route("/team/app.git/info/refs", get(refs)),
             )
             .into_future(),
         );
         let mut cluster = Cluster::new(size);
-        cluster.set("MVM_CI_LEASE_MS", "6000");
+        // Tasks of a node that is killed wait for their leases.
+        cluster.set("MVM_CI_LEASE_MS", if size > 1 { "6000" } else { "600000" });
         for (name, text) in [
             ("mvm-ci.toml", &*config),
             ("secret", "hush\n"),
@@ -202,6 +211,11 @@ fn push(branch: &str, before: &str, after: &str) -> String {
     json!({ "ref": name, "before": before.repeat(40), "after": after.repeat(40), "repository": { "full_name": "team/app" } }).to_string()
 }
 
+fn pull_request(head: &str) -> String {
+    let request = json!({ "head": { "sha": head.repeat(40), "repo": { "id": 2 } }, "base": { "repo": { "id": 1 } } });
+    json!({ "action": "opened", "number": 1, "pull_request": request, "repository": { "full_name": "team/app" } }).to_string()
+}
+
 fn success() -> Value {
     json!({ "report": "succeeded", "result": null })
 }
@@ -312,8 +326,7 @@ fn a_fork_does_not_replace_the_result_of_a_branch() {
     team.finish(&job, &success());
     team.status("a", "success");
     team.forge.lock().unwrap().statuses.clear();
-    let request = json!({ "head": { "sha": "a".repeat(40), "repo": { "id": 2 } }, "base": { "repo": { "id": 1 } } });
-    team.deliver(&json!({ "action": "opened", "number": 1, "pull_request": request, "repository": { "full_name": "team/app" } }).to_string());
+    team.deliver(&pull_request("a"));
     assert_eq!(team.status("a", "success"), job);
 }
 
@@ -337,4 +350,63 @@ fn a_push_starts_no_job_until_all_secrets_can_be_read() {
     assert_eq!(jobs.as_array().unwrap().len(), 1, "{jobs}");
     fs::write(key, "a key").unwrap();
     assert_eq!(team.deliver(&body).len(), 2);
+}
+
+#[test]
+fn a_cancelled_job_does_not_replace_the_result_of_a_fork() {
+    let team = Team::start(1);
+    let jobs = team.deliver(&pull_request("a"));
+    team.finish(jobs[0].as_str().unwrap(), &success());
+    team.status("a", "success");
+    team.push("main", "0", "a");
+    team.status("a", "pending");
+    team.push("main", "a", "b");
+    assert_eq!(team.status("a", "success"), jobs[0]);
+}
+
+#[test]
+fn a_job_waits_until_its_predecessor_has_stopped() {
+    let team = Team::start(1);
+    let old = team.push("main", "0", "a");
+    let claim = || {
+        team.post("claims", &json!({ "worker": "w", "start": true }))
+            .json()["claims"]
+            .take()
+    };
+    wait("the job is claimed", || {
+        (claim()[0]["id"] == old).then_some(()).ok_or(String::new())
+    });
+    let new = team.push("main", "a", "b");
+    assert_eq!(team.job(&old)["cancel_requested"], true);
+    assert_eq!(claim(), json!([]));
+    team.post(
+        &format!("jobs/{old}/finish"),
+        &json!({ "token": 1, "report": { "report": "cancelled" } }),
+    );
+    team.finish(&new, &success());
+}
+
+#[test]
+fn no_status_is_posted_before_a_push_has_all_its_jobs() {
+    let team = Team::start(1);
+    team.deliver(&push("release", "0", "a"));
+    let all = team.ask("GET", "jobs?order=oldest_first", "").json()["jobs"].take();
+    assert_eq!([1, 2].map(|job| &all[job]["kind"]), ["machine"; 2]);
+    assert_eq!(
+        [3, 4].map(|report| &all[report]["dependencies"][0]),
+        [&all[0]["id"]; 2]
+    );
+}
+
+#[test]
+fn a_reset_after_a_missed_webhook_is_told_from_a_late_push() {
+    let team = Team::start(1);
+    for (branch, jobs) in [("reset", 1), ("late", 0)] {
+        team.push(branch, "a", "b");
+        assert_eq!(
+            team.deliver(&push(branch, "c", "a")).len(),
+            jobs,
+            "{branch}"
+        );
+    }
 }

@@ -38,8 +38,24 @@ fn pushes_and_pull_requests_get_their_statuses() {
     job_of(&gitea.push("team", "main", "exit 1"), "failure");
     assert_has(
         &ci.ends(&job_of(&slow, "error"), "cancelled"),
-        &["superseded by the push of"],
+        &["superseded by a newer push"],
     );
+
+    let secret = folder.path().join("secret");
+    let push_unheard = || {
+        let refusals = || ci.log().matches("refused a webhook").count();
+        let (right, before) = (fs::read(&secret).unwrap(), refusals());
+        fs::write(&secret, "wrong").unwrap();
+        let commit = gitea.push("team", "reset", "true");
+        ci.wait("the webhook is refused", || refusals() > before);
+        fs::write(&secret, right).unwrap();
+        commit
+    };
+    let old = push_unheard();
+    job_of(&gitea.push("team", "reset", "true"), "success");
+    push_unheard();
+    gitea.set_branch("team", "reset", &old);
+    job_of(&old, "success");
 
     gitea.post("orgs", &json!({ "username": "other" }));
     gitea.post("repos/team/app/forks", &json!({ "organization": "other" }));
