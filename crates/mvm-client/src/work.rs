@@ -39,7 +39,8 @@ impl Client {
     ///
     /// See [`Client::announce`].
     pub async fn wait_for_job(&self, offer: &Offer, busy: u32) -> Result<Prospect, ClientError> {
-        self.contact(offer, busy, true).await
+        // The node is silent on purpose.
+        self.quiet().contact(offer, busy, true).await
     }
 
     async fn contact(&self, offer: &Offer, busy: u32, wait: bool) -> Result<Prospect, ClientError> {

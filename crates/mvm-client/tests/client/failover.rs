@@ -340,3 +340,25 @@ async fn workers_say_what_nodes_understand() {
         ]
     );
 }
+
+#[tokio::test]
+async fn a_long_poll_is_no_reason_for_a_notice() {
+    let silent = Server::start([Act::Hang]).await;
+    let options = Options {
+        answer_timeout: Duration::from_millis(100),
+        when_waiting: Some(|waiting| panic!("{waiting:?}")),
+        ..impatient(vec![silent.url.clone()])
+    };
+    let offer = Offer {
+        worker: "w".into(),
+        slots: 1,
+        labels: BTreeSet::new(),
+        kinds: BTreeSet::new(),
+    };
+    let error = Client::new(options)
+        .unwrap()
+        .wait_for_job(&offer, 0)
+        .await
+        .unwrap_err();
+    assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+}
