@@ -23,7 +23,8 @@ pub use self::{
     common::{Problem, Read},
     jobs::{Attempts, Changed, Chunk, End, Job, JobRead, Jobs, Log, Stats, Submitted},
     node::{
-        BackupView, BackupsView, Cluster, Drain, Health, Member, NodeTicket, Ready, WorkerView,
+        BackupView, BackupsView, Cluster, Drain, Health, HostView, Member, NodeTicket, Ready,
+        WorkerView,
     },
     schedules::{Schedule, ScheduleSet, Schedules, SetSchedule},
     schemas::{BodyType, Schemas},

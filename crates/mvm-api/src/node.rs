@@ -98,6 +98,17 @@ pub struct WorkerView {
     pub kinds: BTreeSet<String>,
 }
 
+/// A node's worker, and the state of its host.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct HostView {
+    /// The worker.
+    #[serde(flatten)]
+    pub worker: WorkerView,
+    /// Why the host cannot run jobs. It claims none meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_error: Option<String>,
+}
+
 /// A request to stop or resume claiming jobs.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]

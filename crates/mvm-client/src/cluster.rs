@@ -1,6 +1,6 @@
 //! What a node knows of its cluster, and what its own worker does.
 
-use mvm_api::{Cluster, Drain, NodeTicket, RemoteWorker, WorkerView, Workers};
+use mvm_api::{Cluster, Drain, HostView, NodeTicket, RemoteWorker, WorkerView, Workers};
 use mvm_p2p::Ticket;
 
 use crate::{calls::Client, error::ClientError, exchange::Call, view::ClusterView};
@@ -21,6 +21,15 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn worker(&self) -> Result<WorkerView, ClientError> {
+        Ok(self.host().await?.worker)
+    }
+
+    /// As [`Client::worker`], with the state of the node's host.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`].
+    pub async fn host(&self) -> Result<HostView, ClientError> {
         self.read(Call::get(["api", "v1", "node"])).await
     }
 

@@ -44,8 +44,8 @@ mod view;
 mod work;
 
 pub use mvm_api::{
-    BackupView, BackupsView, Changed, Chunk, Claimed, Prospect, RemoteWorker, Renewed, ScheduleSet,
-    Stats, WorkerView,
+    BackupView, BackupsView, Changed, Chunk, Claimed, HostView, Prospect, RemoteWorker, Renewed,
+    ScheduleSet, Stats, WorkerView,
 };
 
 pub use mvm_api::Artifact;

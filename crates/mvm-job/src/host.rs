@@ -125,7 +125,7 @@ impl Machines {
                 MIB_MAX,
             )?;
         }
-        within("cache_mib", self.cache_mib, 16, MIB_MAX)?;
+        within("cache_mib", self.cache_mib, 16, MIB_MAX / 2)?;
         within("artifacts_keep_days", self.artifacts_keep_days, 1, 36_500)?;
         if self.cache_mib > self.caches_total_mib || self.artifacts_mib > self.artifacts_total_mib {
             return Err(

@@ -1,7 +1,7 @@
 //! The protocol between a worker and the runner of a machine job: three files in a folder that only their user can read.
 //!
 //! The worker writes [`ORDER_FILE`], which the runner removes at once. The runner writes a byte to [`STARTED_PIPE`] when the preparation is
-//! over, and [`ENDING_FILE`] last. So neither a guest's output nor its exit code can pass for trouble of the host.
+//! over, and [`ENDING_FILE`] once the result is known. So neither a guest's output nor its exit code can pass for trouble of the host.
 
 use std::{
     path::{Path, PathBuf},
@@ -52,6 +52,8 @@ pub struct Attempt {
     pub size: Size,
     /// The time that the command may take.
     pub time_limit: Duration,
+    /// The number of lost attempts after which the job is dead.
+    pub losses_max: u32,
 }
 
 impl Attempt {
@@ -70,6 +72,7 @@ impl Attempt {
             job,
             size: machines.size(&spec.labels)?,
             time_limit: Duration::from_millis(spec.timeout_ms.unwrap_or(TIME_LIMIT_MS)),
+            losses_max: spec.losses_max,
         })
     }
 

@@ -18,6 +18,7 @@ pub struct CacheDisk {
     pub name: String,
     /// It need not exist, and must be on the file system of the current directory.
     pub file: PathBuf,
+    /// The most that is kept. The disk is twice as large, so that old content never takes the room that a job needs.
     pub mib: u32,
     /// The absolute path in the machine.
     pub target: PathBuf,
@@ -68,7 +69,7 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Saves the caches after a command that succeeded. A full one is emptied in any case, since it would fail every later job.
+    /// Saves the caches after a command that succeeded. One that has outgrown its size is emptied in any case.
     #[boxed]
     pub async fn close_caches(&self, status: crate::ExitStatus) {
         for (cache, place) in self
@@ -83,7 +84,7 @@ impl Sandbox {
                     // It may be new.
                     let _ = fs::remove_file(&cache.file);
                     Err(trouble(format_args!(
-                        "it fills its {} MiB, and starts empty next time; raise cache_mib",
+                        "it exceeds its {} MiB, and starts empty next time; raise cache_mib",
                         cache.mib
                     )))
                 }

@@ -36,13 +36,13 @@ mount_cache() {
     mount -o bind "$place/content" "$2"
 }
 
-# DEVICE: makes the file system consistent, and prints "full" if less than a tenth of its blocks or inodes is free.
+# DEVICE: makes the file system consistent, and prints "full" if less than half of its blocks or inodes is free.
 close_cache() {
     local place=/.mvm/run/$1
     sync -f "$place"
     fstrim "$place"
     mount -o remount,ro "/dev/$1" "$place"
-    if (($(stat -f -c '%a * 10 < %b || %d * 10 < %c' "$place"))); then
+    if (($(stat -f -c '%a * 2 < %b || %d * 2 < %c' "$place"))); then
         echo full
     fi
 }

@@ -316,7 +316,7 @@ fn machine(plan: &Plan) -> MachineConfig {
     machine.services[0].start = ServiceStart::WhenAsked;
     machine.disks_mib = [plan.disk_mib]
         .into_iter()
-        .chain(plan.caches.iter().map(|cache| cache.mib))
+        .chain(plan.caches.iter().map(|cache| 2 * cache.mib))
         .collect();
     machine
 }

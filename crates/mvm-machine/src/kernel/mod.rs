@@ -69,7 +69,7 @@ pub enum KernelError {
 fn nowhere(distribution: &KernelError, host: &KernelError) -> String {
     match distribution {
         KernelError::Apt(AptError::Start { .. }) => format!(
-            "{distribution}, and the host's own cannot be used: {host}; give one with --kernel PATH"
+            "{distribution}, and the host's own cannot be used: {host}; use the guest kit (docs/install.md), or give a test a kernel with --kernel PATH"
         ),
         // Another kernel would not fit into the cache either.
         KernelError::File(_)
@@ -82,7 +82,7 @@ fn nowhere(distribution: &KernelError, host: &KernelError) -> String {
         | KernelError::Guests(_)
         | KernelError::Nowhere { .. } => {
             format!(
-                "{distribution}; or use the guest kit (docs/install.md), or a kernel of your own with --kernel PATH"
+                "{distribution}; or use the guest kit (docs/install.md), or give a test a kernel with --kernel PATH"
             )
         }
     }

@@ -106,7 +106,7 @@ pub(super) async fn list<S: Store>(
     // A remote worker's attempt has the node through which it claimed.
     if listed.is_empty() && *worker != format!("node{node}") {
         return Err(Problem::not_found(format!(
-            "the worker {worker} is no node, and keeps artifacts in artifacts/{job}/{token} of its own data directory"
+            "{worker} is a remote worker, and keeps artifacts in artifacts/{job}/{token} of its own data directory"
         )));
     }
     Ok(listed)

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use axum::{body::Body, extract::State, http::HeaderMap};
-use mvm_api::{Drain, NodeTicket, WorkerView};
+use mvm_api::{Drain, HostView, NodeTicket, WorkerView};
 use mvm_p2p::Ticket;
 
 use super::{App, asking::Sorted, body, problem::Problem};
 use crate::store::Store;
 
 /// `GET /api/v1/node`
-pub(super) async fn node<S: Store>(State(app): State<Arc<App<S>>>) -> Sorted<WorkerView> {
-    Sorted(view(&app))
+pub(super) async fn node<S: Store>(State(app): State<Arc<App<S>>>) -> Sorted<HostView> {
+    Sorted(HostView {
+        worker: view(&app),
+        host_error: app.host.control.host_error(),
+    })
 }
 
 /// `GET /api/v1/node/ticket`

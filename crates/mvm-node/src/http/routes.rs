@@ -320,7 +320,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "get this node's worker status: slots, busy, draining",
             host::node::<S>,
         )
-        .answers::<api::WorkerView>(200, "the status of this node's worker"),
+        .answers::<api::HostView>(200, "the status of this node's worker"),
         Endpoint::get(
             READ,
             "/api/v1/node/ticket",

@@ -61,7 +61,7 @@ pub(super) fn jobs(
     Ok(async move {
         // The node serves meanwhile: the first trial downloads a kernel.
         if has_machines {
-            worker.host.fit().await;
+            worker.host.fit(&worker.control).await;
             tracing::info!("this node runs jobs in machines");
         }
         worker.run(queue).await;

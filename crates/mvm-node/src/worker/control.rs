@@ -26,6 +26,7 @@ pub(crate) struct Control {
     workflows: AtomicU32,
     stopping: AtomicBool,
     orders: watch::Sender<Order>,
+    host_error: watch::Sender<Option<String>>,
 }
 
 impl Default for Control {
@@ -43,6 +44,7 @@ impl Control {
             workflows: AtomicU32::new(0),
             stopping: AtomicBool::new(false),
             orders: watch::Sender::new(Order::Work),
+            host_error: watch::Sender::new(None),
         }
     }
 
@@ -59,6 +61,15 @@ impl Control {
     /// How many workflows the node's engine has.
     pub(crate) fn workflows(&self) -> u32 {
         self.workflows.load(Ordering::Relaxed)
+    }
+
+    /// Why its host cannot run jobs at present.
+    pub(crate) fn host_error(&self) -> Option<String> {
+        self.host_error.borrow().clone()
+    }
+
+    pub(super) fn set_host_error(&self, error: Option<String>) {
+        self.host_error.send_replace(error);
     }
 
     /// Whether it takes no more jobs.

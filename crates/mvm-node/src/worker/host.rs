@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use mvm_exec::{Isolation, Job, Outcome, Spec};
 
-use super::machine::MachineHost;
+use super::{Control, machine::MachineHost};
 
 /// The pause before the first trial; each one that fails doubles it.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -31,22 +31,24 @@ impl From<Isolation> for Host {
 
 impl Host {
     /// Waits until the host runs a job again.
-    pub(super) async fn recovered(self) {
+    pub(super) async fn recovered(self, control: Arc<Control>) {
         tokio::time::sleep(PAUSE).await;
-        self.fit().await;
+        self.fit(&control).await;
     }
 
     /// Waits until a trial succeeds.
-    pub(crate) async fn fit(&self) {
+    pub(crate) async fn fit(&self, control: &Control) {
         let mut pause = PAUSE;
         while let Err(reason) = self.trial().await {
             tracing::error!(
                 reason,
                 "this host cannot run jobs, and claims none until it can"
             );
+            control.set_host_error(Some(reason));
             pause = (pause * 2).min(PAUSE_MAX);
             tokio::time::sleep(pause).await;
         }
+        control.set_host_error(None);
     }
 
     /// Runs a job that does nothing, of each kind that needs the host. The error says what the host lacks.

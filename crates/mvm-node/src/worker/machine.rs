@@ -184,7 +184,9 @@ impl Runner {
                     return Event::Output(output.stream, output.bytes);
                 }
                 mvm_exec::Event::Omitted { stream, bytes } => return Event::Omitted(stream, bytes),
-                mvm_exec::Event::Ended(Outcome::Cancelled) => {
+                mvm_exec::Event::Ended(outcome @ Outcome::Cancelled)
+                    if !matches!(self.ending(&outcome), Ending::Succeeded { .. }) =>
+                {
                     return Event::Ended(Report::Cancelled);
                 }
                 mvm_exec::Event::Ended(outcome) => return self.conclude(&outcome),

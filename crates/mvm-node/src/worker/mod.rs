@@ -185,7 +185,7 @@ impl Worker {
                 .saturating_sub(busy)
                 .min(mvm_queue::SLOTS_MAX);
             if recovering.is_empty() && holder.lost.swap(false, Ordering::Relaxed) {
-                recovering.spawn(self.host.clone().recovered());
+                recovering.spawn(self.host.clone().recovered(Arc::clone(&self.control)));
             }
             let looks = order == Order::Work && free > 0 && recovering.is_empty();
             ready = looks.then(|| ready.take().unwrap_or_else(|| queue.ready()));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::{join_all, join3};
-use mvm_client::{Client, ClientError, ClusterView, RemoteWorker, ServerUrl};
+use mvm_client::{Client, ClientError, ClusterView, HostView, RemoteWorker, ServerUrl};
 use serde::Serialize;
 
 use super::workers;
@@ -41,6 +41,9 @@ struct Node {
     voter: bool,
     /// Whether it takes no more jobs, if it says that.
     draining: Option<bool>,
+    /// Why it cannot run jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host_error: Option<String>,
     /// What it says itself.
     status: Option<ClusterView>,
     /// Why it says nothing.
@@ -55,9 +58,14 @@ impl Node {
     fn about(&self) -> String {
         let reason = self.status.as_ref().and_then(|view| view.reason.as_deref());
         let draining = self.draining == Some(true);
+        let host = self
+            .host_error
+            .as_ref()
+            .map(|error| format!("cannot run jobs: {error}"));
         let remarks = [
             self.error.as_deref(),
             reason,
+            host.as_deref(),
             draining.then_some("takes no more jobs"),
         ];
         remarks.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -67,21 +75,20 @@ impl Node {
 /// What a node says itself.
 struct Told {
     view: ClusterView,
-    draining: Option<bool>,
+    host: Option<HostView>,
     workers: Vec<RemoteWorker>,
 }
 
 /// Asks one server for the cluster and for its workers.
 async fn look(client: &Client, server: ServerUrl) -> Result<Told, ClientError> {
     let node = client.only(server, PATIENCE);
-    let (view, worker, workers) = join3(node.cluster(), node.worker(), node.remote_workers()).await;
+    let (view, host, workers) = join3(node.cluster(), node.host(), node.remote_workers()).await;
     let view = view?;
     // Behind one address there may be several nodes.
-    let worker = worker.ok().filter(|worker| worker.node == view.node);
-    let draining = worker.map(|worker| worker.draining);
+    let host = host.ok().filter(|host| host.worker.node == view.node);
     Ok(Told {
         view,
-        draining,
+        host,
         workers: workers.unwrap_or_default(),
     })
 }
@@ -96,7 +103,7 @@ async fn ask(client: &Client) -> Result<Vec<Node>, ClientError> {
     let named = join_all(named.map(|server| look(client, server))).await;
     let answered = Told {
         view: first.clone(),
-        draining: None,
+        host: None,
         workers: Vec::new(),
     };
     let mut answers: BTreeMap<u64, Told> = BTreeMap::new();
@@ -117,11 +124,13 @@ async fn ask(client: &Client) -> Result<Vec<Node>, ClientError> {
                     },
                 },
             };
+            let host = told.as_ref().and_then(|told| told.host.as_ref());
             Node {
                 id: member.id,
                 address: member.http,
                 voter: member.voter,
-                draining: told.as_ref().and_then(|told| told.draining),
+                draining: host.map(|host| host.worker.draining),
+                host_error: host.and_then(|host| host.host_error.clone()),
                 workers: told.iter().flat_map(|told| told.workers.clone()).collect(),
                 status: told.map(|told| told.view),
                 error,
@@ -256,6 +265,7 @@ mod tests {
             address: format!("n{id}:3020"),
             voter: true,
             draining: status.is_some().then_some(false),
+            host_error: None,
             error: status.is_none().then(|| "was lost".into()),
             status,
             workers: Vec::new(),

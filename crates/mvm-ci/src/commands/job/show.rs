@@ -6,7 +6,7 @@ use std::{
 };
 
 use mvm_client::{Client, Consistency, JobView};
-use mvm_queue::{Attempt, JobId, WaitsFor};
+use mvm_queue::{Attempt, AttemptOutcome, JobId, WaitsFor};
 use serde_json::json;
 
 use crate::commands::{
@@ -23,6 +23,16 @@ pub(super) async fn show(client: &Client, id: &JobId, json: bool) -> anyhow::Res
     } else {
         output::table(&mut output, &facts(&job))?;
         tell_attempts(&mut output, &attempts)?;
+        // The queue stores no reason for a loss.
+        let lost = attempts
+            .iter()
+            .rfind(|attempt| attempt.outcome == Some(AttemptOutcome::Lost));
+        if let Some(lost) = lost.filter(|_| job.spec.kind == mvm_job::KIND) {
+            output::say(&format!(
+                "for the cause of a lost attempt, see `mvm-ci job logs {id} --attempt {}`",
+                lost.token
+            ))?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -12,8 +12,8 @@ use tokio::{
 
 use super::{SOURCE, say};
 
-/// The pauses in seconds before further fetches from a server that is down. The first attempt soon gives way to another host; later ones
-/// wait for a restart of the forge.
+/// The pauses in seconds before further fetches from a server that is down. The first attempt soon gives way to another host, if it may;
+/// others wait for a restart of the forge.
 const FIRST_PAUSES: &[u64] = &[1, 5];
 const LATER_PAUSES: &[u64] = &[5, 15, 40, 60];
 const BLOCK_BYTES: u64 = 4096;
@@ -25,10 +25,9 @@ const NO_REVISION: [&str; 4] = [
     "invalid refspec",
 ];
 /// These mean that the server is up, and does not give us the repository.
-const NO_ACCESS: [&str; 9] = [
+const NO_ACCESS: [&str; 8] = [
     "not exported",
     "could not be found",
-    "' not found",
     "Repository not found",
     "does not appear to be a git repository",
     "Authentication failed",
@@ -36,6 +35,8 @@ const NO_ACCESS: [&str; 9] = [
     "error: 403",
     "Permission denied (",
 ];
+/// An HTTP 404, which some proxies also send while the forge restarts.
+const NOT_FOUND: &str = "' not found";
 /// These mean that no host can check the commit out.
 const UNUSABLE: [&str; 5] = [
     "does not support shallow",
@@ -61,7 +62,7 @@ pub(super) async fn check_out(
     attempt: &Attempt,
 ) -> Result<Checkout, SandboxError> {
     let disk_mib = attempt.size.disk_mib;
-    let pauses = if attempt.token.0 > 1 {
+    let pauses = if attempt.token.0 > 1 || attempt.losses_max == 1 {
         LATER_PAUSES
     } else {
         FIRST_PAUSES
@@ -144,6 +145,7 @@ async fn fetch(
     let output = command.output().await.map_err(not_run)?;
     let said = one_line(&output.stderr);
     let has_any = |parts: &[&str]| parts.iter().any(|part| said.contains(part));
+    let is_configured = source.is_some_and(|source| source.url.identity() == url.identity());
     if output.status.success() {
         Ok(())
     } else if has_any(&NO_REVISION) {
@@ -151,9 +153,13 @@ async fn fetch(
             "{url} has no branch, tag or full commit id {}",
             quoted(revision)
         )))
-    } else if has_any(&NO_ACCESS) {
+    } else if has_any(&NO_ACCESS) || said.contains(NOT_FOUND) && !is_configured {
         Err(Invalid(format!(
-            "{url} does not exist, or this host has no valid token for it: {said}"
+            "{url} does not exist, or this host has no valid token for it in a [[repository]] or [[machines.source]]: {said}"
+        )))
+    } else if said.contains("certificate") {
+        Err(Trouble(format!(
+            "could not fetch {url}: {said}; for a private certificate authority, set GIT_SSL_CAINFO"
         )))
     } else {
         Err(failure(format!("could not fetch {url}: {said}")))

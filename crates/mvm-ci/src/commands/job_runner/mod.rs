@@ -48,14 +48,24 @@ pub(super) async fn run(folder: &Path) -> anyhow::Result<ExitCode> {
     let logs = std::path::absolute(LOGS)?;
     let ended = match &order.attempt {
         Some(attempt) => run_attempt(&order, attempt, folder, &logs).await,
-        None => watched(&order, &logs, in_time(trial(&order.machines, &logs))).await,
+        None => watched(&order, &logs, in_time(trial(&order.machines, &logs)))
+            .await
+            .and_then(|ending| record(folder, &ending)),
     };
-    let ending = ended.unwrap_or_else(|error| match error {
-        SandboxError::Invalid(reason) => Ending::Invalid(reason),
-        SandboxError::Trouble(reason) => Ending::Lost(reason),
-    });
-    fs::write(folder.join(ENDING_FILE), serde_json::to_vec(&ending)?)?;
+    match ended {
+        Ok(()) => {}
+        Err(SandboxError::Invalid(reason)) => record(folder, &Ending::Invalid(reason))?,
+        Err(SandboxError::Trouble(reason)) => record(folder, &Ending::Lost(reason))?,
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+fn record(folder: &Path, ending: &Ending) -> Result<(), SandboxError> {
+    fs::write(
+        folder.join(ENDING_FILE),
+        serde_json::json!(ending).to_string(),
+    )
+    .map_err(|error| SandboxError::Trouble(format!("could not write the result: {error}")))
 }
 
 async fn run_attempt(
@@ -63,20 +73,21 @@ async fn run_attempt(
     attempt: &Attempt,
     folder: &Path,
     logs: &Path,
-) -> Result<Ending, SandboxError> {
+) -> Result<(), SandboxError> {
     let (sandbox, commit) = watched(order, logs, in_time(prepare(order, attempt, logs))).await?;
     fs::write(folder.join(STARTED_PIPE), "\n")
         .map_err(|error| SandboxError::Trouble(error.to_string()))?;
     let deadline = Instant::now() + attempt.time_limit + SAVING_GRACE;
     let status = watched(order, logs, sandbox.run(attempt.time_limit)).await?;
-    // Nothing changes the result from here on.
+    // The result stands even if this process is killed while it saves files.
+    record(folder, &ending(status, attempt, commit))?;
     let saving = timeout_at(deadline, keep_files(&sandbox, order, attempt, status));
     let saving = saving.map_err(|_| SandboxError::Trouble("the job's time limit is over".into()));
     if let Err(error) = watched(order, logs, saving).await {
         tracing::warn!("not all artifacts and caches are saved: {error}");
     }
     sandbox.end().await;
-    Ok(ending(status, attempt, commit))
+    Ok(())
 }
 
 /// Checks all that jobs need of the host, so that it does not claim and lose one after the other.

@@ -45,6 +45,7 @@ pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>, viewer: Viewe
             }
             (members(&status, &silent, if app.host.speaks_tls { "https" } else { "http" }))
             h2 { "Workers of this node" }
+            @if let Some(error) = app.host.control.host_error() { p.alert { "This node cannot run jobs: " (error) } }
             (workers(&app))
             h2 { "Running in the cluster" }
             (running)

@@ -40,8 +40,20 @@ fn a_cache_keeps_what_successful_jobs_of_its_repository_wrote() {
     );
     assert_has(&run("other", false, "true", "completed"), &["has: ."]);
     assert_has(
-        &run("repo", false, "touch second", "completed"),
+        &run(
+            "repo",
+            false,
+            "head -c 8000000 /dev/zero >second",
+            "completed",
+        ),
         &["has: first."],
+    );
+    // Old content takes none of a job's room, and is older than its sources.
+    run(
+        "repo",
+        false,
+        "head -c 12000000 /dev/zero >part; rm part; test ../../folder/file -nt first",
+        "completed",
     );
     let full = run(
         "repo",
@@ -100,4 +112,24 @@ fn artifacts_are_plain_files_of_the_workspace_within_the_limit() {
         &["no artifacts are kept: they exceed 1 MiB"],
     );
     assert_has(&ci.job(&["artifacts", &id], 2), &["has no artifacts"]);
+}
+
+#[test]
+fn a_success_stands_if_the_job_is_cancelled_while_its_files_are_saved() {
+    let ci = Ci::start("");
+    // The search for this pattern does not end.
+    let id = ci.submit(
+        &["--artifact", &"*/".repeat(12)],
+        "for name in $(seq 9); do ln -s . $name; done",
+    );
+    ci.wait("the command ends", || {
+        ci.show(&id)["job"]["state"] == "in_progress"
+            && !shell(
+                ci.project.path(),
+                "find data/running -maxdepth 2 -name ending.json -size +0 || true",
+            )
+            .is_empty()
+    });
+    ci.job(&["cancel", &id], 0);
+    ci.ends(&id, "completed");
 }

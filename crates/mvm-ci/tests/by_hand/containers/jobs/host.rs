@@ -80,6 +80,16 @@ fn a_host_without_room_claims_nothing() {
     ci.wait("two trials fail", || {
         ci.log().matches("machines.reserve_mib").count() > 1
     });
+    ci.wait("the cluster's status has the reason", || {
+        let status = ci
+            .project
+            .command(&["cluster", "--server", &ci.server, "status"])
+            .output()
+            .unwrap();
+        String::from_utf8_lossy(&status.stdout)
+            .split_once("cannot run jobs: ")
+            .is_some_and(|(_, reason)| reason.contains("machines.reserve_mib"))
+    });
     assert_eq!(ci.show(&id)["job"]["attempts"], 0);
 }
 

@@ -1,6 +1,9 @@
 //! What a job sees, and how its end is reported.
 
-use std::{io::Write as _, net::TcpListener};
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpListener,
+};
 
 use super::*;
 
@@ -106,6 +109,7 @@ fn time_does_not_count_during_a_fetch_and_a_forge_that_is_down_loses_the_attempt
         ci.show(&id)["job"]["losses"] != 0
     });
     assert_eq!(ci.show(&id)["job"]["failures"], 0);
+    assert_has(&ci.job(&["show", &id], 0), &["--attempt 1`"]);
     assert_has(
         &ci.job(&["logs", &id, "--attempt", "1"], 0),
         &["this attempt is lost: could not fetch"],
@@ -122,5 +126,40 @@ fn a_job_that_runs_out_of_memory_fails_with_that_reason() {
     assert_has(
         &ci.ends(&id, "failed"),
         &["run out of its 256 MiB of memory"],
+    );
+}
+
+#[test]
+fn a_404_fails_the_job_unless_the_host_knows_the_repository() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let host = server.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut connection in server.incoming().flatten() {
+            let _ = connection.read(&mut [0; 4096]);
+            let _ = connection.write_all(
+                b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+            );
+        }
+    });
+    let url = format!("http://{host}/team");
+    let ci = Ci::start(&format!(
+        "registries = ['{host}']\n[[machines.source]]\nurl = '{url}'"
+    ));
+    let image = ci.job(
+        &[
+            "submit",
+            "--image",
+            &format!("{host}/missing"),
+            "--",
+            "true",
+        ],
+        0,
+    );
+    assert_has(&ci.ends(image.trim(), "failed"), &["/missing"]);
+    let unknown = ci.submit(&["--repo", &format!("{url}/typo")], "true");
+    assert_has(&ci.ends(&unknown, "failed"), &["does not exist"]);
+    ci.wait_for_output(
+        &ci.submit(&["--repo", &url], "true"),
+        "not found; trying again",
     );
 }
