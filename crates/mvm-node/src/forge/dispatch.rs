@@ -3,8 +3,9 @@
 use mvm_queue::{Concurrency, Filter, Job, JobId, JobState, UnixMillis};
 
 use super::{
-    Jobs, Repository, TASK_KIND, Task, head,
+    Jobs, Repository, TASK_KIND, Task,
     history::History,
+    refs,
     task::{Check, key},
     webhook::Push,
 };
@@ -21,13 +22,11 @@ pub(super) async fn dispatch<S: Store>(
     push: &Push,
 ) -> Result<Vec<JobId>, String> {
     let history = history(jobs, task, push).await?;
-    // After a webhook that never came, a reset looks like a push that is late. Only the forge can tell them apart.
-    let head = match !push.fork && history.has_replaced(&push.revision) {
-        true => head::of_branch(repository, &push.branch).await?,
-        false => None,
-    };
+    let head = head(repository, push, &history).await?;
+    // If the head's own webhook is missing, the last commit that we know of is still tested.
+    let is_known = push.fork || head.as_ref() == Some(&push.revision);
     let is_replaced =
-        |commit: &str| head.as_deref() != Some(commit) && history.has_replaced(commit);
+        |commit: &str| head.as_deref() != Some(commit) && (is_known || history.has_left(commit));
     cancel_replaced(jobs, push, is_replaced).await?;
     // With only some of its statuses, a commit would look green. So all secrets are read before any job is submitted, all jobs are
     // submitted before any report, and the reports wait for the end of this task.
@@ -70,6 +69,30 @@ fn branch_key(push: &Push) -> String {
         &push.branch,
         &push.fork.to_string(),
     ])
+}
+
+/// Returns the branch's current commit, if that can be known.
+async fn head(
+    repository: &Repository,
+    push: &Push,
+    history: &History,
+) -> Result<Option<String>, String> {
+    if push.fork {
+        return Ok(Some(
+            history
+                .head_of_pull_request()
+                .unwrap_or(&push.revision)
+                .to_owned(),
+        ));
+    }
+    match refs::head(repository, &push.branch).await {
+        // Otherwise the push is either late or a reset, and must wait for the answer.
+        Err(problem) if !history.has_left(&push.revision) => {
+            tracing::warn!("{problem}");
+            Ok(None)
+        }
+        asked => asked,
+    }
 }
 
 async fn history<S: Store>(

@@ -10,10 +10,10 @@
 //! webhook is answered, survives its node, and is retried. All of its steps may be repeated.
 
 mod dispatch;
-mod head;
 mod history;
 mod http;
 mod jobs;
+mod refs;
 mod report;
 mod repository;
 mod runner;

@@ -17,7 +17,6 @@ use super::{
 };
 
 const BRANCH_BYTES_MAX: usize = 1024;
-const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
 
 /// A new commit of a branch, or of a fork's pull request.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -25,7 +24,7 @@ pub(crate) struct Push {
     /// As configured; never a URL from the webhook.
     pub(super) repository: RepositoryUrl,
     pub(super) revision: String,
-    /// The commit that it replaces; none for a new branch or a pull request.
+    /// The commit that it replaces, if the forge reports that.
     pub(super) before: Option<String>,
     /// When a pull request was changed, on the forge's clock.
     pub(super) updated_ms: Option<i64>,
@@ -171,15 +170,13 @@ fn branch_push(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJob
         )));
     }
     let revision = commit(payload, "/after")?;
-    if revision == NO_COMMIT {
+    if revision.bytes().all(|digit| digit == b'0') {
         return Err(NoJobs::Ignored("the branch was deleted"));
     }
     Ok(Push {
         repository,
         revision,
-        before: commit(payload, "/before")
-            .ok()
-            .filter(|before| before != NO_COMMIT),
+        before: commit(payload, "/before").ok(),
         updated_ms: None,
         branch: branch.to_owned(),
         fork: false,
@@ -202,7 +199,7 @@ fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJo
             &payload["number"],
         )?,
         revision: commit(payload, "/pull_request/head/sha")?,
-        before: None,
+        before: commit(payload, "/before").ok(),
         updated_ms: updated_ms(request),
         fork: true,
     })
@@ -225,7 +222,7 @@ fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJ
             &request["iid"],
         )?,
         revision: commit(payload, "/object_attributes/last_commit/id")?,
-        before: None,
+        before,
         updated_ms: updated_ms(request),
         fork: true,
     })

@@ -1,6 +1,7 @@
 //! From webhooks to statuses, with a mock of GitHub's status API. The test is the worker.
 
 use std::{
+    collections::BTreeMap,
     fs,
     sync::{Arc, Mutex},
 };
@@ -24,6 +25,7 @@ use crate::{
 struct Forge {
     is_down: bool,
     refused: usize,
+    heads: BTreeMap<String, String>,
     statuses: Vec<(String, Value)>,
 }
 
@@ -49,11 +51,19 @@ impl Team {
                 forge.statuses.push((commit, body));
                 StatusCode::CREATED
             };
-        let refs = async || {
-            format!(
-                "001e# service=git-upload-pack\n00000047{} refs/heads/reset\0multi_ack\n0000",
-                "a".repeat(40)
-            )
+        let state = Arc::clone(&forge);
+        let refs = async move || {
+            let forge = state.lock().unwrap();
+            let lines = forge.heads.iter().map(|(branch, commit)| {
+                format!("{:04x}{commit} refs/heads/{branch}\n", 57 + branch.len())
+            });
+            match forge.is_down {
+                true => "<h1>Maintenance</h1>".to_owned(),
+                false => format!(
+                    "001e# service=git-upload-pack\n0000{}0000",
+                    String::from_iter(lines)
+                ),
+            }
         };
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
@@ -118,8 +128,17 @@ impl Team {
         .unwrap()
     }
 
+    fn move_branch(&self, branch: &str, digit: &str) {
+        self.forge
+            .lock()
+            .unwrap()
+            .heads
+            .insert(branch.into(), digit.repeat(40));
+    }
+
     /// Delivers a push, and returns its job.
     fn push(&self, branch: &str, before: &str, after: &str) -> String {
+        self.move_branch(branch, after);
         self.deliver(&push(branch, before, after))[0]
             .as_str()
             .unwrap()
@@ -399,14 +418,45 @@ fn no_status_is_posted_before_a_push_has_all_its_jobs() {
 }
 
 #[test]
-fn a_reset_after_a_missed_webhook_is_told_from_a_late_push() {
+fn only_the_head_keeps_its_jobs_in_whatever_order_webhooks_arrive() {
     let team = Team::start(1);
-    for (branch, jobs) in [("reset", 1), ("late", 0)] {
-        team.push(branch, "a", "b");
-        assert_eq!(
-            team.deliver(&push(branch, "c", "a")).len(),
-            jobs,
-            "{branch}"
-        );
+    // `ab` is a push from a to b, and `(ab)` is its late webhook.
+    for (branch, arrivals, head) in [
+        ("two-steps-late", "bc cd (ab)", "d"),
+        ("one-missed", "0a bc", "c"),
+        ("reset-after-a-missed-one", "ab ca", "a"),
+        ("reset-before-a-late-one", "ab bc da (cd)", "a"),
+        ("created-again", "ab 0a", "a"),
+    ] {
+        let mut jobs = Vec::new();
+        for arrival in arrivals.split(' ') {
+            let (before, after) = arrival.trim_matches(['(', ')']).split_at(1);
+            if !arrival.starts_with('(') {
+                team.move_branch(branch, after);
+            }
+            jobs.extend(team.deliver(&push(branch, before, after)));
+        }
+        let jobs = jobs.iter().map(|id| team.job(id.as_str().unwrap()));
+        let pending = jobs
+            .filter(|job| job["state"] == "pending")
+            .map(|job| job["payload"]["revision"].clone());
+        assert_eq!(Vec::from_iter(pending), [head.repeat(40)], "{branch}");
     }
+}
+
+#[test]
+fn only_a_reset_waits_for_a_forge_that_is_down() {
+    let team = Team::start(1);
+    team.forge.lock().unwrap().is_down = true;
+    let old = team.push("main", "0", "a");
+    team.push("main", "a", "b");
+    assert_eq!(team.job(&old)["state"], "cancelled");
+    team.move_branch("main", "a");
+    team.send("hush", &push("main", "b", "a"));
+    wait("the task fails", || {
+        let jobs = team.ask("GET", "jobs", "").text();
+        jobs.find("could not list the branches").ok_or(jobs)
+    });
+    team.forge.lock().unwrap().is_down = false;
+    assert_eq!(team.deliver(&push("main", "b", "a")).len(), 1);
 }

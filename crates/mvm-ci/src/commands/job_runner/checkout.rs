@@ -157,7 +157,7 @@ async fn fetch(
         Err(Invalid(format!(
             "{url} does not exist, or this host has no valid token for it in a [[repository]] or [[machines.source]]: {said}"
         )))
-    } else if said.contains("certificate") {
+    } else if has_any(&["SSL certificate", "certificate verif"]) {
         Err(Trouble(format!(
             "could not fetch {url}: {said}; for a private certificate authority, set GIT_SSL_CAINFO"
         )))

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use mvm_queue::{Cursor, Job, JobState};
 
 use super::{
-    layout::{Viewer, badge, table},
+    layout::{Viewer, badge, or_note, table},
     nodes, replica,
     summary::Summary,
     text,
@@ -38,18 +38,25 @@ pub(in crate::http) async fn page<S: Store>(
     RawQuery(query): RawQuery,
 ) -> Response {
     let filters = Filters(FILTERS.map(|name| text::parameter(query.as_deref(), name)));
-    let after = text::parameter(query.as_deref(), "after");
-    let status = app.store.status().await;
-    let results = match results(&app, &filters, &after).await {
-        Ok(results) => results,
+    let (state, after) = match range(filters.state(), &text::parameter(query.as_deref(), "after")) {
+        Ok(range) => range,
         Err(problem) => return viewer.error(problem),
     };
+    let status = app.store.status().await;
+    let results = or_note(results(&app, &filters, state, after).await);
     let content = html! {
         h1 { "Jobs" }
         (filters.form())
         div #jobs data-live data-poll-ms="3000" { (nodes::outage(&status)) (results) }
     };
     viewer.page("Jobs", content)
+}
+
+/// Parses the parameters that the store applies.
+fn range(state: &str, after: &str) -> Result<(Option<JobState>, Option<Cursor>), Problem> {
+    let state = (!state.is_empty()).then(|| parse_state(state));
+    let after = (!after.is_empty()).then(|| number("after", after).map(Cursor));
+    Ok((state.transpose()?, after.transpose()?))
 }
 
 /// The values of [`FILTERS`]. An empty one matches every job.
@@ -106,13 +113,10 @@ impl Filters {
 async fn results<S: Store>(
     app: &App<S>,
     filters: &Filters,
-    after: &str,
+    state: Option<JobState>,
+    after: Option<Cursor>,
 ) -> Result<Markup, Problem> {
-    let after = (!after.is_empty())
-        .then(|| number("after", after))
-        .transpose()?
-        .map(Cursor);
-    let (rows, next) = search(app, filters, after).await?;
+    let (rows, next) = search(app, filters, state, after).await?;
     let columns = ["State", "Job", "Branch", "Commit", "Duration", "Submitted"];
     Ok(html! {
         @if !rows.is_empty() {
@@ -135,11 +139,9 @@ async fn results<S: Store>(
 async fn search<S: Store>(
     app: &App<S>,
     filters: &Filters,
+    state: Option<JobState>,
     mut after: Option<Cursor>,
 ) -> Result<(Vec<Markup>, Option<Cursor>), Problem> {
-    let state = (!filters.state().is_empty())
-        .then(|| parse_state(filters.state()))
-        .transpose()?;
     let mut rows = Vec::new();
     for _ in 0..READS_MAX {
         let (mut jobs, mut next) = replica::jobs(app, state, after).await?;

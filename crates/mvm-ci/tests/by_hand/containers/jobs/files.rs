@@ -117,10 +117,10 @@ fn artifacts_are_plain_files_of_the_workspace_within_the_limit() {
 #[test]
 fn a_success_stands_if_the_job_is_cancelled_while_its_files_are_saved() {
     let ci = Ci::start("");
-    // The search for this pattern does not end.
+    // The search for these takes minutes, and little memory.
     let id = ci.submit(
-        &["--artifact", &"*/".repeat(12)],
-        "for name in $(seq 9); do ln -s . $name; done",
+        &["--artifact", "*/*/*/*/*/none"].repeat(64),
+        "for name in $(seq 14); do ln -s . $name; done",
     );
     ci.wait("the command ends", || {
         ci.show(&id)["job"]["state"] == "in_progress"
@@ -131,5 +131,6 @@ fn a_success_stands_if_the_job_is_cancelled_while_its_files_are_saved() {
             .is_empty()
     });
     ci.job(&["cancel", &id], 0);
-    ci.ends(&id, "completed");
+    let output = ci.ends(&id, "completed");
+    assert!(!output.contains("no file matches"), "{output}");
 }
