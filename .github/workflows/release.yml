@@ -1,4 +1,5 @@
-# A tag such as v0.1.0 builds the packages, drafts a release with them, uploads the wheel to PyPI and publishes the release.
+# A tag such as v0.1.0 runs the tests and builds the packages. If both succeed, it drafts a release,
+# uploads the wheel to PyPI and publishes the release.
 name: release
 
 on:
@@ -12,6 +13,12 @@ concurrency:
   cancel-in-progress: false
 
 jobs:
+  test:
+    name: Test
+    uses: ./.github/workflows/test.yml # zizmor: ignore[self-repository]
+    permissions:
+      contents: read # to check out the sources
+
   build:
     name: Build packages
     runs-on: ubuntu-24.04
@@ -39,7 +46,7 @@ jobs:
 
   draft:
     name: Draft the release
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
