@@ -1,4 +1,4 @@
-# The full tier of tests, which takes hours: see CONTRIBUTING.md.
+# The full tier of tests, with a job for each part: see CONTRIBUTING.md.
 name: full
 
 on:
@@ -12,20 +12,57 @@ concurrency:
   group: full-${{ github.ref }}
   cancel-in-progress: false
 
+# A runner may have as little as 14 GB of disk.
+env:
+  CARGO_INCREMENTAL: "0"
+  MVM_CI_CACHE_GIB: "3"
+
 jobs:
-  full:
-    name: Full tier
+  list:
+    name: List the parts
+    runs-on: ubuntu-24.04
+    # The same image as below, because the parts reuse the dependencies that this job builds.
+    container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+    timeout-minutes: 60
+    permissions:
+      contents: read # to check out the sources
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Prepare
+        run: |
+          # The checkout belongs to another user than this container's.
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+        with:
+          shared-key: full
+      - name: List
+        id: list
+        run: |
+          parts=$(cargo xtask test --full --list --json)
+          printf 'parts<<END\n%s\nEND\n' "$parts" >>"$GITHUB_OUTPUT"
+
+  part:
+    name: ${{ matrix.part }}
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.list.outputs.parts) }}
     runs-on: ubuntu-24.04
     container:
       # One scenario installs our packages on Debian 12, so they must be built there.
       image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
-      # Machines use /dev/kvm, image builds mount file systems, and killed processes need a parent that reaps them.
+      # Machines use /dev/kvm, image builds mount file systems, and killed processes need a parent
+      # that reaps them.
       options: --privileged --init
-    timeout-minutes: 360
-    # A runner may have as little as 14 GB of disk.
+    timeout-minutes: 180
     env:
-      CARGO_INCREMENTAL: "0"
-      MVM_CI_CACHE_GIB: "3"
+      PART: ${{ matrix.part }}
     permissions:
       contents: read # to check out the sources
     steps:
@@ -37,18 +74,29 @@ jobs:
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-          # The tests install Gitea with it.
-          curl -fsSL -o /usr/local/bin/micromamba https://github.com/mamba-org/micromamba-releases/releases/download/2.0.5-0/micromamba-linux-64
-          chmod +x /usr/local/bin/micromamba
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+        with:
+          shared-key: full
+          save-if: false
+      - name: Install micromamba, with which the tests install Gitea
+        working-directory: /tmp
+        run: |
+          curl -fsSL -o micromamba.tar.bz2 https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.9.0-0.tar.bz2
+          echo "8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd  micromamba.tar.bz2" | sha256sum --check
+          tar --extract --file micromamba.tar.bz2 --directory /usr/local bin/micromamba
+      - name: Name the logs
+        id: logs
+        # The name of an artifact cannot contain / or :.
+        run: echo "name=logs-$PART" | tr '/:' '__' >>"$GITHUB_OUTPUT"
       - name: Test
-        # Less than the job's limit, which leaves time to upload the logs.
-        timeout-minutes: 345
-        run: cargo xtask test --full
+        # Enough for the build and the longest part, and leaves time to upload the logs.
+        timeout-minutes: 160
+        run: cargo xtask test --full --part "$PART"
       - name: Upload the logs and reports
-        if: failure()
+        if: ${{ !cancelled() }}
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: logs
+          name: ${{ steps.logs.outputs.name }}
           path: |
             target/tests/**/*.log
             target/tests/full/runs/**/report.html
