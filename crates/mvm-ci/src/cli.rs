@@ -250,7 +250,8 @@ pub struct DemoArgs {
 pub struct TestArgs {
     /// Tests to run: scenarios by name, folders with topology.toml and test.py, or NAME.toml with NAME.py beside it; a topology
     /// with a workload needs no script, and neither does a compose file or a folder with one
-    #[arg(required_unless_present_any = ["list", "filter", "files"], default_value_if("files", ArgPredicate::IsPresent, "."))]
+    /// [default: the built-in regression scenarios]
+    #[arg(default_value_if("files", ArgPredicate::IsPresent, "."))]
     pub scenarios: Vec<String>,
     /// Lists the selected tests without running them, or all scenarios if none is named
     #[arg(long)]

@@ -71,7 +71,35 @@ fn alone() -> String {
 #[test]
 fn an_unknown_scenario_is_answered_with_those_there_are() {
     Case::new(&["test", "clutser"]).check(USAGE, &["\"clutser\"", "cluster", "simple-network"]);
-    Case::new(&["test"]).check(USAGE, &["<SCENARIOS>"]);
+}
+
+#[test]
+fn without_a_name_the_first_lines_say_what_runs_and_how_to_run_the_users_test() {
+    for (file, test) in [
+        ("topology.toml", "."),
+        ("compose.yaml", "."),
+        ("redis/topology.toml", "./redis"),
+        ("scenarios/web/docker-compose.yml", "./scenarios/web"),
+        ("Ada's test/topology.toml", r"'./Ada'\''s test'"),
+        (".hidden/topology.toml", "FOLDER"),
+        ("Cargo.toml", "FOLDER"),
+    ] {
+        // The report cannot be written, which ends the command before any machine boots.
+        let mut case = Case::new(&["test", "--json", "--junit", "/dev/null/junit.xml"]);
+        let path = case.path().join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "").unwrap();
+        let output = case.command.output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        let expected = format!(
+            "mvm-ci: no test is named, so this runs the built-in scenarios, which test mvm-ci itself\n\
+             mvm-ci: to run your own test: mvm-ci test {test}\n"
+        );
+        assert!(said.starts_with(&expected), "{file}: {said}");
+        assert!(output.stdout.is_empty(), "{file}");
+    }
+    let named = Case::new(&["test", "cluster", "--junit", "/dev/null/junit.xml"]);
+    assert!(!named.check(USAGE, &[]).contains("no test is named"));
 }
 
 #[test]

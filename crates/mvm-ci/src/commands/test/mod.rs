@@ -6,6 +6,7 @@ mod hunt;
 mod junit_file;
 mod list;
 mod suite;
+mod unnamed;
 
 use std::{collections::BTreeMap, path::Path, process::ExitCode, sync::Arc};
 
@@ -63,6 +64,9 @@ pub(super) async fn test(
             true => list::scenarios(),
             false => list::tests(&chosen(arguments, flags, compose)?),
         };
+    }
+    if arguments.scenarios.is_empty() {
+        unnamed::announce();
     }
     // Before the runs, which may take long, so that a path that cannot be written is refused at once.
     let file = arguments
