@@ -96,6 +96,9 @@ pub struct Condition {
     /// The voters that the node's replica knows, if it is open: a leader needs a majority of each set.
     #[serde(default)]
     pub(crate) electorates: Vec<Vec<(u64, Incarnation)>>,
+    /// The leader that the node hears now, which may be itself.
+    #[serde(default)]
+    pub(crate) leader: Option<u64>,
 }
 
 impl Condition {
@@ -105,6 +108,7 @@ impl Condition {
             data,
             reach,
             electorates: Vec::new(),
+            leader: None,
         }
     }
 }

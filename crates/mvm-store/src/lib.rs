@@ -10,6 +10,7 @@
 //!
 //! Not here: what the statements do ([`mvm_queue`]), HTTP, when a node may found a cluster or join one.
 
+mod admit;
 mod blocking;
 mod codec;
 mod compact;
@@ -20,6 +21,7 @@ mod hang;
 mod hiqlite;
 mod lead;
 mod log;
+mod majority;
 mod members;
 mod memory;
 mod open;

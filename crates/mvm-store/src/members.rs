@@ -1,7 +1,8 @@
 //! Who is a member: the founding, and nodes that come with an empty disk.
 //!
 //! A member is a number and a data directory ([`Incarnation`]). Who lost its disk is taken out by the others, as long as they are a
-//! majority without it, and comes in again as a new one: what it had promised before no longer counts.
+//! majority without it, and comes in again as a new one: what it had promised before no longer counts. The leader's
+//! side of that is in [`crate::admit`].
 //!
 //! Raft changes the voters in two steps, with a joint membership between them that needs a majority of the old voters and of the new
 //! ones. The request that began a change may be gone before the second step, so every leader finishes what it finds.
@@ -25,9 +26,7 @@ use crate::{
 };
 
 /// How long the leader works on one request to join. The node then asks again.
-const ADMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// So many entries may be missing when a node becomes a voter; it gets them at once.
-const BEHIND_MAX: u64 = 64;
+pub(crate) const ADMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two looks whether the others are there.
 const MEETING_PAUSE: Duration = Duration::from_millis(10);
 /// Between two requests to become a voter.
@@ -226,43 +225,8 @@ impl Replica {
         }
     }
 
-    /// Makes a node a voter, if this one leads. An error says how far it is, and is no reason not to ask again.
-    pub(crate) async fn admit(&self, node: u64, incarnation: Incarnation) -> Result<(), String> {
-        let _one_at_a_time = self.admitting.lock().await;
-        if !self.leads() {
-            return Err("it is not the leader".into());
-        }
-        let members = self.settle_members().await?;
-        let members = members.membership();
-        let is_voter = members.voter_ids().any(|voter| voter == node);
-        match members.get_node(&node) {
-            Some(known) if *known == incarnation && is_voter => return Ok(()),
-            Some(known) if *known == incarnation => {}
-            Some(_) => {
-                tracing::info!(
-                    node,
-                    "the node has lost its disk and does not vote until it has caught up"
-                );
-                let gone = BTreeSet::from([node]);
-                if is_voter {
-                    self.change(ChangeMembers::RemoveVoters(gone)).await?;
-                } else {
-                    self.change(ChangeMembers::RemoveNodes(gone)).await?;
-                }
-                self.add(node, incarnation).await?;
-            }
-            None => self.add(node, incarnation).await?,
-        }
-        let caught_up = self.wait_for_log_of(node).await;
-        caught_up.map_err(|late| self.links().copy_failures.reason(node).unwrap_or(late))?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node])))
-            .await?;
-        tracing::info!(node, "the node has caught up and is a voter");
-        Ok(())
-    }
-
     /// Waits until the membership is applied, finishes it if it is joint, and returns it. This node must lead.
-    async fn settle_members(&self) -> Result<Arc<StoredMembership>, String> {
+    pub(crate) async fn settle_members(&self) -> Result<Arc<StoredMembership>, String> {
         loop {
             let members = self.members();
             // Applied, and so also on this node's own disk, which a commit alone does not say.
@@ -295,35 +259,11 @@ impl Replica {
             false => Err("the membership is changing".into()),
         }
     }
-
-    async fn add(&self, node: u64, incarnation: Incarnation) -> Result<(), String> {
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(
-            node,
-            incarnation,
-        )])))
-        .await
-    }
-
-    async fn change(&self, change: ChangeMembers<u64, Incarnation>) -> Result<(), String> {
-        // Who is no voter any more is nothing any more; everybody else stays.
-        let retain = !matches!(change, ChangeMembers::RemoveVoters(_));
-        let changed = self.raft().change_membership(change, retain);
-        within(async { changed.await.map(drop).map_err(|error| error.to_string()) }).await
-    }
-
-    async fn wait_for_log_of(&self, node: u64) -> Result<(), String> {
-        let mut metrics = self.raft().metrics();
-        let caught_up = metrics.wait_for(|metrics| {
-            let last = metrics.last_log_index.unwrap_or(0);
-            let replication = metrics.replication.as_ref();
-            let matching = replication.and_then(|nodes| nodes.get(&node).copied().flatten());
-            matching.is_some_and(|matching| matching.index + BEHIND_MAX >= last)
-        });
-        within(async { caught_up.await.map(drop).map_err(|error| error.to_string()) }).await
-    }
 }
 
-async fn within<T>(changing: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(crate) async fn within<T>(
+    changing: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
     let late = || Err("the change is still in progress".to_owned());
     timeout(ADMIT_TIMEOUT, changing)
         .await

@@ -38,6 +38,8 @@ pub(crate) enum Bug {
     IgnoresReplacement,
     /// A leader does not believe a follower that has lost entries.
     IgnoresLostEntries,
+    /// A leader admits any host that claims a node's number, in place of that node.
+    AdmitsAnyHost,
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use crate::{
     disk::{Disk, Folder},
     elect::{self, Silence},
     log::LogStore,
+    majority::Contacts,
     open::{Opened, open_files},
     state::{self, Machine, State},
     types::{Answer, Incarnation, Raft, Reach},
@@ -140,11 +141,13 @@ pub struct Replica {
     silence: Silence,
     /// The leader, if one is known, and the term.
     leadership: watch::Sender<(Option<u64>, u64)>,
-    /// The last term in which this node led without an answer of a majority, and since when.
-    unanswered: Mutex<(u64, Instant)>,
+    /// The last term in which this node led, and since when.
+    led: Mutex<(u64, Instant)>,
     questions: AtomicU64,
     /// One change of members at a time.
     pub(crate) admitting: AsyncMutex<()>,
+    /// When each member last asked for a vote or about its membership.
+    pub(crate) requests: Contacts,
     /// A copy that another node gets without being told to by Raft.
     loan: Loan,
     backlog: Backlog,
@@ -200,6 +203,7 @@ impl Replica {
             node: options.node,
             incarnation: options.incarnation,
             copy_failures: Arc::default(),
+            answered: Arc::default(),
             wire: Arc::clone(&wire),
             heartbeat: options.heartbeat,
             log: log.clone(),
@@ -227,8 +231,9 @@ impl Replica {
             fetching,
             silence: Silence::default(),
             leadership: watch::Sender::default(),
-            unanswered: Mutex::new((0, Instant::now())),
+            led: Mutex::new((0, Instant::now())),
             admitting: AsyncMutex::default(),
+            requests: Contacts::default(),
             loan: Loan::default(),
             backlog: Backlog::default(),
             suspect: watch::Sender::default(),
@@ -329,19 +334,18 @@ impl Replica {
             voters: members.voter_ids().filter(is_in_all).collect(),
             quorum_age: (runs && leads).then(|| match metrics.millis_since_quorum_ack {
                 Some(millis) => Duration::from_millis(millis),
-                None => self.unanswered_for(metrics.current_term),
+                None => self.led_for(metrics.current_term),
             }),
         }
     }
 
-    /// For how long this node has led in a term.
-    fn unanswered_for(&self, term: u64) -> Duration {
-        let unanswered = self.unanswered.lock();
-        let mut unanswered = unanswered.unwrap_or_else(PoisonError::into_inner);
-        if unanswered.0 != term {
-            *unanswered = (term, Instant::now());
+    /// For how long this node has led in a term. The first call for a term marks its start.
+    pub(crate) fn led_for(&self, term: u64) -> Duration {
+        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        if led.0 != term {
+            *led = (term, Instant::now());
         }
-        unanswered.1.elapsed()
+        led.1.elapsed()
     }
 
     /// Waits until the leader, if one is known, and the term are as wanted. Raft's own news come with every entry, and there
@@ -389,6 +393,9 @@ impl Replica {
     fn tell_of_leader(&self) {
         let view = self.view();
         let now = (view.leader, view.term);
+        if view.leader == Some(self.node()) {
+            self.led_for(view.term);
+        }
         self.leadership.send_if_modified(|known| {
             let is_news = *known != now;
             if is_news && let Some(leader) = view.leader {
@@ -431,8 +438,10 @@ impl Replica {
             self.state.ask(number, question);
             PendingQuestion(&self.state, number)
         });
-        let written = self.raft.client_write(data).await;
-        written.map(|written| written.data).map_err(write_error)
+        let members = self.members();
+        let written = self.raft.client_write(data).await.map_err(write_error)?;
+        self.wait_for_majority(written.log_id, &members).await?;
+        Ok(written.data)
     }
 
     /// Makes a backup of that name on every node. This node must lead; an error is its own.

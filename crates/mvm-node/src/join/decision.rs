@@ -12,6 +12,8 @@ pub(super) enum Heard {
     Silent(String),
     /// It answered, and no linearizable read could be made through it.
     Says(Phase),
+    /// It is a member, and hears this leader.
+    Follows(u64),
     /// It has lost its store or set it aside, so there has been a cluster.
     HadData,
     /// A linearizable read was made through it, just now and without us.
@@ -52,7 +54,7 @@ pub(super) fn decide(node: u64, had_data: bool, others: &[(u64, Heard)]) -> Step
     }
     let reasons: Vec<_> = others
         .iter()
-        .map(|(peer, heard)| format!("node {peer} {}", reason(*peer, heard)))
+        .map(|(peer, heard)| format!("node {peer} {}", reason(node, *peer, heard)))
         .collect();
     Step::Wait(reasons.join("; "))
 }
@@ -66,7 +68,7 @@ fn has_nothing(heard: &Heard) -> bool {
     matches!(heard, Heard::Says(Phase::New | Phase::Joining))
 }
 
-fn reason(peer: u64, heard: &Heard) -> String {
+fn reason(node: u64, peer: u64, heard: &Heard) -> String {
     match heard {
         Heard::Silent(detail) => format!("does not answer ({detail})"),
         Heard::Says(Phase::New) if peer == FOUNDER => "has not founded the cluster".into(),
@@ -76,6 +78,11 @@ fn reason(peer: u64, heard: &Heard) -> String {
         Heard::Says(Phase::Member) => {
             "is a member of a cluster, but has no majority without this node".into()
         }
+        Heard::Follows(leader) if *leader == node => format!(
+            "follows another node {node}; if node {node} still runs on another host, stop it first, \
+             and list this host in `members` on all nodes"
+        ),
+        Heard::Follows(leader) => format!("follows node {leader}"),
         Heard::HadData => "has the remains of a cluster's data directory".into(),
         Heard::Commits => "has a majority".into(),
         Heard::IsNode(number) => {
@@ -98,6 +105,7 @@ mod tests {
             "restoring" => Heard::Says(Phase::Restoring),
             "joining" => Heard::Says(Phase::Joining),
             "member" => Heard::Says(Phase::Member),
+            "follows-1" => Heard::Follows(1),
             "aside" => Heard::HadData,
             "commits" => Heard::Commits,
             "is-1" => Heard::IsNode(1),
@@ -174,6 +182,7 @@ mod tests {
             "restoring",
             "joining",
             "member",
+            "follows-1",
             "aside",
             "commits",
             "is-1",

@@ -125,6 +125,10 @@ fn diagnose(members: &[(u64, Option<Introduction>)]) -> Option<String> {
 }
 
 fn is_lost(size: usize, answers: &BTreeMap<u64, Member>) -> bool {
+    // The cluster runs, perhaps on hosts that this node does not list.
+    if answers.values().any(|it| it.condition.leader.is_some()) {
+        return false;
+    }
     let count = |data: Data| {
         answers
             .values()
@@ -285,6 +289,19 @@ mod tests {
         ] {
             assert_eq!(diagnosed_by_voters(not_lost), None, "{not_lost:?}");
         }
+    }
+
+    /// Two replacements have started too early, and see only the member that stays.
+    #[test]
+    fn a_cluster_with_a_leader_is_not_lost() {
+        let condition = json!({ "data": "intact", "reach": null, "leader": 2 });
+        let answers = [
+            json!({ "node": 1, "phase": "member", "condition": condition }),
+            json!({ "node": 2, "phase": "new" }),
+            json!({ "node": 3, "phase": "new" }),
+        ];
+        let answers = answers.map(|answer| Some(serde_json::from_value(answer).unwrap()));
+        assert_eq!(diagnose(&(1..).zip(answers).collect::<Vec<_>>()), None);
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub use crate::protocol::{Phase, Standing};
 use crate::{
     config::Config,
     id,
-    protocol::{self, Data, Introduction},
+    protocol::{self, Condition, Data, Introduction},
     store::{ClusterStore, Exchange, Peers, Role, Store as _},
     tls::ClientTls,
 };
@@ -223,13 +223,17 @@ async fn ask_all(store: &Arc<ClusterStore>) -> Vec<(u64, Heard, Option<Standing>
             Ok(introduction) => introduction,
             Err(detail) => return (peer, Heard::Silent(detail), None),
         };
-        let (data, standing) = (introduction.condition().data, introduction.standing);
+        let (Condition { data, leader, .. }, standing) =
+            (introduction.condition(), introduction.standing);
         let heard = match standing.phase {
             _ if standing.node != peer => Heard::IsNode(standing.node),
             _ if matches!(data, Data::StoreMissing | Data::Checking | Data::SetAside) => {
                 Heard::HadData
             }
             Phase::Member if is_new && store.role_of(peer).await == Role::Commits => Heard::Commits,
+            Phase::Member if let Some(leader) = leader.filter(|leader| *leader != peer) => {
+                Heard::Follows(leader)
+            }
             phase => Heard::Says(phase),
         };
         (peer, heard, Some(standing))

@@ -512,7 +512,7 @@ impl Store for ClusterStore {
                 let view = local.view();
                 Some(RaftGlance {
                     leader: view.leader,
-                    leads: local.holds_lease(&view).is_ok(),
+                    leads: local.takes_writes().is_ok(),
                     term: view.term,
                     last_log_index: view.last_log_index,
                     applied_index: view.applied_index,
@@ -568,7 +568,7 @@ impl Store for ClusterStore {
     }
 
     async fn lead(&self) -> Result<(), Unavailable> {
-        self.local()?.lead()
+        self.local()?.takes_writes()
     }
 
     async fn answer(&self, message: Bytes) -> Result<Bytes, String> {
@@ -661,7 +661,7 @@ impl ClusterStore {
         let local = self.open()?;
         let leader = local.view().leader.ok_or(Unavailable::NoLeader)?;
         if leader == self.node {
-            return local.lead();
+            return local.takes_writes();
         }
         let give_up_at = Instant::now() + LEADER_CHECK_TIMEOUT;
         match self

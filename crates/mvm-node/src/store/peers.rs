@@ -324,6 +324,10 @@ async fn within<T>(
 pub(super) struct PeerWire(pub(super) Arc<Peers>);
 
 impl Wire for PeerWire {
+    fn cluster_size(&self) -> usize {
+        self.0.addresses.len()
+    }
+
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {
         let peers = Arc::clone(&self.0);
         Box::pin(async move {

@@ -115,7 +115,17 @@ impl LocalRaft {
         self.holds_lease(&self.view())
     }
 
-    /// The same, of a view that was taken before.
+    /// The same, and whether enough members answer for a write to be acknowledged. Reads need less,
+    /// so that a missing member can still find the leader and join.
+    pub(super) fn takes_writes(&self) -> Result<(), Unavailable> {
+        self.lead()?;
+        match self.replica.lacks_majority(self.lease) {
+            Some(age) => Err(no_quorum(age)),
+            None => Ok(()),
+        }
+    }
+
+    /// [`Self::lead`], of a view that was taken before.
     pub(super) fn holds_lease(&self, view: &View) -> Result<(), Unavailable> {
         let node = self.replica.node();
         if view.leader != Some(node) || self.closing.load(Ordering::Relaxed) {
@@ -125,15 +135,13 @@ impl LocalRaft {
             Some(age) if age <= self.lease => Ok(()),
             // It begins or ceases to lead at this moment.
             None => Ok(()),
-            Some(age) => Err(Unavailable::NoQuorum {
-                since_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
-            }),
+            Some(age) => Err(no_quorum(age)),
         }
     }
 
     /// Applies a command if this node leads.
     pub(super) async fn propose(&self, command: Command, give_up_at: Instant) -> Proposal {
-        if let Err(cause) = self.lead() {
+        if let Err(cause) = self.takes_writes() {
             return Proposal::Unavailable { cause };
         }
         match self.room.has_for(&command.change) {
@@ -292,6 +300,12 @@ impl LocalRaft {
         until(Instant::now() + LAST_WRITES, self.writer.idle()).await;
         self.replica.hand_over().await;
         self.replica.close().await;
+    }
+}
+
+fn no_quorum(age: Duration) -> Unavailable {
+    Unavailable::NoQuorum {
+        since_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
     }
 }
 

@@ -116,7 +116,7 @@ impl Timekeeper {
     /// Learns what there is when this node becomes the leader, and again when something was or may have been missed.
     async fn follow_the_lead(&mut self, local: &LocalRaft) {
         let view = local.view();
-        if view.leader != Some(self.node) || local.holds_lease(&view).is_err() {
+        if view.leader != Some(self.node) || local.takes_writes().is_err() {
             if self.led.take().is_some() {
                 self.keeper.deposed();
             }

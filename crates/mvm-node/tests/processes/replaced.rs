@@ -88,6 +88,75 @@ fn a_node_with_the_number_of_another_founds_nothing() {
     wait_waiting(&cluster, 1, "node 2 reports that it is node 1");
 }
 
+/// The new hosts of the leader and of a follower list each other, and the one member that stays.
+#[test]
+fn replacements_that_start_too_early_are_refused_and_evict_no_member() {
+    let mut old = Cluster::formed(3);
+    let mut jobs = Jobs::default();
+    jobs.submit(&old, 1);
+    let leader = old.leader();
+    let (follower, stays) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let mut new = Cluster::new(3);
+    let members = |replaced: &[usize]| {
+        let (old, new) = (old.members(), new.members());
+        let both = old.split(',').zip(new.split(',')).zip(1..);
+        let chosen = both.map(|((old, new), id)| if replaced.contains(&id) { new } else { old });
+        chosen.collect::<Vec<_>>().join(",")
+    };
+    let (one, both) = (members(&[follower]), members(&[follower, leader]));
+
+    step("one replacement, and then two");
+    new.start_with(follower, &[("MVM_CI_MEMBERS", &one)]);
+    let still_runs = |node| format!("node {node} still runs on another host");
+    wait_waiting(&new, follower, &still_runs(follower));
+    new.kill(follower);
+    for node in [follower, leader] {
+        new.start_with(node, &[("MVM_CI_MEMBERS", &both)]);
+    }
+    wait_waiting(&new, leader, &still_runs(leader));
+    wait_waiting(&new, follower, "it is not the leader");
+    for node in 1..=3 {
+        jobs.submit(&old, node);
+        assert!(!old.data_dir(node).join("store.set-aside").exists());
+    }
+    new.kill(follower);
+    new.kill(leader);
+
+    step("in the manual's order, the replacement joins");
+    old.kill(follower);
+    for node in [stays, leader] {
+        old.stop(node);
+        old.start_with(node, &[("MVM_CI_MEMBERS", &one)]);
+        old.wait_ready(node);
+    }
+    new.start_with(follower, &[("MVM_CI_MEMBERS", &one)]);
+    new.wait_ready(follower);
+    jobs.submit(&new, follower);
+    jobs.check(&old);
+}
+
+#[test]
+fn a_node_that_grows_into_three_accepts_no_job_before_the_second_has_joined() {
+    let mut cluster = Cluster::new(3);
+    let members = cluster.members();
+    let alone = members.split(',').next().unwrap();
+    cluster.start_with(1, &[("MVM_CI_MEMBERS", alone)]);
+    cluster.wait_ready(1);
+    let mut jobs = Jobs::default();
+    jobs.submit(&cluster, 1);
+    cluster.stop(1);
+
+    cluster.start(1);
+    wait_waiting(&cluster, 1, "has not heard from a majority");
+    let answer = new_job(cluster.address(1), "http://x/refused", "refused").unwrap();
+    assert_eq!(answer.status, 503, "{answer:?}");
+
+    cluster.start(2);
+    (1..=2).for_each(|id| cluster.wait_ready(id));
+    jobs.submit(&cluster, 2);
+    jobs.check(&cluster);
+}
+
 #[test]
 fn a_node_with_another_secret_is_told_from_one_that_is_down() {
     let mut cluster = Cluster::new(2);

@@ -44,8 +44,10 @@ pub(super) fn options(folder: &Path, node: u64, incarnation: Incarnation) -> Opt
 
 impl Cluster {
     pub(super) fn new(size: u64) -> Self {
+        let network = Network::new(size);
+        network.configure(size);
         Self {
-            network: Network::new(size),
+            network,
             folder: tempfile::tempdir().unwrap(),
             disks: (1..=size)
                 .map(|node| (node, SimulatedDisk::default()))
@@ -181,6 +183,15 @@ impl Cluster {
         self.disks.insert(node, SimulatedDisk::default());
         self.incarnations.get_mut(&node).unwrap().0 += 100;
         self.start(node).await.unwrap()
+    }
+
+    /// Starts a second host with a node's number and an empty disk. No node has its address.
+    pub(super) async fn start_second_host(&self, node: u64) -> Arc<Replica> {
+        let folder = self.folder.path().join("second");
+        let options = options(&folder, node, Incarnation(900 + node));
+        std::fs::create_dir_all(&options.backups).unwrap();
+        let (wire, disk) = (self.network.wire(node), Arc::new(SimulatedDisk::default()));
+        Replica::open_on(options, wire, disk).await.unwrap()
     }
 
     /// Fetches the database of a killed node from another.

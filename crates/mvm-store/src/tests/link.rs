@@ -49,6 +49,7 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
         node: 1,
         incarnation: Incarnation(1),
         copy_failures: Arc::default(),
+        answered: Arc::default(),
         wire: Arc::new(Late),
         heartbeat: BEAT,
         log: LogStore::new(1, Log::open(disk).unwrap()),

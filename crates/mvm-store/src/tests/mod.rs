@@ -1,5 +1,6 @@
 //! Whole clusters in one process and one thread, on a clock, a network and disks of the test's own.
 
+mod admissions;
 mod cluster;
 mod damage;
 mod disk;

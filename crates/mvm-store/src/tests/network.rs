@@ -26,6 +26,8 @@ pub(super) struct Network(Arc<Mutex<Inner>>);
 
 struct Inner {
     random: Pcg64Mcg,
+    /// The number of configured members.
+    size: usize,
     replicas: BTreeMap<u64, Arc<Replica>>,
     cut: BTreeSet<(u64, u64)>,
     /// Of so many messages one is lost; 0 for none.
@@ -47,6 +49,7 @@ impl Network {
     pub(super) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             random: Pcg64Mcg::seed_from_u64(seed),
+            size: 0,
             replicas: BTreeMap::new(),
             cut: BTreeSet::new(),
             lossy: 0,
@@ -57,6 +60,11 @@ impl Network {
             carried: BTreeMap::new(),
             messages: 0,
         })))
+    }
+
+    /// Sets the number of members in the configuration of all nodes.
+    pub(super) fn configure(&self, size: u64) {
+        self.inner().size = size as usize;
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -184,6 +192,10 @@ impl fmt::Debug for End {
 }
 
 impl Wire for End {
+    fn cluster_size(&self) -> usize {
+        self.network.inner().size
+    }
+
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {
         let (network, from) = (self.network.clone(), self.node);
         Box::pin(async move {

@@ -36,6 +36,7 @@ use super::{
 use crate::{
     codec::entry_bytes,
     log::LogStore,
+    majority::Contacts,
     planted::{self, Bug},
     state::{Copy, Source},
     types::{Incarnation, LogId, Snapshot, Types, Vote},
@@ -85,6 +86,8 @@ pub(crate) struct Links {
     pub(crate) node: u64,
     pub(crate) incarnation: Incarnation,
     pub(crate) copy_failures: Arc<CopyFailures>,
+    /// When each node last accepted entries or a heartbeat.
+    pub(crate) answered: Arc<Contacts>,
     pub(crate) wire: Arc<dyn Wire>,
     pub(crate) heartbeat: Duration,
     pub(crate) log: LogStore,
@@ -240,6 +243,7 @@ impl Link {
         Ok(match response {
             AppendEntriesResponse::Success => {
                 self.matched = self.matched.max(beat.before);
+                self.links.answered.note(self.target);
                 AppendEntriesResponse::Success
             }
             // Of what was asked earlier, and of a log that has grown since.
@@ -430,6 +434,7 @@ impl Link {
         if matches!(response, AppendEntriesResponse::Success) {
             self.matched = self.matched.max(sending.last);
             self.accepted = Some(Instant::now());
+            self.links.answered.note(self.target);
         }
         Ok(match response {
             AppendEntriesResponse::Success if sending.last != wanted => {

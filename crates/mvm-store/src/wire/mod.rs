@@ -50,4 +50,10 @@ pub type Sending = Pin<Box<dyn Future<Output = Result<Bytes, NoAnswer>> + Send>>
 pub trait Wire: fmt::Debug + Send + Sync + 'static {
     /// Sends a message to a node, which gives it to [`crate::Replica::answer`], and brings the answer.
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending;
+
+    /// The number of configured members, this node included; 0 if it is not known.
+    #[doc(hidden)]
+    fn cluster_size(&self) -> usize {
+        0
+    }
 }

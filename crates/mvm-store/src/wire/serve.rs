@@ -76,7 +76,10 @@ impl Replica {
                 Response::Piece(self.piece(copy, offset, has).await?)
             }
             Request::Copy { with } => Response::Copy(self.lend_copy(with).await?),
-            Request::Admit { incarnation } => Response::Done(self.admit(from, incarnation).await),
+            Request::Admit { incarnation } => {
+                self.note_request(from, Some(incarnation));
+                Response::Done(self.admit(from, incarnation).await)
+            }
             Request::Lead if !self.has_vote() => Response::Done(Err("it is not a voter".into())),
             Request::Lead => Response::Done(
                 raft.trigger()
@@ -97,10 +100,15 @@ impl Replica {
                 Response::Done(Ok(()))
             }
             Request::Canvass { last, incarnation } => {
+                // A node without entries is no member yet.
+                if last.is_some() {
+                    self.note_request(from, incarnation);
+                }
                 self.check_candidate(from, incarnation, last).await?;
                 Response::Done(self.would_elect(from, last).await)
             }
             Request::Member { incarnation } => {
+                self.note_request(from, Some(incarnation));
                 Response::Done(match self.has_member(from, incarnation).await? {
                     true => Ok(()),
                     false => Err("another data directory has taken its place".into()),

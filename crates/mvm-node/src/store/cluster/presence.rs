@@ -113,6 +113,7 @@ impl ClusterStore {
         if let Some(replica) = &*lock(&self.replica) {
             condition.reach = condition.reach.max(replica.reach());
             condition.electorates = replica.electorates();
+            condition.leader = replica.view().leader.filter(|_| !replica.misses_leader());
         }
         condition
     }

@@ -83,6 +83,13 @@ impl Watched {
                 self.findings
                     .add(format!("two entries have the id {}", entry.log_id));
             }
+            if let Payload::Membership(members) = &entry.payload {
+                let mut sets = members.get_joint_config().iter();
+                if sets.any(|voters| 2 * voters.len() <= self.cluster_size()) {
+                    self.findings
+                        .add(format!("the voters are no majority: {members:?}"));
+                }
+            }
         }
     }
 
@@ -101,6 +108,10 @@ impl fmt::Debug for Watched {
 }
 
 impl Wire for Watched {
+    fn cluster_size(&self) -> usize {
+        self.network.wire(self.node).cluster_size()
+    }
+
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {
         if self.lives.strong_count() == 0 {
             return Box::pin(sleep(within).map(|()| Err(NoAnswer::Lost)));

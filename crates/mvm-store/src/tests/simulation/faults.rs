@@ -31,12 +31,14 @@ enum Fault {
     HandOver,
     /// Logs, votes, databases or whole disks, on as many nodes at once as the cluster must survive.
     Damage,
+    /// The replacement of a host starts too early, so two hosts have one number.
+    SecondHost,
     /// One of [`super::episodes`].
     Episode,
 }
 
 /// Each as often as it is drawn.
-const FAULTS: [Fault; 18] = [
+const FAULTS: [Fault; 19] = [
     Fault::Kill,
     Fault::Kill,
     Fault::PowerLoss,
@@ -54,6 +56,7 @@ const FAULTS: [Fault; 18] = [
     Fault::HandOver,
     Fault::Damage,
     Fault::Damage,
+    Fault::SecondHost,
     Fault::Episode,
 ];
 
@@ -195,6 +198,13 @@ impl Cluster {
                 }
             }
             Fault::Damage => self.damage(node).await,
+            Fault::SecondHost => {
+                let (cluster, lasts) = (Arc::clone(self), self.below(6_000));
+                self.lasting.lock().unwrap().spawn(async move {
+                    let lasts = Duration::from_millis(u64::from(lasts));
+                    let _ = tokio::time::timeout(lasts, cluster.run_second_host(node)).await;
+                });
+            }
             Fault::Episode => {
                 if let Err(problem) = self.episode().await {
                     self.findings.add(problem);

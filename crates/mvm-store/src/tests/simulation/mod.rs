@@ -142,6 +142,7 @@ fn planted_bugs_that_lose_writes_are_found() {
         Bug::LeadsOnAfterInterruption,
         Bug::IgnoresLostVote,
         Bug::HearsReplaced,
+        Bug::AdmitsAnyHost,
     ]);
 }
 

@@ -89,6 +89,7 @@ impl Cluster {
             processes: Mutex::default(),
             incarnations: AtomicU64::new(1),
         };
+        cluster.network.configure(size);
         for node in cluster.nodes() {
             cluster.replace_directory(node, Phase::Member);
             let first = first_path(&cluster.store(node));
@@ -124,13 +125,34 @@ impl Cluster {
         let _ = fs::remove_dir_all(self.store(node));
         fs::create_dir_all(self.store(node)).unwrap();
         let directory = Directory {
-            incarnation: Incarnation(self.incarnations.fetch_add(1, Ordering::Relaxed)),
+            incarnation: self.next_incarnation(),
             phase,
             disk: SimulatedDisk::default(),
             is_unusable: false,
             damaged_database: None,
         };
         self.directories.lock().unwrap().insert(node, directory);
+    }
+
+    fn next_incarnation(&self) -> Incarnation {
+        Incarnation(self.incarnations.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Runs a second host with a node's number and an empty disk, which asks to join until the future
+    /// is dropped. The other nodes have the address of the first host, so it must never be admitted.
+    pub(super) async fn run_second_host(&self, node: u64) {
+        let incarnation = self.next_incarnation();
+        let options = Options {
+            incarnation,
+            folder: self.folder.join(format!("second-{}", incarnation.0)),
+            ..self.options(node)
+        };
+        fs::create_dir_all(&options.folder).unwrap();
+        let life = Arc::new(());
+        let wire = Arc::new(Watched::new(self, node, incarnation, Arc::downgrade(&life)));
+        let replica = Replica::open_on(options, wire, Arc::new(SimulatedDisk::default()));
+        let replica = replica.await.unwrap();
+        replica.join(&self.others(node), &|_reason| {}).await;
     }
 
     pub(super) fn disk(&self, node: u64) -> SimulatedDisk {

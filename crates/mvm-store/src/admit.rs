@@ -1,0 +1,164 @@
+//! The leader's side of a request to join: whether a data directory may become a member, and the
+//! membership changes that make it a voter. The requesting side is in [`crate::members`].
+//!
+//! Any host can claim a node's number. The leader therefore admits only the directory that answers
+//! at its own address for that number, and only while the member that it replaces shows no activity.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::ChangeMembers;
+
+use crate::{
+    members::{ADMIT_TIMEOUT, within},
+    planted::{self, Bug},
+    replica::Replica,
+    types::{Incarnation, Membership},
+    wire::Request,
+};
+
+/// So many entries may be missing when a node becomes a voter; it gets them at once.
+const BEHIND_MAX: u64 = 64;
+
+/// A member that the leader does not reach asks for votes within one election timeout, and again
+/// within the next. After this many without a request, it is taken to have stopped.
+const QUIET_TIMEOUTS: u32 = 2;
+
+impl Replica {
+    /// Records that a node has sent a request, unless it came from another data directory than the
+    /// member's. Release a8cd51e names none.
+    pub(crate) fn note_request(&self, node: u64, incarnation: Option<Incarnation>) {
+        if incarnation.is_none() || incarnation == self.directory_of(node) {
+            self.requests.note(node);
+        }
+    }
+
+    /// Makes a node a voter, if this one leads. An error gives the reason why the node is no voter
+    /// yet, and it may ask again.
+    pub(crate) async fn admit(&self, node: u64, incarnation: Incarnation) -> Result<(), String> {
+        if !self.leads() {
+            let follows_it = self.view().leader == Some(node) && !self.misses_leader();
+            return Err(match follows_it {
+                true => still_runs(node),
+                false => "it is not the leader".into(),
+            });
+        }
+        // Without the lock, so that a silent address does not delay other nodes.
+        let known = self.directory_of(node);
+        if known != Some(incarnation) && !planted::has(Bug::AdmitsAnyHost) {
+            self.check_host(node, incarnation, known).await?;
+        }
+        let _one_at_a_time = self.admitting.lock().await;
+        let members = self.settle_members().await?;
+        let members = members.membership();
+        match members.get_node(&node).copied() {
+            Some(member) if member == incarnation && is_voter(members, node) => return Ok(()),
+            Some(member) if member == incarnation => {}
+            member if member != known => return Err("the membership is changing".into()),
+            member => {
+                if member.is_some() {
+                    self.remove(node, members).await?;
+                }
+                let learner = BTreeMap::from([(node, incarnation)]);
+                self.change(ChangeMembers::AddNodes(learner)).await?;
+            }
+        }
+        let caught_up = self.wait_for_log_of(node).await;
+        caught_up.map_err(|late| self.links().copy_failures.reason(node).unwrap_or(late))?;
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node])))
+            .await?;
+        tracing::info!(node, "the node has caught up and is a voter");
+        Ok(())
+    }
+
+    fn directory_of(&self, node: u64) -> Option<Incarnation> {
+        self.members().membership().get_node(&node).copied()
+    }
+
+    /// Checks that the new directory answers at this node's address for it, and that the `known`
+    /// one has stopped.
+    async fn check_host(
+        &self,
+        node: u64,
+        new: Incarnation,
+        known: Option<Incarnation>,
+    ) -> Result<(), String> {
+        let answers = async |directory: Option<Incarnation>| {
+            // Every release answers this request, which has no effect.
+            let probe = Request::Digest { index: 0 };
+            self.ask_member(node, directory?, probe, ADMIT_TIMEOUT / 2)
+                .await
+        };
+        let (new_answer, known_answer) = tokio::join!(answers(Some(new)), answers(known));
+        let quiet = QUIET_TIMEOUTS * self.options().election_max;
+        let has_asked = self.requests.age(node).is_some_and(|age| age < quiet);
+        if known_answer.is_some() || known.is_some() && has_asked {
+            return Err(still_runs(node));
+        }
+        if new_answer.is_none() {
+            return Err(format!(
+                "it does not reach this host at its address for node {node}; \
+                 list this host in `members` on all nodes, and restart them one at a time"
+            ));
+        }
+        // A member asks nothing while it hears a leader: this one, or the one before.
+        let has_answered = self
+            .links()
+            .answered
+            .age(node)
+            .is_some_and(|age| age < quiet);
+        if known.is_some() && (has_answered || self.led_for(self.view().term) < quiet) {
+            return Err(format!(
+                "it waits to see whether the earlier node {node} has stopped"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Removes a member whose data directory is gone.
+    async fn remove(&self, node: u64, members: &Membership) -> Result<(), String> {
+        let gone = BTreeSet::from([node]);
+        if !is_voter(members, node) {
+            return self.change(ChangeMembers::RemoveNodes(gone)).await;
+        }
+        if members.voter_ids().count() <= self.majority() && !planted::has(Bug::AdmitsAnyHost) {
+            return Err(format!(
+                "without node {node}, the voters would be no majority of `members`; \
+                 the other members must join first"
+            ));
+        }
+        tracing::info!(
+            node,
+            "the node has lost its disk and does not vote until it has caught up"
+        );
+        self.change(ChangeMembers::RemoveVoters(gone)).await
+    }
+
+    async fn change(&self, change: ChangeMembers<u64, Incarnation>) -> Result<(), String> {
+        // A removed voter does not stay as a learner.
+        let retain = !matches!(change, ChangeMembers::RemoveVoters(_));
+        let changed = self.raft().change_membership(change, retain);
+        within(async { changed.await.map(drop).map_err(|error| error.to_string()) }).await
+    }
+
+    async fn wait_for_log_of(&self, node: u64) -> Result<(), String> {
+        let mut metrics = self.raft().metrics();
+        let caught_up = metrics.wait_for(|metrics| {
+            let last = metrics.last_log_index.unwrap_or(0);
+            let replication = metrics.replication.as_ref();
+            let matching = replication.and_then(|nodes| nodes.get(&node).copied().flatten());
+            matching.is_some_and(|matching| matching.index + BEHIND_MAX >= last)
+        });
+        within(async { caught_up.await.map(drop).map_err(|error| error.to_string()) }).await
+    }
+}
+
+fn is_voter(members: &Membership, node: u64) -> bool {
+    members.voter_ids().any(|voter| voter == node)
+}
+
+fn still_runs(node: u64) -> String {
+    format!(
+        "node {node} still runs on another host; to replace it, stop it first, \
+         and list this host in `members` on all nodes"
+    )
+}

@@ -1,0 +1,98 @@
+//! The rule that a write is acknowledged only when a majority of the configured members has it.
+//!
+//! Raft counts voters, and there are fewer of those while a node replaces its disk or the cluster
+//! grows. Its quorum can then be too small: two of four members, or one of three. In that case the
+//! leader waits for further copies. Otherwise a commit proves the majority, and nothing is added.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use openraft::ServerState;
+use tokio::time::Instant;
+
+use crate::{
+    replica::{Replica, WriteError},
+    types::{LogId, Membership, StoredMembership},
+};
+
+/// The time of the last contact with each node.
+#[derive(Debug, Default)]
+pub(crate) struct Contacts(Mutex<BTreeMap<u64, Instant>>);
+
+impl Contacts {
+    pub(crate) fn note(&self, node: u64) {
+        self.times().insert(node, Instant::now());
+    }
+
+    pub(crate) fn age(&self, node: u64) -> Option<Duration> {
+        self.times().get(&node).map(Instant::elapsed)
+    }
+
+    fn times(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Replica {
+    /// The smallest majority of the configured members.
+    pub(crate) fn majority(&self) -> usize {
+        self.links().wire.cluster_size() / 2 + 1
+    }
+
+    /// Whether every quorum of this membership is a majority of the configured members.
+    fn has_full_quorum(&self, members: &Membership) -> bool {
+        let mut sets = members.get_joint_config().iter();
+        sets.any(|voters| voters.len() / 2 + 1 >= self.majority())
+    }
+
+    /// Waits until a majority of the configured members has a committed entry. `proposed_in` is the
+    /// membership from before the entry was proposed.
+    pub(crate) async fn wait_for_majority(
+        &self,
+        entry: LogId,
+        proposed_in: &StoredMembership,
+    ) -> Result<(), WriteError> {
+        let is_unchanged = self.members().log_id() == proposed_in.log_id();
+        if is_unchanged && self.has_full_quorum(proposed_in.membership()) {
+            return Ok(());
+        }
+        let mut metrics = self.raft().metrics();
+        let mut is_stored = false;
+        let decided = metrics.wait_for(|metrics| {
+            let followers = metrics.replication.iter().flatten();
+            let copies = followers
+                .filter(|(node, matching)| **node != self.node() && **matching >= Some(entry));
+            is_stored = 1 + copies.count() >= self.majority();
+            is_stored || metrics.state != ServerState::Leader
+        });
+        // An error means that the store has stopped.
+        drop(decided.await);
+        match is_stored {
+            true => Ok(()),
+            false => Err(WriteError::Unknown(
+                "the leader changed before a majority of the members had the write".into(),
+            )),
+        }
+    }
+
+    /// On a leader whose Raft quorum is too small: for how long no majority of the configured
+    /// members has answered it as voters, if that is more than `allowed`.
+    #[doc(hidden)]
+    pub fn lacks_majority(&self, allowed: Duration) -> Option<Duration> {
+        let members = self.members();
+        if self.has_full_quorum(members.membership()) {
+            return None;
+        }
+        let followers = members.voter_ids().filter(|node| *node != self.node());
+        let answers = followers.filter_map(|node| self.links().answered.age(node));
+        let mut ages: Vec<Duration> = answers.chain([Duration::ZERO]).collect();
+        ages.sort();
+        match ages.get(self.majority() - 1) {
+            Some(age) => (*age > allowed).then_some(*age),
+            None => Some(self.led_for(self.view().term)),
+        }
+    }
+}
