@@ -1,6 +1,6 @@
-//! The servers that `crates/mvm-ci/tests/clients` and `crates/mvm-oci/tests` start. To install their packages would start a service of each, at
-//! every boot too, so they are only unpacked into the target folder. The libraries that they need are installed as other
-//! [`packages`](super::packages) are.
+//! The servers and shells that tests start. To install their packages would start services, at
+//! every boot too, or rebuild the initramfs, so they are only unpacked into the target folder. The
+//! libraries that they need are installed as other [`packages`](super::packages) are.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,11 +15,14 @@ use crate::stop::{Stop, is_refusal};
 use crate::{apt, search, talk};
 
 /// A program of each server, and its package in Debian and Ubuntu.
-const SERVERS: [(&str, &str); 4] = [
+const SERVERS: [(&str, &str); 7] = [
     ("etcd", "etcd-server"),
     ("redis-server", "redis-server"),
     ("initdb", "postgresql"),
     ("docker-registry", "docker-registry"),
+    ("nginx", "nginx"),
+    ("zsh", "zsh"),
+    ("busybox", "busybox"),
 ];
 
 /// Unpacks the servers that neither the host nor the target folder has.
@@ -39,7 +42,7 @@ pub(super) async fn unpack(runner: &mut Runner) -> anyhow::Result<()> {
     let names = missing.join(" ");
     if !search::is_there("apt-get") {
         talk::say(format_args!(
-            "xtask: set-up: there is no apt-get in PATH to download {names}; the tests of their clients are skipped"
+            "xtask: set-up: there is no apt-get in PATH to download {names}; their tests are skipped"
         ));
         return Ok(());
     }
@@ -86,10 +89,10 @@ pub(super) async fn unpack(runner: &mut Runner) -> anyhow::Result<()> {
 fn has(root: &Path, program: &str) -> bool {
     let versions = fs::read_dir(root.join("usr/lib/postgresql"));
     let versions = versions.into_iter().flatten().flatten();
-    let prefixes = versions.map(|version| version.path());
-    prefixes
-        .chain([root.join("usr")])
-        .any(|prefix| prefix.join("bin").join(program).is_file())
+    let folders = versions.map(|version| version.path().join("bin"));
+    folders
+        .chain(["usr/bin", "usr/sbin", "bin"].map(|folder| root.join(folder)))
+        .any(|folder| folder.join(program).is_file())
 }
 
 /// Downloads the packages with the servers' programs into `work`, and returns the libraries that they need.
@@ -177,6 +180,7 @@ mod tests {
             ("redis-tools", true, false),
             ("postgresql-common", false, false),
             ("postgresql-client-17", false, false),
+            ("nginx-common", false, false),
             ("libllvm19", false, false),
             ("libssl3t64", false, true),
             ("libjemalloc2", false, true),
