@@ -1,11 +1,15 @@
 //! Takes secrets out of output before anything of it is kept, wherever reads cut it. Pure; who reads is in `job`.
 //!
-//! An Aho–Corasick automaton finds all secrets at once, in time linear in the output. A byte is decided once no secret that
-//! begins at or before it can still be under way; the others are held back. The crate `aho-corasick` does not tell how much of a
-//! secret has come, so with it live output would always lag by the longest secret.
+//! A byte is decided once no secret that begins at or before it can still be under way; the others
+//! are held back. [`quoting`] explains how the forms that shells print are found.
+
+mod automaton;
+mod quoting;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+use self::automaton::Automaton;
 
 /// A secret of fewer bytes is not looked for: it would be found in everything.
 pub const SECRET_BYTES_MIN: usize = 4;
@@ -13,22 +17,15 @@ pub const SECRET_BYTES_MIN: usize = 4;
 /// What is written for secrets that touch one another.
 const MASK: &[u8] = b"***";
 
-/// What is to be found: a trie of the secrets, with the links of Aho and Corasick.
+/// More quoting bytes in a row end a match. This bounds the output that is held back.
+const QUOTING_BYTES_MAX: usize = 1024;
+
+/// What is to be found.
 #[derive(Debug)]
 pub(crate) struct Secrets {
-    nodes: Vec<Node>,
-    /// The root's edges: where most bytes lead nowhere.
-    root: [u32; 256],
-}
-
-#[derive(Debug, Default)]
-struct Node {
-    edges: Vec<(u8, u32)>,
-    /// The longest proper suffix that is in the trie.
-    fallback: u32,
-    depth: usize,
-    /// The longest secret that ends here; 0 if none does.
-    found: usize,
+    exact: Automaton,
+    /// For the output without its quoting bytes.
+    unquoted: Automaton,
 }
 
 impl Secrets {
@@ -39,72 +36,11 @@ impl Secrets {
             .flat_map(|value| value.split(|byte| *byte == b'\n'))
             .map(<[u8]>::trim_ascii)
             .filter(|line| line.len() >= SECRET_BYTES_MIN);
-        let mut secrets = Self {
-            nodes: vec![Node::default()],
-            root: [0; 256],
-        };
-        for line in lines {
-            secrets.insert(line);
-        }
-        if secrets.nodes.len() == 1 {
-            return None;
-        }
-        for (byte, node) in &secrets.nodes[0].edges {
-            secrets.root[usize::from(*byte)] = *node;
-        }
-        secrets.link();
-        Some(secrets)
-    }
-
-    fn insert(&mut self, line: &[u8]) {
-        let mut at = 0;
-        for (depth, byte) in (1..).zip(line) {
-            at = match self.edge(at, *byte) {
-                Some(next) => next,
-                None => {
-                    // A job's payload is far from having so many bytes.
-                    let next = u32::try_from(self.nodes.len()).expect("fewer than 2^32 bytes");
-                    self.nodes.push(Node {
-                        depth,
-                        ..Node::default()
-                    });
-                    self.nodes[at as usize].edges.push((*byte, next));
-                    next
-                }
-            };
-        }
-        self.nodes[at as usize].found = line.len();
-    }
-
-    /// Sets the fallbacks, breadth first: each is nearer to the root.
-    fn link(&mut self) {
-        let mut queue: VecDeque<u32> = self.nodes[0].edges.iter().map(|edge| edge.1).collect();
-        while let Some(at) = queue.pop_front() {
-            for (byte, next) in self.nodes[at as usize].edges.clone() {
-                let fallback = self.step(self.nodes[at as usize].fallback, byte);
-                let found = self.nodes[fallback as usize].found;
-                let node = &mut self.nodes[next as usize];
-                node.fallback = fallback;
-                node.found = node.found.max(found);
-                queue.push_back(next);
-            }
-        }
-    }
-
-    fn edge(&self, at: u32, byte: u8) -> Option<u32> {
-        let edges = &self.nodes[at as usize].edges;
-        let edge = edges.iter().find(|(of, _)| *of == byte);
-        edge.map(|(_, next)| *next)
-    }
-
-    fn step(&self, mut at: u32, byte: u8) -> u32 {
-        while at != 0 {
-            if let Some(next) = self.edge(at, byte) {
-                return next;
-            }
-            at = self.nodes[at as usize].fallback;
-        }
-        self.root[usize::from(byte)]
+        lines.clone().next()?;
+        Some(Self {
+            exact: Automaton::new(lines.clone().flat_map(quoting::exact_forms)),
+            unquoted: Automaton::new(lines.flat_map(quoting::unquoted_forms)),
+        })
     }
 }
 
@@ -112,7 +48,11 @@ impl Secrets {
 #[derive(Debug)]
 pub(crate) struct Mask {
     secrets: Arc<Secrets>,
-    at: u32,
+    /// The states of the two automata.
+    exact: u32,
+    unquoted: u32,
+    /// The places of the bytes that led to the state `unquoted`.
+    places: VecDeque<usize>,
     /// Bytes taken so far.
     taken: usize,
     /// The last of them, which are not decided.
@@ -127,7 +67,9 @@ impl Mask {
     pub(crate) fn new(secrets: &Arc<Secrets>) -> Self {
         Self {
             secrets: Arc::clone(secrets),
-            at: 0,
+            exact: 0,
+            unquoted: 0,
+            places: VecDeque::new(),
             taken: 0,
             held: Vec::new(),
             runs: VecDeque::new(),
@@ -138,21 +80,58 @@ impl Mask {
     /// Takes what was read and returns what is decided.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         for byte in bytes {
-            self.at = self.secrets.step(self.at, *byte);
             self.taken += 1;
-            let found = self.secrets.nodes[self.at as usize].found;
-            if found > 0 {
-                self.cover(self.taken - found);
-            }
+            self.step_exact(*byte);
+            self.step_unquoted(*byte);
         }
         self.held.extend(bytes);
-        self.decide(self.taken - self.secrets.nodes[self.at as usize].depth)
+        let exact = self.taken - self.secrets.exact.depth(self.exact);
+        self.decide(self.places.front().map_or(exact, |place| exact.min(*place)))
     }
 
     /// Returns the rest: there is no more to come.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
-        self.at = 0;
+        (self.exact, self.unquoted) = (0, 0);
+        self.places.clear();
         self.decide(self.taken)
+    }
+
+    fn step_exact(&mut self, byte: u8) {
+        self.exact = self.secrets.exact.step(self.exact, byte);
+        let found = self.secrets.exact.found(self.exact);
+        if found > 0 {
+            self.cover(self.taken - found);
+        }
+    }
+
+    fn step_unquoted(&mut self, byte: u8) {
+        if quoting::is_quoting(byte) {
+            if self
+                .places
+                .back()
+                .is_some_and(|last| self.taken - last > QUOTING_BYTES_MAX)
+            {
+                self.unquoted = 0;
+                self.places.clear();
+            }
+            return;
+        }
+        let automaton = &self.secrets.unquoted;
+        self.unquoted = automaton.step(self.unquoted, byte);
+        let (depth, found) = (
+            automaton.depth(self.unquoted),
+            automaton.found(self.unquoted),
+        );
+        self.places.push_back(self.taken - 1);
+        while self.places.len() > depth {
+            self.places.pop_front();
+        }
+        // The secret `it's` does not hide the word `its`.
+        if let Some(&begin) = self.places.get(depth - found)
+            && self.taken - begin >= SECRET_BYTES_MIN
+        {
+            self.cover(begin);
+        }
     }
 
     /// Notes a secret that begins there and ends here.
@@ -247,6 +226,34 @@ mod tests {
         check(&["abc", ""], &["abc"], "abc");
         check(&["  hush\r\n  "], &["hush"], "***");
         check(&["first\nno\nsecond\n"], &["second no first"], "*** no ***");
+    }
+
+    #[test]
+    fn quoted_forms_are_found_wherever_they_are_cut() {
+        for (secret, output, expected) in [
+            ("it's", r"its 'a=it'\''s b'", "its 'a=*** b'"),
+            ("it's", r#"'it'"'"'s'"#, "'***'"),
+            ("pa$$", r"pa pa\$\$", "pa ***"),
+            ("'ab'", r"''\''ab'\''' \'ab\'", r"''\'***\''' ***"),
+            ("a b\tü", r"$'a b\t\303\274'", "$'***'"),
+            ("one'1\ntwo'2", r"$'one\'1\ntwo\'2'", r"$'***\n***'"),
+        ] {
+            let bytes: Vec<&[u8]> = output.as_bytes().chunks(1).collect();
+            assert_eq!(masked(&[secret], &bytes), expected.as_bytes(), "{output}");
+            for cut in 0..output.len() {
+                check(&[secret], &[&output[..cut], &output[cut..]], expected);
+            }
+        }
+    }
+
+    #[test]
+    fn endless_quoting_is_not_held_back() {
+        let mut mask = Mask::new(&Arc::new(Secrets::of(&[b"hush".into()]).unwrap()));
+        assert_eq!(mask.push(b"h'"), b"");
+        assert_eq!(
+            mask.push(&[b'\''; QUOTING_BYTES_MAX]).len(),
+            QUOTING_BYTES_MAX + 2
+        );
     }
 
     /// What a mask must do, said in the plainest way.

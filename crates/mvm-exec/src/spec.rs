@@ -43,8 +43,8 @@ pub struct Spec {
     /// How much of each stream is kept.
     pub output: OutputLimits,
     /// What its output does not show: `***` stands for each line of these that has
-    /// [`SECRET_BYTES_MIN`](crate::SECRET_BYTES_MIN) bytes or more. Only these very bytes are found: not what a job
-    /// encodes, cuts or spreads over both streams.
+    /// [`SECRET_BYTES_MIN`](crate::SECRET_BYTES_MIN) bytes or more, also in the forms in which
+    /// shells quote it. What a job encodes, cuts or spreads over both streams is not found.
     pub secrets: Vec<Vec<u8>>,
     /// How long it may take to react to SIGTERM before SIGKILL.
     pub kill_grace: Duration,

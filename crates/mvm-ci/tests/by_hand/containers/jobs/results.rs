@@ -14,9 +14,10 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
         ci.project.path(),
         "git -C repo branch '$(id)' && git -C repo rev-parse HEAD",
     );
-    ci.project.write("secret", "correct horse\r\n");
+    ci.project.write("secret", "correct'horse\r\n");
     let script = "#!/bin/sh -e\ncat folder/file; touch folder/new; id -u; echo $KEY ${#KEY}; echo nics: $(ls -l /sys/class/net | grep virtio).\n\
-                  echo shares: $(grep -c fuse /proc/mounts); echo $MVM_CI_JOB_ID $MVM_CI_ATTEMPT $MVM_CI_BRANCH $MVM_CI_COMMIT";
+                  echo shares: $(grep -c fuse /proc/mounts); echo $MVM_CI_JOB_ID $MVM_CI_ATTEMPT $MVM_CI_BRANCH $MVM_CI_COMMIT\n\
+                  export -p | grep KEY=";
     let id = ci.submit(
         &[
             "--repo",
@@ -30,9 +31,10 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
     );
     assert_has(
         &ci.ends(&id, "completed"),
-        &[&format!(
-            "from the commit\n70\n*** 13\nnics: .\nshares: 0\n{id} 1 $(id) {commit}"
-        )],
+        &[
+            &format!("from the commit\n70\n*** 13\nnics: .\nshares: 0\n{id} 1 $(id) {commit}"),
+            "export KEY='***",
+        ],
     );
     assert!(!ci.show(&id).to_string().contains("horse"));
     // The lab and `mvm-ci run` have this exit code for their own trouble.
