@@ -20,6 +20,7 @@ mod host;
 mod link;
 mod policy;
 mod relay;
+mod route;
 mod router;
 #[cfg(test)]
 mod tests;
