@@ -11,6 +11,8 @@
 mod ci;
 mod common;
 mod jobs;
+#[doc(hidden)]
+pub mod local;
 mod node;
 mod schedules;
 mod schemas;

@@ -72,6 +72,14 @@ impl Client {
         })
     }
 
+    /// The same client with [`Transport::with_local_tokens`]. Only for the command `mvm-ci`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_local_tokens(mut self) -> Self {
+        self.http = self.http.with_local_tokens();
+        self
+    }
+
     /// The same client for one server alone, with so much time for each call.
     pub fn only(&self, server: ServerUrl, deadline: Duration) -> Self {
         let mut options = Options::clone(&self.options);

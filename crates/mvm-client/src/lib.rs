@@ -33,6 +33,7 @@ mod follow;
 mod jobs;
 mod keys;
 mod list;
+mod local;
 mod options;
 mod rotation;
 mod schedules;

@@ -14,6 +14,7 @@ use tokio_rustls::rustls::crypto::ring;
 
 use crate::{
     error::Cause,
+    local::LocalTokens,
     options::{Options, OptionsError},
     server::ServerUrl,
 };
@@ -28,6 +29,7 @@ pub struct Transport {
     /// Nothing in a program without peer-to-peer connections.
     dialer: Option<Arc<Dialer>>,
     dial_timeout: Duration,
+    local: Option<Arc<LocalTokens>>,
 }
 
 impl Transport {
@@ -55,7 +57,17 @@ impl Transport {
             dialer,
             // A little less, so that a caller who gives up at the limit learns the cause.
             dial_timeout: options.connect_timeout * 9 / 10,
+            local: None,
         })
+    }
+
+    /// The same transport, which adds the local token of a node on this host to requests without a
+    /// token. Only for the command `mvm-ci`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_local_tokens(mut self) -> Self {
+        self.local = Some(Arc::default());
+        self
     }
 
     /// Begins a request for an address that [`ServerUrl::at`] gave.
@@ -73,9 +85,10 @@ impl Transport {
         server: &ServerUrl,
         request: RequestBuilder,
     ) -> Result<Response, Cause> {
-        match server.ticket() {
-            None => request.send().await.map_err(Cause::from),
-            Some(ticket) => {
+        match (server.ticket(), &self.local) {
+            (None, None) => Ok(request.send().await?),
+            (None, Some(local)) => Ok(local.send(&self.http, request.build()?).await?),
+            (Some(ticket), _) => {
                 let request = request.build()?.try_into()?;
                 let stream = self.dial(ticket).await?;
                 send_on(stream, request).await

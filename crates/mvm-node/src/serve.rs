@@ -8,6 +8,7 @@
 //! ```
 
 mod again;
+mod announce;
 mod doors;
 mod error;
 mod first_release;
@@ -28,6 +29,7 @@ use tokio::{
 
 pub use self::{again::Reload, error::ServeError};
 use self::{
+    announce::Announcer,
     doors::Doors,
     host::{Ports, prepare_data_directory},
     p2p::Peers,
@@ -137,6 +139,8 @@ async fn run(
         }
     }
     let doors = Doors::open(&config)?;
+    // It outlives the ports, so that no command reaches this node without finding its token.
+    let announcer = Arc::new(Announcer::bind(&config));
     let Ports {
         clients: listener,
         nodes: node_listener,
@@ -249,6 +253,7 @@ async fn run(
     });
     let (tokens, flow_tls) = (doors.tokens.clone(), doors.server.clone());
     let client_tls = doors.client.clone();
+    keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));
     keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
 
     if !repositories.is_empty() {

@@ -64,7 +64,7 @@ pub(super) fn client(arguments: &NodeArgs) -> anyhow::Result<Client> {
     let mut options = options(arguments.servers.clone(), token_file, ca)?;
     options.deadline = arguments.timeout;
     options.when_waiting = Some(tell_waiting);
-    Ok(Client::new(options)?)
+    Ok(Client::new(options)?.with_local_tokens())
 }
 
 /// The options for these servers, with the token and the certificates that the flags name.

@@ -8,6 +8,7 @@
 
 mod bad_input;
 mod check;
+mod closed;
 mod cluster;
 mod failures;
 mod follow;
@@ -23,6 +24,8 @@ mod node;
 mod pages;
 #[path = "../../../mvm-node/tests/support/ports.rs"]
 mod ports;
+#[path = "../support/programs.rs"]
+mod programs;
 mod released;
 mod remote;
 mod schedule;

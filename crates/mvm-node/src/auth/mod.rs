@@ -4,6 +4,7 @@
 //! they share secrets, see [`crate::config::Config::secret_store`].
 
 mod file;
+pub(crate) mod local;
 mod scope;
 mod token;
 mod tokens;

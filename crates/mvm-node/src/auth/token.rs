@@ -32,9 +32,13 @@ impl Token {
         if filled != RANDOM_BYTES {
             return Err(io::Error::other("the kernel gave too few random bytes"));
         }
+        Ok(Self::from_bytes(bytes))
+    }
+
+    pub(super) fn from_bytes(bytes: [u8; RANDOM_BYTES]) -> Self {
         let random: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let checksum = checksum(&random);
-        Ok(Self(format!("{PREFIX}{random}{checksum}").into()))
+        Self(format!("{PREFIX}{random}{checksum}").into())
     }
 
     /// Reads what a client sent; nothing if it cannot be a token or has a typing error.

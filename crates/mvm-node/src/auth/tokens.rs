@@ -11,7 +11,9 @@ use mvm_queue::UnixMillis;
 use super::{
     Scope, Token, TokenFileError,
     file::{self, Grant},
+    local,
 };
+use crate::config::{Auth, Config};
 
 /// Who sent a request, and what that one may do.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -50,19 +52,55 @@ pub struct Tokens(RwLock<Arc<Known>>);
 
 #[derive(Debug)]
 struct Known {
-    path: PathBuf,
+    source: Source,
     grants: Vec<Grant>,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    /// The node requires no token, until a reload changes that.
+    None,
+    File(PathBuf),
+    Local(PathBuf),
 }
 
 impl Tokens {
     /// Reads a file of tokens, which must exist.
     pub fn open(path: &Path) -> Result<Self, TokenFileError> {
-        Ok(Self(RwLock::new(Known::read(path)?)))
+        Ok(Self(RwLock::new(Known::read(Source::File(path.into()))?)))
+    }
+
+    /// Reads the tokens of a node, and creates its local token if it needs one.
+    pub(crate) fn of(config: &Config) -> Result<Self, TokenFileError> {
+        let source = match &config.access.auth {
+            Auth::None => Source::None,
+            auth @ Auth::Tokens(path) if *auth == local::auth(&config.data_dir) => {
+                local::provide(path, config)?;
+                Source::Local(path.clone())
+            }
+            Auth::Tokens(path) => Source::File(path.clone()),
+        };
+        Ok(Self(RwLock::new(Known::read(source)?)))
+    }
+
+    /// Whether requests need a token.
+    pub(crate) fn are_required(&self) -> bool {
+        !matches!(self.known().source, Source::None)
+    }
+
+    /// Whether the only token is the node's local one.
+    pub(crate) fn are_local(&self) -> bool {
+        matches!(self.known().source, Source::Local(_))
+    }
+
+    /// Says how a refused client gets the local token, if the node has one.
+    pub(crate) fn local_remedy(&self) -> Option<&'static str> {
+        self.are_local().then_some(local::REMEDY)
     }
 
     /// Reads the file again. With an error the tokens stay as they were.
     pub fn reload(&self) -> Result<usize, TokenFileError> {
-        let known = Known::read(&self.known().path)?;
+        let known = Known::read(self.known().source.clone())?;
         let count = known.grants.len();
         self.set(known);
         Ok(count)
@@ -106,11 +144,19 @@ impl Tokens {
 }
 
 impl Known {
-    fn read(path: &Path) -> Result<Arc<Self>, TokenFileError> {
-        Ok(Arc::new(Self {
-            path: path.to_owned(),
-            grants: file::read(path)?,
-        }))
+    fn read(source: Source) -> Result<Arc<Self>, TokenFileError> {
+        let grants = match &source {
+            Source::None => Vec::new(),
+            Source::File(path) => file::read(path)?,
+            Source::Local(path) => vec![Grant {
+                name: "local".into(),
+                scopes: vec![Scope::Admin],
+                labels: None,
+                hash: local::read(path)?.hash(),
+                expires_at: None,
+            }],
+        };
+        Ok(Arc::new(Self { source, grants }))
     }
 }
 

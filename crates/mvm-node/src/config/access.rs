@@ -3,8 +3,9 @@
 use std::{net::SocketAddr, path::PathBuf, str::FromStr};
 
 use serde::Deserialize;
+use url::Url;
 
-use super::ConfigError;
+use super::{ConfigError, member::is_loopback};
 
 /// Far above what people and workers send, and below what a node can answer.
 const RATE_LIMIT_PER_S: u32 = 500;
@@ -44,7 +45,8 @@ impl FromStr for AuthMode {
 pub enum Auth {
     /// Not at all: everybody may do everything.
     None,
-    /// By a token of this file.
+    /// By a token of this file. `local.token` in the data directory is the node's local token,
+    /// which the node creates.
     Tokens(PathBuf),
 }
 
@@ -84,6 +86,14 @@ pub(super) struct Given {
     pub(super) allowed_hosts: Option<Vec<String>>,
     pub(super) rate_limit_per_s: Option<u32>,
     pub(super) connections_max: Option<u32>,
+}
+
+/// Whether the settings name this node as other hosts do, which shows a proxy or a tunnel.
+pub(super) fn is_published(public_url: Option<&str>, allowed_hosts: &[String]) -> bool {
+    let is_local =
+        |url: &str| Url::parse(url).is_ok_and(|url| url.host_str().is_some_and(is_loopback));
+    let mut hosts = allowed_hosts.iter().filter(|host| !host.is_empty());
+    public_url.is_some_and(|url| !is_local(url)) || hosts.any(|host| !is_loopback(host))
 }
 
 /// Fills in the defaults and checks that everything fits.

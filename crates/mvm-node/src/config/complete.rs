@@ -34,7 +34,11 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl Settings {
     /// Fills in the defaults and checks that everything fits.
-    pub(super) fn complete(self, home: Option<&Path>) -> Result<Config, ConfigError> {
+    pub(super) fn complete(
+        self,
+        home: Option<&Path>,
+        public_url: Option<&str>,
+    ) -> Result<Config, ConfigError> {
         let node_id = self.node_id.unwrap_or(1);
         let members = self.members.unwrap_or_else(|| vec![alone(node_id)]);
         check::members(node_id, &members)?;
@@ -55,6 +59,11 @@ impl Settings {
         let flow_listen = self.flow_listen.or_else(|| {
             (listen.port() == HTTP_PORT).then(|| SocketAddr::new(listen.ip(), FLOW_PORT))
         });
+        let data_dir = self.data_dir.unwrap_or_else(|| default_data_dir(home));
+        let allowed_hosts = self.allowed_hosts.as_deref().unwrap_or_default();
+        // Also on loopback: a proxy's requests cannot be told from those of local clients.
+        let is_closed = self.auth.is_none() && access::is_published(public_url, allowed_hosts);
+        let local_token = is_closed.then(|| data_dir.join(mvm_api::local::FILE));
         // Who may come in must be said if others can reach either.
         let reached = flow_listen.filter(|_| listen.ip().is_loopback());
         let access = access::complete(
@@ -62,7 +71,7 @@ impl Settings {
             single,
             access::Given {
                 auth: self.auth,
-                tokens: self.tokens,
+                tokens: self.tokens.or(local_token),
                 tls_cert: self.tls_cert,
                 tls_key: self.tls_key,
                 tls_ca: self.tls_ca,
@@ -73,7 +82,7 @@ impl Settings {
         )?;
         let config = Config {
             node_id,
-            data_dir: self.data_dir.unwrap_or_else(|| default_data_dir(home)),
+            data_dir,
             listen,
             cluster_listen: self.cluster_listen.unwrap_or(own_listen.into()),
             secret_raft: check::secret("secret_raft", self.secret_raft, single)?,

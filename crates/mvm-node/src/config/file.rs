@@ -57,7 +57,7 @@ pub(super) const KEYS: [&str; 35] = [
     "p2p_relay_ca",
 ];
 
-/// The tables of the file, and the key that only they need. No environment variable stands for them.
+/// The tables of the file, and `public_url`, which [`Settings`] lacks.
 pub(super) const TABLES: &[&str] = &["machines", "public_url", "repository"];
 
 /// The content of [`TABLES`].

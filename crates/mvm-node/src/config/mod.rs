@@ -148,10 +148,13 @@ impl NodeConfig {
             .overridden_by(from_environment)
             .overridden_by(sources.flags)
             .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
-        let mut base = settings.complete(directory("HOME"))?;
+        let text = |text: &str| Some(text.to_owned());
+        let public_url = settings::variable(&sources.environment, "public_url", text)?;
+        let public_url = public_url.or(tables.public_url);
+        let mut base = settings.complete(directory("HOME"), public_url.as_deref())?;
         let p2p = p2p.overridden_by(&sources.environment, directory("HOME"))?;
         let p2p = p2p.complete(&base)?;
-        let repositories = Repository::all(tables.repository, tables.public_url.as_deref());
+        let repositories = Repository::all(tables.repository, public_url.as_deref());
         let repositories = repositories.map_err(|problem| ConfigError::Inconsistent {
             key: "repository",
             problem,

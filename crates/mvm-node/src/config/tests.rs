@@ -75,6 +75,47 @@ fn the_first_example_starts_a_node_wherever_it_is_copied() {
 }
 
 #[test]
+fn a_node_that_others_reach_has_a_local_token_unless_access_is_configured() {
+    let (open, local) = (Auth::None, Auth::Tokens("d/local.token".into()));
+    let auth = |file: &str, variables: &[(&str, &str)], auth| {
+        let flags = Settings {
+            data_dir: Some("d".into()),
+            auth,
+            ..Settings::default()
+        };
+        load(file, variables, flags).unwrap().access.auth
+    };
+    for (key, value, expected) in [
+        ("public_url", "https://ci.example.org", &local),
+        ("public_url", "http://ci:3020", &local),
+        ("public_url", "http://10.0.0.1", &local),
+        ("public_url", "http://localhost.example.org", &local),
+        ("public_url", "http://localhost@example.org", &local),
+        ("public_url", "ci.example.org", &local),
+        ("public_url", "http://127.0.0.1:3020", &open),
+        ("public_url", "http://LOCALHOST", &open),
+        ("public_url", "http://[::1]:3020/", &open),
+        ("allowed_hosts", "ci.example.org", &local),
+        ("allowed_hosts", "localhost,10.0.0.1", &local),
+        ("allowed_hosts", "localhost,127.0.0.1", &open),
+        ("allowed_hosts", "", &open),
+    ] {
+        let file = match key {
+            "public_url" => format!("{key} = '{value}'"),
+            _ => format!("{key} = ['{}']", value.replace(',', "', '")),
+        };
+        let variable = format!("MVM_CI_{}", key.to_uppercase());
+        assert_eq!(auth(&file, &[], None), *expected, "{file}");
+        assert_eq!(auth("", &[(&variable, value)], None), *expected, "{file}");
+        assert_eq!(auth(&file, &[], Some(AuthMode::None)), open, "{file}");
+        let own = auth(&file, &[("MVM_CI_TOKENS", "t")], None);
+        assert_eq!(own, Auth::Tokens("t".into()), "{file}");
+    }
+    let everywhere = "listen = '0.0.0.0:3020'\npublic_url = 'https://ci.example.org'";
+    assert_eq!(auth(everywhere, &[], None), local);
+}
+
+#[test]
 fn the_example_of_a_cluster_lacks_its_secrets_alone() {
     let example = examples()[1];
     check_error(

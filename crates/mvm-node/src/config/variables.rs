@@ -64,7 +64,7 @@ impl fmt::Display for UnknownVariable {
 
 /// Finds those among the names of an environment's variables that begin with [`ENV_PREFIX`] and are unknown.
 pub fn unknown_variables(names: impl IntoIterator<Item = OsString>) -> Vec<UnknownVariable> {
-    let known: Vec<&str> = KEYS.into_iter().chain(OTHERS).collect();
+    let known: Vec<&str> = [&KEYS[..], &["public_url"], &OTHERS].concat();
     let unknown = |name: OsString| {
         let name = name.to_string_lossy().into_owned();
         let key = name.strip_prefix(ENV_PREFIX)?;

@@ -16,19 +16,18 @@ use crate::{
     id,
 };
 
-/// What may be asked for without a token.
-const OPEN: [&str; 2] = ["/health", "/version"];
-
 /// The interface, for those only who may; for everybody, without tokens.
-pub(crate) fn guarded(router: Router, tokens: Option<Arc<Tokens>>) -> Router {
-    match tokens {
-        Some(tokens) => router.layer(from_fn_with_state(tokens, admit)),
-        None => router,
-    }
+pub(crate) fn guarded(router: Router, tokens: Arc<Tokens>) -> Router {
+    router.layer(from_fn_with_state(tokens, admit))
 }
 
 async fn admit(State(tokens): State<Arc<Tokens>>, request: Request, next: Next) -> Response {
-    if OPEN.contains(&request.uri().path()) {
+    let is_open = match request.uri().path() {
+        "/health" => true,
+        "/version" => !tokens.are_local(),
+        _ => false,
+    };
+    if is_open || !tokens.are_required() {
         return next.run(request).await;
     }
     let needed = match *request.method() {
@@ -42,13 +41,17 @@ async fn admit(State(tokens): State<Arc<Tokens>>, request: Request, next: Next) 
 }
 
 fn check(tokens: &Tokens, headers: &HeaderMap, needed: Scope) -> Result<(), (StatusCode, String)> {
-    let unauthorized = |error: &str| (StatusCode::UNAUTHORIZED, error.to_owned());
+    let unauthorized = |error: &str| match tokens.local_remedy() {
+        Some(remedy) => (StatusCode::UNAUTHORIZED, format!("{error}; {remedy}")),
+        None => (StatusCode::UNAUTHORIZED, error.to_owned()),
+    };
     let given = headers
         .get(header::AUTHORIZATION)
         .and_then(|value| value.to_str().ok()?.split_once(' '))
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let (_, token) = given.ok_or_else(|| {
-        unauthorized("this node requires a token; send it as `Authorization: Bearer mvm_...`, see docs/security.md")
+    let (_, token) = given.ok_or_else(|| match tokens.are_local() {
+        true => unauthorized("the request has no token"),
+        false => unauthorized("this node requires a token; send it as `Authorization: Bearer mvm_...`, see docs/security.md"),
     })?;
     let identity = tokens
         .identify(token.trim(), id::now())

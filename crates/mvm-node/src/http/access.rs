@@ -38,10 +38,19 @@ pub struct Guard {
     pub rate: Option<RateLimiter>,
 }
 
+impl Guard {
+    /// Returns the tokens, if requests need one.
+    pub(super) fn required_tokens(&self) -> Option<&Tokens> {
+        self.tokens
+            .as_deref()
+            .filter(|tokens| tokens.are_required())
+    }
+}
+
 /// Lets a request pass to its handler, or answers it.
 pub(super) async fn admit<S: Store>(app: &App<S>, request: Request, next: Next) -> Response {
     match check(app, &request) {
-        Err(problem) => login::refuse(&request, problem),
+        Err(problem) => login::refuse(&app.guard, &request, problem),
         Ok(None) => next.run(request).await,
         Ok(Some(identity)) => {
             let span = tracing::info_span!("client", token = identity.name);
@@ -81,7 +90,7 @@ fn check<S: Store>(app: &App<S>, request: &Request) -> Result<Option<Identity>, 
         let taken = rate.take(client.ip(), Instant::now());
         taken.map_err(too_many)?;
     }
-    let (Some(tokens), Some(path)) = (&app.guard.tokens, path) else {
+    let (Some(tokens), Some(path)) = (app.guard.required_tokens(), path) else {
         return Ok(None);
     };
     let Some(scope) = needed(request.method(), path) else {
@@ -90,7 +99,7 @@ fn check<S: Store>(app: &App<S>, request: &Request) -> Result<Option<Identity>, 
     let session = session_token(app, request, path, scope)?;
     let token = session
         .as_deref()
-        .map_or_else(|| bearer_token(request.headers()), Ok)?;
+        .map_or_else(|| bearer_token(tokens, request.headers()), Ok)?;
     identify(tokens, token, scope).map(Some)
 }
 
@@ -136,9 +145,9 @@ fn needed(method: &Method, path: &str) -> Option<Scope> {
     }
 }
 
-fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
+fn bearer_token<'a>(tokens: &Tokens, headers: &'a HeaderMap) -> Result<&'a str, Problem> {
     let Some(value) = headers.get(header::AUTHORIZATION) else {
-        return Err(unauthorized("the request has no token", "Bearer"));
+        return Err(unauthorized(tokens, "the request has no token", "Bearer"));
     };
     let token = value.to_str().ok().and_then(|text| {
         let (scheme, token) = text.split_once(' ')?;
@@ -146,13 +155,19 @@ fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
             .eq_ignore_ascii_case("bearer")
             .then_some(token.trim())
     });
-    token.ok_or_else(|| unauthorized("the authorization is not a bearer token", INVALID_TOKEN))
+    token.ok_or_else(|| {
+        unauthorized(
+            tokens,
+            "the authorization is not a bearer token",
+            INVALID_TOKEN,
+        )
+    })
 }
 
 fn identify(tokens: &Tokens, token: &str, needed: Scope) -> Result<Identity, Problem> {
     let identity = tokens
         .identify(token, id::now())
-        .map_err(|denied| unauthorized(denied.to_string(), INVALID_TOKEN))?;
+        .map_err(|denied| unauthorized(tokens, denied.to_string(), INVALID_TOKEN))?;
     match identity.may(needed) {
         true => Ok(identity),
         false => Err(insufficient(&identity, needed)),
@@ -160,10 +175,15 @@ fn identify(tokens: &Tokens, token: &str, needed: Scope) -> Result<Identity, Pro
 }
 
 /// As RFC 6750 has it.
-fn unauthorized(detail: impl Into<String>, challenge: &'static str) -> Problem {
+fn unauthorized(tokens: &Tokens, detail: impl Into<String>, challenge: &'static str) -> Problem {
+    let usual =
+        "send Authorization: Bearer mvm_...; `mvm-ci token new` makes tokens, see docs/security.md";
     Problem::unauthorized(detail)
-        .hint("send Authorization: Bearer mvm_...; `mvm-ci token new` makes tokens, see docs/security.md")
-        .header(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
+        .hint(tokens.local_remedy().unwrap_or(usual))
+        .header(
+            header::WWW_AUTHENTICATE,
+            HeaderValue::from_static(challenge),
+        )
 }
 
 fn insufficient(identity: &Identity, needed: Scope) -> Problem {

@@ -19,6 +19,7 @@ use axum::{
 };
 
 use super::problem::Problem;
+use crate::auth::Tokens;
 
 /// What monitoring asks for, under whatever name.
 const OPEN: [&str; 3] = ["/health", "/metrics", "/ready"];
@@ -31,6 +32,8 @@ pub struct Names {
     members: BTreeSet<String>,
     /// What adds one, for people.
     setting: &'static str,
+    /// While these are required, every name passes.
+    tokens: Option<Arc<Tokens>>,
 }
 
 impl Names {
@@ -54,6 +57,12 @@ impl Names {
     #[must_use]
     pub fn with_members(mut self, hosts: impl IntoIterator<Item = String>) -> Self {
         self.members = hosts.into_iter().map(|host| plain(&host)).collect();
+        self
+    }
+
+    /// Ends the checks once a reload makes the node require tokens.
+    pub(crate) fn until_required(mut self, tokens: Arc<Tokens>) -> Self {
+        self.tokens = Some(tokens);
         self
     }
 
@@ -109,6 +118,7 @@ impl Names {
 
 async fn admit(State(names): State<Arc<Names>>, request: Request, next: Next) -> Response {
     if !OPEN.contains(&request.uri().path())
+        && !names.tokens.as_deref().is_some_and(Tokens::are_required)
         && let Err(why) = names.check(request.uri(), request.headers())
     {
         let setting = names.setting;

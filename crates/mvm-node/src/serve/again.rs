@@ -1,10 +1,11 @@
 //! Reads the configuration again while the node runs, and tells what of it a running node can have.
 
-use std::mem::discriminant;
-
 use tokio::signal::unix::Signal;
 
-use crate::config::{AccessConfig, Config, ConfigError, Origin, Sources};
+use crate::{
+    auth::local,
+    config::{AccessConfig, Auth, Config, ConfigError, Origin, Sources},
+};
 
 /// Has a node read its configuration again while it runs; by default, never.
 #[derive(Default)]
@@ -32,7 +33,11 @@ impl Reload {
         let Some((origin, _)) = &self.0 else {
             return Ok(running.clone());
         };
-        let (wanted, mut changed) = origin.read()?;
+        let (mut wanted, mut changed) = origin.read()?;
+        // A new data directory applies only after a restart.
+        if wanted.access.auth == local::auth(&wanted.data_dir) {
+            wanted.access.auth = local::auth(&running.data_dir);
+        }
         let (access, possible) = possible(&running.access, wanted.access);
         changed.retain(|key| !possible.contains(key));
         if !changed.is_empty() {
@@ -48,14 +53,15 @@ impl Reload {
     }
 }
 
-/// What a running node can have of `wanted`, and the keys of that. It cannot begin or cease to ask for tokens or to speak TLS.
+/// What a running node can have of `wanted`, and the keys of that. It cannot cease to require
+/// tokens, nor begin or cease to speak TLS.
 fn possible(running: &AccessConfig, wanted: AccessConfig) -> (AccessConfig, Vec<&'static str>) {
     let mut keys = vec!["allowed_hosts", "rate_limit_per_s"];
     let mut access = AccessConfig {
         connections_max: running.connections_max,
         ..wanted
     };
-    if discriminant(&access.auth) == discriminant(&running.auth) {
+    if access.auth != Auth::None || running.auth == Auth::None {
         keys.extend(["auth", "tokens"]);
     } else {
         access.auth = running.auth.clone();
@@ -72,7 +78,7 @@ fn possible(running: &AccessConfig, wanted: AccessConfig) -> (AccessConfig, Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Auth, TlsFiles};
+    use crate::config::TlsFiles;
 
     fn access(auth: Auth, cert: Option<&str>) -> AccessConfig {
         AccessConfig {
@@ -89,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn files_can_change_and_what_is_asked_for_cannot() {
+    fn files_can_change_and_a_node_can_close_but_not_open() {
         let tokens = |path: &str| Auth::Tokens(path.into());
         let running = access(tokens("a"), None);
         let wanted = AccessConfig {
@@ -112,7 +118,11 @@ mod tests {
 
         let running = access(Auth::None, Some("old"));
         let (found, keys) = possible(&running, access(tokens("a"), Some("new")));
-        assert_eq!(found, access(Auth::None, Some("new")));
-        assert!(keys.contains(&"tls_cert") && !keys.contains(&"tokens"));
+        assert_eq!(found, access(tokens("a"), Some("new")));
+        assert!(keys.contains(&"tls_cert") && keys.contains(&"tokens"));
+
+        let (kept, keys) = possible(&found, access(Auth::None, Some("new")));
+        assert_eq!(kept, found);
+        assert!(!keys.contains(&"auth"));
     }
 }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use super::{ServeError, again::Reload};
 use crate::{
-    auth::Tokens,
+    auth::{Tokens, local},
     config::{AccessConfig, Auth, Config},
     http::{Guard, Names, RateLimiter},
     notify::Manager,
@@ -14,8 +14,8 @@ use crate::{
 
 /// Tokens and certificates in use.
 pub(super) struct Doors {
-    /// Who may do what; nothing where everybody may.
-    pub(super) tokens: Option<Arc<Tokens>>,
+    /// Who may do what. An open node has them too, because a reload can close it.
+    pub(super) tokens: Arc<Tokens>,
     /// What this node shows.
     pub(super) server: Option<Arc<ServerTls>>,
     /// The same, for other nodes alone.
@@ -33,10 +33,7 @@ impl Doors {
     pub(super) fn open(config: &Config) -> Result<Self, ServeError> {
         let access = &config.access;
         let watch = Watch::new(files(access));
-        let tokens = match &access.auth {
-            Auth::None => None,
-            Auth::Tokens(path) => Some(Arc::new(Tokens::open(path)?)),
-        };
+        let tokens = Arc::new(Tokens::of(config)?);
         let (mut server, mut nodes, mut client) = (None, None, None);
         if config.cluster_tls {
             nodes = Some(Arc::new(ServerTls::for_secret(&config.secret_raft)?));
@@ -51,10 +48,12 @@ impl Doors {
                 client = Some(Arc::new(ClientTls::open(ca, &tls.cert, &tls.key)?));
             }
         }
-        let names = tokens.is_none().then(|| {
+        let names = (!tokens.are_required()).then(|| {
             let members = config.members.iter().map(|member| member.host.clone());
             let allowed = access.allowed_hosts.iter().cloned();
-            Names::new(allowed, "allowed_hosts").with_members(members)
+            let setting = "allowed_hosts; the node then requires a token, unless auth = \"none\"";
+            let names = Names::new(allowed, setting).with_members(members);
+            names.until_required(Arc::clone(&tokens))
         });
         Ok(Self {
             tokens,
@@ -70,7 +69,7 @@ impl Doors {
     /// What the interface asks of its clients.
     pub(super) fn guard(&self) -> Guard {
         Guard {
-            tokens: self.tokens.clone(),
+            tokens: Some(Arc::clone(&self.tokens)),
             rate: Some(self.rate.clone()),
         }
     }
@@ -98,8 +97,8 @@ impl Doors {
     }
 
     fn read_files(&self) {
-        if let Some(tokens) = &self.tokens {
-            match tokens.reload() {
+        if self.tokens.are_required() {
+            match self.tokens.reload() {
                 Ok(count) => tracing::info!(count, "reloaded the tokens"),
                 Err(error) => {
                     tracing::error!(%error, "could not reload the tokens; the previous ones stay in use")
@@ -123,10 +122,12 @@ impl Doors {
     fn configure(&mut self, running: &Config, reload: &Reload) -> Result<Config, String> {
         let config = reload.read(running).map_err(|error| error.to_string())?;
         let next = Self::open(&config).map_err(|error| error.to_string())?;
-        // Both have the same of these: a running node neither begins nor ceases to need one.
-        if let (Some(tokens), Some(next)) = (&self.tokens, &next.tokens) {
-            tokens.take_over(next);
+        // Before the new names are allowed.
+        self.tokens.take_over(&next.tokens);
+        if config.access.auth != running.access.auth {
+            warn(&config, config.listen);
         }
+        // Both have the same of these: a running node neither begins nor ceases to need one.
         for (server, next) in [(&self.server, &next.server), (&self.nodes, &next.nodes)] {
             if let (Some(server), Some(next)) = (server, next) {
                 server.take_over(next);
@@ -158,6 +159,14 @@ fn files(access: &AccessConfig) -> Vec<PathBuf> {
 
 /// Says what an operator should know who lets others in.
 pub(super) fn warn(config: &Config, listen: SocketAddr) {
+    if config.access.auth == local::auth(&config.data_dir) {
+        tracing::warn!(
+            file = %config.data_dir.join(mvm_api::local::FILE).display(),
+            "public_url or allowed_hosts shows that other hosts reach this node, so all requests but webhooks and health checks need \
+             the token in this file; mvm-ci finds it on this host. Set tokens = \"PATH\" for tokens of your own (`mvm-ci token new`), \
+             or auth = \"none\" to allow every request"
+        );
+    }
     if listen.ip().to_canonical().is_loopback() {
         return;
     }

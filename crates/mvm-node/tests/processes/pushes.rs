@@ -82,6 +82,10 @@ impl Team {
             .into_future(),
         );
         let mut cluster = Cluster::new(size);
+        if size > 1 {
+            // `Cluster::leader` sends no token.
+            cluster.set("MVM_CI_AUTH", "none");
+        }
         // Tasks of a node that is killed wait for their leases.
         cluster.set("MVM_CI_LEASE_MS", if size > 1 { "6000" } else { "600000" });
         for (name, text) in [
@@ -172,11 +176,16 @@ impl Team {
     }
 
     fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+        // `public_url` makes a single node require it.
+        let token = fs::read_to_string(self.cluster.data_dir(self.node).join("local.token"));
         insist(
             self.cluster.address(self.node),
             method,
             &format!("/api/v1/{path}"),
-            &[],
+            &[(
+                "authorization",
+                &format!("Bearer {}", token.unwrap_or_default().trim()),
+            )],
             body,
         )
         .unwrap()

@@ -97,7 +97,7 @@ impl Client {
             .transpose()?;
         options.connect_timeout = CONNECT_TIMEOUT;
         Ok(Self {
-            http: Transport::new(&options, Interface::Workflows)?,
+            http: Transport::new(&options, Interface::Workflows)?.with_local_tokens(),
             server: arguments.server.clone(),
             token: secret.as_deref().map(Token::new).transpose()?,
         })

@@ -101,6 +101,12 @@ pub(super) async fn up(arguments: FlowUpArgs) -> anyhow::Result<ExitCode> {
         "running workflows"
     );
 
+    if token.is_none() && !arguments.no_token && !arguments.allow_host.is_empty() {
+        tracing::warn!(
+            "any client that can reach a name of --allow-host can run workflows; give --token-file FILE, or --no-token to allow that"
+        );
+    }
+
     let (close, closing) = oneshot::channel::<()>();
     let closing = async {
         // A dropped sender closes as well.

@@ -107,7 +107,8 @@ fn client(arguments: &WorkerArgs) -> anyhow::Result<Client> {
     options.when_waiting =
         Some(|waiting| tracing::warn!("no answer yet: {}", connect::causes(waiting)));
     let patience = options.answer_timeout;
-    Ok(Client::new(options)?.asking_all().giving_each(patience))
+    let client = Client::new(options)?.with_local_tokens();
+    Ok(client.asking_all().giving_each(patience))
 }
 
 /// Keeps other workers from the directory. They would delete this one's output, and most likely have its name too.

@@ -12,7 +12,8 @@ use maud::html;
 
 use super::{LOGIN, layout::Viewer, session, text};
 use crate::{
-    http::{App, BODY_BYTES_MAX, body, form, problem::Problem},
+    auth::Tokens,
+    http::{App, BODY_BYTES_MAX, Guard, body, form, problem::Problem},
     id,
     store::Store,
 };
@@ -22,14 +23,14 @@ pub(super) async fn page<S: Store>(
     RawQuery(query): RawQuery,
 ) -> Response {
     let next = text::parameter(query.as_deref(), "next");
-    match app.guard.tokens {
-        Some(_) => login_form(&next, None),
+    match app.guard.required_tokens() {
+        Some(_) => login_form(&app.guard, &next, None),
         None => Redirect::to(local_path(&next)).into_response(),
     }
 }
 
 /// Responds to a request that was not admitted. A browser without a session gets the login form in place of the page that it asked for.
-pub(in crate::http) fn refuse(request: &Request, problem: Problem) -> Response {
+pub(in crate::http) fn refuse(guard: &Guard, request: &Request, problem: Problem) -> Response {
     let (headers, refusal) = (request.headers(), problem.into_response());
     let wants_html = headers
         .get(header::ACCEPT)
@@ -48,7 +49,7 @@ pub(in crate::http) fn refuse(request: &Request, problem: Problem) -> Response {
         // The forms of a job are below its page.
         _ => request.uri().path().rsplit_once('/').unwrap_or_default().0,
     };
-    challenge(next, None)
+    challenge(guard, next, None)
 }
 
 pub(super) async fn log_in<S: Store>(
@@ -60,11 +61,11 @@ pub(super) async fn log_in<S: Store>(
     session::check_form(&headers)?;
     let [token, next] = form::fields(&body, ["token", "next"])?.map(Option::unwrap_or_default);
     let (token, back) = (token.trim(), Redirect::to(local_path(&next)));
-    let Some(tokens) = &app.guard.tokens else {
+    let Some(tokens) = app.guard.required_tokens() else {
         return Ok(back.into_response());
     };
     if let Err(denied) = tokens.identify(token, id::now()) {
-        return Ok(challenge(&next, Some(&denied.to_string())));
+        return Ok(challenge(&app.guard, &next, Some(&denied.to_string())));
     }
     let mut cookie = session::begin(&app.secret, token, id::now())
         .ok_or_else(|| Problem::broken("could not encrypt the cookie"))?;
@@ -85,16 +86,16 @@ pub(super) async fn log_out(headers: HeaderMap) -> Result<Response, Problem> {
     Ok(([(header::SET_COOKIE, session::end())], Redirect::to(LOGIN)).into_response())
 }
 
-fn challenge(next: &str, error: Option<&str>) -> Response {
+fn challenge(guard: &Guard, next: &str, error: Option<&str>) -> Response {
     (
         StatusCode::UNAUTHORIZED,
         [(header::WWW_AUTHENTICATE, "Bearer")],
-        login_form(next, error),
+        login_form(guard, next, error),
     )
         .into_response()
 }
 
-fn login_form(next: &str, error: Option<&str>) -> Response {
+fn login_form(guard: &Guard, next: &str, error: Option<&str>) -> Response {
     let content = html! {
         form.login.card method="post" action=(LOGIN) {
             h1 { "Log in" }
@@ -102,7 +103,11 @@ fn login_form(next: &str, error: Option<&str>) -> Response {
             input type="hidden" name="next" value=(next);
             label { "token" input type="password" name="token" placeholder="mvm_…" autocomplete="current-password" required autofocus; }
             button #login { "Log in" }
-            p.muted { "An administrator creates tokens with " code { "mvm-ci token new" } "." }
+            @if guard.required_tokens().is_some_and(Tokens::are_local) {
+                p.muted { "The token is in the file " code { "local.token" } " in the node's data directory." }
+            } @else {
+                p.muted { "An administrator creates tokens with " code { "mvm-ci token new" } "." }
+            }
         }
     };
     Viewer(None).page("Log in", content)
