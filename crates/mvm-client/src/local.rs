@@ -11,17 +11,19 @@ use std::{
     os::unix::fs::MetadataExt as _,
     path::Path,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use mvm_api::local::{self, Announcement};
 use reqwest::{Request, Response, StatusCode, Url, header::AUTHORIZATION};
 use rustix::fs::{Mode, OFlags};
-use tokio::{io::AsyncReadExt as _, net::UnixStream};
+use tokio::{io::AsyncReadExt as _, net::UnixStream, time::timeout};
 
 use crate::options::Token;
 
 /// Any user of the host can create such a socket and file, so reads are limited.
 const BYTES_MAX: u64 = 64 << 10;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The tokens of the members that a local node has named, by origin.
 #[derive(Debug, Default)]
@@ -100,7 +102,9 @@ async fn ask(socket: &str) -> Option<(Token, Vec<String>)> {
     let stream = UnixStream::connect(socket).await.ok()?;
     let user = stream.peer_cred().ok()?.uid();
     let mut json = Vec::new();
-    stream.take(BYTES_MAX).read_to_end(&mut json).await.ok()?;
+    let mut stream = stream.take(BYTES_MAX);
+    let read_all = timeout(ANSWER_TIMEOUT, stream.read_to_end(&mut json));
+    read_all.await.ok()?.ok()?;
     let Announcement { data_dir, members } = serde_json::from_slice(&json).ok()?;
     Some((read(Path::new(&data_dir), user)?, members))
 }
@@ -141,6 +145,15 @@ mod tests {
         let [file, link] = [&folder, &other].map(|folder| folder.path().join(local::FILE));
         symlink(file, link).unwrap();
         assert!(read(other.path(), user).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_socket_that_never_answers_has_no_token() {
+        let port = TcpListener::bind("127.0.0.1:0").unwrap();
+        let socket = local::socket(port.local_addr().unwrap());
+        let _silent = UnixListener::bind(&socket).unwrap();
+        let asked = timeout(Duration::from_secs(60), ask(&socket)).await;
+        assert!(asked.unwrap().is_none());
     }
 
     #[tokio::test]

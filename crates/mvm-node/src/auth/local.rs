@@ -11,7 +11,8 @@ use crate::config::{Auth, Config};
 
 /// The advice for a client without a valid token. It is public, so it has no path.
 pub(super) const REMEDY: &str = "this node has public_url or allowed_hosts, and no tokens: run mvm-ci on its host as its user or with \
-    sudo, or send the content of local.token in its data directory as Authorization: Bearer mvm_...; an administrator can set \
+    sudo, and with localhost as the server; or pass local.token of its data directory to --token-file, or send its content as \
+    Authorization: Bearer mvm_...; an administrator can set \
     tokens = \"PATH\" or auth = \"none\", see docs/security.md";
 
 /// Returns the setting of a node that has a local token in `data_dir`.
