@@ -66,14 +66,17 @@ mod tests {
     use super::*;
 
     /// The byte at an offset, whatever was dropped before it.
-    fn byte(offset: u64) -> u8 {
-        (offset % 251) as u8
+    /// The bytes of the output from `offset` on. Copies of one period, since a loop over each byte
+    /// is slow without optimisation.
+    fn bytes(offset: u64, count: usize) -> Vec<u8> {
+        let period: Vec<u8> = (offset..offset + 251).map(|at| (at % 251) as u8).collect();
+        let mut bytes = period.repeat(count.div_ceil(period.len()));
+        bytes.truncate(count);
+        bytes
     }
 
     fn push(backlog: &mut Backlog, count: usize) {
-        let end = backlog.end();
-        let bytes: Vec<u8> = (end..end + count as u64).map(byte).collect();
-        backlog.push(&bytes);
+        backlog.push(&bytes(backlog.end(), count));
     }
 
     proptest! {
@@ -90,9 +93,7 @@ mod tests {
             while offset < total {
                 let piece = backlog.piece(offset, 10_000);
                 prop_assert!((1..=10_000).contains(&piece.len()));
-                for (index, found) in piece.iter().enumerate() {
-                    prop_assert_eq!(*found, byte(offset + index as u64));
-                }
+                prop_assert!(piece[..] == bytes(offset, piece.len())[..], "at {}", offset);
                 offset += piece.len() as u64;
             }
             prop_assert!(backlog.piece(total, 10).is_empty());

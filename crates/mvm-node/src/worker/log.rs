@@ -162,7 +162,7 @@ mod tests {
     fn the_store_gets_no_more_than_it_keeps() {
         assert_eq!(written(0), (0, false));
         assert_eq!(written(400_000), (800_000, false));
-        let (bytes, left_out) = written(50_000_000);
+        let (bytes, left_out) = written(5_000_000);
         let most = usize::try_from(LOG_BYTES_MAX).unwrap();
         assert!(
             left_out && bytes <= most && bytes > most * 9 / 10,

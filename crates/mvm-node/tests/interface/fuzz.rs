@@ -216,12 +216,14 @@ fn body(
     }
     let mut bytes = value.to_string().into_bytes();
     if draw.often(3) {
-        bytes.extend(std::iter::repeat_n(b' ', BODY_BYTES_MAX));
+        bytes.extend_from_slice(&b" ".repeat(BODY_BYTES_MAX));
     }
     if draw.often(25) {
         draw.damage(&mut bytes);
     }
-    malformed |= bytes.len() > BODY_BYTES_MAX;
+    if bytes.len() > BODY_BYTES_MAX {
+        return (bytes, header, true);
+    }
     malformed |= match serde_json::from_slice::<Value>(&bytes) {
         Ok(value) => schema::validate(&node.document, &told["schema"], &value).is_err(),
         Err(_) => true,
