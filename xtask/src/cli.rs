@@ -30,12 +30,12 @@ pub(crate) enum Task {
     ///
     /// Installs packages, builds mvm-ci and fetches a guest kernel as `setup` does, then runs `mvm-ci demo`.
     Demo(DemoOptions),
-    /// Check formatting and clippy's lints, and run every test
+    /// Check formatting and clippy's lints, and run the tests
     ///
     /// Checks the format, and installs packages as `setup` does and some for tests. Builds the tests, runs `mvm-ci doctor`, and
     /// then each test in a process of its own, several at a time, with `cargo clippy` beside them. Ends with the slowest tests,
     /// those that were skipped, and those that failed, with how to run them alone. With arguments it only installs packages and
-    /// runs `cargo test`. With --full it also runs the slow tests.
+    /// runs `cargo test`. --quick runs fewer tests, and --full all of them.
     Test(TestOptions),
     /// Measure, and print the numbers beside their goals
     Bench(BenchOptions),
@@ -72,6 +72,12 @@ pub(crate) struct TestOptions {
     /// Arguments for `cargo test`, such as part of a test's name
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) extra: Vec<String>,
+    /// Run only tests that need no machine and no browser, and no lints; takes less than a minute after the build
+    #[arg(long, conflicts_with_all = ["extra", "enabled"])]
+    pub(crate) quick: bool,
+    /// Run only the slow tests, as the part `slow` of the full tier does
+    #[arg(long, hide = true, conflicts_with_all = ["extra", "enabled", "quick"])]
+    pub(crate) slow: bool,
     #[command(flatten)]
     pub(crate) full: FullOptions,
 }
@@ -80,12 +86,15 @@ pub(crate) struct TestOptions {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "The full tier")]
 pub(crate) struct FullOptions {
-    /// Also run all scenarios and the ignored tests, one part at a time; takes hours
+    /// Also run the slow tests, the ignored tests and all scenarios, one part at a time; takes hours
     #[arg(long = "full", conflicts_with = "extra")]
     pub(crate) enabled: bool,
     /// Build the tests and list the parts without running them
     #[arg(long, requires = "enabled", conflicts_with_all = ["extra", "resume"])]
     pub(crate) list: bool,
+    /// Print the list as a JSON array of names
+    #[arg(long, requires = "list")]
+    pub(crate) json: bool,
     /// Run only this part; may be given several times
     #[arg(
         long = "part",
@@ -302,6 +311,8 @@ mod tests {
             ("name --full", Some((false, "name --full"))),
             ("--full --resume --part a --part b", Some((true, ""))),
             ("--full name", None),
+            ("--quick name", None),
+            ("--quick --full", None),
             ("--resume", None),
             ("--resume name", None),
         ] {

@@ -626,8 +626,9 @@ fn built_in_scenarios(source: &str) -> Vec<String> {
 /// Compares the scenarios that exist with the full tier's list, and with the calls of `check` in the source of the ordinary tests.
 fn tier_complaints(scenarios: &BTreeSet<String>, full: &[String], tests: &str) -> Vec<String> {
     let is_ordinary = |name: &str| {
-        let call = format!("check(\"{name}\"");
-        tests.lines().any(|line| line.trim().starts_with(&call))
+        let calls = ["check", "check_folder"].map(|function| format!("{function}(\"{name}\""));
+        let is_call = |line: &str| calls.iter().any(|call| line.trim().starts_with(call));
+        tests.lines().any(is_call)
     };
     let list = "xtask/src/test/full/scenarios.rs";
     let untested = scenarios
@@ -680,12 +681,16 @@ fn a_scenario_in_neither_tier_is_caught() {
 }
 
 #[test]
-fn the_readme_names_the_two_commands() {
+fn the_readme_names_the_rust_version_and_the_time_of_each_first_command() {
     let readme = read("README.md");
-    for command in ["cargo xtask demo", "cargo xtask test"] {
+    assert!(readme.contains(concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"))));
+    for command in ["demo", "test", "test --quick"] {
+        let start = format!("cargo xtask {command}  ");
+        let line = readme.lines().find_map(|line| line.strip_prefix(&start));
+        let comment = line.unwrap_or_default().trim_start_matches([' ', '#']);
         assert!(
-            readme.contains(command),
-            "README.md does not name `{command}`"
+            comment.starts_with(|first: char| first.is_ascii_digit()),
+            "README.md does not give the time of `cargo xtask {command}`"
         );
     }
 }

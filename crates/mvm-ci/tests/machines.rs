@@ -61,6 +61,27 @@ fn independent_engines() {
     check("independent-engines", StartBy::Snapshot);
 }
 
+/// Runs a folder of the repository as a user does.
+#[track_caller]
+fn check_folder(folder: &str) {
+    let output = Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
+        .args(["test", folder, "--runs"])
+        .arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("runs"))
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    let logged = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{said}{logged}");
+    assert!(said.contains("=== All tests passed! ==="), "{said}");
+}
+
+/// Three Debian machines with systemd, and a script that the test driver of NixOS runs too.
+#[test]
+fn vm_cluster() {
+    check_folder("scenarios/vm-cluster");
+}
+
 /// A node alone, which keeps what it acknowledged.
 const WORKLOAD: &str = r#"
 image.programs = ["mvm-ci"]

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: everything that must hold before a merge. Lints are in `lint`, repetitions in `soak`.
 //!
-//! Cargo builds the [`programs`]. [`run`] runs their tests in the order of [`schedule`], each in a [`process`] of its own, and
-//! [`report`] is for people. The slow tests of `--full` are in [`full`].
+//! Cargo builds the [`programs`], and [`tiers`] selects their tests. [`run`] runs these in the order of [`schedule`], each in a
+//! [`process`] of its own, and [`report`] prints the results. The parts of `--full` are in [`full`].
 
 mod full;
 mod process;
@@ -9,6 +9,7 @@ mod programs;
 mod report;
 mod run;
 mod schedule;
+mod tiers;
 
 use std::env;
 use std::fs::{self, File};
@@ -22,15 +23,20 @@ use crate::cli::TestOptions;
 use crate::runner::Runner;
 use crate::setup::Purpose;
 use crate::{lint, program, setup, talk};
+use tiers::Tier;
 
 pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::Result<()> {
     if options.full.enabled {
         return full::full(runner, options.full).await;
     }
+    if options.quick {
+        setup::install(runner, &[], &[Purpose::Build]).await?;
+        return run_tiers(runner, &[Tier::Quick]).await;
+    }
     // With arguments the work is not finished yet, so nothing is linted. Snapshots are recorded in source files, which only one
     // process at a time may write.
     let is_all = options.extra.is_empty() && env::var_os("UPDATE_EXPECT").is_none();
-    if is_all {
+    if is_all && !options.slow {
         // Before a long build.
         lint::need_components()?;
         lint::format(runner).await?;
@@ -43,31 +49,45 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
     ];
     required.extend(setup::is_debian().then_some(Purpose::BrowserTest));
     setup::install(runner, &required, &[Purpose::Build, Purpose::DebianImages]).await?;
+    if options.slow {
+        return run_tiers(runner, &[Tier::Slow]).await;
+    }
     if !is_all {
         // With `--workspace`, cargo would pass over a `--package` among the arguments. Without, it takes all packages too.
         let mut command = programs::cargo_test(["--no-fail-fast"]);
         command.args(options.extra);
         return runner.run("test", command).await.map(drop);
     }
+    run_tiers(runner, &[Tier::Quick, Tier::Ordinary]).await
+}
+
+/// Builds all tests, and runs those of these tiers. The ordinary tier includes the lints and the examples.
+async fn run_tiers(runner: &mut Runner, tiers: &[Tier]) -> anyhow::Result<()> {
     talk::say(
-        "xtask: build: the whole project and its tests; the first time takes about 10 minutes on two processors",
+        "xtask: build: the whole project and its tests; the first time takes about 17 minutes on two processors",
     );
     let folder = folder()?;
     let (built, programs) = programs::build(runner, &folder).await?;
-    let program = program::path()?;
-    setup::fetch(runner, &program).await?;
-    setup::doctor(runner, &program).await?;
+    if tiers != [Tier::Quick] {
+        let program = program::path()?;
+        setup::fetch(runner, &program).await?;
+        setup::doctor(runner, &program).await?;
+    }
     let begin = Instant::now();
     let tests = programs::tests(programs);
-    let tests = runner.until_interrupted("test", tests).await??;
+    let tests = tiers::select(runner.until_interrupted("test", tests).await??, tiers)?;
+    let lints = tiers.contains(&Tier::Ordinary);
     let complaints = folder.join("clippy.log");
-    let (linted, results) = tokio::join!(
-        clippy(&complaints),
-        run::run(runner, tests, run::LIMITS, &folder)
-    );
+    let linting = async {
+        match lints {
+            true => clippy(&complaints).await,
+            false => Ok(()),
+        }
+    };
+    let (linted, results) = tokio::join!(linting, run::run(runner, tests, run::LIMITS, &folder));
     let results = results?;
     let rest = match (&results.interrupted, linted) {
-        (None, Ok(())) => examples(runner).await,
+        (None, Ok(())) if lints => examples(runner).await,
         (_, linted) => linted,
     };
     talk::data(&report::summary(&results.ended, results.total))?;
@@ -80,8 +100,9 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
         Err(_) => "",
     };
     talk::say(format_args!(
-        "xtask: {passed}build {:.1} s, tests and lints {:.1} s",
+        "xtask: {passed}build {:.1} s, tests{} {:.1} s",
         built.as_secs_f64(),
+        if lints { " and lints" } else { "" },
         begin.elapsed().as_secs_f64()
     ));
     verdict

@@ -55,6 +55,10 @@ pub(super) async fn full(runner: &mut Runner, options: FullOptions) -> anyhow::R
     let program = program::path()?;
     let parts = parts::all(&program, &folder.join("runs"), &ignored);
     let parts = parts::select(parts, &options.parts)?;
+    if options.json {
+        let names: Vec<&str> = parts.iter().map(|part| part.name.as_str()).collect();
+        return Ok(talk::data(&(serde_json::to_string(&names)? + "\n"))?);
+    }
     if options.list {
         return Ok(talk::data(&summary::list(&parts))?);
     }

@@ -51,7 +51,8 @@ pub(super) fn all(program: &Path, runs: &Path, ignored: &[Test]) -> Vec<Part> {
     let folders = FOLDERS.iter().map(|(name, verdict, build)| {
         scenario(program, runs, &format!("scenarios/{name}"), verdict, *build)
     });
-    let parts = [ordinary()].into_iter().chain(built_in);
+    let tiers = [tier("ordinary", None), tier("slow", Some("--slow"))];
+    let parts = tiers.into_iter().chain(built_in);
     parts.chain(tests).chain(folders).chain([p2p()]).collect()
 }
 
@@ -65,11 +66,11 @@ pub(super) fn select(mut parts: Vec<Part>, names: &[String]) -> anyhow::Result<V
     Ok(parts)
 }
 
-fn ordinary() -> Part {
+fn tier(name: &str, flag: Option<&str>) -> Part {
     Part {
-        name: "ordinary".to_owned(),
+        name: name.to_owned(),
         builds: Vec::new(),
-        test: cargo(["xtask", "test"]),
+        test: cargo(["xtask", "test"].into_iter().chain(flag)),
         expected: Expected::AllTests,
         limit: LONG_LIMIT,
     }
@@ -186,7 +187,7 @@ mod tests {
         let names: Vec<_> = parts.iter().map(|part| &part.name).collect();
         assert_eq!(names, ["power", "scenarios/etcd"]);
         let count = selected(&[]).unwrap().len();
-        assert_eq!(count, 2 + BUILT_IN.len() + FOLDERS.len());
+        assert_eq!(count, 3 + BUILT_IN.len() + FOLDERS.len());
     }
 
     #[test]

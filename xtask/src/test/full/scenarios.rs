@@ -15,7 +15,6 @@ pub(super) enum Build {
 /// The folders of `scenarios/`, each with the verdict that `mvm-ci test` must print. Those with long builds come last.
 pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("simple-network", "passed", Build::Nothing),
-    ("vm-cluster", "passed", Build::Nothing),
     ("web", "passed", Build::Nothing),
     ("wireguard", "passed", Build::Nothing),
     ("etcd", "passed", Build::Nothing),
@@ -35,6 +34,6 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("install-trixie", "passed", Build::Packages),
 ];
 
-/// The built-in scenarios that no ordinary test runs. Each must pass.
+/// The built-in scenarios that no test of `crates/mvm-ci/tests` runs. Each must pass.
 pub(super) const BUILT_IN: &[&str] =
     &["elections", "full-disks", "long-log", "power", "slow-links"];
