@@ -15,6 +15,7 @@ use axum::{
     http::{HeaderValue, Request},
 };
 use mvm_node::http::BODY_BYTES_MAX;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 
 const MALFORMED: usize = 10_000;
@@ -44,6 +45,10 @@ async fn malformed_requests_are_refused_and_nothing_breaks_the_node() {
         }
         sent += 1;
         let operation = draw.one(&operations).clone();
+        // The document takes no input, and is slow to make and to check.
+        if operation.path.ends_with("openapi.json") && !draw.often(5) {
+            continue;
+        }
         let Some(case) = case(&node, &operation, &mut draw) else {
             continue;
         };
@@ -232,11 +237,6 @@ fn body(
 }
 
 fn escape(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' => char::from(*byte).to_string(),
-            byte => format!("%{byte:02x}"),
-        })
-        .collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    percent_encode(bytes, ESCAPED).to_string()
 }

@@ -150,7 +150,7 @@ async fn a_node_that_grows_into_three_acknowledges_nothing_alone() {
 
     cluster.disks.insert(2, SimulatedDisk::default());
     cluster.incarnations.insert(2, Incarnation(102));
-    join(&cluster, &*cluster.start(2).await.unwrap()).await;
+    join(&cluster, &cluster.start(2).await.unwrap()).await;
     assert_eq!(leader.lacks_majority(LEASE), None);
     assert!(is_acknowledged(&leader, 2).await);
 }
