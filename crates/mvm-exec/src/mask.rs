@@ -1,12 +1,13 @@
 //! Takes secrets out of output before anything of it is kept, wherever reads cut it. Pure; who reads is in `job`.
 //!
 //! A byte is decided once no secret that begins at or before it can still be under way; the others
-//! are held back. [`quoting`] explains how the forms that shells print are found.
+//! are held back. [`quoting`] and [`echo`] have the forms in which shells print a secret.
 
 mod automaton;
+mod echo;
 mod quoting;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::automaton::Automaton;
@@ -31,7 +32,8 @@ pub(crate) struct Secrets {
 impl Secrets {
     /// Looks for each line of these values, without the blanks around it; nothing if all of them are too short.
     pub(crate) fn of(values: &[Vec<u8>]) -> Option<Self> {
-        let lines = values
+        let forms: BTreeSet<_> = values.iter().flat_map(|value| echo::forms(value)).collect();
+        let lines = forms
             .iter()
             .flat_map(|value| value.split(|byte| *byte == b'\n'))
             .map(<[u8]>::trim_ascii)

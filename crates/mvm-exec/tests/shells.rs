@@ -12,7 +12,7 @@ use mvm_exec::{Outcome, Spec};
 use support::{run, subreaper};
 
 /// Every part of a secret has `XYZ`, which no shell prints for another reason.
-const SECRETS: [&str; 8] = [
+const SECRETS: [&str; 11] = [
     "XYZ'XYZ''XYZ",
     "'XYZ1'",
     "XYZ1$$",
@@ -21,10 +21,14 @@ const SECRETS: [&str; 8] = [
     "XYZ'ä€😀\u{85}ܧ܊ XYZ",
     "XYZ\u{2028}XYZ",
     "XYZ'1 \r\n\tXYZ\\2\n",
+    r#"{"key": "XYZ1\nXYZ2\n"}"#,
+    r"XYZ1\tXYZ\\\0101XYZ",
+    "XYZ1  XYZ2\tXYZ3",
 ];
 
 /// Prints `$V`, alone, within a word, and quoted several times.
-const POSIX: &str = r#"export -p; set; set -x; : "$V" "a $V'b"; W=$V; : "$(export -p)""#;
+const POSIX: &str =
+    r#"set -f; echo "$V" $V; export -p; set; set -x; : "$V" "a $V'b"; W=$V; : "$(export -p)""#;
 const BASH_AND_ZSH: &str =
     r#"printf '%q\n' "$V" "ü $V" "$(printf %q "$V")"; declare -p V; [[ a == "$V" ]] || :"#;
 
