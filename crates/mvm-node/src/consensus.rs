@@ -118,6 +118,11 @@ impl Unavailable {
                 leader,
                 detail: format!("its store is out of service: {detail}"),
             },
+            // The leader has lost its disk, or this node lists a host that is to replace it.
+            Self::Waiting { detail } => Self::LeaderUnreachable {
+                leader,
+                detail: format!("the host at its address has no data: {detail}"),
+            },
             other => other,
         }
     }

@@ -119,6 +119,14 @@ fn replacements_that_start_too_early_are_refused_and_evict_no_member() {
         jobs.submit(&old, node);
         assert!(!old.data_dir(node).join("store.set-aside").exists());
     }
+
+    step("a member that lists the leader's replacement does not claim to lack data itself");
+    old.stop(stays);
+    old.start_with(stays, &[("MVM_CI_MEMBERS", &both)]);
+    wait_waiting(&old, stays, "the host at its address has no data");
+    old.stop(stays);
+    old.start(stays);
+    old.wait_ready(stays);
     new.kill(follower);
     new.kill(leader);
 
