@@ -15,7 +15,7 @@ pub(crate) const BUILD: [&str; 6] = ["build", "--workspace", "--bin", "mvm-ci", 
 /// what is built here.
 pub(crate) async fn build(runner: &mut Runner) -> anyhow::Result<PathBuf> {
     talk::say(
-        "xtask: build: mvm-ci and the packages that it uses; the first time takes about 13 minutes on two processors",
+        "xtask: build: mvm-ci and the packages that it uses; the first time takes about 10 minutes on two processors",
     );
     runner.run("build", cargo(BUILD)).await?;
     path()

@@ -64,7 +64,7 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
 /// Builds all tests, and runs those of these tiers. The ordinary tier includes the lints and the examples.
 async fn run_tiers(runner: &mut Runner, tiers: &[Tier]) -> anyhow::Result<()> {
     talk::say(
-        "xtask: build: the whole project and its tests; the first time takes about 17 minutes on two processors",
+        "xtask: build: the whole project and its tests; the first time takes about 13 minutes on two processors",
     );
     let folder = folder()?;
     let (built, programs) = programs::build(runner, &folder).await?;
