@@ -13,7 +13,7 @@ use crate::{
     planted::{self, Bug},
     replica::Replica,
     types::{Incarnation, Membership},
-    wire::Request,
+    wire::{Envelope, Request, ask},
 };
 
 /// So many entries may be missing when a node becomes a voter; it gets them at once.
@@ -36,10 +36,12 @@ impl Replica {
     /// yet, and it may ask again.
     pub(crate) async fn admit(&self, node: u64, incarnation: Incarnation) -> Result<(), String> {
         if !self.leads() {
-            let follows_it = self.view().leader == Some(node) && !self.misses_leader();
-            return Err(match follows_it {
-                true => still_runs(node),
-                false => "it is not the leader".into(),
+            return Err(match self.view().leader.filter(|_| !self.misses_leader()) {
+                Some(leader) if leader == node => still_runs(node),
+                Some(leader) => {
+                    format!("it is not the leader, and follows a running node {leader}")
+                }
+                None => "it is not the leader".into(),
             });
         }
         // Without the lock, so that a silent address does not delay other nodes.
@@ -82,21 +84,25 @@ impl Replica {
         new: Incarnation,
         known: Option<Incarnation>,
     ) -> Result<(), String> {
-        let answers = async |directory: Option<Incarnation>| {
-            // Every release answers this request, which has no effect.
-            let probe = Request::Digest { index: 0 };
-            self.ask_member(node, directory?, probe, ADMIT_TIMEOUT / 2)
-                .await
+        let probe = |directory: Incarnation| {
+            let envelope = Envelope {
+                from: self.node(),
+                to: Some(directory),
+                // Every release answers this request, which has no effect.
+                asked: Request::Digest { index: 0 },
+            };
+            ask(&self.links().wire, node, envelope, ADMIT_TIMEOUT)
         };
-        let (new_answer, known_answer) = tokio::join!(answers(Some(new)), answers(known));
+        let known_answer = async { probe(known?).await.ok() };
+        let (new_answer, known_answer) = tokio::join!(probe(new), known_answer);
         let quiet = QUIET_TIMEOUTS * self.options().election_max;
         let has_asked = self.requests.age(node).is_some_and(|age| age < quiet);
         if known_answer.is_some() || known.is_some() && has_asked {
             return Err(still_runs(node));
         }
-        if new_answer.is_none() {
+        if let Err(cause) = new_answer {
             return Err(format!(
-                "it does not reach this host at its address for node {node}; \
+                "it does not reach this host at its address for node {node} ({cause}); \
                  list this host in `members` on all nodes, and restart them one at a time"
             ));
         }

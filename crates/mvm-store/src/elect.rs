@@ -39,6 +39,10 @@ const FAIL_BY_CHANCE: u32 = 2;
 /// ... as often as this.
 const DOUBLED_MAX: u32 = 4;
 
+/// After this many election timeouts without a majority of the configured members, a leader lets
+/// another voter try. That is time enough for a new node to ask for admission.
+const BLOCKING_TIMEOUTS: u32 = 10;
+
 /// For how many ticks no leader has been heard, and nobody has been elected.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
@@ -119,6 +123,8 @@ pub(crate) async fn stand_when_silent(replica: Weak<Replica>) {
     let mut pause = 0_u32;
     // For how many ticks this node has led without the answers of a majority.
     let mut unanswered = 0_u32;
+    // The same for a majority of the configured members, where Raft's quorum is smaller.
+    let mut blocking = 0_u32;
     loop {
         sleep(times.tick).await;
         let Some(replica) = replica.upgrade() else {
@@ -135,9 +141,17 @@ pub(crate) async fn stand_when_silent(replica: Weak<Replica>) {
                 unanswered = 0;
                 replica.step_down_unless_heard().await;
             }
+            blocking = match replica.may_block_majority() {
+                true => blocking + 1,
+                false => 0,
+            };
+            if blocking / BLOCKING_TIMEOUTS >= times.max {
+                blocking = 0;
+                replica.step_down(metrics.vote).await;
+            }
             continue;
         }
-        unanswered = 0;
+        (unanswered, blocking) = (0, 0);
         let is_alone = metrics.membership_config.voter_ids().eq([replica.node()]);
         pause = pause.saturating_sub(1);
         let slowness = replica.silence().slowness();
@@ -202,6 +216,10 @@ impl Replica {
         {
             return;
         }
+        self.step_down(vote).await;
+    }
+
+    async fn step_down(&self, vote: Vote) {
         tracing::warn!(
             node = self.node(),
             term = vote.leader_id.term,

@@ -55,11 +55,16 @@ impl Replica {
         entry: LogId,
         proposed_in: &StoredMembership,
     ) -> Result<(), WriteError> {
-        let is_unchanged = self.members().log_id() == proposed_in.log_id();
+        let mut metrics = self.raft().metrics();
+        let is_unchanged = {
+            let metrics = metrics.borrow();
+            // Metrics that lack the entry may also lack a change before it.
+            metrics.last_log_index >= Some(entry.index)
+                && metrics.membership_config.log_id() == proposed_in.log_id()
+        };
         if is_unchanged && self.has_full_quorum(proposed_in.membership()) {
             return Ok(());
         }
-        let mut metrics = self.raft().metrics();
         let mut is_stored = false;
         let decided = metrics.wait_for(|metrics| {
             let followers = metrics.replication.iter().flatten();
@@ -94,5 +99,13 @@ impl Replica {
             Some(age) => (*age > allowed).then_some(*age),
             None => Some(self.led_for(self.view().term)),
         }
+    }
+
+    /// Whether this leader can acknowledge nothing, while another voter might reach enough members.
+    /// A node that joins ends the shortage too, and needs its leader to stay.
+    pub(crate) fn may_block_majority(&self) -> bool {
+        self.lacks_majority(self.options().election_min).is_some()
+            && self.members().voter_ids().count() >= self.majority()
+            && self.admitting.try_lock().is_ok()
     }
 }

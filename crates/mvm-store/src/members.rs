@@ -1,7 +1,7 @@
 //! Who is a member: the founding, and nodes that come with an empty disk.
 //!
 //! A member is a number and a data directory ([`Incarnation`]). Who lost its disk is taken out by the others, as long as they are a
-//! majority without it, and comes in again as a new one: what it had promised before no longer counts. The leader's
+//! majority without it, and comes in again as a new one: its earlier votes no longer count. The leader's
 //! side of that is in [`crate::admit`].
 //!
 //! Raft changes the voters in two steps, with a joint membership between them that needs a majority of the old voters and of the new

@@ -114,7 +114,7 @@ fn replacements_that_start_too_early_are_refused_and_evict_no_member() {
         new.start_with(node, &[("MVM_CI_MEMBERS", &both)]);
     }
     wait_waiting(&new, leader, &still_runs(leader));
-    wait_waiting(&new, follower, "it is not the leader");
+    wait_waiting(&new, follower, &format!("follows a running node {leader}"));
     for node in 1..=3 {
         jobs.submit(&old, node);
         assert!(!old.data_dir(node).join("store.set-aside").exists());

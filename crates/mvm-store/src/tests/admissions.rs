@@ -1,6 +1,7 @@
 //! Two hosts with one number, and acknowledgements while fewer nodes vote than are configured.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -14,13 +15,13 @@ use crate::{Incarnation, Replica, tests::disk::SimulatedDisk};
 const MINUTE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_millis(400);
 
-/// Lets a replica ask to join for a minute, in vain, and returns the last reasons.
+/// Lets a replica ask to join for a minute, in vain, and returns all reasons.
 async fn refusal(cluster: &Cluster, replica: &Replica) -> String {
-    let (reasons, others) = (Mutex::default(), cluster.others(replica.node()));
-    let note = |reason| *reasons.lock().unwrap() = reason;
+    let (reasons, others) = (Mutex::new(BTreeSet::new()), cluster.others(replica.node()));
+    let note = |reason| _ = reasons.lock().unwrap().insert(reason);
     let joined = timeout(MINUTE, replica.join(&others, &note)).await;
     assert!(joined.is_err(), "node {} was admitted", replica.node());
-    reasons.into_inner().unwrap()
+    Vec::from_iter(reasons.into_inner().unwrap()).join("\n")
 }
 
 async fn join(cluster: &Cluster, replica: &Replica) {
@@ -68,7 +69,8 @@ async fn a_host_that_the_leader_does_not_list_does_not_replace_a_stopped_member(
     let (node, before) = (1 + leader.node() % 3, leader.members());
     cluster.kill(node).await;
     let reason = refusal(&cluster, &*cluster.start_second_host(node).await).await;
-    assert!(reason.contains("does not reach this host"), "{reason}");
+    let expected = format!("does not reach this host at its address for node {node} (");
+    assert!(reason.contains(&expected), "{reason}");
     assert_eq!(leader.members(), before);
 }
 
@@ -107,10 +109,27 @@ async fn two_of_four_members_acknowledge_nothing_while_one_replaces_its_disk() {
 
     cluster.kill(others[1]).await;
     assert!(!is_acknowledged(&leader, 2).await);
-    assert!(leader.lacks_majority(LEASE).is_some());
+    assert!(cluster.leader().await.lacks_majority(LEASE).is_some());
 
     cluster.start(others[1]).await.unwrap();
-    assert!(is_acknowledged(&leader, 3).await);
+    assert!(is_acknowledged(&*cluster.leader().await, 3).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_reaches_too_few_members_gives_way_to_one_that_reaches_enough() {
+    let mut cluster = Cluster::formed(4).await;
+    sleep(MINUTE).await;
+    let leader = cluster.leader().await;
+    let others = cluster.others(leader.node());
+    lose_for_good(&mut cluster, &leader, others[0]).await;
+    cluster.network.cut(leader.node(), others[1]);
+    cluster.network.cut(others[1], leader.node());
+    assert!(!is_acknowledged(&leader, 1).await);
+
+    sleep(5 * MINUTE).await;
+    let leader = cluster.leader().await;
+    assert_eq!(leader.node(), others[2]);
+    assert!(is_acknowledged(&leader, 2).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,7 +156,7 @@ async fn five_members_keep_three_voters_and_three_copies() {
     }
     join(&cluster, &third).await;
     wait_until("all vote", || leader.view().voters.len() == 5).await;
-    assert!(is_acknowledged(&leader, 3).await);
+    assert!(is_acknowledged(&*cluster.leader().await, 3).await);
 }
 
 #[tokio::test(start_paused = true)]
