@@ -21,7 +21,7 @@ const MASK: &[u8] = b"***";
 /// More quoting bytes in a row end a match. This bounds the output that is held back.
 const QUOTING_BYTES_MAX: usize = 1024;
 
-/// What is to be found.
+/// The search patterns.
 #[derive(Debug)]
 pub(crate) struct Secrets {
     exact: Automaton,

@@ -12,7 +12,7 @@ use mvm_exec::{Outcome, Spec};
 use support::{run, subreaper};
 
 /// Every part of a secret has `XYZ`, which no shell prints for another reason.
-const SECRETS: [&str; 11] = [
+const SECRETS: [&str; 13] = [
     "XYZ'XYZ''XYZ",
     "'XYZ1'",
     "XYZ1$$",
@@ -24,11 +24,12 @@ const SECRETS: [&str; 11] = [
     r#"{"key": "XYZ1\nXYZ2\n"}"#,
     r"XYZ1\tXYZ\\\0101XYZ",
     "XYZ1  XYZ2\tXYZ3",
+    r#"{"key":"XYZ1\u003d"}"#,
+    r"XYZ1\x41XYZ\101",
 ];
 
 /// Prints `$V`, alone, within a word, and quoted several times.
-const POSIX: &str =
-    r#"set -f; echo "$V" $V; export -p; set; set -x; : "$V" "a $V'b"; W=$V; : "$(export -p)""#;
+const POSIX: &str = r#"set -f; echo "$V" $V; echo -e "$V"; export -p; set; set -x; : "$V" "a $V'b"; W=$V; : "$(export -p)""#;
 const BASH_AND_ZSH: &str =
     r#"printf '%q\n' "$V" "ü $V" "$(printf %q "$V")"; declare -p V; [[ a == "$V" ]] || :"#;
 

@@ -1,12 +1,22 @@
-//! What `echo` makes of a secret. In dash and zsh it expands backslash escapes, such as the `\n` of
-//! a key in a JSON file. Without quotes, every shell also joins the words by single spaces.
+//! The forms in which `echo` prints a secret. In dash and zsh, and with `-e`, it expands backslash
+//! escapes, such as the `\n` of a key in a JSON file. Without quotes, it joins words by single spaces.
 
-/// The way in which an `echo` reads the text after a backslash: the byte, and the text's length.
-type Escape = fn(&[u8]) -> Option<(u8, usize)>;
+/// Reads what follows a backslash, and returns the bytes for it and how many it has read.
+type Escape = fn(&[u8]) -> Option<(Vec<u8>, usize)>;
+
+/// The escapes that each shell knows: dash, BusyBox, and bash and zsh.
+const SHELLS: [&[Escape]; 3] = [
+    &[posix, bare_octal],
+    &[posix, bare_octal, hexadecimal],
+    &[posix, hexadecimal, unicode],
+];
 
 /// Returns the value as it is and with its words joined, each also with its escapes expanded.
 pub(super) fn forms(value: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    let expanded = |text: Vec<u8>| [expand(&text, posix), expand(&text, dash), text];
+    let expanded = |text: Vec<u8>| {
+        let forms = SHELLS.map(|escapes| expand(&text, escapes));
+        forms.into_iter().chain([text])
+    };
     [value.to_vec(), join_words(value)]
         .into_iter()
         .flat_map(expanded)
@@ -18,44 +28,61 @@ fn join_words(value: &[u8]) -> Vec<u8> {
     Vec::from_iter(words.filter(|word| !word.is_empty())).join(&b' ')
 }
 
-fn expand(mut rest: &[u8], escape: Escape) -> Vec<u8> {
+fn expand(mut rest: &[u8], escapes: &[Escape]) -> Vec<u8> {
     let mut expanded = Vec::new();
     // `\c` ends the output.
     while let [first, after @ ..] = rest
         && !rest.starts_with(br"\c")
     {
-        let escaped = (*first == b'\\').then(|| escape(after)).flatten();
-        let (byte, length) = escaped.unwrap_or((*first, 0));
-        expanded.push(byte);
+        let mut escapes = escapes.iter().filter(|_| *first == b'\\');
+        let escaped = escapes.find_map(|escape| escape(after));
+        let (bytes, length) = escaped.unwrap_or_else(|| (vec![*first], 0));
+        expanded.extend(bytes);
         rest = &after[length..];
     }
     expanded
 }
 
 /// The escapes of POSIX, and `\e`.
-fn posix(text: &[u8]) -> Option<(u8, usize)> {
+fn posix(text: &[u8]) -> Option<(Vec<u8>, usize)> {
     if let [b'0', digits @ ..] = text {
-        let (byte, length) = octal(digits);
-        return Some((byte, 1 + length));
+        let (value, length) = number(digits, 8, 3).unwrap_or_default();
+        return Some((low_byte(value), 1 + length));
     }
     let index = br"abefnrtv\"
         .iter()
         .position(|it| Some(it) == text.first())?;
-    Some((b"\x07\x08\x1b\x0c\n\r\t\x0b\\"[index], 1))
+    Some((vec![b"\x07\x08\x1b\x0c\n\r\t\x0b\\"[index]], 1))
 }
 
-/// dash also takes an octal number without its leading zero.
-fn dash(text: &[u8]) -> Option<(u8, usize)> {
-    posix(text).or_else(|| Some(octal(text)).filter(|(_, length)| *length > 0))
+/// An octal number without its leading zero.
+fn bare_octal(text: &[u8]) -> Option<(Vec<u8>, usize)> {
+    number(text, 8, 3).map(|(value, length)| (low_byte(value), length))
 }
 
-/// Reads up to three digits.
-fn octal(text: &[u8]) -> (u8, usize) {
-    let digits = text
-        .iter()
-        .take(3)
-        .take_while(|it| matches!(it, b'0'..=b'7'));
-    digits.fold((0, 0), |(byte, length), digit| {
-        ((byte << 3) | (digit - b'0'), length + 1)
-    })
+fn hexadecimal(text: &[u8]) -> Option<(Vec<u8>, usize)> {
+    let (value, length) = number(text.strip_prefix(b"x")?, 16, 2)?;
+    Some((low_byte(value), 1 + length))
+}
+
+fn unicode(text: &[u8]) -> Option<(Vec<u8>, usize)> {
+    let (value, length) = match text {
+        [b'u', digits @ ..] => number(digits, 16, 4)?,
+        [b'U', digits @ ..] => number(digits, 16, 8)?,
+        _ => return None,
+    };
+    Some((char::from_u32(value)?.to_string().into(), 1 + length))
+}
+
+/// Reads at least one digit, and returns their value and their count.
+fn number(text: &[u8], radix: u32, digits_max: usize) -> Option<(u32, usize)> {
+    let digits = text.iter().take(digits_max);
+    let digits = digits.map_while(|digit| char::from(*digit).to_digit(radix));
+    digits
+        .map(|digit| (digit, 1))
+        .reduce(|(value, count), (digit, _)| (value * radix + digit, count + 1))
+}
+
+fn low_byte(value: u32) -> Vec<u8> {
+    vec![value.to_le_bytes()[0]]
 }
