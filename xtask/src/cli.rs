@@ -73,10 +73,10 @@ pub(crate) struct TestOptions {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) extra: Vec<String>,
     /// Run only tests that need no machine and no browser, and no lints; takes less than a minute after the build
-    #[arg(long, conflicts_with_all = ["extra", "enabled"])]
+    #[arg(long, conflicts_with_all = ["extra", "FullOptions"])]
     pub(crate) quick: bool,
     /// Run only the slow tests, as the part `slow` of the full tier does
-    #[arg(long, hide = true, conflicts_with_all = ["extra", "enabled", "quick"])]
+    #[arg(long, hide = true, conflicts_with_all = ["extra", "FullOptions", "quick"])]
     pub(crate) slow: bool,
     #[command(flatten)]
     pub(crate) full: FullOptions,
@@ -93,7 +93,7 @@ pub(crate) struct FullOptions {
     #[arg(long, requires = "enabled", conflicts_with_all = ["extra", "resume"])]
     pub(crate) list: bool,
     /// Print the list as a JSON array of names
-    #[arg(long, requires = "list")]
+    #[arg(long, requires = "list", conflicts_with_all = ["extra", "resume"])]
     pub(crate) json: bool,
     /// Run only this part; may be given several times
     #[arg(
@@ -313,6 +313,9 @@ mod tests {
             ("--full name", None),
             ("--quick name", None),
             ("--quick --full", None),
+            ("--quick --part power", None),
+            ("--quick --list", None),
+            ("--full --resume --json", None),
             ("--resume", None),
             ("--resume name", None),
         ] {

@@ -16,7 +16,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use crate::cargo::{cargo, target};
 use crate::cli::TestOptions;
@@ -29,13 +29,18 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
     if options.full.enabled {
         return full::full(runner, options.full).await;
     }
+    // Snapshots are recorded in source files, which only one process at a time may write.
+    let is_recording = env::var_os("UPDATE_EXPECT").is_some();
+    ensure!(
+        !(is_recording && (options.quick || options.slow)),
+        "a tier cannot record snapshots; name the tests: UPDATE_EXPECT=1 cargo xtask test -p PACKAGE"
+    );
     if options.quick {
         setup::install(runner, &[], &[Purpose::Build]).await?;
         return run_tiers(runner, &[Tier::Quick]).await;
     }
-    // With arguments the work is not finished yet, so nothing is linted. Snapshots are recorded in source files, which only one
-    // process at a time may write.
-    let is_all = options.extra.is_empty() && env::var_os("UPDATE_EXPECT").is_none();
+    // With arguments the work is not finished yet, so nothing is linted.
+    let is_all = options.extra.is_empty() && !is_recording;
     if is_all && !options.slow {
         // Before a long build.
         lint::need_components()?;
@@ -64,7 +69,7 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
 /// Builds all tests, and runs those of these tiers. The ordinary tier includes the lints and the examples.
 async fn run_tiers(runner: &mut Runner, tiers: &[Tier]) -> anyhow::Result<()> {
     talk::say(
-        "xtask: build: the whole project and its tests; the first time takes about 13 minutes on two processors",
+        "xtask: build: the whole project and its tests; the first time takes about 12 minutes on two processors",
     );
     let folder = folder()?;
     let (built, programs) = programs::build(runner, &folder).await?;
