@@ -93,7 +93,7 @@ jobs:
         timeout-minutes: 160
         run: cargo xtask test --full --part "$PART"
       - name: Upload the logs and reports
-        if: ${{ !cancelled() }}
+        if: always()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ steps.logs.outputs.name }}

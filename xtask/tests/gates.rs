@@ -92,6 +92,7 @@ fn nothing_is_published_without_the_tests() {
     let test = workflow("test.yml");
     assert!(test.contains("\n  workflow_call:\n"));
     assert!(test.contains("- run: .ci/run\n"));
+    assert!(include_str!("../../.ci/run").ends_with("\nexec cargo xtask test\n"));
     assert!(items(&test, "if").is_empty());
     assert!(!test.contains("continue-on-error"));
 }
@@ -126,8 +127,10 @@ fn is_verified(line: &str, next: &str) -> bool {
     if line.contains("pip install") || line.contains("pip3 install") {
         return line.contains("--require-hashes");
     }
-    let downloads = ["curl -", "curl http", "wget ", "gh release download"];
-    !downloads.iter().any(|command| line.contains(*command))
+    let downloads = ["curl ", "wget ", "gh release download"];
+    // apt checks what it installs.
+    line.contains("apt-get install")
+        || !downloads.iter().any(|command| line.contains(*command))
         || (!line.contains('|') && next.ends_with("| sha256sum --check"))
 }
 
@@ -154,6 +157,7 @@ fn a_download_without_a_checksum_is_caught() {
     for (line, next) in [
         ("curl -o tool https://example.org", "chmod +x tool"),
         ("curl -fsS https://example.org | sh", check),
+        ("curl \"$URL\" -o tool", ""),
         ("wget https://example.org/tool", ""),
         ("- uses: actions/checkout@v7", ""),
         ("container: rust:1", ""),
