@@ -70,10 +70,10 @@ fn check_folder(folder: &str) {
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    let logged = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{said}{logged}");
-    assert!(said.contains("=== All tests passed! ==="), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
+    assert!(stdout.contains("=== All tests passed! ==="), "{stdout}");
 }
 
 /// Three Debian machines with systemd, and a script that the test driver of NixOS runs too.

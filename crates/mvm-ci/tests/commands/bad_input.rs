@@ -90,12 +90,12 @@ fn without_a_name_the_first_lines_say_what_runs_and_how_to_run_the_users_test() 
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "").unwrap();
         let output = case.command.output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
         let expected = format!(
             "mvm-ci: no test is named, so this runs the built-in scenarios, which test mvm-ci itself\n\
              mvm-ci: to run your own test: mvm-ci test {test}\n"
         );
-        assert!(said.starts_with(&expected), "{file}: {said}");
+        assert!(stderr.starts_with(&expected), "{file}: {stderr}");
         assert!(output.stdout.is_empty(), "{file}");
     }
     let named = Case::new(&["test", "cluster", "--junit", "/dev/null/junit.xml"]);

@@ -2,7 +2,7 @@
 
 use std::{
     io::{BufRead as _, BufReader, Read as _},
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 use expect_test::expect;
@@ -94,10 +94,7 @@ fn an_interrupt_leaves_the_job_running() {
         .read_line(&mut line)
         .unwrap();
     assert_eq!(line, "begun\n");
-    let interrupt = Command::new("kill")
-        .args(["-INT", &child.id().to_string()])
-        .status();
-    assert!(interrupt.unwrap().success());
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(130));
     let mut told = String::new();
     child

@@ -61,7 +61,7 @@ impl Settings {
         });
         let data_dir = self.data_dir.unwrap_or_else(|| default_data_dir(home));
         let allowed_hosts = self.allowed_hosts.as_deref().unwrap_or_default();
-        // Also on loopback: a proxy's requests cannot be told from those of local clients.
+        // Also on loopback: a proxy's requests cannot be distinguished from those of local clients.
         let is_closed = self.auth.is_none() && access::is_published(public_url, allowed_hosts);
         let local_token = is_closed.then(|| data_dir.join(mvm_api::local::FILE));
         // Who may come in must be said if others can reach either.

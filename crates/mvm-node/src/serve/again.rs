@@ -53,8 +53,8 @@ impl Reload {
     }
 }
 
-/// What a running node can have of `wanted`, and the keys of that. It cannot cease to require
-/// tokens, nor begin or cease to speak TLS.
+/// Returns the reloadable settings of `wanted`, and their keys. A running node cannot stop
+/// requiring tokens, or switch TLS on or off.
 fn possible(running: &AccessConfig, wanted: AccessConfig) -> (AccessConfig, Vec<&'static str>) {
     let mut keys = vec!["allowed_hosts", "rate_limit_per_s"];
     let mut access = AccessConfig {

@@ -14,7 +14,7 @@ use crate::{
 
 /// Tokens and certificates in use.
 pub(super) struct Doors {
-    /// Who may do what. An open node has them too, because a reload can close it.
+    /// The tokens. An open node has them too, because a reload can close it.
     pub(super) tokens: Arc<Tokens>,
     /// What this node shows.
     pub(super) server: Option<Arc<ServerTls>>,
@@ -127,7 +127,7 @@ impl Doors {
         if config.access.auth != running.access.auth {
             warn(&config, config.listen);
         }
-        // Both have the same of these: a running node neither begins nor ceases to need one.
+        // A reload does not switch TLS on or off, so each certificate has a successor.
         for (server, next) in [(&self.server, &next.server), (&self.nodes, &next.nodes)] {
             if let (Some(server), Some(next)) = (server, next) {
                 server.take_over(next);

@@ -115,8 +115,8 @@ impl LocalRaft {
         self.holds_lease(&self.view())
     }
 
-    /// The same, and whether enough members answer for a write to be acknowledged. Reads need less,
-    /// so that a missing member can still find the leader and join.
+    /// Whether this node leads, and enough members answer for a write to be acknowledged. Reads need
+    /// less, so that a missing member can still find the leader and join.
     pub(super) fn takes_writes(&self) -> Result<(), Unavailable> {
         self.lead()?;
         match self.replica.lacks_majority(self.lease) {
