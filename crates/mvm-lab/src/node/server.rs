@@ -172,7 +172,8 @@ impl Node {
             return Ok(Seen::Done(false));
         }
         let unit = shell_line(&[name.to_owned()]);
-        let show = format!("systemctl show --property=ActiveState,SubState,Job,RestartUSec {unit}");
+        let properties = "ActiveState,SubState,Job,RestartUSec,MainPID,ControlPID";
+        let show = format!("systemctl show --property={properties} {unit}");
         let shown = match self.succeed(&show).await {
             Ok(shown) => shown,
             // systemd does not respond while it executes itself again.
@@ -215,6 +216,7 @@ enum Step {
 
 fn next_step(state: &UnitState, life: Life) -> Step {
     let property = |name: &str| state.properties.get(name).map_or("", String::as_str);
+    let awaits_no_process = property("MainPID") == "0" && property("ControlPID") == "0";
     match (state.active_state.as_str(), property("SubState"), life) {
         ("inactive", ..) if state.has_job => Step::Nothing,
         (_, "auto-restart", _) if is_long(property("RestartUSec")) => Step::Restart,
@@ -223,6 +225,8 @@ fn next_step(state: &UnitState, life: Life) -> Step {
         _ if state.name.ends_with(".socket") => Step::Nothing,
         // With `RemainAfterExit`, as for init scripts, a unit stays active without processes.
         (_, "exited", Life::Gone) => Step::Restart,
+        // A forking unit waits for its PID file even after the daemon has died, until a timeout that may be infinite.
+        (_, "start" | "start-post", Life::Gone) if awaits_no_process => Step::Restart,
         (.., Life::Gone | Life::Ending) => Step::LookAgain,
     }
 }
@@ -260,23 +264,27 @@ mod tests {
         for (state, life, expected) in [
             ("active running 0", Life::Running, Step::Nothing),
             ("activating start 0", Life::Running, Step::Nothing),
-            ("active running 0", Life::Gone, Step::LookAgain),
             ("activating start 0", Life::Ending, Step::LookAgain),
             ("active exited 0", Life::Running, Step::Nothing),
             ("active exited 0", Life::Gone, Step::Restart),
+            ("active running 0 0 0", Life::Gone, Step::LookAgain),
+            ("activating start 0 7 0", Life::Gone, Step::LookAgain),
+            ("activating start 0 0 7", Life::Gone, Step::LookAgain),
+            ("activating start 0 0 0 12", Life::Running, Step::Nothing),
+            ("activating start 0 0 0 12", Life::Ending, Step::LookAgain),
+            ("activating start 0 0 0 12", Life::Gone, Step::Restart),
             ("deactivating stop-post 0", Life::Running, Step::Start),
             ("failed failed 0", Life::Gone, Step::Start),
             ("inactive dead 0", Life::Gone, Step::Start),
-            ("inactive dead 0 12", Life::Gone, Step::Nothing),
+            ("inactive dead 0 0 0 12", Life::Gone, Step::Nothing),
             ("activating auto-restart 0", Life::Gone, Step::Start),
             ("activating auto-restart 100ms", Life::Gone, Step::Start),
             ("activating auto-restart 5s", Life::Gone, Step::Start),
             ("activating auto-restart 30s", Life::Gone, Step::Restart),
             ("activating auto-restart 2min", Life::Gone, Step::Restart),
         ] {
-            let values = ["ActiveState", "SubState", "RestartUSec", "Job"]
-                .iter()
-                .zip(state.split(' '));
+            let names = "ActiveState SubState RestartUSec MainPID ControlPID Job";
+            let values = names.split(' ').zip(state.split(' '));
             let shown = Vec::from_iter(values.map(|(name, value)| format!("{name}={value}")));
             let unit = UnitState::parse("a.service", &shown.join("\n"));
             assert_eq!(next_step(&unit, life), expected, "{state}");

@@ -191,6 +191,7 @@ async fn steps(run: &Run) -> Outcome {
     let unit = nodes[0].unit("ssh", None).await?;
     ensure!(unit.properties["Description"] == "changed", "{unit:?}");
     a_unit_is_killed_and_started(own).await?;
+    a_unit_that_waits_for_a_dead_daemon_is_started(own).await?;
     all_read_what_one_writes(run, &["deb1", "deb2", "small"], "at first").await?;
     shared_files_keep_modes_and_links(run).await?;
 
@@ -232,6 +233,36 @@ async fn a_unit_is_killed_and_started(node: &Node) -> Outcome {
         node.wait_for_open_port(22, ALLOWED).await?;
     }
     Ok(())
+}
+
+/// The daemon of the first start is killed before it has written its PID file.
+async fn a_unit_that_waits_for_a_dead_daemon_is_started(node: &Node) -> Outcome {
+    let server = node.server(22).await?;
+    node.succeed(
+        "cat >/run/start.sh <<'END' && cat >/run/systemd/system/ssh.service.d/forking.conf <<'END'
+test -e /run/tried && exec /usr/sbin/sshd
+sleep 1000 &
+touch /run/tried
+END
+[Service]
+Type=forking
+PIDFile=/run/sshd.pid
+TimeoutStartSec=infinity
+ExecStart=
+ExecStart=/bin/sh /run/start.sh
+END
+systemctl daemon-reload && systemctl reset-failed ssh && systemctl --no-block restart ssh",
+    )
+    .await?;
+    let has_forked = "test -e /run/tried && systemctl show -P ControlPID ssh | grep -x 0";
+    node.wait_until_succeeds(has_forked, ALLOWED).await?;
+    node.kill(&server.process).await?;
+    let is_empty = "grep -x 'populated 0' /sys/fs/cgroup/system.slice/ssh.service/cgroup.events";
+    node.wait_until_succeeds(is_empty, ALLOWED).await?;
+    let unit = node.unit("ssh", None).await?;
+    ensure!(unit.active_state == "activating", "{unit:?}");
+    ensure!(node.start_server(&server).await?, "it was not started");
+    Ok(node.wait_for_open_port(22, ALLOWED).await?)
 }
 
 /// Each of them writes to the folder that all have in common, and the host reads it too.
