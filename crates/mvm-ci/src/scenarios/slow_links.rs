@@ -13,6 +13,7 @@ use mvm_lab::{
     topology::ImageKind,
     wait::{self, Seen},
 };
+use tokio::sync::Mutex;
 
 use super::{
     api::{self, Submitted},
@@ -108,7 +109,7 @@ async fn come_back(run: &Run, absence: &Absence) -> Outcome {
             network.isolate(AWAY)?;
             let view = cluster.agree(&others, AGREE_ALLOWED).await?;
             // A second hop would take emulated machines as long again.
-            let leader = view.leader.unwrap_or_default();
+            let leader = Mutex::new(view.leader.unwrap_or_default());
             let submitting = (0..count).map(|number| submit(cluster, &leader, number));
             let submitting = stream::iter(submitting).buffer_unordered(absence.at_once);
             submitting.try_collect::<()>().await
@@ -160,16 +161,22 @@ async fn come_back(run: &Run, absence: &Absence) -> Outcome {
     .await
 }
 
-/// Submits a large job until it is accepted. Nodes under this load may be late with their answers.
-async fn submit(cluster: &Cluster<'_>, name: &str, number: usize) -> Outcome {
+/// Submits a large job until it is accepted. Nodes under this load may answer late, and may elect another leader.
+async fn submit(cluster: &Cluster<'_>, leader: &Mutex<String>, number: usize) -> Outcome {
     let url = format!("https://example.org/large/{number}");
-    let condition = format!("{name} accepts job {number}");
+    let condition = format!("the leader accepts job {number}");
     let accepted = wait::until(&condition, AGREE_ALLOWED, || async {
-        match api::submit_large(cluster.node(name), &url, JOB_BYTES).await {
-            Ok((Submitted::Accepted, _)) => Seen::Done(()),
-            Ok((_, answer)) => Seen::NotYet(format!("{}: {}", answer.status, answer.body)),
-            Err(error) => Seen::NotYet(error.to_string()),
+        let name = leader.lock().await.clone();
+        let seen = match api::submit_large(cluster.node(&name), &url, JOB_BYTES).await {
+            Ok((Submitted::Accepted, _)) => return Seen::Done(()),
+            Ok((_, answer)) => format!("{name} returned {}: {}", answer.status, answer.body),
+            Err(error) => error.to_string(),
+        };
+        match cluster.agree(&cluster.others(AWAY), AGREE_ALLOWED).await {
+            Ok(view) => *leader.lock().await = view.leader.unwrap_or(name),
+            Err(failure) => return Seen::NotYet(format!("{seen}; {}", failure.message)),
         }
+        Seen::NotYet(seen)
     });
     Ok(accepted.await?)
 }
