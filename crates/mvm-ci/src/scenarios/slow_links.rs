@@ -172,9 +172,8 @@ async fn submit(cluster: &Cluster<'_>, leader: &Mutex<String>, number: usize) ->
             Ok((_, answer)) => format!("{name} returned {}: {}", answer.status, answer.body),
             Err(error) => error.to_string(),
         };
-        match cluster.agree(&cluster.others(AWAY), AGREE_ALLOWED).await {
-            Ok(view) => *leader.lock().await = view.leader.unwrap_or(name),
-            Err(failure) => return Seen::NotYet(format!("{seen}; {}", failure.message)),
+        if let Seen::Done(view) = cluster.look_at_agreement(&cluster.others(AWAY)).await {
+            *leader.lock().await = view.leader.unwrap_or(name);
         }
         Seen::NotYet(seen)
     });
