@@ -36,6 +36,8 @@ pub mod script;
 pub mod seed;
 #[doc(hidden)]
 pub mod simulation;
+#[doc(hidden)]
+pub mod starvation;
 pub mod storage;
 pub mod verdict;
 pub mod warm;

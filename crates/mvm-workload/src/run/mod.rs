@@ -5,7 +5,6 @@ mod inputs;
 mod phases;
 mod ports;
 mod recovery;
-mod starvation;
 mod verdict;
 mod waiting;
 

@@ -3,16 +3,13 @@
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use mvm_clock::{Instant, sleep};
-use mvm_lab::scenario::{Failure, Run};
+use mvm_lab::{
+    scenario::{Failure, Run},
+    starvation::Meter,
+};
 use mvm_text::duration::show;
 
-use super::{
-    phases::is_decided,
-    starvation::{Load, Meter},
-    unknown,
-    waiting::explained,
-    without_blame,
-};
+use super::{phases::is_decided, unknown, waiting::explained, without_blame};
 use crate::{
     crew::{Crew, State},
     nemesis::{Failovers, Machines},
@@ -22,8 +19,6 @@ use crate::{
 const BRIEF: Duration = Duration::from_secs(10);
 /// Between two attempts to start servers that have ended.
 const SUPERVISE_EVERY: Duration = Duration::from_secs(5);
-/// The host is starved if a machine waited for a processor for more than this share of the time.
-const STARVED: f64 = 0.4;
 /// A machine may be overloaded if it wanted a processor for more than this share of the time. Three such machines on two processors
 /// wait for only a third of it.
 const OVERLOADED: f64 = 0.8;
@@ -105,7 +100,7 @@ impl<'a> Recovery<'a> {
                 lacks(&self.crew.state(), healed, &excused)
             )
         };
-        let mut meter = Meter::start(self.run).await;
+        let mut meter = Meter::start(&self.run.lab).await;
         let has_recovered = tokio::select! {
             biased;
             has_recovered = explained(self.run, allowed, what, self.crew.within(allowed, is_back)) => has_recovered,
@@ -124,7 +119,7 @@ impl<'a> Recovery<'a> {
                 state.makes_progress(healed + allowed * 3 / 4, &[]),
             )
         };
-        let Load { starved, busy } = meter
+        let load = meter
             .load(|machine| !works || down.contains_key(machine))
             .await;
         let state = self.crew.state();
@@ -135,15 +130,12 @@ impl<'a> Recovery<'a> {
         );
         let is_dispensable =
             failovers.were_seen() && self.machines.count() > 2 && state.writes_outside(&excused);
-        let doubt = if starved > STARVED {
-            format!(
-                "machines waited for a host CPU for {:.0} % of that time; use a quieter host, or a longer recovery in [faults]",
-                starved * 100.0
-            )
-        } else if busy > OVERLOADED {
+        let doubt = if let Some(starvation) = load.starvation() {
+            format!("{starvation}; use a quieter host, or a longer recovery in [faults]")
+        } else if load.busy > OVERLOADED {
             format!(
                 "a machine was busy for {:.0} % of that time, so it may only be too slow; unless its server spins, use fewer clients, or a longer recovery in [faults]",
-                busy * 100.0
+                load.busy * 100.0
             )
         } else if state.lacks_only_silent_clients(healed, &excused) {
             "these clients hang in open; have them report an error within 10s".to_owned()
@@ -164,7 +156,7 @@ impl<'a> Recovery<'a> {
         } else {
             self.run.note(format!(
                 "the unavailable machines were not overloaded: none was busy for more than {:.0} % of the wait",
-                (busy * 100.0).ceil()
+                (load.busy * 100.0).ceil()
             ));
             return Err(Stopped::NotRecovered(format!("the system {why}")));
         };

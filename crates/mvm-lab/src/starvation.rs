@@ -3,16 +3,28 @@
 use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, time::Duration};
 
 use mvm_clock::Instant;
-use mvm_lab::scenario::Run;
+
+use crate::lab::Lab;
 
 const TICK: Duration = Duration::from_millis(100);
+/// The host is starved if a machine waited for a processor for more than this share of the time.
+const STARVED: f64 = 0.4;
 
 /// Shares of a measured time, each the largest of any thread.
-pub(super) struct Load {
+pub struct Load {
     /// A thread could run, and did not.
-    pub(super) starved: f64,
+    starved: f64,
     /// A thread ran or could run.
-    pub(super) busy: f64,
+    pub busy: f64,
+}
+
+impl Load {
+    /// Describes the starvation, if it is enough to explain a missed deadline.
+    pub fn starvation(&self) -> Option<String> {
+        let percent = self.starved * 100.0;
+        (self.starved > STARVED)
+            .then(|| format!("machines waited for a host CPU for {percent:.0} % of that time"))
+    }
 }
 
 /// The scheduler's totals of a thread.
@@ -23,8 +35,8 @@ struct Times {
 }
 
 /// A measurement that is under way.
-pub(super) struct Meter<'r> {
-    run: &'r Run,
+pub struct Meter<'r> {
+    lab: &'r Lab,
     began: Instant,
     times: BTreeMap<PathBuf, Times>,
     /// When our own timer last fired, and by how much it has been late. That also shows a suspended host and a CPU quota.
@@ -33,10 +45,10 @@ pub(super) struct Meter<'r> {
 }
 
 impl<'r> Meter<'r> {
-    pub(super) async fn start(run: &'r Run) -> Meter<'r> {
-        let (times, now) = (times(run, |_| true).await, Instant::now());
+    pub async fn start(lab: &'r Lab) -> Meter<'r> {
+        let (times, now) = (times(lab, |_| true).await, Instant::now());
         Meter {
-            run,
+            lab,
             began: now,
             times,
             ticked: now,
@@ -45,7 +57,7 @@ impl<'r> Meter<'r> {
     }
 
     /// Watches our own timer until the future is dropped.
-    pub(super) async fn watch(&mut self) -> Infallible {
+    pub async fn watch(&mut self) -> Infallible {
         loop {
             mvm_clock::sleep(TICK).await;
             self.tick();
@@ -58,10 +70,10 @@ impl<'r> Meter<'r> {
     }
 
     /// Returns the load of the machines that `counts`. Delays of this process count as starvation, too.
-    pub(super) async fn load(mut self, counts: impl Fn(&str) -> bool) -> Load {
+    pub async fn load(mut self, counts: impl Fn(&str) -> bool) -> Load {
         self.tick();
         let (mut starved, mut busy) = (self.late, Duration::ZERO);
-        for (thread, now) in times(self.run, counts).await {
+        for (thread, now) in times(self.lab, counts).await {
             let before = self.times.get(&thread).copied().unwrap_or_default();
             let waited = now.waited.saturating_sub(before.waited);
             starved = starved.max(waited);
@@ -76,9 +88,9 @@ impl<'r> Meter<'r> {
 }
 
 /// Returns the times of each thread of each machine. A kernel without scheduler statistics gives none.
-async fn times(run: &Run, counts: impl Fn(&str) -> bool) -> BTreeMap<PathBuf, Times> {
+async fn times(lab: &Lab, counts: impl Fn(&str) -> bool) -> BTreeMap<PathBuf, Times> {
     let mut times = BTreeMap::new();
-    for node in run.nodes() {
+    for node in lab.nodes() {
         let (true, Ok(pid)) = (counts(node.name()), node.pid().await) else {
             continue;
         };
