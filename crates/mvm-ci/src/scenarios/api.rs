@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use mvm_lab::node::Node;
+use mvm_lab::{node::Node, scenario::Failure};
 use mvm_text::duration::show;
 use serde_json::{Value, json};
 
@@ -34,6 +34,12 @@ pub(super) struct CallError {
     cause: String,
 }
 
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Failure {
+        Failure::broken(error.to_string())
+    }
+}
+
 /// A change asked of a node, and what came of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Submitted {
@@ -43,6 +49,18 @@ pub(super) enum Submitted {
     Refused,
     /// 504: the outcome is not known.
     Unknown,
+}
+
+impl Submitted {
+    /// Returns `None` for a status that no submission may get.
+    pub(super) fn of(answer: &Answer) -> Option<Submitted> {
+        match answer.status {
+            200 | 201 => Some(Submitted::Accepted),
+            503 | 507 => Some(Submitted::Refused),
+            504 => Some(Submitted::Unknown),
+            _ => None,
+        }
+    }
 }
 
 impl std::fmt::Display for Submitted {
@@ -60,8 +78,8 @@ pub(super) async fn get(node: &Node, path: &str) -> Result<Answer, CallError> {
 }
 
 /// Submits a job for `url` under the idempotency key `url`.
-pub(super) async fn submit(node: &Node, url: &str) -> Result<(Submitted, Answer), CallError> {
-    submit_at(node, "/new-job", json!({ "url": url }), url).await
+pub(super) async fn submit(node: &Node, url: &str) -> Result<Answer, CallError> {
+    call(node, "POST", "/new-job", Some((json!({ "url": url }), url))).await
 }
 
 /// Submits a job for `url` that takes so many bytes more.
@@ -69,34 +87,10 @@ pub(super) async fn submit_large(
     node: &Node,
     url: &str,
     bytes: usize,
-) -> Result<(Submitted, Answer), CallError> {
+) -> Result<Answer, CallError> {
     let payload = json!({ "url": url, "padding": "x".repeat(bytes) });
     let job = json!({ "kind": "large", "payload": payload });
-    submit_at(node, "/api/v1/jobs", job, url).await
-}
-
-async fn submit_at(
-    node: &Node,
-    path: &'static str,
-    job: Value,
-    key: &str,
-) -> Result<(Submitted, Answer), CallError> {
-    let answer = call(node, "POST", path, Some((job, key))).await?;
-    let submitted = match answer.status {
-        200 | 201 => Submitted::Accepted,
-        503 | 507 => Submitted::Refused,
-        504 => Submitted::Unknown,
-        status => {
-            let cause = format!("the node returned {status}: {}", answer.body);
-            return Err(CallError {
-                node: node.name().to_owned(),
-                method: "POST",
-                path: path.to_owned(),
-                cause,
-            });
-        }
-    };
-    Ok((submitted, answer))
+    call(node, "POST", "/api/v1/jobs", Some((job, url))).await
 }
 
 /// Sends a request; JSON comes with the request's id.

@@ -14,7 +14,8 @@ use mvm_text::{duration::show, quoted};
 
 use super::{
     api::{self, Submitted},
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, STOP_GRACE, three_nodes},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, three_nodes},
+    deadline::{in_time, timed},
 };
 
 /// Jobs submitted on each of the three nodes at once.
@@ -105,10 +106,7 @@ async fn steps(run: &Run) -> Outcome {
 /// A restored cluster must not notice that it was asleep: same leader, same term.
 async fn first_write(run: &Run, cluster: &Cluster<'_>) -> Outcome {
     let started = Instant::now();
-    let before = cluster
-        .view("node1")
-        .await
-        .map_err(mvm_lab::scenario::Failure::broken)?;
+    let before = cluster.view_in_time("node1").await?;
     // While its guests' code is emulated anew, the leader may miss a majority for a moment, and says so.
     cluster
         .accept_soon("node1", "https://example.org/first-write", AGREE_ALLOWED)
@@ -126,11 +124,7 @@ async fn first_write(run: &Run, cluster: &Cluster<'_>) -> Outcome {
 
 async fn service_restart(cluster: &Cluster<'_>) -> Outcome {
     let node3 = cluster.node("node3");
-    let how = node3.stop_service(SERVICE, STOP_GRACE).await?;
-    ensure!(
-        how == "exit code 0",
-        "node3's service was asked to stop and ended with {how}"
-    );
+    cluster.stop("node3").await?;
     cluster.agree(&["node1", "node2"], AGREE_ALLOWED).await?;
     cluster
         .accept_soon("node1", "https://example.org/while-stopped", AGREE_ALLOWED)
@@ -166,20 +160,18 @@ async fn split(run: &Run, cluster: &Cluster<'_>) -> Outcome {
     run.lab.network().isolate(&old)?;
     let mut refusing_for = Duration::ZERO;
     for number in 0..REFUSED_SUBMISSIONS {
-        let (submitted, answer) = cluster
-            .submit(&old, &format!("https://example.org/cut-off/{number}"))
-            .await?;
+        let url = format!("https://example.org/cut-off/{number}");
+        let (result, timing) = timed(&run.lab, cluster.submit(&old, &url)).await;
+        let (submitted, answer) = result?;
         ensure!(
             submitted != Submitted::Accepted,
             "{old}, cut off from its majority, accepted a job: {}",
             answer.body
         );
-        ensure!(
-            answer.took < REFUSAL_ALLOWED,
-            "{old}, cut off, took {} to answer {}",
-            show(answer.took),
-            answer.status
-        );
+        if answer.took >= REFUSAL_ALLOWED {
+            let (took, status) = (show(answer.took), answer.status);
+            return Err(timing.missed(format!("{old}, cut off, took {took} to answer {status}")));
+        }
         refusing_for = refusing_for.max(answer.took);
     }
     refuses_to_read(cluster, &old).await?;
@@ -213,17 +205,14 @@ async fn split(run: &Run, cluster: &Cluster<'_>) -> Outcome {
 /// A linearizable read must be refused, a local one answered.
 async fn refuses_to_read(cluster: &Cluster<'_>, name: &str) -> Outcome {
     let node = cluster.node(name);
-    let broken = |error: api::CallError| mvm_lab::scenario::Failure::broken(error.to_string());
-    let linearizable = api::get(node, "/queue/list").await.map_err(broken)?;
+    let linearizable = in_time(cluster.lab, api::get(node, "/queue/list")).await?;
     ensure!(
         linearizable.status == 503,
         "{name}, cut off, answered a linearizable read with {}: {}",
         linearizable.status,
         linearizable.body
     );
-    let local = api::get(node, "/queue/list?consistency=local")
-        .await
-        .map_err(broken)?;
+    let local = in_time(cluster.lab, api::get(node, "/queue/list?consistency=local")).await?;
     ensure!(
         local.status == 200,
         "{name} answered a local read with {}: {}",
@@ -236,10 +225,8 @@ async fn refuses_to_read(cluster: &Cluster<'_>, name: &str) -> Outcome {
 async fn pages(cluster: &Cluster<'_>) -> Outcome {
     for source in cluster.names() {
         for target in cluster.others(source) {
-            let page = cluster
-                .node(source)
-                .succeed(&format!("timeout 20 wget -q -O - http://{target}:3020/"))
-                .await?;
+            let fetch = format!("timeout 20 wget -q -O - http://{target}:3020/");
+            let page = in_time(cluster.lab, cluster.node(source).succeed(&fetch)).await?;
             ensure!(
                 page.contains("<html"),
                 "{source} fetched something other than a page from {target}: {}",

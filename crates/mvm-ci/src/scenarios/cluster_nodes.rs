@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::Mutex,
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -21,6 +21,7 @@ use serde_json::Value;
 
 use super::{
     api::{self, Answer, Submitted},
+    deadline::{in_time, timed},
     ledger::Ledger,
 };
 
@@ -33,7 +34,7 @@ pub(super) const FORM_ALLOWED: Duration = Duration::from_secs(120);
 /// Replication takes milliseconds; a rejoining node may need an election and a snapshot first.
 pub(super) const AGREE_ALLOWED: Duration = Duration::from_secs(60);
 /// A node waits for its jobs, and gives back its workflows.
-pub(super) const STOP_GRACE: Duration = Duration::from_secs(40);
+const STOP_GRACE: Duration = Duration::from_secs(40);
 /// A page of a listing; every scenario's jobs fit into one.
 const LIST_LIMIT: usize = 500;
 
@@ -189,7 +190,7 @@ fn node_service(id: u64, members: &str) -> ServiceSpec {
 
 /// The cluster under test and what it was told.
 pub(super) struct Cluster<'a> {
-    lab: &'a Lab,
+    pub(super) lab: &'a Lab,
     names: Vec<String>,
     ledger: Mutex<Ledger>,
 }
@@ -227,10 +228,22 @@ impl<'a> Cluster<'a> {
         place.map_or(0, |place| place as u64 + 1)
     }
 
+    /// Polls `probe` until it is done. A timeout gets its verdict from [`in_time`].
+    pub(super) async fn until<T, F: Future<Output = Seen<T>>>(
+        &self,
+        condition: &str,
+        allowed: Duration,
+        probe: impl FnMut() -> F,
+    ) -> Outcome<T> {
+        in_time(self.lab, wait::until(condition, allowed, probe)).await
+    }
+
     /// Waits until every one of `names` is ready and all name the same leader in the same term.
     pub(super) async fn agree(&self, names: &[&str], allowed: Duration) -> Outcome<ClusterView> {
         let condition = format!("{} agree on a leader", names.join(", "));
-        let view = wait::until(&condition, allowed, || self.look_at_agreement(names)).await?;
+        let view = self
+            .until(&condition, allowed, || self.look_at_agreement(names))
+            .await?;
         for name in names {
             let role = if view.leader.as_deref() == Some(*name) {
                 "leader"
@@ -265,6 +278,12 @@ impl<'a> Cluster<'a> {
                     .map(|(name, view)| format!("{name} ({view})")),
             ))
         }
+    }
+
+    /// Returns the view of a node that must respond.
+    pub(super) async fn view_in_time(&self, name: &str) -> Outcome<ClusterView> {
+        let (view, timing) = timed(self.lab, self.view(name)).await;
+        view.map_err(|observation| timing.missed(observation))
     }
 
     /// Asks one node for its own view of the cluster; the error is an observation.
@@ -302,23 +321,41 @@ impl<'a> Cluster<'a> {
             .unwrap_or_else(|| format!("unknown node {id}"))
     }
 
+    /// Asks a node to stop, which it must do in time and without an error.
+    pub(super) async fn stop(&self, name: &str) -> Outcome {
+        let started = Instant::now();
+        let stopping = self.node(name).stop_service(SERVICE, STOP_GRACE);
+        let (how, timing) = timed(self.lab, stopping).await;
+        let how = how?;
+        let message = format!("{name}'s service was asked to stop and ended with {how}");
+        if how == "exit code 0" {
+            Ok(())
+        } else if started.elapsed() < STOP_GRACE {
+            Err(Failure::broken(message))
+        } else {
+            Err(timing.missed(message))
+        }
+    }
+
     /// Submits a job on a node and notes what it was told.
     pub(super) async fn submit(&self, name: &str, url: &str) -> Outcome<(Submitted, Answer)> {
-        let (submitted, answer) = api::submit(self.node(name), url)
-            .await
-            .map_err(|error| Failure::broken(error.to_string()))?;
-        self.ledger
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .record(url.to_owned(), submitted.clone());
+        let answer = in_time(self.lab, api::submit(self.node(name), url)).await?;
+        let Some(submitted) = Submitted::of(&answer) else {
+            return Err(Failure::broken(format!(
+                "{name} returned {} for {url}: {}",
+                answer.status, answer.body
+            )));
+        };
+        self.ledger().record(url.to_owned(), submitted.clone());
         Ok((submitted, answer))
     }
 
     /// Submits a job that must be accepted.
     pub(super) async fn accept(&self, name: &str, url: &str) -> Outcome {
-        match self.submit(name, url).await? {
+        let (result, timing) = timed(self.lab, self.submit(name, url)).await;
+        match result? {
             (Submitted::Accepted, _) => Ok(()),
-            (submitted, answer) => Err(Failure::broken(format!(
+            (submitted, answer) => Err(timing.missed(format!(
                 "{name} did not accept {url} but answered {} ({submitted}): {}",
                 answer.status, answer.body
             ))),
@@ -328,7 +365,7 @@ impl<'a> Cluster<'a> {
     /// Submits a job again and again, under the same idempotency key, until it is accepted.
     pub(super) async fn accept_soon(&self, name: &str, url: &str, allowed: Duration) -> Outcome {
         let condition = format!("{name} accepts {url}");
-        let accepted = wait::until(&condition, allowed, || async {
+        let accepted = self.until(&condition, allowed, || async {
             match self.submit(name, url).await {
                 Ok((Submitted::Accepted, _)) => Seen::Done(()),
                 Ok((_, answer)) => Seen::NotYet(format!(
@@ -338,52 +375,52 @@ impl<'a> Cluster<'a> {
                 Err(failure) => Seen::NotYet(failure.message),
             }
         });
-        Ok(accepted.await?)
+        accepted.await
     }
 
     /// Waits until each of `names` lists what was promised: by a linearizable read, which the leader answers whichever node is asked, and
     /// then from its own replica.
     pub(super) async fn all_list_the_same(&self, names: &[&str]) -> Outcome {
         for name in names {
-            for consistency in ["linearizable", "local"] {
-                let condition =
-                    format!("{name} lists exactly the jobs that were accepted ({consistency})");
-                wait::until(&condition, AGREE_ALLOWED, || async {
-                    match self
-                        .listed(name, consistency)
-                        .await
-                        .and_then(|listed| self.compare(&listed))
-                    {
-                        Ok(()) => Seen::Done(()),
-                        Err(seen) => Seen::NotYet(seen),
-                    }
-                })
-                .await?;
-            }
+            let wrong = |read: &str, differences: String| {
+                Failure::broken(format!("a {read} read on {name} is wrong: {differences}"))
+            };
+            let listed = self.read_jobs(name).await?;
+            let checked = self.ledger().check(&listed);
+            checked.map_err(|differences| wrong("linearizable", differences))?;
+            let condition = format!("{name} lists exactly the jobs that were accepted (local)");
+            let checked = self.until(&condition, AGREE_ALLOWED, || async {
+                match self.listed(name, "local").await {
+                    Ok(listed) => self.ledger().check_replica(&listed),
+                    Err(refusal) => Seen::NotYet(refusal),
+                }
+            });
+            checked
+                .await?
+                .map_err(|differences| wrong("local", differences))?;
         }
         Ok(())
     }
 
-    fn compare(&self, listed: &[String]) -> Result<(), String> {
-        self.ledger
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .check(listed)
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn told(&self, kind: &Submitted) -> usize {
-        self.ledger
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .count(kind)
+        self.ledger().count(kind)
+    }
+
+    /// Returns the URLs of all jobs by a linearizable read, which is repeated if it is refused.
+    pub(super) async fn read_jobs(&self, name: &str) -> Outcome<Vec<String>> {
+        self.until(&format!("{name} lists its jobs"), AGREE_ALLOWED, || async {
+            let listed = self.listed(name, "linearizable").await;
+            listed.map_or_else(Seen::NotYet, Seen::Done)
+        })
+        .await
     }
 
     /// The URLs of the jobs that a node lists.
-    pub(super) async fn listed(
-        &self,
-        name: &str,
-        consistency: &str,
-    ) -> Result<Vec<String>, String> {
+    async fn listed(&self, name: &str, consistency: &str) -> Result<Vec<String>, String> {
         let path = format!("/queue/list?limit={LIST_LIMIT}&consistency={consistency}");
         let answer = api::get(self.node(name), &path)
             .await

@@ -17,6 +17,7 @@ use mvm_text::quoted;
 use super::{
     api,
     cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, PROGRAM, SERVICE, topology},
+    deadline::in_time,
     writes,
 };
 
@@ -41,7 +42,7 @@ const PORTS: [&str; 3] = [
 const OTHER_PORT: u16 = api::FLOW_PORT;
 
 /// The same node, which lets in nobody without a token.
-const BY_TOKENS: &str = "mvm-ci-by-tokens";
+pub(super) const BY_TOKENS: &str = "mvm-ci-by-tokens";
 /// The tokens it knows.
 const TOKENS: &str = "/data/tokens.toml";
 
@@ -110,9 +111,13 @@ async fn steps(run: &Run) -> Outcome {
         let (node1, node2) = (run.lab.node("node1"), run.lab.node("node2"));
         for port in [api::PORT, 9000] {
             let connect = format!("nc -w 5 node1 {port} < /dev/null");
-            node2.succeed(&connect).await?;
+            in_time(&run.lab, node2.succeed(&connect)).await?;
         }
-        node1.wait_for_open_port(OTHER_PORT, AGREE_ALLOWED).await?;
+        in_time(
+            &run.lab,
+            node1.wait_for_open_port(OTHER_PORT, AGREE_ALLOWED),
+        )
+        .await?;
         node2
             .fail(&format!("nc -w 2 node1 {OTHER_PORT} < /dev/null"))
             .await?;
@@ -138,9 +143,8 @@ async fn steps(run: &Run) -> Outcome {
                 tokio::time::sleep(SLOW_LASTS).await;
                 Ok(())
             };
-            let ((), writes) = writes::during(cluster, "slow", writing).await?;
+            let ((), writes) = writes::continue_during(cluster, "slow", writing).await?;
             run.note(writes.to_string());
-            ensure!(writes.accepted() > 0, "no write was accepted: {writes}");
             cluster.all_list_the_same(&names).await
         },
     )
@@ -174,7 +178,7 @@ async fn tokens(run: &Run) -> Outcome {
     }
     // What load balancers ask needs no token.
     let ready = "timeout 20 wget -q -O - http://node1:3020/ready";
-    node2.wait_until_succeeds(ready, FORM_ALLOWED).await?;
+    in_time(&run.lab, node2.wait_until_succeeds(ready, FORM_ALLOWED)).await?;
     let authorization = format!("--header 'Authorization: Bearer {}'", token.trim());
     let submit = "--post-data url=http://example.org/by-token http://node1:3020/new-job";
     let claim = "--header 'Content-Type: application/json' --post-data '{\"worker\":\"w\"}' http://node1:3020/queue/claim";
@@ -191,9 +195,9 @@ async fn tokens(run: &Run) -> Outcome {
             quoted(&answer)
         );
     }
-    node2.succeed(&ask(&authorization, submit)).await?;
+    in_time(&run.lab, node2.succeed(&ask(&authorization, submit))).await?;
     let list = ask(&authorization, "http://node1:3020/queue/list?limit=500");
-    let listed = node2.succeed(&list).await?;
+    let listed = in_time(&run.lab, node2.succeed(&list)).await?;
     ensure!(
         listed.contains("http://example.org/by-token"),
         "the job is not listed: {}",

@@ -2,10 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use mvm_lab::{
-    ensure,
-    scenario::{Outcome, Run, Scenario, ScenarioFuture},
-};
+use mvm_lab::scenario::{Outcome, Run, Scenario, ScenarioFuture};
 
 use super::{
     cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
@@ -37,12 +34,8 @@ async fn steps(run: &Run) -> Outcome {
                 let network = run.lab.network();
                 Ok(network.flap_for(&leader, follower, UP, DOWN, LASTS).await?)
             };
-            let ((), writes) = writes::during(cluster, "flap", flapping).await?;
+            let ((), writes) = writes::continue_during(cluster, "flap", flapping).await?;
             run.note(writes.to_string());
-            ensure!(
-                writes.accepted() > 0,
-                "no write was accepted though two nodes always reached one another"
-            );
             Ok(())
         },
     )

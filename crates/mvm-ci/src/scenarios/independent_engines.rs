@@ -7,14 +7,15 @@ use mvm_lab::{
     ensure,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     topology::{GuestContent, GuestFile},
-    wait::{self, Seen},
+    wait::Seen,
 };
 use mvm_text::listed;
 use serde_json::{Value, json};
 
 use super::{
     api,
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, STOP_GRACE, three_nodes},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, three_nodes},
+    deadline::in_time,
     workflows::{self, RUNS_ALLOWED},
 };
 
@@ -84,24 +85,21 @@ async fn steps(run: &Run) -> Outcome {
         "the engine of node3 stops; those of node1 and node2 do not notice",
         async {
             let before = runs(cluster, &["node1", "node2"]).await?;
-            let how = cluster
-                .node("node3")
-                .stop_service(SERVICE, STOP_GRACE)
-                .await?;
-            ensure!(how == "exit code 0", "node3's service ended with {how}");
+            cluster.stop("node3").await?;
             cluster.agree(&["node1", "node2"], AGREE_ALLOWED).await?;
             for (name, id) in ["node1", "node2"].into_iter().zip(&listeners) {
                 let apple = json!({ "type": "apple", "data": json!({ "weight": 1 }).to_string() });
                 let path = format!("/api/workflow/send-msg/{id}");
                 let node = cluster.node(name);
-                wait::until("a message is accepted", AGREE_ALLOWED, || async {
-                    match api::flow(node, "POST", &path, Some(apple.clone().into())).await {
-                        Ok(answer) if answer.status == 200 => Seen::Done(()),
-                        Ok(answer) => Seen::NotYet(answer.body.to_string()),
-                        Err(error) => Seen::NotYet(error.to_string()),
-                    }
-                })
-                .await?;
+                cluster
+                    .until("a message is accepted", AGREE_ALLOWED, || async {
+                        match api::flow(node, "POST", &path, Some(apple.clone().into())).await {
+                            Ok(answer) if answer.status == 200 => Seen::Done(()),
+                            Ok(answer) => Seen::NotYet(answer.body.to_string()),
+                            Err(error) => Seen::NotYet(error.to_string()),
+                        }
+                    })
+                    .await?;
                 logs(cluster, name, id, "an apple of 1").await?;
             }
             let after = runs(cluster, &["node1", "node2"]).await?;
@@ -125,7 +123,7 @@ async fn steps(run: &Run) -> Outcome {
             let node = cluster.node(name);
             let id = workflows::start(node, "everything", input).await?;
             workflows::all_complete(node, std::slice::from_ref(&id)).await?;
-            let owner = workflows::owner(node, &id).await?.unwrap_or_default();
+            let owner = in_time(&run.lab, workflows::owner(node, &id)).await?.unwrap_or_default();
             let told = workflows::response(node, &id).await?;
             let expected = format!("on {}", cluster.name_of(owner));
             ensure!(
@@ -142,20 +140,20 @@ async fn steps(run: &Run) -> Outcome {
 
 /// Waits until a workflow waits, as a node says.
 async fn waiting(cluster: &Cluster<'_>, name: &str, id: &str) -> Outcome {
-    let waits = wait::until("the workflow waits", RUNS_ALLOWED, || async {
+    let waits = cluster.until("the workflow waits", RUNS_ALLOWED, || async {
         match workflows::shown(cluster.node(name), id).await {
             Ok(shown) if shown["state"] == "waiting" => Seen::Done(()),
             Ok(shown) => Seen::NotYet(shown.to_string()),
             Err(seen) => Seen::NotYet(seen),
         }
     });
-    Ok(waits.await?)
+    waits.await
 }
 
 /// Waits until a workflow has logged a line.
 async fn logs(cluster: &Cluster<'_>, name: &str, id: &str, line: &str) -> Outcome {
     let path = format!("/api/v1/workflows/{id}/logs");
-    let logged = wait::until("the workflow logs", RUNS_ALLOWED, || async {
+    let logged = cluster.until("the workflow logs", RUNS_ALLOWED, || async {
         match api::flow(cluster.node(name), "GET", &path, None).await {
             Ok(answer) => {
                 let lines = answer.body.as_array().into_iter().flatten();
@@ -167,7 +165,7 @@ async fn logs(cluster: &Cluster<'_>, name: &str, id: &str, line: &str) -> Outcom
             Err(error) => Seen::NotYet(error.to_string()),
         }
     });
-    Ok(logged.await?)
+    logged.await
 }
 
 /// The processes of these nodes' services, and how many runs their engines have begun.

@@ -7,7 +7,8 @@ use std::{
 };
 
 use mvm_check::{
-    Ask, At, Class, Ends, Fault, History, NodeId, Plan, Recorder, Rules, Target, Told,
+    Ask, At, Class, Ends, Event, Fault, History, NodeId, Plan, Recorder, Rules, Target, Told,
+    Violation,
     http::{self, Wire},
     judge,
 };
@@ -133,24 +134,25 @@ impl<'a> Judged<'a> {
         let history = self.recorder.history();
         self.keep(&history)?;
         self.run.note(told(&history));
-        let done = done?;
+        let done = match done {
+            Ok(done) => done,
+            Err(failure) => {
+                let violations = judge(&without_final_states(&history), rules);
+                if violations.is_empty() {
+                    return Err(failure);
+                }
+                return Err(violated(&violations, &failure.message));
+            }
+        };
         let violations = judge(&history, rules);
-        if violations.is_empty() && drained == mvm_check::Drained::Yes {
-            return Ok((done, history));
-        }
-        let drained = match drained {
+        let ending = match drained {
+            mvm_check::Drained::Yes if violations.is_empty() => return Ok((done, history)),
             mvm_check::Drained::Yes => "all jobs ended and all nodes listed them in time",
             mvm_check::Drained::TimeIsOver => {
                 "jobs did not end, or nodes did not list them, in time"
             }
         };
-        let shown = violations.iter().take(VIOLATIONS_SHOWN);
-        let shown: Vec<String> = shown.map(ToString::to_string).collect();
-        Err(Failure::broken(format!(
-            "{}; {drained}; {}",
-            counted(violations.len(), "violation", "violations"),
-            shown.join("; ")
-        )))
+        Err(violated(&violations, ending))
     }
 
     fn keep(&self, history: &History) -> Outcome {
@@ -206,6 +208,28 @@ impl Target for Machines<'_> {
     async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(duration).await;
     }
+}
+
+/// After a scenario has ended early, correct nodes may lag or have unfinished jobs. Their responses
+/// can still show a violation.
+fn without_final_states(history: &History) -> History {
+    let mut responses = History::new(0);
+    for event in history.events() {
+        if !matches!(event, Event::Began { .. } | Event::Final { .. }) {
+            responses.push(event.clone());
+        }
+    }
+    responses
+}
+
+fn violated(violations: &[Violation], ending: &str) -> Failure {
+    let shown = violations.iter().take(VIOLATIONS_SHOWN);
+    let shown: Vec<String> = shown.map(ToString::to_string).collect();
+    Failure::broken(format!(
+        "{}; {ending}; {}",
+        counted(violations.len(), "violation", "violations"),
+        shown.join("; ")
+    ))
 }
 
 #[cfg(test)]

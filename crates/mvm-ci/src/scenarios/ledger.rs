@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mvm_lab::wait::Seen;
 use mvm_text::counted;
 
 use super::api::Submitted;
@@ -27,6 +28,20 @@ impl Ledger {
             .values()
             .filter(|submitted| *submitted == kind)
             .count()
+    }
+
+    /// As [`Ledger::check`] for a replica that may lag, which explains only missing jobs.
+    pub(super) fn check_replica(&self, listed: &[String]) -> Seen<Result<(), String>> {
+        let mut caught_up = listed.to_vec();
+        for (url, submitted) in &self.submissions {
+            if *submitted == Submitted::Accepted && !listed.contains(url) {
+                caught_up.push(url.clone());
+            }
+        }
+        match self.check(listed) {
+            Err(missing) if self.check(&caught_up).is_ok() => Seen::NotYet(missing),
+            checked => Seen::Done(checked),
+        }
     }
 
     /// Compares a node's listing with what was promised; the error names every difference.
@@ -88,6 +103,20 @@ mod tests {
             ledger.record("a".into(), earlier);
             ledger.record("a".into(), Submitted::Refused);
             assert_eq!(ledger.count(&expected), 1);
+        }
+    }
+
+    #[test]
+    fn lag_explains_only_missing_jobs() {
+        let mut ledger = Ledger::default();
+        ledger.record("a".into(), Submitted::Accepted);
+        ledger.record("r".into(), Submitted::Refused);
+        let check =
+            |urls: &str| ledger.check_replica(&Vec::from_iter(urls.chars().map(String::from)));
+        assert_eq!(check("a"), Seen::Done(Ok(())));
+        assert!(matches!(check(""), Seen::NotYet(_)));
+        for wrong in ["aa", "r", "x"] {
+            assert!(matches!(check(wrong), Seen::Done(Err(_))), "{wrong}");
         }
     }
 

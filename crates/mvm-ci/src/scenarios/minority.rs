@@ -11,6 +11,7 @@ use mvm_text::{counted, duration::show};
 
 use super::{
     cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
+    deadline::timed,
     judged::Judged,
 };
 
@@ -46,9 +47,12 @@ async fn steps(run: &Run) -> Outcome {
     run.step(
         "each node in turn is cut off for 10 s under writers, all list the same jobs afterwards",
         async {
-            let (cuts, history) = judged.during(&plan, rules, cuts(judged)).await?;
+            let (checked, timing) =
+                timed(&run.lab, judged.during(&plan, rules, cuts(judged))).await;
+            let (cuts, history) = checked?;
             cuts.into_iter()
                 .try_for_each(|name| look(judged, &name, &history))
+                .map_err(|failure| timing.missed(failure.message))
         },
     )
     .await

@@ -7,6 +7,7 @@ mod clock;
 mod cluster;
 mod cluster_nodes;
 mod concurrent;
+mod deadline;
 mod elections;
 mod firewall;
 mod flap;

@@ -9,9 +9,9 @@ use std::{
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use mvm_lab::{
     ensure,
-    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
+    scenario::{Outcome, Run, Scenario, ScenarioFuture},
     topology::ImageKind,
-    wait::{self, Seen},
+    wait::Seen,
 };
 use tokio::sync::Mutex;
 
@@ -87,9 +87,8 @@ async fn steps(run: &Run) -> Outcome {
             tokio::time::sleep(LASTS).await;
             Ok(())
         };
-        let ((), writes) = writes::during(cluster, "long", lasting).await?;
+        let ((), writes) = writes::continue_during(cluster, "long", lasting).await?;
         run.note(writes.to_string());
-        ensure!(writes.accepted() > 0, "no write was accepted");
         network.all().clear()?;
         cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
         cluster.all_list_the_same(&cluster.names()).await
@@ -133,14 +132,15 @@ async fn come_back(run: &Run, absence: &Absence) -> Outcome {
             let lacks = count * JOB_BYTES;
             let least = Duration::from_secs_f64(lacks as f64 * 8.0 / rate as f64);
             let condition = format!("{AWAY} is ready");
-            wait::until(&condition, absence.allowed, || async {
-                match api::get(cluster.node(AWAY), "/ready").await {
-                    Ok(answer) if answer.status == 200 => Seen::Done(()),
-                    Ok(answer) => Seen::NotYet(answer.body.to_string()),
-                    Err(error) => Seen::NotYet(error.to_string()),
-                }
-            })
-            .await?;
+            cluster
+                .until(&condition, absence.allowed, || async {
+                    match api::get(cluster.node(AWAY), "/ready").await {
+                        Ok(answer) if answer.status == 200 => Seen::Done(()),
+                        Ok(answer) => Seen::NotYet(answer.body.to_string()),
+                        Err(error) => Seen::NotYet(error.to_string()),
+                    }
+                })
+                .await?;
             let (took, carried) = (began.elapsed(), carried()? - before);
             run.note(format!(
                 "ready after {:.1} s, for which the link needs {:.1} s; {:.1} MB crossed it",
@@ -165,11 +165,13 @@ async fn come_back(run: &Run, absence: &Absence) -> Outcome {
 async fn submit(cluster: &Cluster<'_>, leader: &Mutex<String>, number: usize) -> Outcome {
     let url = format!("https://example.org/large/{number}");
     let condition = format!("the leader accepts job {number}");
-    let accepted = wait::until(&condition, AGREE_ALLOWED, || async {
+    let accepted = cluster.until(&condition, AGREE_ALLOWED, || async {
         let name = leader.lock().await.clone();
         let seen = match api::submit_large(cluster.node(&name), &url, JOB_BYTES).await {
-            Ok((Submitted::Accepted, _)) => return Seen::Done(()),
-            Ok((_, answer)) => format!("{name} returned {}: {}", answer.status, answer.body),
+            Ok(answer) if Submitted::of(&answer) == Some(Submitted::Accepted) => {
+                return Seen::Done(());
+            }
+            Ok(answer) => format!("{name} returned {}: {}", answer.status, answer.body),
             Err(error) => error.to_string(),
         };
         if let Seen::Done(view) = cluster.look_at_agreement(&cluster.others(AWAY)).await {
@@ -177,19 +179,21 @@ async fn submit(cluster: &Cluster<'_>, leader: &Mutex<String>, number: usize) ->
         }
         Seen::NotYet(seen)
     });
-    Ok(accepted.await?)
+    accepted.await
 }
 
 /// How many jobs a node has.
 async fn jobs(cluster: &Cluster<'_>, name: &str, consistency: &str) -> Outcome<u64> {
     let path = format!("/queue/stats?consistency={consistency}");
-    let answer = api::get(cluster.node(name), &path).await;
-    let answer = answer.map_err(|error| Failure::broken(error.to_string()))?;
-    let total = answer.body["total"].as_u64();
-    total.ok_or_else(|| {
-        Failure::broken(format!(
-            "{name} answered {}: {}",
-            answer.status, answer.body
-        ))
-    })
+    let condition = format!("{name} counts its jobs");
+    let total = cluster.until(&condition, AGREE_ALLOWED, || async {
+        match api::get(cluster.node(name), &path).await {
+            Ok(answer) => match answer.body["total"].as_u64() {
+                Some(total) => Seen::Done(total),
+                None => Seen::NotYet(format!("{}: {}", answer.status, answer.body)),
+            },
+            Err(error) => Seen::NotYet(error.to_string()),
+        }
+    });
+    total.await
 }

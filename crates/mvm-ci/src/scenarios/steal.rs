@@ -12,7 +12,7 @@ use mvm_lab::{
     ensure,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     verdict::Verdict,
-    wait::{self, Seen},
+    wait::Seen,
 };
 use mvm_text::listed;
 use serde_json::json;
@@ -22,6 +22,7 @@ use super::{
     cluster_nodes::{
         AGREE_ALLOWED, Cluster, FORM_ALLOWED, LEASE, SERVICE, SLOTS, three_with_workers,
     },
+    deadline::{Timing, timed},
     judged::Judged,
 };
 
@@ -77,6 +78,14 @@ async fn steps(run: &Run) -> Outcome {
 }
 
 async fn story(judged: &Judged<'_>) -> Outcome {
+    let run = judged.run;
+    let (result, timing) = timed(&run.lab, run_jobs(judged)).await;
+    result?;
+    run.step("each job was done once", done_once(judged, &timing))
+        .await
+}
+
+async fn run_jobs(judged: &Judged<'_>) -> Outcome {
     let (run, cluster) = (judged.run, judged.cluster);
     run.step(
         "node1, which has no slots, takes jobs; a follower that runs them dies: the other takes them over",
@@ -103,36 +112,33 @@ async fn story(judged: &Judged<'_>) -> Outcome {
     .await?;
     run.step("both nodes run the remaining jobs", async {
         submit(judged, "short", 2 * SLOTS, SHORT).await?;
-        wait::until("all jobs complete", AGREE_ALLOWED, || {
-            all(judged, "completed")
-        })
-        .await?;
+        all_complete(judged).await?;
         run.note(format!("jobs by node: {}", told(&holders(judged).await?)));
         Ok(())
     })
-    .await?;
-    run.step("each job was done once", done_once(judged)).await
+    .await
 }
 
 /// Leases that any wall clock ends would be given anew, and their jobs begun again.
 async fn clocks_jump(judged: &Judged<'_>) -> Outcome {
-    submit(judged, "clock", SLOTS, LONG).await?;
-    wait::until("all jobs run", AGREE_ALLOWED, || {
-        all_of(judged, "clock", "in_progress")
-    })
-    .await?;
-    clock::jumps(judged).await?;
-    wait::until("all jobs complete", AGREE_ALLOWED, || {
-        all(judged, "completed")
-    })
-    .await?;
+    let running = async {
+        submit(judged, "clock", SLOTS, LONG).await?;
+        judged
+            .cluster
+            .until("all jobs run", AGREE_ALLOWED, || {
+                all_of(judged, "clock", "in_progress")
+            })
+            .await?;
+        clock::jumps(judged).await?;
+        all_complete(judged).await
+    };
+    let (result, timing) = timed(&judged.run.lab, running).await;
+    result?;
     let lines = effects(judged).await?;
     let begun = |number| lines.get(&format!("begun clock-{number}")).copied();
-    ensure!(
-        (0..SLOTS).all(|number| begun(number) == Some(1)),
-        "a job started more than once: {}",
-        tally(&lines)
-    );
+    if (0..SLOTS).any(|number| begun(number) != Some(1)) {
+        return Err(timing.missed(format!("a job started more than once: {}", tally(&lines))));
+    }
     Ok(())
 }
 
@@ -181,10 +187,11 @@ async fn dies_in_mid_job(judged: &Judged<'_>, dies: &str, role: Role) -> Outcome
     };
     submit(judged, &name, SLOTS, LONG).await?;
     let running = format!("all jobs run on {dies}");
-    wait::until(&running, AGREE_ALLOWED, || {
-        all_on(judged, &name, dies, &["in_progress"])
-    })
-    .await?;
+    cluster
+        .until(&running, AGREE_ALLOWED, || {
+            all_on(judged, &name, dies, &["in_progress"])
+        })
+        .await?;
     drain(judged, heir, false).await?;
     judged.happens(format!("{dies} crashes"));
     let began = Instant::now();
@@ -198,15 +205,16 @@ async fn dies_in_mid_job(judged: &Judged<'_>, dies: &str, role: Role) -> Outcome
         }
     };
     let taken_over = format!("the jobs of {dies} are on {heir}");
-    wait::until(&taken_over, HANG, || {
-        all_on(
-            judged,
-            &name,
-            heir,
-            &["claimed", "in_progress", "completed"],
-        )
-    })
-    .await?;
+    cluster
+        .until(&taken_over, HANG, || {
+            all_on(
+                judged,
+                &name,
+                heir,
+                &["claimed", "in_progress", "completed"],
+            )
+        })
+        .await?;
     let (took, promise) = (began.elapsed(), election + LEASE + NOTICED);
     judged.run.note(format!(
         "{dies} crashed, {}; its jobs ran on {heir} {:.1} s later; the limit is {:.1} s, including an election of {:.1} s",
@@ -229,10 +237,7 @@ async fn dies_in_mid_job(judged: &Judged<'_>, dies: &str, role: Role) -> Outcome
     }
     cluster.node(dies).start().await?;
     cluster.agree(&cluster.names(), FORM_ALLOWED).await?;
-    wait::until("all jobs complete", AGREE_ALLOWED, || {
-        all(judged, "completed")
-    })
-    .await?;
+    all_complete(judged).await?;
     Ok(())
 }
 
@@ -243,14 +248,14 @@ async fn drain(judged: &Judged<'_>, name: &str, draining: bool) -> Outcome {
     let path = "/api/v1/node/drain";
     let node = judged.cluster.node(name);
     let told = format!("{name} drains or resumes");
-    let answered = wait::until(&told, AGREE_ALLOWED, || async {
+    let answered = judged.cluster.until(&told, AGREE_ALLOWED, || async {
         match api::call(node, "POST", path, Some((body.clone(), &key))).await {
             Ok(answer) if answer.status == 200 => Seen::Done(()),
             Ok(answer) => Seen::NotYet(format!("{}: {}", answer.status, answer.body)),
             Err(error) => Seen::NotYet(error.to_string()),
         }
     });
-    Ok(answered.await?)
+    answered.await
 }
 
 async fn submit(judged: &Judged<'_>, name: &str, count: usize, lasts: Duration) -> Outcome {
@@ -274,7 +279,7 @@ async fn submit(judged: &Judged<'_>, name: &str, count: usize, lasts: Duration) 
         };
         // On a busy host an answer may come too late. The same request adds no second job.
         let takes = format!("{TAKES} takes a job");
-        let taken = wait::until(&takes, AGREE_ALLOWED, || async {
+        let taken = judged.cluster.until(&takes, AGREE_ALLOWED, || async {
             match judged.ask("submitter", ask.clone()).await {
                 told if told.class() == Class::Acknowledged => Seen::Done(()),
                 told => Seen::NotYet(told.to_string()),
@@ -297,8 +302,20 @@ async fn list(judged: &Judged<'_>, consistency: Consistency) -> Result<Vec<JobSe
     }
 }
 
-async fn all(judged: &Judged<'_>, state: &str) -> Seen<()> {
-    all_of(judged, "", state).await
+/// Lists all jobs by a linearizable read, which is repeated if it is refused.
+async fn read_jobs(judged: &Judged<'_>) -> Outcome<Vec<JobSeen>> {
+    let jobs = judged.cluster.until("all jobs", AGREE_ALLOWED, || async {
+        let jobs = list(judged, Consistency::Linearizable).await;
+        jobs.map_or_else(Seen::NotYet, Seen::Done)
+    });
+    jobs.await
+}
+
+async fn all_complete(judged: &Judged<'_>) -> Outcome {
+    let (cluster, probe) = (judged.cluster, || all_of(judged, "", "completed"));
+    cluster
+        .until("all jobs complete", AGREE_ALLOWED, probe)
+        .await
 }
 
 /// Whether all jobs of a batch are in a state.
@@ -336,9 +353,8 @@ async fn all_on(judged: &Judged<'_>, batch: &str, node: &str, states: &[&str]) -
 
 /// How many jobs each node had last.
 async fn holders(judged: &Judged<'_>) -> Outcome<BTreeMap<String, usize>> {
-    let jobs = list(judged, Consistency::Linearizable).await;
     let mut holders = BTreeMap::new();
-    for job in jobs.map_err(Failure::broken)? {
+    for job in read_jobs(judged).await? {
         let holder = job.claimed_by.unwrap_or_else(|| "unclaimed".to_owned());
         *holders.entry(holder).or_default() += 1;
     }
@@ -360,18 +376,16 @@ fn tally(lines: &BTreeMap<String, usize>) -> String {
 }
 
 /// Each job was done once. Begun it was again where its node died.
-async fn done_once(judged: &Judged<'_>) -> Outcome {
+async fn done_once(judged: &Judged<'_>, timing: &Timing) -> Outcome {
     let lines = effects(judged).await?;
-    let jobs = list(judged, Consistency::Linearizable).await;
-    for job in jobs.map_err(Failure::broken)? {
-        let done = lines.get(&format!("done {}", job.key)).copied();
-        ensure!(
-            done == Some(1),
-            "{} was done {} times: {}",
-            job.key,
-            done.unwrap_or(0),
-            tally(&lines)
-        );
+    for job in read_jobs(judged).await? {
+        let done = *lines.get(&format!("done {}", job.key)).unwrap_or(&0);
+        let message = format!("{} was done {done} times: {}", job.key, tally(&lines));
+        ensure!(done > 0, "{message}");
+        // A job runs again if its worker is too late to renew the lease.
+        if done > 1 {
+            return Err(timing.missed(message));
+        }
     }
     Ok(())
 }

@@ -9,11 +9,13 @@ use mvm_lab::{
     checkpoint::WallClock,
     ensure,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    wait::{self, Seen},
 };
 use mvm_text::quoted;
 
-use super::cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes};
+use super::{
+    cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
+    deadline::in_time,
+};
 
 /// The second one shows that the first left the checkpoint as it was.
 const RESTORES: usize = 2;
@@ -98,21 +100,14 @@ async fn check(run: &Run, cluster: &Cluster<'_>) -> Outcome {
     for name in cluster.names() {
         let node = cluster.node(name);
         node.succeed("touch /tmp/stop").await?;
-        node.wait_until_succeeds("test -e /tmp/stopped", WRITES_ALLOWED)
-            .await?;
+        let stopping = node.wait_until_succeeds("test -e /tmp/stopped", WRITES_ALLOWED);
+        in_time(&run.lab, stopping).await?;
         let told = node.succeed("cat /tmp/acknowledged").await?;
         acknowledged.extend(told.lines().map(str::to_owned));
     }
     cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
     for name in cluster.names() {
-        // A read may be refused while a busy host has the leader wait for a majority, and is repeated as clients do.
-        let listed = wait::until(&format!("{name} lists its jobs"), AGREE_ALLOWED, || async {
-            match cluster.listed(name, "linearizable").await {
-                Ok(listed) => Seen::Done(listed),
-                Err(refusal) => Seen::NotYet(refusal),
-            }
-        })
-        .await?;
+        let listed = cluster.read_jobs(name).await?;
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         for url in &listed {
             *times.entry(url).or_default() += 1;
@@ -144,10 +139,12 @@ async fn acknowledged_more(cluster: &Cluster<'_>, than: &BTreeMap<String, usize>
     for name in cluster.names() {
         let enough = than.get(name).copied().unwrap_or_default() + WRITES;
         let command = format!("test $(wc -l < /tmp/acknowledged) -ge {enough}");
-        cluster
-            .node(name)
-            .wait_until_succeeds(&command, WRITES_ALLOWED)
-            .await?;
+        let node = cluster.node(name);
+        in_time(
+            cluster.lab,
+            node.wait_until_succeeds(&command, WRITES_ALLOWED),
+        )
+        .await?;
     }
     Ok(())
 }

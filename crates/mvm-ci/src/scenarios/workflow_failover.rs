@@ -11,10 +11,10 @@ use std::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mvm_lab::{
     ensure,
-    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
+    scenario::{Outcome, Run, Scenario, ScenarioFuture},
     service::ServiceSpec,
     topology::MachineConfig,
-    wait::{self, Seen},
+    wait::Seen,
 };
 use mvm_text::quoted;
 use serde_json::json;
@@ -22,6 +22,7 @@ use serde_json::json;
 use super::{
     api,
     cluster_nodes::{AGREE_ALLOWED, Cluster, LEASE, three_with_workers},
+    deadline::in_time,
     workflows::{self, RUNS_ALLOWED},
 };
 
@@ -76,7 +77,7 @@ async fn steps(run: &Run) -> Outcome {
             "node2 takes fifty workflows, each of which asks for a, b and c",
             async {
                 let starts = (0..WORKFLOWS).map(async |_| {
-                    let started = wait::until("a workflow is started", RUNS_ALLOWED, || async {
+                    let started = cluster.until("a workflow is started", RUNS_ALLOWED, || async {
                         // One of which nobody knows may run all the same; it is not judged.
                         let number = numbers.fetch_add(1, Ordering::Relaxed);
                         let idempotent = number.is_multiple_of(2);
@@ -96,23 +97,25 @@ async fn steps(run: &Run) -> Outcome {
                 let starts: Vec<_> = starts.collect();
                 let begun = stream::iter(starts).buffer_unordered(STARTED_AT_ONCE);
                 let begun: Vec<Workflow> = begun.try_collect().await?;
-                wait::until(
-                    "half of the workflows have requested /a",
-                    RUNS_ALLOWED,
-                    || async {
-                        match effects(run).await {
-                            Ok(seen) => {
-                                let asked = seen.keys().filter(|line| line.ends_with("/a")).count();
-                                match asked * 2 >= WORKFLOWS {
-                                    true => Seen::Done(()),
-                                    false => Seen::NotYet(format!("{asked} requests so far")),
+                cluster
+                    .until(
+                        "half of the workflows have requested /a",
+                        RUNS_ALLOWED,
+                        || async {
+                            match effects(run).await {
+                                Ok(seen) => {
+                                    let asked =
+                                        seen.keys().filter(|line| line.ends_with("/a")).count();
+                                    match asked * 2 >= WORKFLOWS {
+                                        true => Seen::Done(()),
+                                        false => Seen::NotYet(format!("{asked} requests so far")),
+                                    }
                                 }
+                                Err(failure) => Seen::NotYet(failure.message),
                             }
-                            Err(failure) => Seen::NotYet(failure.message),
-                        }
-                    },
-                )
-                .await?;
+                        },
+                    )
+                    .await?;
                 Ok(begun)
             },
         )
@@ -182,8 +185,7 @@ async fn owners(cluster: &Cluster<'_>, ids: &[String]) -> Outcome<(String, usize
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     // In one request: the workflows go on meanwhile, and are to be half way.
     let path = "/api/v1/jobs?limit=500&consistency=local";
-    let listed = api::get(cluster.node(DIES), path).await;
-    let listed = listed.map_err(|error| Failure::broken(error.to_string()))?;
+    let listed = in_time(cluster.lab, api::get(cluster.node(DIES), path)).await?;
     let jobs = listed.body["jobs"].as_array().into_iter().flatten();
     let ours = jobs.filter(|job| ids.iter().any(|id| job["id"] == id.as_str()));
     let running = ours.filter(|job| job["state"] == "claimed" || job["state"] == "in_progress");

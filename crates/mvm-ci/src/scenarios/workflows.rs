@@ -19,10 +19,6 @@ const MODULE: &[u8] = include_bytes!("compat.wasm");
 /// A translated guest compiles a module for tens of seconds.
 pub(super) const RUNS_ALLOWED: Duration = Duration::from_secs(600);
 
-fn broken(error: api::CallError) -> Failure {
-    Failure::broken(error.to_string())
-}
-
 /// Deploys the module on a node.
 pub(super) async fn deploy(node: &Node) -> Outcome {
     let deployed = wait::until("the module is deployed", RUNS_ALLOWED, || async {
@@ -97,7 +93,7 @@ pub(super) async fn all_complete(node: &Node, ids: &[String]) -> Outcome {
 /// The node that has a workflow, or had it last; nothing before the first.
 pub(super) async fn owner(node: &Node, id: &str) -> Outcome<Option<u64>> {
     let path = format!("/api/v1/jobs/{id}?consistency=local");
-    let answer = api::get(node, &path).await.map_err(broken)?;
+    let answer = api::get(node, &path).await?;
     Ok(answer.body["job"]["claimed_on"].as_u64())
 }
 

@@ -15,7 +15,7 @@ use mvm_lab::{
     scenario::{Failure, Outcome},
 };
 
-use super::{api::Submitted, cluster_nodes::Cluster};
+use super::{api::Submitted, cluster_nodes::Cluster, deadline::timed};
 
 /// A client waits this long after an answer.
 const PACE: Duration = Duration::from_millis(300);
@@ -51,7 +51,7 @@ impl Writes {
         counts.collect::<Vec<_>>().join(" ")
     }
 
-    pub(super) fn accepted(&self) -> usize {
+    fn accepted(&self) -> usize {
         self.seconds.iter().map(|second| second[0]).sum()
     }
 }
@@ -67,6 +67,20 @@ impl fmt::Display for Writes {
             self.longest_silence.as_secs_f64()
         )
     }
+}
+
+/// As [`during`], and at least one write must be accepted.
+pub(super) async fn continue_during<T>(
+    cluster: &Cluster<'_>,
+    prefix: &str,
+    work: impl Future<Output = Outcome<T>>,
+) -> Outcome<(T, Writes)> {
+    let (result, timing) = timed(cluster.lab, during(cluster, prefix, work)).await;
+    let (result, writes) = result?;
+    if writes.accepted() == 0 {
+        return Err(timing.missed(format!("no write was accepted; {writes}")));
+    }
+    Ok((result, writes))
 }
 
 /// Does `work` while a client of each node submits jobs under `prefix`, one after the other, and every agent is asked
