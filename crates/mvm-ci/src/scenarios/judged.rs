@@ -234,10 +234,51 @@ fn violated(violations: &[Violation], ending: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use mvm_check::{Action, JobId};
+    use mvm_check::{Action, FinalState, Invariant, JobId};
     use mvm_report::{Inputs, render};
 
     use super::*;
+
+    #[test]
+    fn an_early_end_excuses_a_lagging_node_but_no_wrong_response() {
+        let recorder = Recorder::new(7);
+        for job in ["job-1", "job-2"] {
+            let ask = Ask {
+                node: NodeId(1),
+                request: job.to_owned(),
+                action: Action::Submit {
+                    key: "key".to_owned(),
+                    spec: Value::Null,
+                },
+            };
+            let operation = recorder.invoke(|| At(1000), job, &ask);
+            let job = JobId(job.to_owned());
+            recorder.told(|| At(3000), operation, Told::Submitted { job });
+        }
+        recorder.finally(
+            NodeId(2),
+            FinalState {
+                jobs: Vec::new(),
+                attempts: [].into(),
+            },
+        );
+        let found = |history: &History| {
+            let violations = judge(
+                history,
+                Rules {
+                    lease: None,
+                    ends: Ends::Kept,
+                },
+            );
+            Vec::from_iter(violations.iter().map(|violation| violation.invariant))
+        };
+        let history = recorder.history();
+        assert!(found(&history).contains(&Invariant::AcknowledgedEnds));
+        assert_eq!(
+            found(&without_final_states(&history)),
+            [Invariant::OneJobPerKey]
+        );
+    }
 
     #[test]
     fn the_page_of_a_run_shows_the_history() {
