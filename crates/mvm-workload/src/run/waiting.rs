@@ -79,7 +79,9 @@ impl Drop for Unfinished<'_> {
         let folder = self.run.folder.path().to_string_lossy().into_owned();
         let check = shell_line(&["mvm-ci".to_owned(), "check".to_owned(), folder]);
         let check = check + &check_flags(&self.spec.settings());
-        self.run.note(format!("the workload ended before its check, so data may have been lost; to check its history so far: {check}"));
+        self.run.note(format!(
+            "the workload ended before its check; to check its history so far: {check}"
+        ));
     }
 }
 
