@@ -18,6 +18,7 @@ use tokio::sync::Mutex;
 use super::{
     api::{self, Submitted},
     cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
+    deadline::in_time,
     writes,
 };
 
@@ -152,9 +153,14 @@ async fn come_back(run: &Run, absence: &Absence) -> Outcome {
                 (carried as f64) < lacks as f64 * OVERHEAD,
                 "{carried} bytes crossed the link for {lacks} missing bytes"
             );
-            let here = jobs(cluster, AWAY, "local").await?;
-            let all = jobs(cluster, others[0], "linearizable").await?;
-            ensure!(here == all, "{AWAY} is ready with {here} of {all} jobs");
+            // No retry: a node that was ready too early could catch up meanwhile.
+            let local = api::get(cluster.node(AWAY), "/queue/stats?consistency=local");
+            let here = in_time(&run.lab, local).await?.body;
+            let all = jobs(cluster, others[0]).await?;
+            ensure!(
+                here["total"] == all,
+                "{AWAY} is ready, but does not count {all} jobs: {here}"
+            );
             Ok(())
         },
     )
@@ -182,12 +188,12 @@ async fn submit(cluster: &Cluster<'_>, leader: &Mutex<String>, number: usize) ->
     accepted.await
 }
 
-/// How many jobs a node has.
-async fn jobs(cluster: &Cluster<'_>, name: &str, consistency: &str) -> Outcome<u64> {
-    let path = format!("/queue/stats?consistency={consistency}");
+/// Counts the cluster's jobs by a linearizable read on this node.
+async fn jobs(cluster: &Cluster<'_>, name: &str) -> Outcome<u64> {
+    let path = "/queue/stats?consistency=linearizable";
     let condition = format!("{name} counts its jobs");
     let total = cluster.until(&condition, AGREE_ALLOWED, || async {
-        match api::get(cluster.node(name), &path).await {
+        match api::get(cluster.node(name), path).await {
             Ok(answer) => match answer.body["total"].as_u64() {
                 Some(total) => Seen::Done(total),
                 None => Seen::NotYet(format!("{}: {}", answer.status, answer.body)),
