@@ -18,6 +18,8 @@ let
         ../Cargo.lock
         ../Cargo.toml
         ../crates
+        ../facades
+        ../internal
         ../scenarios
         ../guests/built
         ../packaging/systemd

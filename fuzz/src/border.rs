@@ -3,7 +3,7 @@
 //!
 //! A case is what a guest does: calls, some with their pointers anywhere, and the text of its commands. The guest is a module that does
 //! as it is told (`guest.wat`), run as workflows are; the host here answers every command at once. How the engine goes on
-//! from there is tested by `tests/flow/border.rs` of `mvm-flow`.
+//! from there is tested by `tests/flow/border.rs` of `mvm-flow-core`.
 
 #![no_main]
 
@@ -15,7 +15,7 @@ use std::{
 use arbitrary::Arbitrary;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use libfuzzer_sys::fuzz_target;
-use mvm_flow::{
+use mvm_flow_core::{
     abi::{
         Answer, Command, HttpConfig, HttpError, HttpErrorKind, HttpRequest, HttpTransportError,
         Line, Number,

@@ -288,7 +288,7 @@ mod tests {
             "xtask",
             "test",
             "-p",
-            "mvm-node",
+            "mvm-node-core",
             "name",
             "--",
             "--nocapture",
@@ -298,7 +298,7 @@ mod tests {
         };
         assert_eq!(
             options.extra,
-            ["-p", "mvm-node", "name", "--", "--nocapture"]
+            ["-p", "mvm-node-core", "name", "--", "--nocapture"]
         );
     }
 

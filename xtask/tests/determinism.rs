@@ -6,41 +6,57 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const SIMULATED: [&str; 3] = ["mvm-agent/src/client", "mvm-lab/src", "mvm-workload/src"];
+const SIMULATED: [&str; 3] = [
+    "crates/mvm-agent/src/client",
+    "internal/mvm-lab-core/src",
+    "internal/mvm-workload-core/src",
+];
 
 /// Files and folders of those that are exempt, with the reason.
 const ON_HOST: [(&str, &str); 13] = [
     (
-        "mvm-lab/src/checkpoint",
+        "internal/mvm-lab-core/src/checkpoint",
         "a deterministic run has no checkpoints",
     ),
-    ("mvm-lab/src/formed", "the same"),
-    ("mvm-lab/src/prepared.rs", "the same"),
-    ("mvm-lab/src/script/preparation", "the same"),
-    ("mvm-lab/src/cluster_test.rs", "Rust tests run on host time"),
+    ("internal/mvm-lab-core/src/formed", "the same"),
+    ("internal/mvm-lab-core/src/prepared.rs", "the same"),
+    ("internal/mvm-lab-core/src/script/preparation", "the same"),
     (
-        "mvm-lab/src/control",
+        "internal/mvm-lab-core/src/cluster_test.rs",
+        "Rust tests run on host time",
+    ),
+    (
+        "internal/mvm-lab-core/src/control",
         "it serves people, after the deterministic part",
     ),
-    ("mvm-lab/src/greeting.rs", "it measures the host"),
     (
-        "mvm-lab/src/runner.rs",
+        "internal/mvm-lab-core/src/greeting.rs",
+        "it measures the host",
+    ),
+    (
+        "internal/mvm-lab-core/src/runner.rs",
         "the real date of a run's start is recorded",
     ),
     (
-        "mvm-lab/src/container/images.rs",
+        "internal/mvm-lab-core/src/container/images.rs",
         "images are imported before the run",
     ),
     (
-        "mvm-lab/src/container/start.rs",
+        "internal/mvm-lab-core/src/container/start.rs",
         "packing is awaited within `on_host`",
     ),
     (
-        "mvm-workload/src/clients",
+        "internal/mvm-workload-core/src/clients",
         "they run in the clients' machine",
     ),
-    ("mvm-workload/src/preflight.rs", "it precedes the run"),
-    ("mvm-workload/src/judge.rs", "it runs within `blocking`"),
+    (
+        "internal/mvm-workload-core/src/preflight.rs",
+        "it precedes the run",
+    ),
+    (
+        "internal/mvm-workload-core/src/judge.rs",
+        "it runs within `blocking`",
+    ),
 ];
 
 /// Returns the rules that a source breaks, outside its tests.
@@ -95,7 +111,7 @@ fn sources(path: PathBuf) -> Vec<PathBuf> {
 
 #[test]
 fn simulated_code_waits_only_through_the_clock_of_the_lab() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let exempt = ON_HOST.map(|(path, _)| crates.join(path));
     assert!(exempt.iter().all(|path| path.exists()));
     let mut complaints = Vec::new();

@@ -12,7 +12,7 @@
 
 #[path = "../tests/support/gitea.rs"]
 mod gitea;
-#[path = "../../mvm-node/tests/support/ports.rs"]
+#[path = "../../../internal/mvm-node-core/tests/support/ports.rs"]
 mod ports;
 
 use std::{
@@ -21,7 +21,7 @@ use std::{
 };
 
 use mvm_client::{Client, Options};
-use mvm_queue::{AttemptOutcome, JobSpec};
+use mvm_queue_core::{AttemptOutcome, JobSpec};
 use serde_json::json;
 use tokio::process::Command;
 

@@ -1,8 +1,3 @@
-//! The command line of mvm-ci, and the scenarios that come with it: the one place where lab and node meet.
+//! The released Rust interface of the command line. The program does not use it.
 
-pub mod cli;
-pub mod commands;
-pub mod exchange;
-pub mod exit_codes;
-pub mod scenarios;
-mod shipped;
+pub use mvm_ci_library::*;

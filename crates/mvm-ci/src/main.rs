@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
-use mvm_ci::commands;
+use mvm_ci_core::commands;
 
 /// Requests and log entries are many small pieces of memory that threads hand to one another.
 #[global_allocator]

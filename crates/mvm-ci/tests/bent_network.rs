@@ -8,7 +8,7 @@ mod support;
 
 use std::{fs::File, path::Path};
 
-use mvm_lab::lab::StartBy;
+use mvm_lab_core::lab::StartBy;
 
 #[track_caller]
 fn check(name: &str) {

@@ -2,7 +2,7 @@
 
 mod support;
 
-use mvm_lab::lab::StartBy;
+use mvm_lab_core::lab::StartBy;
 use support::check;
 
 #[test]

@@ -7,7 +7,7 @@ mod support;
 
 use std::{fs, path::Path, process::Command};
 
-use mvm_lab::lab::StartBy;
+use mvm_lab_core::lab::StartBy;
 use support::check;
 
 #[test]

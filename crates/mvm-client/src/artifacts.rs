@@ -1,7 +1,7 @@
 //! The files that attempts have kept. Any node serves them, while the node that has them is up.
 
-use mvm_api::{Artifact, Artifacts};
-use mvm_queue::{FencingToken, JobId};
+use mvm_api_core::{Artifact, Artifacts};
+use mvm_queue_core::{FencingToken, JobId};
 
 use crate::{calls::Client, download::Download, error::ClientError, exchange::Call};
 

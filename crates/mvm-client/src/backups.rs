@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mvm_api::{BackupView, BackupsView};
+use mvm_api_core::{BackupView, BackupsView};
 
 use crate::{calls::Client, download::Download, error::ClientError, exchange::Call};
 

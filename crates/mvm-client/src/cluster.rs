@@ -1,6 +1,6 @@
 //! What a node knows of its cluster, and what its own worker does.
 
-use mvm_api::{Cluster, Drain, HostView, NodeTicket, RemoteWorker, WorkerView, Workers};
+use mvm_api_core::{Cluster, Drain, HostView, NodeTicket, RemoteWorker, WorkerView, Workers};
 use mvm_p2p::Ticket;
 
 use crate::{calls::Client, error::ClientError, exchange::Call, view::ClusterView};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use mvm_api::{Chunk, End, Job};
-use mvm_queue::{FencingToken, JobId, JobState};
+use mvm_api_core::{Chunk, End, Job};
+use mvm_queue_core::{FencingToken, JobId, JobState};
 use serde::de::DeserializeOwned;
 
 use crate::{calls::Client, error::ClientError, source::EventSource, sse::Event, view::JobView};

@@ -1,7 +1,7 @@
 //! Submitting, reading and changing jobs. Following them is in [`crate::follow`], lists in [`crate::list`].
 
-use mvm_api::{Attempts, Changed, Chunk, JobRead, Log, Stats};
-use mvm_queue::{Attempt, FencingToken, JobId, JobSpec, Stream};
+use mvm_api_core::{Attempts, Changed, Chunk, JobRead, Log, Stats};
+use mvm_queue_core::{Attempt, FencingToken, JobId, JobSpec, Stream};
 use reqwest::StatusCode;
 
 use crate::{
@@ -24,7 +24,7 @@ impl Client {
         let written = self.write(&["api", "v1", "jobs"], Some(spec)).await;
         let (
             status,
-            mvm_api::Submitted {
+            mvm_api_core::Submitted {
                 id,
                 state,
                 waits_for,

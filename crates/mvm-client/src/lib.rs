@@ -18,7 +18,7 @@
 //! Proxies are not used, also if the environment names some: nodes are in one's own network. Redirections are not followed,
 //! so the token goes to the named servers only.
 //!
-//! What is not here: what a job is ([`mvm_queue`]), and what is said to people (`mvm-ci`).
+//! What is not here: what a job is ([`mvm_queue_core`]), and what is said to people (`mvm-ci`).
 
 #![forbid(unsafe_code)]
 
@@ -44,12 +44,12 @@ mod transport;
 mod view;
 mod work;
 
-pub use mvm_api::{
+pub use mvm_api_core::{
     BackupView, BackupsView, Changed, Chunk, Claimed, HostView, Prospect, RemoteWorker, Renewed,
     ScheduleSet, Stats, WorkerView,
 };
 
-pub use mvm_api::Artifact;
+pub use mvm_api_core::Artifact;
 
 pub use self::{
     calls::Client,

@@ -1,8 +1,8 @@
 //! Lists of jobs: a page, or all pages as a stream.
 
 use futures_util::{Stream, TryStreamExt as _, stream};
-use mvm_api::Jobs;
-use mvm_queue::{Cursor, Filter, Order, PAGE_MAX};
+use mvm_api_core::Jobs;
+use mvm_queue_core::{Cursor, Filter, Order, PAGE_MAX};
 
 use crate::{
     calls::Client,

@@ -1,4 +1,4 @@
-//! Adds a node's local token to the requests for that node. [`mvm_api::local`] has the protocol.
+//! Adds a node's local token to the requests for that node. [`mvm_api_core::local`] has the protocol.
 //!
 //! The token is looked up for each request, because another server may take the port of a node
 //! that has stopped.
@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_api::local::{self, Announcement};
+use mvm_api_core::local::{self, Announcement};
 use reqwest::{Request, Response, StatusCode, Url, header::AUTHORIZATION};
 use rustix::fs::{Mode, OFlags};
 use tokio::{io::AsyncReadExt as _, net::UnixStream, time::timeout};

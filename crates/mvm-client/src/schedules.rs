@@ -1,7 +1,7 @@
 //! Schedules: jobs that the cluster submits at times.
 
-use mvm_api::{ScheduleSet, Schedules, SetSchedule};
-use mvm_queue::{JobSpec, Missed, SCHEDULES_MAX};
+use mvm_api_core::{ScheduleSet, Schedules, SetSchedule};
+use mvm_queue_core::{JobSpec, Missed, SCHEDULES_MAX};
 
 use crate::{calls::Client, error::ClientError, exchange::Call, view::ScheduleView};
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mvm_queue::JobId;
+use mvm_queue_core::JobId;
 use reqwest::Response;
 
 use crate::{

@@ -1,6 +1,8 @@
-//! Released types whose fields or JSON form differ from what nodes send. They are converted from the types of [`mvm_api`].
+//! Released types whose fields or JSON form differ from what nodes send. They are converted from the types of [`mvm_api_core`].
 
-use mvm_queue::{Cursor, FencingToken, JobId, JobSpec, JobState, Missed, UnixMillis, WaitsFor};
+use mvm_queue_core::{
+    Cursor, FencingToken, JobId, JobSpec, JobState, Missed, UnixMillis, WaitsFor,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -78,8 +80,8 @@ pub struct JobView {
     pub result: Option<Value>,
 }
 
-impl From<mvm_api::Job> for JobView {
-    fn from(job: mvm_api::Job) -> Self {
+impl From<mvm_api_core::Job> for JobView {
+    fn from(job: mvm_api_core::Job) -> Self {
         Self {
             id: job.id,
             spec: job.spec,
@@ -113,8 +115,8 @@ pub struct JobsPage {
     pub next: Option<Cursor>,
 }
 
-impl From<mvm_api::Jobs> for JobsPage {
-    fn from(page: mvm_api::Jobs) -> Self {
+impl From<mvm_api_core::Jobs> for JobsPage {
+    fn from(page: mvm_api_core::Jobs) -> Self {
         Self {
             jobs: page.jobs.into_iter().map(JobView::from).collect(),
             next: page.next,
@@ -158,8 +160,8 @@ pub struct ClusterView {
     pub members: Vec<Member>,
 }
 
-impl From<mvm_api::Cluster> for ClusterView {
-    fn from(cluster: mvm_api::Cluster) -> Self {
+impl From<mvm_api_core::Cluster> for ClusterView {
+    fn from(cluster: mvm_api_core::Cluster) -> Self {
         Self {
             node: cluster.node,
             leader: cluster.leader,
@@ -184,8 +186,8 @@ pub struct Member {
     pub voter: bool,
 }
 
-impl From<mvm_api::Member> for Member {
-    fn from(member: mvm_api::Member) -> Self {
+impl From<mvm_api_core::Member> for Member {
+    fn from(member: mvm_api_core::Member) -> Self {
         Self {
             id: member.id,
             http: member.http,
@@ -211,8 +213,8 @@ pub struct ScheduleView {
     pub next_ms: UnixMillis,
 }
 
-impl From<mvm_api::Schedule> for ScheduleView {
-    fn from(schedule: mvm_api::Schedule) -> Self {
+impl From<mvm_api_core::Schedule> for ScheduleView {
+    fn from(schedule: mvm_api_core::Schedule) -> Self {
         Self {
             name: schedule.name,
             revision: schedule.revision,

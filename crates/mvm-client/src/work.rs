@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use mvm_api::{Changed, Claimed, Claims, Contact, Finish, Held, Logged, Output, Prospect, Renewed};
-use mvm_queue::{FencingToken, JobId, Report, Stream};
+use mvm_api_core::{
+    Changed, Claimed, Claims, Contact, Finish, Held, Logged, Output, Prospect, Renewed,
+};
+use mvm_queue_core::{FencingToken, JobId, Report, Stream};
 use reqwest::Method;
 use serde::Serialize;
 
@@ -92,7 +94,7 @@ impl Client {
             labels,
             kinds,
         } = offer.clone();
-        let offer = mvm_api::Offer {
+        let offer = mvm_api_core::Offer {
             worker,
             slots,
             labels,

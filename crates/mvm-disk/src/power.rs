@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-pub use mvm_fault::PowerLoss;
+pub use mvm_fault_core::PowerLoss;
 use serde::{Deserialize, Serialize};
 
 use crate::chance::Chance;

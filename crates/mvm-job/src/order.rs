@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_queue::{FencingToken, JobId, JobSpec};
+use mvm_queue_core::{FencingToken, JobId, JobSpec};
 use serde::{Deserialize, Serialize};
 
 use crate::{MachineJob, Machines, Size, payload::TIME_LIMIT_MS};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, io, ops::Not, path::Path};
 
-use mvm_queue::JobSpec;
+use mvm_queue_core::JobSpec;
 use mvm_text::quoted;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

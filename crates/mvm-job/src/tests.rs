@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use mvm_queue::{FencingToken, JobId, JobSpec};
+use mvm_queue_core::{FencingToken, JobId, JobSpec};
 use serde_json::{Value, json};
 
 use crate::{KIND, Machines, order::Attempt, retention};

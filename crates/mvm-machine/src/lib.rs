@@ -1,6 +1,6 @@
 //! One virtual machine: what the host has, a kernel, an image, disks, and QEMU around them.
 //!
-//! Several machines, their network and faults in time live in `mvm-lab`; what runs inside the guest and
+//! Several machines, their network and faults in time live in `mvm-lab-core`; what runs inside the guest and
 //! the protocol to it live in `mvm-agent`.
 
 pub mod host;

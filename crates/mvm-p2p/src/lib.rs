@@ -5,7 +5,7 @@
 //! ```
 //!
 //! iroh finds the path and proves that the node has the key in the ticket. Nothing here authenticates a client, and nothing contacts a
-//! host that the ticket, the configuration or the peer does not name. HTTP on these streams is in `mvm-client` and `mvm-node`.
+//! host that the ticket, the configuration or the peer does not name. HTTP on these streams is in `mvm-client` and `mvm-node-core`.
 //!
 //! Without the cargo feature `iroh`, tickets are still read and written, but [`Dialer::new`] and [`Listener::bind`] fail.
 

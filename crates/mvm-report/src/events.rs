@@ -1,6 +1,6 @@
 //! What `events.jsonl` tells: machines, steps, faults, and a log for people. Unknown events and broken lines are passed over.
 
-use mvm_fault::FaultId;
+use mvm_fault_core::FaultId;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The history that the checker of the job queue writes (`mvm-check`), line by line as if it were Jepsen's. It has words of its own,
+//! The history that the checker of the job queue writes (`mvm-check-core`), line by line as if it were Jepsen's. It has words of its own,
 //! and an answer names its question by a number.
 
 use serde::Deserialize;

@@ -104,12 +104,12 @@ impl Program {
     fn all_of(subject: Subject) -> &'static [Program] {
         match subject {
             Subject::Boot => &[Program {
-                package: "mvm-lab",
+                package: "mvm-lab-core",
                 target: "boot",
                 profile: "bench",
             }],
             Subject::Check => &[Program {
-                package: "mvm-check",
+                package: "mvm-check-core",
                 target: "check",
                 profile: "bench",
             }],
@@ -120,7 +120,7 @@ impl Program {
                 profile: "dev",
             }],
             Subject::Disks => &[Program {
-                package: "mvm-lab",
+                package: "mvm-lab-core",
                 target: "disks",
                 profile: "bench",
             }],
@@ -131,7 +131,7 @@ impl Program {
                     profile: "bench",
                 },
                 Program {
-                    package: "mvm-lab",
+                    package: "mvm-lab-core",
                     target: "guests",
                     profile: "bench",
                 },
@@ -153,13 +153,13 @@ impl Program {
                     profile: "bench",
                 },
                 Program {
-                    package: "mvm-queue",
+                    package: "mvm-queue-core",
                     target: "claim",
                     profile: "bench",
                 },
             ],
             Subject::Scripts => &[Program {
-                package: "mvm-lab",
+                package: "mvm-lab-core",
                 target: "scripts",
                 profile: "bench",
             }],

@@ -214,8 +214,8 @@ mod tests {
 
     /// Without the fields that are not looked at.
     const MESSAGES: &str = r#"
-{"reason":"compiler-artifact","manifest_path":"/w/crates/mvm-lab/Cargo.toml","target":{"kind":["lib"],"name":"mvm_lab"},"profile":{"test":false},"executable":null}
-{"reason":"compiler-artifact","manifest_path":"/w/crates/mvm-lab/Cargo.toml","target":{"kind":["lib"],"name":"mvm_lab"},"profile":{"test":true},"executable":"/t/mvm_lab-1"}
+{"reason":"compiler-artifact","manifest_path":"/w/internal/mvm-lab-core/Cargo.toml","target":{"kind":["lib"],"name":"mvm_lab"},"profile":{"test":false},"executable":null}
+{"reason":"compiler-artifact","manifest_path":"/w/internal/mvm-lab-core/Cargo.toml","target":{"kind":["lib"],"name":"mvm_lab"},"profile":{"test":true},"executable":"/t/mvm_lab-1"}
 {"reason":"build-script-executed","package_id":"path+file:///w/crates/mvm-machine#0.1.0","env":[]}
 {"reason":"compiler-artifact","manifest_path":"/w/crates/mvm-ci/Cargo.toml","target":{"kind":["bin"],"name":"mvm-ci"},"profile":{"test":false},"executable":"/t/mvm-ci"}
 {"reason":"compiler-artifact","manifest_path":"/w/crates/mvm-ci/Cargo.toml","target":{"kind":["test"],"name":"machines"},"profile":{"test":true},"executable":"/t/machines-2"}
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(
             commands.collect::<Vec<_>>(),
             [
-                "cargo test -p mvm-lab --lib -- --exact a::b --nocapture",
+                "cargo test -p mvm-lab-core --lib -- --exact a::b --nocapture",
                 "cargo test -p mvm-ci --test machines -- --exact a::b --nocapture",
                 "cargo test -p xtask --bin xtask -- --exact a::b --nocapture",
             ]

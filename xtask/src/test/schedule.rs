@@ -32,11 +32,13 @@ impl Load {
             // It keeps all processors busy on purpose.
             ("mvm-ci", "by_hand") if name.ends_with("a_busy_and_a_stalling_host") => Self::Alone,
             // It counts the locks that all of the user's machines left in the cache.
-            ("mvm-lab", "rounds") => Self::Alone,
+            ("mvm-lab-core", "rounds") => Self::Alone,
             ("mvm-ci", "machines") if !name.starts_with("simple_network") => Self::Cluster,
             // Their nodes and servers are processes.
             ("mvm-ci", "clients" | "commands" | "workflows") | (_, "lib") => Self::Light,
-            ("mvm-ci" | "mvm-lab" | "mvm-machine", _) | ("mvm-yardstick", "hunt") => Self::Machines,
+            ("mvm-ci" | "mvm-lab-core" | "mvm-machine", _) | ("mvm-yardstick", "hunt") => {
+                Self::Machines
+            }
             _ => Self::Light,
         }
     }
@@ -119,11 +121,11 @@ mod tests {
         let tests = [
             test("mvm-ci", "hundred", "hundred"),
             test("mvm-ci", "machines", "cluster"),
-            test("mvm-node", "processes", "slow"),
-            test("mvm-node", "processes", "quick"),
-            test("mvm-lab", "warm", "one"),
-            test("mvm-lab", "warm", "two"),
-            test("mvm-lab", "warm", "three"),
+            test("mvm-node-core", "processes", "slow"),
+            test("mvm-node-core", "processes", "quick"),
+            test("mvm-lab-core", "warm", "one"),
+            test("mvm-lab-core", "warm", "two"),
+            test("mvm-lab-core", "warm", "three"),
         ];
         let time = |(name, seconds): &(&str, u64)| {
             let name = format!("mvm-{name}");

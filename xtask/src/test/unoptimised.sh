@@ -5,7 +5,7 @@
 # It needs bash: dash drops variables such as CARGO_BIN_EXE_mvm-ci.
 case ${CARGO_PKG_NAME-} in
 # Their tests simulate and search, and would lose more time than the compiler saves.
-mvm-check | mvm-queue | mvm-store | mvm-yardstick) exec "$@" ;;
+mvm-check-core | mvm-queue-core | mvm-store-core | mvm-yardstick) exec "$@" ;;
 esac
 if [[ " $* " == *" --test "* && " $* " == *" opt-level=s "* ]]; then
     exec "$@" -C opt-level=0

@@ -21,7 +21,7 @@
 //! - The long queue is filled over HTTP, by many clients that only submit, with jobs that go before all others and
 //!   that the claiming worker may not take. One client then measures, each claim a job of its own.
 //!   Up to 100,000 jobs, or with `--large` up to a million. What a claim costs the database alone, in more cases, is
-//!   measured by the bench `claim` of `mvm-queue`.
+//!   measured by the bench `claim` of `mvm-queue-core`.
 //! - Memory is the resident set of each node's process, mapped files included, and the part of it that is its own.
 
 // The lines are this program's output, and a measurement that cannot be made ends it.

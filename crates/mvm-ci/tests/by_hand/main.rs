@@ -12,7 +12,7 @@ mod images;
 mod init;
 mod namespace;
 mod paths;
-#[path = "../../../mvm-node/tests/support/ports.rs"]
+#[path = "../../../../internal/mvm-node-core/tests/support/ports.rs"]
 mod ports;
 #[path = "../support/pty.rs"]
 mod pty;

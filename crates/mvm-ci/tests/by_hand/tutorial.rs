@@ -7,8 +7,9 @@ use std::{
 };
 
 const PAGE: &str = include_str!("../../../../docs/tutorial.md");
-const TOPOLOGY: &str = include_str!("../../templates/workload/topology.toml");
-const CLIENT: &str = include_str!("../../templates/workload/client.py");
+const TOPOLOGY: &str =
+    include_str!("../../../../internal/mvm-ci-core/templates/workload/topology.toml");
+const CLIENT: &str = include_str!("../../../../internal/mvm-ci-core/templates/workload/client.py");
 
 /// The page's blocks of code in this language, of which there is at least one.
 fn blocks(language: &str) -> Vec<&'static str> {

@@ -1,5 +1,5 @@
 //! The built-in clients against real servers on loopback, without machines. Responses that a server cannot be made to give are tested with
-//! mocks, beside the clients in `mvm-workload`.
+//! mocks, beside the clients in `mvm-workload-core`.
 //!
 //! [`operations`], [`history`] and [`outage`] check each workload kind of a client. The module of a system starts its servers, and has the
 //! tests.
@@ -12,7 +12,7 @@ mod etcd;
 mod history;
 mod operations;
 mod outage;
-#[path = "../../../mvm-node/tests/support/ports.rs"]
+#[path = "../../../../internal/mvm-node-core/tests/support/ports.rs"]
 mod ports;
 mod postgres;
 mod redis;

@@ -2,7 +2,7 @@
 
 use axum::{Json, Router, routing::get};
 use expect_test::expect;
-use mvm_node::store::Outage;
+use mvm_node_core::store::Outage;
 use serde_json::json;
 
 use crate::{node::Node, shell::said};

@@ -2,7 +2,7 @@
 
 use std::{fs::File, process::Stdio};
 
-use mvm_node::{consensus::Unavailable, store::Outage};
+use mvm_node_core::{consensus::Unavailable, store::Outage};
 
 use crate::{
     node::{Node, nobody},

@@ -6,7 +6,7 @@ use std::{
 };
 
 use expect_test::expect;
-use mvm_queue::Report;
+use mvm_queue_core::Report;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

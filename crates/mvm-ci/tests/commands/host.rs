@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mvm_check::{NodeId, http};
-use mvm_queue::sql;
+use mvm_queue_check::{NodeId, http};
+use mvm_queue_core::sql;
 use serde_json::json;
 
 use crate::loopback::Cluster;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mvm_check::{Drained, Ends, Fault, Plan, Recorder, Rules, Target, judge, run};
+use mvm_queue_check::{Drained, Ends, Fault, Plan, Recorder, Rules, Target, judge, run};
 
 use crate::loopback::{Cluster, Loopback};
 

@@ -4,7 +4,7 @@ use std::{process::Stdio, sync::mpsc};
 
 use axum::{Router, http::header::CONTENT_TYPE, routing::get};
 use expect_test::expect;
-use mvm_queue::{Report, Stream};
+use mvm_queue_core::{Report, Stream};
 use serde_json::Value;
 
 use crate::node::Node;

@@ -15,14 +15,14 @@ mod follow;
 mod generate;
 mod help;
 mod host;
-#[path = "../../../mvm-node/tests/support/mod.rs"]
+#[path = "../../../../internal/mvm-node-core/tests/support/mod.rs"]
 mod http;
 mod invariants;
 mod life;
 mod loopback;
 mod node;
 mod pages;
-#[path = "../../../mvm-node/tests/support/ports.rs"]
+#[path = "../../../../internal/mvm-node-core/tests/support/ports.rs"]
 mod ports;
 #[path = "../support/programs.rs"]
 mod programs;

@@ -5,8 +5,8 @@ use std::{net::TcpListener, process::Command, sync::Arc};
 
 use axum::{Router, http::header, routing::get};
 use expect_test::Expect;
-use mvm_node::{http::App, store::MemoryStore};
-use mvm_queue::{Change, FencingToken, JobId, Report, RequestId, Stream, UnixMillis};
+use mvm_node_core::{http::App, store::MemoryStore};
+use mvm_queue_core::{Change, FencingToken, JobId, Report, RequestId, Stream, UnixMillis};
 use serde_json::Value;
 
 use crate::shell::{program, said};
@@ -88,7 +88,7 @@ impl Node {
 
     /// Makes a change, as a worker on node 1 does.
     fn change(&self, change: Change) {
-        let command = mvm_queue::Command {
+        let command = mvm_queue_core::Command {
             request: RequestId(format!("{change:?}")),
             at: UnixMillis(1_763_916_000_000),
             change,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::CommandFactory as _;
-use mvm_ci::cli::Cli;
+use mvm_ci_core::cli::Cli;
 use serde_json::{Value, json};
 
 use crate::{ports::free_ports, served::Served, shell::program};

@@ -5,8 +5,8 @@
 
 use std::{io::Write, path::Path};
 
-use mvm_ci::scenarios;
-use mvm_lab::{
+use mvm_ci_core::scenarios;
+use mvm_lab_core::{
     lab::StartBy,
     report::{self, Colours},
     runner::{self, RunOptions},

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 use mvm_client::{
     Cause, Client, ClientError, Consistency, JobsQuery, Offer, Options, Token, Waiting,
 };
-use mvm_queue::{FencingToken, Filter, JobId, JobSpec, JobState, Report};
+use mvm_queue_core::{FencingToken, Filter, JobId, JobSpec, JobState, Report};
 use serde_json::json;
 
 use crate::support::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mvm_client::{Client, ClientError, JobEvent, LogEvent, LogPlace, Options};
-use mvm_queue::{FencingToken, JobId, JobState};
+use mvm_queue_core::{FencingToken, JobId, JobState};
 
 use crate::support::{Act, Server, answer, client, events, impatient, unavailable};
 

@@ -141,7 +141,7 @@ impl Listener {
                 match &state {
                     // The default filter of a node has only warnings of this crate.
                     Ok(()) => {
-                        tracing::info!(target: "mvm_node::p2p", %relay, "connected to the relay")
+                        tracing::info!(target: "mvm_node_core::p2p", %relay, "connected to the relay")
                     }
                     Err(error) => tracing::warn!(
                         %relay,

@@ -4,7 +4,7 @@ pub(crate) mod version1;
 
 use std::collections::HashMap;
 
-use mvm_fault::{Fault, FaultId};
+use mvm_fault_core::{Fault, FaultId};
 use serde::Deserialize;
 use serde_json::Value;
 

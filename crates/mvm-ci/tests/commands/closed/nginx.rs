@@ -60,7 +60,7 @@ fn proxy(nginx: &Path, upstream: u16, omitted: &str) -> Served {
 }
 
 fn check_routes(port: u16) {
-    let routes = mvm_node::http::routes()
+    let routes = mvm_node_core::http::routes()
         .iter()
         .map(|route| (route.method, route.path));
     for (method, path) in routes.chain(PAGES) {

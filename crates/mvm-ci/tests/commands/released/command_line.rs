@@ -3,10 +3,10 @@
 use std::ffi::OsStr;
 
 use clap::{Arg, Command, CommandFactory};
-use mvm_ci::cli::Cli;
+use mvm_ci_core::cli::Cli;
 
 /// The help of every command, each below a line `## mvm-ci COMMAND`.
-const HELP: &str = include_str!("../../../../mvm-node/tests/released/cli.txt");
+const HELP: &str = include_str!("../../../../../internal/mvm-node-core/tests/released/cli.txt");
 
 /// Options whose default is another one on purpose: the log's names the crates that there are.
 const DEFAULT_CHANGED: [&str; 1] = ["log"];

@@ -1,20 +1,22 @@
 //! The HTTP interface and the file of topologies, by the documents that describe them: names, types, defaults, and what must be
 //! given. Bounds of numbers and lengths are not compared.
 
-use mvm_lab::topology::file_schema;
+use mvm_lab_core::topology::file_schema;
 use serde_json::{Value, json};
 
 use crate::node::Node;
 
-const INTERFACE: &[u8] = include_bytes!("../../../../mvm-node/tests/released/openapi.json.zst");
-const TOPOLOGY: &str = include_str!("../../../../mvm-node/tests/released/topology.schema.json");
+const INTERFACE: &[u8] =
+    include_bytes!("../../../../../internal/mvm-node-core/tests/released/openapi.json.zst");
+const TOPOLOGY: &str =
+    include_str!("../../../../../internal/mvm-node-core/tests/released/topology.schema.json");
 
 #[test]
 fn the_interface_takes_and_answers_what_it_did() {
     let node = Node::start();
     let url = format!("{}/api/openapi.json", node.url);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let client = mvm_flow::http::client(reqwest::Client::builder).unwrap();
+    let client = mvm_flow_core::http::client(reqwest::Client::builder).unwrap();
     let now = async { client.get(url).send().await.unwrap().text().await.unwrap() };
     let now = runtime.block_on(now);
     let now: Value = serde_json::from_str(&now).unwrap();

@@ -1,7 +1,7 @@
 //! What a worker's token allows.
 
 use mvm_client::{Client, ClientError, Offer, Options, Token};
-use mvm_queue::{FencingToken, JobId, Report, Stream};
+use mvm_queue_core::{FencingToken, JobId, Report, Stream};
 
 use super::team::Team;
 

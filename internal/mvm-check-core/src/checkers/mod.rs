@@ -1,0 +1,71 @@
+//! Checkers for histories of any system. Each decides valid, invalid or unknown, within limits of time and memory.
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use mvm_check_core::{
+//!     checkers::{Limits, Settings, Validity, analyze},
+//!     operations::{ReadOptions, read_with},
+//! };
+//!
+//! let file = "{:process 0, :type :invoke, :f :write, :value 1} {:process 0, :type :ok, :f :write, :value 1}
+//!             {:process 1, :type :invoke, :f :read, :value nil} {:process 1, :type :ok, :f :read, :value nil}";
+//! let (history, _) = read_with(file.as_bytes(), ReadOptions::default())?;
+//! let analysis = analyze(&history, &Settings::detect(&history)?, &Limits::new(&|| Duration::MAX))?;
+//! assert_eq!(analysis.validity(), Validity::Invalid);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! ```text
+//!  History ──▶ analyze ──▶ selection ──▶ registers, transactions, collections, locks, sums ──▶ anomalies ──▶ text, json
+//! ```
+//!
+//! A history is invalid only if no correct system produces it. Where a checker cannot know, the verdict is unknown.
+//!
+//! A history that is still growing can be checked too: no later event explains an earlier result, and an open operation may or may not
+//! have taken effect. Only what is missing may still appear ([`Settings::has_ended`]). [`Online`] checks registers as events arrive.
+
+// The question.
+mod limits;
+mod names;
+mod settings;
+mod vocabulary;
+
+// The way to the checker of a model.
+mod analyze;
+mod dispatch;
+mod selection;
+
+// The checkers.
+mod collections;
+mod hashing;
+mod locks;
+mod registers;
+mod sums;
+mod transactions;
+
+// The result.
+mod analysis;
+mod anomalies;
+mod json;
+mod text;
+
+// The types of the first interface.
+mod models;
+mod released;
+mod verdict;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::{
+    analysis::Analysis,
+    analyze::{AnalysisError, analyze},
+    limits::Limits,
+    models::{Consistency, ConsistencyLevel, Model, UnknownLevel, WorkloadKind},
+    names::NameError,
+    registers::{Online, OnlineError},
+    released::{CheckError, Options, check},
+    settings::{DataModel, Level, Settings},
+    verdict::{Doubt, Finding, Validity, Verdict},
+};

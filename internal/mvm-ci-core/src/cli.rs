@@ -1,0 +1,461 @@
+//! What can be typed: every command and flag. What they do is in [`crate::commands`].
+
+mod added;
+mod check;
+mod cluster;
+mod container;
+mod flow;
+mod generate;
+mod groups;
+mod init;
+mod job;
+mod lab;
+mod machine_job;
+mod node;
+mod schedule;
+mod value;
+mod worker;
+mod workload;
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    num::NonZeroUsize,
+    path::PathBuf,
+    sync::LazyLock,
+    time::Duration,
+};
+
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum, builder::ArgPredicate};
+pub use mvm_check_core::checkers::{
+    ConsistencyLevel as ConsistencyArg, Model as ModelArg, WorkloadKind as WorkloadArg,
+};
+use mvm_lab_core::verdict::EXIT_CODES;
+use mvm_node_core::{
+    auth::Scope,
+    config::{AuthMode, Member},
+};
+use tracing_subscriber::EnvFilter;
+
+pub(crate) use self::{
+    added::Added,
+    check::CheckFlags,
+    container::{ComposeFlags, OneShotArgs, PullArgs},
+    groups::with_grouped_help,
+    init::{InitArgs, Template},
+    job::ArtifactsArgs,
+    machine_job::{MachineFlags, NetworkArg},
+    worker::WorkerArgs,
+    workload::{FaultsConflict, LATEST, WorkloadFlags},
+};
+pub use self::{
+    check::CheckArgs,
+    cluster::{BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, OneNodeArgs},
+    flow::{
+        CancelFlowArgs, DeployArgs, EngineArgs, FlowArgs, FlowCommand, FlowUpArgs, ListFlowArgs,
+        ModuleRef, OneFlowArgs, ReplayArgs, RetryFlowArgs, SendArgs, StartArgs, StartWhat,
+    },
+    generate::{GenerateArgs, Generated},
+    job::{JobArgs, JobCommand, ListArgs, LogsArgs, OneJobArgs, SubmitArgs, WaitArgs, WorkArgs},
+    lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},
+    node::NodeArgs,
+    schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
+    value::When,
+    workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
+};
+
+/// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this
+/// crate again.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let version = env!("CARGO_PKG_VERSION");
+    match option_env!("MVM_CI_COMMIT") {
+        None | Some("") => version.to_owned(),
+        Some(commit) => format!("{version} ({commit})"),
+    }
+});
+
+/// mvm-ci boots clusters of real virtual machines, injects faults and checks the results.
+#[derive(Debug, Parser)]
+#[command(name = "mvm-ci", version = VERSION.as_str(), after_help = exit_codes())]
+// `Command` is released, and cannot get another variant.
+#[command(subcommands = [InitArgs::command(), OneShotArgs::command(), WorkerArgs::command()])]
+pub struct Cli {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Runs a node: the replicated job queue and its HTTP interface
+    Serve(ServeArgs),
+    /// Submits jobs to a cluster, and shows their state and output
+    Job(JobArgs),
+    /// Manages schedules, which submit jobs at set times
+    Schedule(ScheduleArgs),
+    /// Shows the state of a cluster, drains nodes, and backs up the queue
+    Cluster(ClusterArgs),
+    /// Runs durable workflows, and shows their state
+    Flow(FlowArgs),
+    /// Boots three machines, breaks their cluster in several ways, and prints a verdict
+    Demo(DemoArgs),
+    /// Runs tests in real virtual machines
+    #[command(arg = added::deterministic(), args = ComposeFlags::arguments())]
+    Test(TestArgs),
+    /// Regenerates the HTML report of a run
+    Report(ReportArgs),
+    /// Repeats a deterministic run exactly, or a workload run with the same faults
+    #[command(arg = added::until())]
+    Replay(ReplayRunArgs),
+    /// Searches for a smaller fault schedule with which a workload run still fails
+    Shrink(ShrinkArgs),
+    /// Runs a workload client on standard input and output
+    #[command(hide = true)]
+    Client(ClientArgs),
+    /// Checks recorded histories for linearizability, isolation and lost data
+    Check(CheckArgs),
+    /// Opens a Python prompt on a cluster, with the functions of test scripts
+    #[command(args = ComposeFlags::arguments())]
+    Repl(ReplArgs),
+    /// Starts machines and keeps them running until Ctrl-C
+    #[command(args = ComposeFlags::arguments())]
+    Up(UpArgs),
+    /// Opens a terminal in a machine of a running lab
+    Ssh(SshArgs),
+    /// Attaches to the serial console of a machine of a running lab
+    Console(ConsoleArgs),
+    /// Writes manual pages, completions or the guest kit, for packagers
+    #[command(hide = true)]
+    Generate(GenerateArgs),
+    /// Builds and pulls images; lists and prunes cached images, snapshots and checkpoints
+    #[command(subcommand)]
+    Image(ImageCommand),
+    /// Creates access tokens for clients of a node
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Checks this host for the programs and features that mvm-ci needs
+    Doctor(DoctorArgs),
+}
+
+/// Flags of `mvm-ci serve`. All but `restore` are also configuration keys and environment variables; flags override
+/// variables, and variables override the file.
+#[derive(Debug, Args)]
+#[command(after_help = serve_help())]
+pub struct ServeArgs {
+    /// Configuration file [default: mvm-ci.toml in the current folder, if there is one]
+    #[arg(long, value_name = "PATH")]
+    pub config: Option<PathBuf>,
+    /// This node's ID among the members, from 1 [default: 1]
+    #[arg(long, value_name = "ID")]
+    pub node_id: Option<u64>,
+    /// Data directory [default: ~/.local/state/mvm-ci]
+    #[arg(long, value_name = "PATH")]
+    pub data_dir: Option<PathBuf>,
+    /// Address and port of the HTTP interface [default: 127.0.0.1:3020 while all members are on loopback]
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub listen: Option<SocketAddr>,
+    /// Address to listen on for other nodes, at port 9000
+    #[arg(long, value_name = "ADDRESS")]
+    pub cluster_listen: Option<IpAddr>,
+    /// Maximum number of `process` jobs that this node runs at once [default: 0]
+    #[arg(long, value_name = "JOBS")]
+    pub slots: Option<u32>,
+    /// Creates the cluster from a backup or a stopped node's data directory; use on node 1, with an empty data directory
+    #[arg(long, value_name = "FILE")]
+    pub restore: Option<PathBuf>,
+    /// All nodes, this one included, as ID=HOST or ID=HOST:HTTP:RAFT:STORE [default: this node alone]
+    #[arg(long, value_name = "MEMBER,...", value_delimiter = ',')]
+    pub members: Option<Vec<Member>>,
+    /// Client authentication: tokens or none; required if other hosts can reach the HTTP interface
+    #[arg(long, value_name = "HOW")]
+    pub auth: Option<AuthMode>,
+    /// Token file, which `mvm-ci token new` appends to
+    #[arg(long, value_name = "PATH")]
+    pub tokens: Option<PathBuf>,
+    /// What is logged.
+    #[command(flatten)]
+    pub log: LogArgs,
+}
+
+/// What to do with tokens.
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Creates a token and prints it once; nodes store only its hash
+    #[command(arg = added::label())]
+    New(NewTokenArgs),
+}
+
+/// Flags of `mvm-ci token new`.
+#[derive(Debug, Args)]
+pub struct NewTokenArgs {
+    /// Name of the token, as shown in logs
+    pub name: String,
+    /// Permissions: read, submit (and read), worker (and read) or admin (everything)
+    #[arg(long, required = true, value_name = "SCOPE,...", value_delimiter = ',')]
+    pub scope: Vec<Scope>,
+    /// Lifetime, such as 90d, 12h or 30m [default: until it is taken out of the file]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub expires: Option<Duration>,
+    /// Appends the token's hash to this token file, which nodes reload; if omitted, the entry is printed
+    #[arg(long, value_name = "PATH")]
+    pub file: Option<PathBuf>,
+}
+
+/// The log of what runs until it is asked to stop.
+#[derive(Debug, Args)]
+pub struct LogArgs {
+    /// Format of the log on standard error
+    #[arg(long, value_enum, env = "MVM_CI_LOG_FORMAT", default_value_t)]
+    pub log_format: LogFormat,
+    /// Log filter by crate and level, such as warn,mvm_node=debug; the target `workflow` selects the logs of workflows
+    #[arg(long, value_name = "FILTER", env = "MVM_CI_LOG", value_parser = log_filter, default_value = SERVE_LOG)]
+    pub log: String,
+}
+
+/// Who runs a node, or an engine, wants to know what it does. What the consensus itself says helps only who works on it.
+const SERVE_LOG: &str =
+    "warn,openraft=off,mvm_ci=info,mvm_node=info,mvm_store=info,mvm_flow=info,workflow=info";
+
+/// How a log is written.
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+pub enum LogFormat {
+    /// Human-readable lines
+    #[default]
+    Text,
+    /// One JSON object per line
+    Json,
+}
+
+/// Checks a filter, which can only be used once.
+fn log_filter(text: &str) -> Result<String, String> {
+    match EnvFilter::try_new(text) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Flags of `mvm-ci demo`.
+#[derive(Debug, Args)]
+pub struct DemoArgs {
+    /// Writes every event to standard output as a line of JSON
+    #[arg(long)]
+    pub json: bool,
+    /// How it is run
+    #[command(flatten)]
+    pub run: RunArgs,
+}
+
+/// Flags of `mvm-ci test`.
+#[derive(Debug, Args)]
+pub struct TestArgs {
+    /// Tests to run: scenarios by name, folders with topology.toml and test.py, or NAME.toml with NAME.py beside it; a topology
+    /// with a workload needs no script, and neither does a compose file or a folder with one
+    /// [default: the built-in regression scenarios]
+    #[arg(default_value_if("files", ArgPredicate::IsPresent, "."))]
+    pub scenarios: Vec<String>,
+    /// Lists the selected tests without running them, or all scenarios if none is named
+    #[arg(long)]
+    pub list: bool,
+    /// Runs only tests whose name contains this string; searches the regression scenarios if none is named
+    #[arg(long, value_name = "TEXT")]
+    pub filter: Option<String>,
+    /// Number of parallel runs or episodes; the longest start first [default: half as many as there are processors]
+    #[arg(long, value_name = "RUNS")]
+    pub jobs: Option<NonZeroUsize>,
+    /// Number of times to run each test
+    #[arg(
+        long,
+        value_name = "TIMES",
+        default_value = "1",
+        conflicts_with = "hunt"
+    )]
+    pub repeat: NonZeroUsize,
+    /// Seed of all random choices, as printed by a failed run [default: drawn for each run]
+    #[arg(long, value_name = "NUMBER")]
+    pub seed: Option<u64>,
+    /// Writes the results of runs and steps to this file as JUnit XML, and creates its folder
+    #[arg(long, value_name = "PATH")]
+    pub junit: Option<PathBuf>,
+    /// Writes every event to standard output as a line of JSON
+    #[arg(long)]
+    pub json: bool,
+    /// Keeps the machines of a test that did not pass running until Ctrl-C, for `mvm-ci ssh`; runs one test at a time
+    #[arg(long, conflicts_with = "jobs")]
+    pub pause_on_failure: bool,
+    /// Number of pre-started machines to keep of each kind, so that tests get them without waiting
+    #[arg(
+        long,
+        value_name = "MACHINES",
+        default_value_t = 0,
+        conflicts_with = "cold"
+    )]
+    pub warm: usize,
+    /// How they are run
+    #[command(flatten)]
+    pub run: RunArgs,
+    // Last, because help lists what follows below their heading.
+    /// What clients do
+    #[command(flatten)]
+    pub workload: WorkloadArgs,
+}
+
+/// Flags of `mvm-ci report`.
+#[derive(Debug, Args)]
+pub struct ReportArgs {
+    /// The run folder; report.html is written there
+    pub run_folder: PathBuf,
+}
+
+/// Flags of `mvm-ci repl`.
+#[derive(Debug, Args)]
+pub struct ReplArgs {
+    /// A topology or compose file, or a folder with one; test_script() runs the script beside it
+    #[arg(
+        required = false,
+        required_unless_present = "files",
+        default_value_if("files", ArgPredicate::IsPresent, "."),
+        value_name = "PATH"
+    )]
+    pub topology: PathBuf,
+    /// How the lab is run
+    #[command(flatten)]
+    pub run: RunArgs,
+}
+
+/// Commands for the cache of images, snapshots and checkpoints.
+#[derive(Debug, Subcommand)]
+#[command(
+    after_help = "The cache holds at most MVM_CI_CACHE_GIB GiB [default: 8]; the least recently used entries are removed first. \
+Kernels and the roots of Debian and container images do not count, because they cannot be rebuilt without a network. Roots are removed after 60 \
+days without use.",
+    subcommands = [PullArgs::command()]
+)]
+pub enum ImageCommand {
+    /// Builds the images of a topology's machines, so that a test need not wait for them
+    #[command(args = ComposeFlags::arguments())]
+    Build(ImageBuildArgs),
+    /// Lists the cache, the least recently used entries first
+    List(ImageListArgs),
+    /// Removes the least recently used entries, except those in use
+    #[command(arg = container::containers())]
+    Prune(ImagePruneArgs),
+}
+
+/// Flags of `mvm-ci image build`.
+#[derive(Debug, Args)]
+pub struct ImageBuildArgs {
+    /// A topology or compose file, or a folder with one
+    #[arg(
+        required = false,
+        required_unless_present = "files",
+        default_value_if("files", ArgPredicate::IsPresent, ".")
+    )]
+    pub topology: PathBuf,
+}
+
+/// Flags of `mvm-ci image list`.
+#[derive(Debug, Args)]
+pub struct ImageListArgs {
+    /// Writes one line of JSON per entry to standard output
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Flags of `mvm-ci image prune`.
+#[derive(Debug, Args)]
+pub struct ImagePruneArgs {
+    /// Size to keep, in GiB, instead of the cache's limit; 0 removes everything
+    #[arg(long, value_name = "GIB")]
+    pub keep: Option<u32>,
+}
+
+/// Flags of `mvm-ci doctor`.
+#[derive(Debug, Args)]
+pub struct DoctorArgs {
+    /// Writes the findings to standard output as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Reads how long something lasts, which is longer than no time.
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let lifetime = mvm_text::duration::parse(text).map_err(|error| error.to_string())?;
+    match lifetime.is_zero() {
+        true => Err("it must be above zero".to_owned()),
+        false => Ok(lifetime),
+    }
+}
+
+fn serve_help() -> String {
+    format!(
+        "Settings without a flag, for the file or the environment (MVM_CI_SECRET_RAFT, ...): secret_raft, secret_store \
+         (needed with several members), heartbeat_ms, election_min_ms, election_max_ms, lease_ms, labels, backup_keep_days, \
+         stop_grace_ms, flow_listen, flow_slots, flow_secrets, flow_limits, retain_jobs, retain_days, \
+         tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, \
+         p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca.\n\n\
+         The HTTP interface:\n{}",
+        mvm_node_core::http::api_help()
+    )
+}
+
+fn exit_codes() -> String {
+    format!(
+        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `run`, `shrink` and `worker` have their own, too.",
+        codes(EXIT_CODES)
+    )
+}
+
+fn codes(table: &[(u8, &str)]) -> String {
+    let rows = table
+        .iter()
+        .map(|(code, meaning)| format!("  {code:>3}  {meaning}"));
+    format!("Exit codes:\n{}", rows.collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn help_lists_only_flags_of_workloads_as_such() {
+        let program = Cli::command();
+        let test = program.find_subcommand("test").unwrap();
+        let listed = test
+            .get_arguments()
+            .filter(|flag| flag.get_help_heading() == Some("Workloads"));
+        let names: Vec<&str> = listed.map(|flag| flag.get_id().as_str()).collect();
+        assert_eq!(
+            names,
+            [
+                "workload",
+                "client",
+                "port",
+                "servers",
+                "faults",
+                "time",
+                "hunt",
+                "keep_going"
+            ]
+        );
+    }
+
+    #[test]
+    fn lifetimes_are_durations_above_zero() {
+        for (text, minutes) in [
+            ("90d", 129_600),
+            ("12h", 720),
+            ("120m", 120),
+            ("1h 30m", 90),
+            ("60s", 1),
+        ] {
+            let expected = Duration::from_secs(minutes * 60);
+            assert_eq!(lifetime(text), Ok(expected), "{text}");
+        }
+        let largest = format!("{}d", u64::MAX);
+        for text in ["", "d", "90", "0d", "0s", "-1d", "é", &largest] {
+            assert!(lifetime(text).is_err(), "{text}");
+        }
+    }
+}

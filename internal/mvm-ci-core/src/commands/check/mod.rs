@@ -1,0 +1,226 @@
+//! `mvm-ci check`: checks recorded histories. Finding and opening their files is in [`input`].
+
+mod input;
+
+use std::{
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Instant,
+};
+
+use mvm_check_core::{
+    checkers::{Analysis, AnalysisError, DataModel, Limits, Settings, Validity, analyze},
+    operations::{CutOff, History, ReadOptions},
+};
+use mvm_text::{counted, listed, quoted};
+use serde_json::{Value, json};
+
+use super::{connect::InputError, output};
+use crate::{
+    cli::CheckFlags,
+    exit_codes::{FAILED, UNKNOWN, USAGE},
+};
+
+/// The page of `--html` cannot be written.
+#[derive(Debug, thiserror::Error)]
+#[error("could not write the page to {}: {error}", quoted(path.display()))]
+pub(super) struct PageError {
+    path: PathBuf,
+    error: io::Error,
+}
+
+/// Why one history was not checked.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error(transparent)]
+    Input(#[from] InputError),
+    #[error("could not check {}: {error}", input::name(path))]
+    Analysis { path: PathBuf, error: AnalysisError },
+    #[error("could not check {}: {flag} does not apply to the {model} model, only to {}", input::name(path), listed(*models))]
+    Flag {
+        path: PathBuf,
+        flag: &'static str,
+        model: DataModel,
+        models: &'static [DataModel],
+    },
+}
+
+/// How the check of one history ended. Of several, the last in this order gives the exit code.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    Valid,
+    Unknown,
+    Refused,
+    Invalid,
+}
+
+pub(super) fn check(flags: &CheckFlags) -> anyhow::Result<ExitCode> {
+    let files = input::files(&flags.histories)?;
+    if let Some(path) = &flags.html {
+        input::guard(path, &files).map_err(|error| PageError {
+            path: path.clone(),
+            error,
+        })?;
+    }
+    let (mut documents, mut ends) = (Vec::new(), Vec::new());
+    for path in &files {
+        let result = check_file(path, flags);
+        let document = (flags.json || flags.html.is_some()).then(|| document(path, &result));
+        if let Err(refusal) = &result {
+            // Standard error may be closed.
+            let _ = writeln!(io::stderr(), "mvm-ci: {refusal}");
+        }
+        match (&result, &document) {
+            (Err(_), _) if files.len() == 1 => {}
+            (_, Some(document)) if flags.json => print(format_args!("{document}\n"))?,
+            (Ok((analysis, _)), _) if files.len() == 1 => print(format_args!("{analysis}"))?,
+            (Ok((analysis, _)), _) => print_named(path, analysis)?,
+            (Err(_), _) => {}
+        }
+        ends.push(
+            result.map_or(End::Refused, |(analysis, _)| match analysis.validity() {
+                Validity::Valid => End::Valid,
+                Validity::Unknown => End::Unknown,
+                Validity::Invalid => End::Invalid,
+            }),
+        );
+        documents.extend(document.filter(|_| flags.html.is_some()));
+    }
+    if files.len() > 1 && !flags.json {
+        print(format_args!("{}\n", summary(&ends)))?;
+    }
+    if let Some(path) = &flags.html {
+        let page = mvm_report::render_checks(&documents);
+        std::fs::write(path, page).map_err(|error| PageError {
+            path: path.clone(),
+            error,
+        })?;
+    }
+    Ok(ExitCode::from(match ends.into_iter().max() {
+        Some(End::Valid) => 0,
+        Some(End::Unknown) => UNKNOWN,
+        Some(End::Refused) | None => USAGE,
+        Some(End::Invalid) => FAILED,
+    }))
+}
+
+fn check_file(path: &Path, flags: &CheckFlags) -> Result<(Analysis, Option<CutOff>), Refusal> {
+    let mut options = ReadOptions::default();
+    (options.keys, options.failed_cas) = (flags.keys, flags.failed_cas);
+    let (history, cut_off) = input::load(path, options)?;
+    let refused = |error| Refusal::Analysis {
+        path: path.to_owned(),
+        error,
+    };
+    let mut settings = settings(flags, &history).map_err(refused)?;
+    settings.has_ended = cut_off.is_none();
+    if let Some((flag, models)) = misplaced(flags, settings.model) {
+        return Err(Refusal::Flag {
+            path: path.to_owned(),
+            flag,
+            model: settings.model,
+            models,
+        });
+    }
+    let begun = Instant::now();
+    let time_left = || flags.limit.saturating_sub(begun.elapsed());
+    let mut analysis = analyze(&history, &settings, &Limits::new(&time_left)).map_err(refused)?;
+    if let Some(cut_off) = cut_off {
+        analysis.doubt_end(cut_off);
+    }
+    Ok((analysis, cut_off))
+}
+
+fn settings(flags: &CheckFlags, history: &History) -> Result<Settings, AnalysisError> {
+    let mut settings = match &flags.model {
+        Some(named) => named.clone(),
+        None => Settings::detect(history)?,
+    };
+    settings.level = flags.consistency.unwrap_or(settings.level);
+    settings.initial = flags.initial.clone();
+    settings.total = flags.total.clone();
+    settings.at_least_once |= flags.at_least_once;
+    settings.may_be_negative = flags.allow_negative;
+    settings.may_read_unwritten = flags.allow_unwritten;
+    settings.ignores_null_reads = flags.ignore_null_reads;
+    settings.skipped = flags
+        .skip
+        .iter()
+        .map(|name| name.trim_start_matches(':').to_owned())
+        .collect();
+    Ok(settings)
+}
+
+/// A flag that would have no effect on this model, and the models that take it.
+fn misplaced(flags: &CheckFlags, model: DataModel) -> Option<(&'static str, &'static [DataModel])> {
+    use DataModel::{Bank, Counter, Kv, Register, RwRegister};
+    let uses: [(bool, &str, &[DataModel]); 4] = [
+        (
+            flags.initial.is_some(),
+            "--initial",
+            &[Register, Kv, RwRegister, Bank, Counter],
+        ),
+        (flags.total.is_some(), "--total", &[Bank]),
+        (
+            flags.ignore_null_reads,
+            "--ignore-null-reads",
+            &[Register, Kv],
+        ),
+        (flags.allow_unwritten, "--allow-unwritten", &[RwRegister]),
+    ];
+    let mut misplaced = uses
+        .into_iter()
+        .filter(|(is_given, _, models)| *is_given && !models.contains(&model));
+    misplaced.next().map(|(_, flag, models)| (flag, models))
+}
+
+fn document(path: &Path, result: &Result<(Analysis, Option<CutOff>), Refusal>) -> Value {
+    let mut document = match result {
+        Ok((analysis, cut_off)) => {
+            let mut document = analysis.to_json();
+            document["cut_off_line"] = json!(cut_off.map(|cut_off| cut_off.line));
+            document
+        }
+        Err(refusal) => json!({ "error": refusal.to_string() }),
+    };
+    document["file"] = json!(path.to_string_lossy());
+    document
+}
+
+/// One of several results. An empty line follows it if it has more than one line.
+fn print_named(path: &Path, analysis: &Analysis) -> io::Result<()> {
+    let report = analysis.to_string();
+    let gap = if report.lines().nth(1).is_some() {
+        "\n"
+    } else {
+        ""
+    };
+    print(format_args!("{}: {report}{gap}", path.display()))
+}
+
+fn summary(ends: &[End]) -> String {
+    let words = [
+        (End::Valid, "valid"),
+        (End::Invalid, "invalid"),
+        (End::Unknown, "unknown"),
+        (End::Refused, "not checked"),
+    ];
+    let counts =
+        words.map(|(end, word)| (ends.iter().filter(|other| **other == end).count(), word));
+    let counts = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, word)| format!("{count} {word}"));
+    format!(
+        "{}: {}",
+        counted(ends.len(), "history", "histories"),
+        listed(counts)
+    )
+}
+
+/// A reader that has left does not change the exit code.
+fn print(text: std::fmt::Arguments<'_>) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    output::unless_closed(stdout.write_fmt(text).and_then(|()| stdout.flush()))
+}

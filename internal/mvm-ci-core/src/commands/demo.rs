@@ -1,0 +1,80 @@
+//! `mvm-ci demo`: the scenario `cluster`, for people who have just installed the program and nothing else.
+
+use std::process::ExitCode;
+
+use mvm_lab_core::{
+    environment::UnfitError, report, run_folder::shell_line, runner, verdict::Verdict,
+};
+use mvm_machine::host::{HostView, Installer, survey};
+
+use super::{doctor, run};
+use crate::{cli::DemoArgs, scenarios};
+
+pub(super) async fn demo(arguments: DemoArgs) -> anyhow::Result<ExitCode> {
+    let (_, view) = doctor::this_host()?;
+    let view = HostView {
+        given_kernel: arguments.run.kernel.clone(),
+        ..view
+    };
+    let found = survey(&view);
+    if found.blocking().next().is_some() {
+        let missing = Installer::of_this_user(&view).sentence(found.blocking());
+        return Err(UnfitError::Host { missing }.into());
+    }
+    let duration = match view.cached_kernel.is_some() {
+        true => "less than a minute",
+        false => "a minute or two, since this first run downloads 30 to 100 MB",
+    };
+    run::tell(
+        arguments.json,
+        &format!(
+            "three machines form a cluster, lose one, split and heal; this takes {duration}\n"
+        ),
+    )?;
+    let scenario = scenarios::demo(&std::env::current_exe()?);
+    let listener = match arguments.json {
+        true => report::json_lines(std::io::stdout()),
+        false => report::terminal(std::io::stdout(), run::colours(), run::live()),
+    };
+    let options = run::options(&arguments.run, vec!["demo".to_owned()], listener);
+    let report = runner::run(&scenario, options).await?;
+    run::tell_folder(arguments.json, &report)?;
+    if report.verdict == Verdict::Passed {
+        let program = std::env::args().next().unwrap_or_default();
+        run::tell(arguments.json, &next_step(&shell_line(&[program])))?;
+    }
+    Ok(ExitCode::from(report.verdict.exit_code()))
+}
+
+/// Says what to type next: a test of the user's own, to be pasted as it is.
+fn next_step(program: &str) -> String {
+    format!(
+        "
+three machines formed a cluster; it lost one, was split and healed, and no job was lost
+next, a test of your own, in Python:
+
+    {program} init script my-test
+    {program} test my-test
+"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::next_step;
+    use crate::cli::Cli;
+
+    #[test]
+    fn the_next_steps_are_valid_commands() {
+        let text = next_step("mvm-ci");
+        let commands = Vec::from_iter(text.lines().filter(|line| line.starts_with("    ")));
+        assert_eq!(commands.len(), 2, "{text}");
+        for command in commands {
+            Cli::command()
+                .try_get_matches_from(command.split_whitespace())
+                .unwrap();
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What the commands need to start a deterministic run, and to start it again from its folder.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use mvm_check_core::checkers::DataModel;
+use mvm_lab_core::{
+    container::images,
+    fault::{FaultChoice, NemesisKind},
+    lab::StartBy,
+    runner::{Report, RunOptions},
+    simulation::{self, Original, Plan, RECORD, SimulationError},
+    topology::{Selection, WorkloadSection},
+};
+use mvm_text::{duration::show, quoted};
+use mvm_workload_core::{
+    faults::Planned,
+    spec::{Request, Source},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{replay, workload::Test};
+
+/// The command line asks for what a deterministic run cannot do, or for what only such a run can.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(
+        "could not run {0} deterministically: this built-in scenario uses the host's clock and network"
+    )]
+    BuiltIn(String),
+    #[error(
+        "could not use --until: the run was not deterministic; run the test with --deterministic"
+    )]
+    NotDeterministic,
+    #[error(
+        "could not replay with --cold: the run resumed its machines from snapshots, so it would be another run"
+    )]
+    Cold,
+    #[error("could not stop at {}: the run ended at {:.3}", show(*.until), show(*.end))]
+    AfterTheEnd { until: Duration, end: Duration },
+    #[error("could not read the test in {}: {source}", quoted(.path.display()))]
+    Recipe {
+        path: PathBuf,
+        source: serde_json::Error,
+    },
+}
+
+/// All that decides a run beside its seed and its inputs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Recipe {
+    path: PathBuf,
+    selection: Selection,
+    workload: Option<String>,
+    /// The kinds, and those of them that were named.
+    faults: Option<(Vec<NemesisKind>, Vec<NemesisKind>)>,
+    time: Option<Duration>,
+    clients: Option<u16>,
+    keep_going: bool,
+    /// The faults and the change of the leader, unless the seed decides them.
+    schedule: Option<(Vec<Planned>, Option<NemesisKind>)>,
+    cold: bool,
+    kernel: Option<PathBuf>,
+}
+
+impl Recipe {
+    pub(super) fn of(path: &Path, request: &Request) -> Recipe {
+        Recipe {
+            path: absolute(path),
+            selection: request.selection.clone(),
+            workload: request.kind.as_ref().map(DataModel::to_string),
+            faults: request
+                .faults
+                .clone()
+                .map(|choice| (choice.kinds, choice.named)),
+            time: request.time,
+            clients: request.clients,
+            keep_going: request.keep_going,
+            schedule: match &request.source {
+                Source::Replay {
+                    faults,
+                    leader_change,
+                } => Some((faults.clone(), *leader_change)),
+                Source::Seed | Source::Hunt(_) => None,
+            },
+            cold: false,
+            kernel: None,
+        }
+    }
+
+    /// Reads that of a run.
+    pub(super) fn read(original: &Original, folder: &Path) -> Result<Recipe, Refusal> {
+        Recipe::deserialize(original.test()).map_err(|source| Refusal::Recipe {
+            path: folder.join(RECORD),
+            source,
+        })
+    }
+
+    /// Loads the test of the run in `folder`. It may be at another path on this host.
+    pub(super) fn load(&self, folder: &Path, path: Option<&Path>) -> anyhow::Result<Test> {
+        let kind = self
+            .workload
+            .as_deref()
+            .and_then(WorkloadSection::kind_named);
+        let request = Request {
+            selection: Selection {
+                kind,
+                ..self.selection.clone()
+            },
+            kind,
+            faults: self
+                .faults
+                .clone()
+                .map(|(kinds, named)| FaultChoice { kinds, named }),
+            time: self.time,
+            clients: self.clients,
+            keep_going: self.keep_going,
+            source: self
+                .schedule
+                .clone()
+                .map_or(Source::Seed, |(faults, leader_change)| Source::Replay {
+                    faults,
+                    leader_change,
+                }),
+            ..Request::default()
+        };
+        let path = path.unwrap_or(&self.path);
+        replay::check_test(path, &request.selection)?;
+        Test::load(path, request, false, &images::read_digests(folder)?)
+    }
+
+    /// Has machines boot as they did, with the same kernel unless the command line names it.
+    pub(super) fn apply(&self, options: &mut RunOptions) -> Result<(), Refusal> {
+        match (self.cold, options.start) {
+            (true, _) => options.start = StartBy::ColdBoot,
+            (false, StartBy::ColdBoot) => return Err(Refusal::Cold),
+            (false, StartBy::Snapshot) => {}
+        }
+        let kernel = &mut options.environment.kernel;
+        *kernel = kernel.take().or_else(|| self.kernel.clone());
+        Ok(())
+    }
+}
+
+/// Runs a test on virtual time. With an original, it is compared with that, and may stop early.
+pub(super) async fn run(
+    test: &Test,
+    options: RunOptions,
+    original: Option<Original>,
+    until: Option<Duration>,
+) -> anyhow::Result<Report> {
+    let recipe = test.recipe.clone();
+    let recipe = Recipe {
+        cold: options.start == StartBy::ColdBoot,
+        kernel: options.environment.kernel.as_deref().map(absolute),
+        ..recipe.ok_or_else(|| Refusal::BuiltIn(test.scenario.name.to_string()))?
+    };
+    if let Some((until, end)) = until.zip(original.as_ref().and_then(Original::duration))
+        && until >= end
+    {
+        return Err(Refusal::AfterTheEnd { until, end }.into());
+    }
+    let plan = Plan {
+        test: serde_json::to_value(recipe)?,
+        files: test.files.clone(),
+        original,
+        until,
+    };
+    let ran = simulation::run(Arc::clone(&test.scenario), options, plan).await;
+    ran.map_err(|error| match error {
+        SimulationError::Run(error) => error.into(),
+        error => error.into(),
+    })
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}

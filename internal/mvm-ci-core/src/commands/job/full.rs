@@ -1,0 +1,79 @@
+//! `mvm-ci job logs --full`: output that is longer than the log, from the node that ran the job.
+
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+};
+
+use mvm_client::{Client, Download};
+use mvm_queue_core::{Attempt, JobId, Stream};
+
+use super::logs;
+use crate::{
+    cli::{LogsArgs, NodeArgs},
+    commands::{
+        connect::{self, InputError},
+        members, output,
+    },
+};
+
+pub(in crate::commands) async fn full_output(
+    node: &NodeArgs,
+    arguments: &LogsArgs,
+) -> anyhow::Result<ExitCode> {
+    if node.json {
+        let why = "--full prints bytes as the job wrote them, so it cannot be used with --json"
+            .to_owned();
+        return Err(InputError::Flags { why }.into());
+    }
+    let client = connect::client(node)?;
+    let attempts = client.attempts(&arguments.id).await?;
+    let is_wanted = |attempt: &&Attempt| {
+        arguments
+            .attempt
+            .is_none_or(|wanted| attempt.token.0 == wanted)
+    };
+    if let Some(attempt) = attempts.iter().rfind(is_wanted)
+        && from_disk(&client, &arguments.id, attempt).await?
+    {
+        return Ok(ExitCode::SUCCESS);
+    }
+    // The log has all of it, or says where the rest is.
+    logs::logs(&client, arguments, false).await
+}
+
+/// Prints both streams, and returns whether the node has them.
+async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> anyhow::Result<bool> {
+    // A remote worker's attempt has the node through which it claimed, which may be down.
+    if attempt.worker != format!("node{}", attempt.node) {
+        let worker = output::printable(&attempt.worker);
+        output::say(&format!(
+            "this is only the log: the worker {worker} keeps longer output on its own disk"
+        ))?;
+        return Ok(false);
+    }
+    let cluster = client.cluster().await?;
+    let Some(member) = cluster
+        .members
+        .iter()
+        .find(|member| member.id == attempt.node)
+    else {
+        return Ok(false);
+    };
+    let node = members::client_of(client, &cluster, member, client.deadline())?;
+    let Some(stdout) = node.long_output(job, attempt.token, Stream::Stdout).await? else {
+        return Ok(false);
+    };
+    copy(stdout, io::stdout()).await?;
+    if let Some(stderr) = node.long_output(job, attempt.token, Stream::Stderr).await? {
+        copy(stderr, io::stderr()).await?;
+    }
+    Ok(true)
+}
+
+pub(super) async fn copy(mut download: Download, mut to: impl Write) -> anyhow::Result<()> {
+    while let Some(piece) = download.next().await? {
+        to.write_all(&piece)?;
+    }
+    Ok(to.flush()?)
+}

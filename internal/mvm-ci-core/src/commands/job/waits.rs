@@ -1,0 +1,194 @@
+//! What a job that is followed waits for in the queue, as the nodes tell of it and of their workers.
+
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use mvm_client::{Client, ClientError, Consistency, RemoteWorker, WorkerView};
+use mvm_queue_core::{JobId, JobSpec, WaitsFor};
+
+use crate::commands::{members, output};
+
+/// A job that waits for less than this is not worth a word. The pause before the next look doubles.
+const PAUSE_MIN: Duration = Duration::from_secs(3);
+/// The longest one.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Says what a job waits for, and again when that has changed. Never ends.
+pub(super) async fn tell(client: &Client, id: &JobId) {
+    // Who follows the job tells if no node answers.
+    let client = client.quiet();
+    let mut told = None;
+    let mut pause = PAUSE_MIN;
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+        let Ok(reason) = look(&client, id).await else {
+            continue;
+        };
+        if reason != told
+            && let Some(reason) = &reason
+        {
+            // Following goes on, whether somebody reads this or not.
+            let _ = output::say(&format!("job {id} {}", output::printable(reason)));
+        }
+        told = reason;
+    }
+}
+
+/// What a job waits for, if it is in the queue.
+async fn look(client: &Client, id: &JobId) -> Result<Option<String>, ClientError> {
+    let job = client.job(id, Consistency::Local).await?;
+    Ok(match job.waits_for {
+        None => None,
+        Some(WaitsFor::Worker) => {
+            let (own, remote) = workers(client).await?;
+            Some(for_worker(&job.spec, &own, &remote))
+        }
+        Some(WaitsFor::Paused) => Some("is paused".to_owned()),
+        Some(other) => Some(format!("waits for {}", other.as_str().replace('_', " "))),
+    })
+}
+
+/// The workers of all nodes, with nothing for a node that does not answer; and the remote workers that are present.
+async fn workers(
+    client: &Client,
+) -> Result<(Vec<Option<WorkerView>>, Vec<RemoteWorker>), ClientError> {
+    let ask = async |node: &Client| try_join(node.worker(), node.remote_workers()).await;
+    let (mut own, mut remote) = (Vec::new(), Vec::new());
+    for (id, answer) in members::ask_each(client, ask).await? {
+        let (worker, others) = answer.ok().filter(|(worker, _)| worker.node == id).unzip();
+        own.push(worker);
+        remote.extend(others.into_iter().flatten().filter(members::is_present));
+    }
+    Ok((own, remote))
+}
+
+/// Why no worker has taken a job that waits for nothing else.
+fn for_worker(job: &JobSpec, own: &[Option<WorkerView>], remote: &[RemoteWorker]) -> String {
+    let runs_kind =
+        |worker: &&RemoteWorker| worker.kinds.is_empty() || worker.kinds.contains(&job.kind);
+    let remote: Vec<_> = remote.iter().filter(runs_kind).collect();
+    let nodes = || {
+        own.iter()
+            .flatten()
+            .filter(|worker| worker.kinds.contains(&job.kind))
+    };
+    if nodes().next().is_none() && remote.is_empty() {
+        // Workers that users write themselves need not announce themselves.
+        return format!("waits for a worker that runs jobs of kind {}", job.kind);
+    }
+    let nobody = match (own.iter().all(Option::is_some), remote.is_empty()) {
+        (true, true) => "no node",
+        (true, false) => "no node or worker",
+        (false, true) => "no node that answers",
+        (false, false) => "no node or worker that answers",
+    };
+    // The labels of each worker that has slots, and whether it is draining.
+    let with_slots = nodes().filter(|worker| worker.slots > 0);
+    let offers = with_slots.map(|worker| (&worker.labels, worker.draining));
+    let offers: Vec<_> = offers
+        .chain(remote.iter().map(|worker| (&worker.labels, false)))
+        .collect();
+    if offers.is_empty() {
+        return format!("waits: {nobody} has slots, and no worker is connected");
+    }
+    let is_missing = |label: &&String| !offers.iter().any(|(labels, _)| labels.contains(*label));
+    let missing: Vec<&str> = job
+        .labels
+        .iter()
+        .filter(is_missing)
+        .map(String::as_str)
+        .collect();
+    if !missing.is_empty() {
+        return format!("waits: {nobody} offers label {}", missing.join(", "));
+    }
+    let mut fit = offers
+        .iter()
+        .filter(|(labels, _)| job.labels.is_subset(labels))
+        .peekable();
+    if fit.peek().is_none() {
+        return format!("waits: {nobody} offers all of its labels");
+    }
+    match fit.all(|(_, draining)| *draining) {
+        true => "waits: the nodes that could run it are draining".to_owned(),
+        false => "waits for a free slot".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn worker(slots: u32, labels: &[&str], draining: bool) -> Option<WorkerView> {
+        Some(WorkerView {
+            node: 1,
+            slots,
+            busy: slots,
+            workflows: 0,
+            draining,
+            labels: labels.iter().map(ToString::to_string).collect(),
+            kinds: ["process".to_owned()].into(),
+        })
+    }
+
+    #[track_caller]
+    fn check(labels: &[&str], workers: &[Option<WorkerView>], expected: &str) {
+        let mut job = JobSpec::new("process", serde_json::Value::Null);
+        job.labels = labels.iter().map(ToString::to_string).collect();
+        assert_eq!(for_worker(&job, workers, &[]), expected);
+    }
+
+    #[test]
+    fn what_is_lacking_is_named() {
+        let none = worker(0, &["gpu"], false);
+        let linux = worker(2, &["linux"], false);
+        let big = worker(2, &["big"], false);
+        let drained = worker(2, &["linux"], true);
+        check(
+            &[],
+            std::slice::from_ref(&none),
+            "waits: no node has slots, and no worker is connected",
+        );
+        check(
+            &["gpu", "linux"],
+            &[none, linux.clone()],
+            "waits: no node offers label gpu",
+        );
+        check(
+            &["gpu"],
+            &[None, linux.clone()],
+            "waits: no node that answers offers label gpu",
+        );
+        check(
+            &["big", "linux"],
+            &[linux.clone(), big],
+            "waits: no node offers all of its labels",
+        );
+        check(
+            &["linux"],
+            std::slice::from_ref(&drained),
+            "waits: the nodes that could run it are draining",
+        );
+        check(&["linux"], &[drained, linux], "waits for a free slot");
+        let build = JobSpec::new("build", serde_json::Value::Null);
+        assert_eq!(
+            for_worker(&build, &[worker(2, &[], false)], &[]),
+            "waits for a worker that runs jobs of kind build"
+        );
+    }
+
+    #[test]
+    fn remote_workers_count() {
+        let remote = serde_json::json!({
+            "worker": "w", "node": 1, "slots": 1, "busy": 1, "labels": ["gpu"], "kinds": ["process"], "silent_ms": 0,
+        });
+        let remote = [serde_json::from_value(remote).unwrap()];
+        let reason = |label: &str| {
+            let mut job = JobSpec::new("process", serde_json::Value::Null);
+            job.labels = [label.to_owned()].into();
+            for_worker(&job, &[worker(0, &[], false)], &remote)
+        };
+        assert_eq!(reason("gpu"), "waits for a free slot");
+        assert_eq!(reason("arm"), "waits: no node or worker offers label arm");
+    }
+}

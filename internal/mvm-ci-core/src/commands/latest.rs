@@ -1,0 +1,99 @@
+//! Finds the run for `replay` and `shrink` if no run folder is named.
+
+use std::{
+    fs::{self, File},
+    io::{BufRead as _, BufReader},
+    path::{Path, PathBuf},
+};
+
+use mvm_lab_core::{run_folder::shell_line, simulation::RECORD, verdict::Verdict};
+use mvm_text::quoted;
+use mvm_workload_core::saved::SAVED;
+use serde_json::Value;
+
+use super::run;
+use crate::cli::{LATEST, RunArgs};
+
+/// An empty file in the runs of `shrink`, except its result. They may have failed by chance, or in another way.
+pub(super) const CANDIDATE: &str = "shrink-candidate";
+
+/// No failed run was found.
+#[derive(Debug, thiserror::Error)]
+#[error("could not find a failed run of a workload in {}; name a run folder", quoted(.0.display()))]
+pub(super) struct NoRun(PathBuf);
+
+/// Returns `named`, unless that is [`LATEST`] or a folder of runs. Then it prints and returns the latest failed run there that `fits`.
+pub(super) fn run_folder(
+    named: &Path,
+    arguments: &RunArgs,
+    json: bool,
+    fits: fn(&Path) -> bool,
+) -> anyhow::Result<PathBuf> {
+    let runs = match named {
+        _ if can_be_replayed(named) => return Ok(named.to_owned()),
+        _ if named == LATEST => &arguments.runs.runs,
+        _ if runs_in(named).next().is_some() => named,
+        _ => return Ok(named.to_owned()),
+    };
+    let latest = latest_failed(runs, fits).ok_or_else(|| NoRun(runs.to_owned()))?;
+    let name = shell_line(&[latest.to_string_lossy().into_owned()]);
+    run::tell(json, &format!("the latest failed run: {name}\n"))?;
+    Ok(latest)
+}
+
+fn latest_failed(runs: &Path, fits: fn(&Path) -> bool) -> Option<PathBuf> {
+    runs_in(runs)
+        .filter(|folder| has_failed(folder) && fits(folder) && !folder.join(CANDIDATE).exists())
+        .max_by_key(|folder| (start_ms(folder), folder.clone()))
+}
+
+fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(runs).into_iter().flatten().flatten();
+    let folders = entries.map(|entry| entry.path());
+    folders.filter(|folder| can_be_replayed(folder))
+}
+
+fn can_be_replayed(folder: &Path) -> bool {
+    folder.join(SAVED).exists() || folder.join(RECORD).exists()
+}
+
+/// Only the verdict counts: a script may expect a violation, or fail without one.
+fn has_failed(folder: &Path) -> bool {
+    let text = fs::read(folder.join("verdict.json")).unwrap_or_default();
+    serde_json::from_slice(&text).is_ok_and(|file: Value| file["verdict"] == Verdict::Failed.word())
+}
+
+/// The times of files would not survive a copy.
+fn start_ms(folder: &Path) -> Option<u64> {
+    let events = BufReader::new(File::open(folder.join("events.jsonl")).ok()?);
+    let first: Value = serde_json::from_str(&events.lines().next()?.ok()?).ok()?;
+    first["unix_ms"].as_u64()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verdict_and_the_start_decide() {
+        let runs = tempfile::tempdir().unwrap();
+        let add = |name: &str, start_ms: u64, verdict: &str, file: &str| {
+            let folder = runs.path().join(name);
+            let write = |name: &str, text: String| fs::write(folder.join(name), text).unwrap();
+            fs::create_dir(&folder).unwrap();
+            write("events.jsonl", format!("{{\"unix_ms\":{start_ms}}}\n"));
+            write("verdict.json", format!("{{\"verdict\":\"{verdict}\"}}"));
+            write(file, r#"{"broken":"safety"}"#.to_owned());
+            folder
+        };
+        add("expected-violation", 9, "passed", SAVED);
+        add("script", 9, "failed", "test.log");
+        fs::write(add("candidate", 9, "failed", SAVED).join(CANDIDATE), "").unwrap();
+        assert_eq!(latest_failed(runs.path(), |_| true), None);
+        let latest = add("a", 5, "failed", SAVED);
+        let older = add("copied-later", 4, "failed", SAVED);
+        assert_eq!(latest_failed(runs.path(), |_| true), Some(latest));
+        let fits = |folder: &Path| !folder.ends_with("a");
+        assert_eq!(latest_failed(runs.path(), fits), Some(older));
+    }
+}

@@ -1,0 +1,154 @@
+//! The log of the lab's commands: plain lines, and on a terminal a spinner for each [`mvm_machine::status::Status`].
+
+use std::{
+    collections::HashMap,
+    env, fmt, io,
+    sync::mpsc::{self, Receiver, Sender},
+    thread,
+    time::Duration,
+};
+
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use mvm_machine::status;
+use tracing::{
+    Event, Level, Subscriber,
+    field::Field,
+    span::{Attributes, Id, Record},
+};
+use tracing_subscriber::{
+    EnvFilter, Layer,
+    filter::Targets,
+    fmt::{
+        FmtContext,
+        format::{FormatEvent, FormatFields, Writer},
+    },
+    layer::{Context, SubscriberExt},
+    registry::LookupSpan,
+    util::SubscriberInitExt,
+};
+
+use super::live::{self, Above};
+
+const TICK: Duration = Duration::from_millis(120);
+const LINES: &str = "warn,mvm_machine::debian=info,mvm_lab_core::container=info";
+/// The phases of an image build are a status there.
+const LINES_BESIDE_SPINNERS: &str = "warn,mvm_machine::debian=info,mvm_machine::debian::phase=off";
+
+/// Whether a command may draw spinners. It must not if it prints JSON, or has a prompt.
+#[derive(Clone, Copy)]
+pub(super) enum Spinners {
+    Allowed,
+    Forbidden,
+}
+
+/// Initializes logging. `MVM_CI_LOG` selects the format of a server, with times and modules.
+pub(super) fn log(spinners: Spinners) {
+    let live = live::live().filter(|_| matches!(spinners, Spinners::Allowed));
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(|| Above(io::stderr()))
+        .with_ansi(false)
+        // Otherwise a line that cannot be written, as on a full disk, panics in what logged it.
+        .log_internal_errors(false);
+    let filter = env::var("MVM_CI_LOG").ok();
+    let lines = match filter.and_then(|filter| EnvFilter::try_new(filter).ok()) {
+        Some(filter) => lines.with_filter(filter).boxed(),
+        None => {
+            let filter = live.as_ref().map_or(LINES, |_| LINES_BESIDE_SPINNERS);
+            let lines = lines.event_format(Plain);
+            lines.with_filter(EnvFilter::new(filter)).boxed()
+        }
+    };
+    let wanted = Targets::new().with_target(status::TARGET, Level::INFO);
+    tracing_subscriber::registry()
+        .with(lines)
+        .with(
+            live.and_then(Statuses::start)
+                .map(|statuses| statuses.with_filter(wanted)),
+        )
+        .init();
+}
+
+/// A message without time and module.
+struct Plain;
+
+impl<S, N> FormatEvent<S, N> for Plain
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        writer.write_str(match *event.metadata().level() {
+            Level::ERROR => "error: ",
+            Level::WARN => "warning: ",
+            _ => "",
+        })?;
+        context.format_fields(writer.by_ref(), event)?;
+        writeln!(writer)
+    }
+}
+
+/// The new text of a status, or `None` at its end.
+type Change = (Id, Option<String>);
+
+/// Passes statuses to a thread that draws them. A stalled terminal must not stall a run, which would prolong its faults.
+struct Statuses(Sender<Change>);
+
+impl Statuses {
+    fn start(live: MultiProgress) -> Option<Statuses> {
+        let (sender, changes) = mpsc::channel();
+        let thread = thread::Builder::new().spawn(move || draw(&live, changes));
+        thread.ok().map(|_| Statuses(sender))
+    }
+
+    fn send(&self, id: &Id, text: Option<String>) {
+        // Without its thread, a run only lacks spinners.
+        let _ = self.0.send((id.clone(), text));
+    }
+
+    /// A status may quote a client's error, which must neither move the cursor nor take several lines.
+    fn text_of(&self, id: &Id) -> impl FnMut(&Field, &dyn fmt::Debug) {
+        // Debug format: tracing wraps a displayed value so that this displays it.
+        |_, text| self.send(id, Some(format!("{text:?}").replace(char::is_control, " ")))
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Statuses {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, _: Context<'_, S>) {
+        attributes.record(&mut self.text_of(id));
+    }
+
+    fn on_record(&self, id: &Id, values: &Record<'_>, _: Context<'_, S>) {
+        values.record(&mut self.text_of(id));
+    }
+
+    fn on_close(&self, id: Id, _: Context<'_, S>) {
+        self.send(&id, None);
+    }
+}
+
+fn draw(live: &MultiProgress, changes: Receiver<Change>) {
+    let mut bars: HashMap<Id, ProgressBar> = HashMap::new();
+    for (id, text) in changes {
+        if let Some(text) = text {
+            let bar = bars.entry(id).or_insert_with(|| spinner(live));
+            bar.set_message(text);
+        } else if let Some(bar) = bars.remove(&id) {
+            bar.finish_and_clear();
+            live.remove(&bar);
+        }
+    }
+}
+
+fn spinner(live: &MultiProgress) -> ProgressBar {
+    let bar = live.add(ProgressBar::new_spinner());
+    if let Ok(style) = ProgressStyle::with_template("  {spinner} {elapsed:>3} {wide_msg}") {
+        bar.set_style(style);
+    }
+    bar.enable_steady_tick(TICK);
+    bar
+}

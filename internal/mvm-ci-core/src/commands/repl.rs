@@ -1,0 +1,34 @@
+//! `mvm-ci repl`: a cluster by hand.
+
+use std::process::ExitCode;
+
+use mvm_lab_core::{
+    report::{self, Sent},
+    runner,
+    script::Prompt,
+};
+
+use super::{output, run, workload};
+use crate::cli::{ComposeFlags, ReplArgs};
+
+pub(super) async fn repl(arguments: ReplArgs, compose: &ComposeFlags) -> anyhow::Result<ExitCode> {
+    let prompt = Prompt::of(workload::read(&arguments.topology, &compose.selection())?)?;
+    let (lines, shown) = Sent::new();
+    let listener = report::terminal(lines, run::colours(), None);
+    let command = vec![
+        "repl".to_owned(),
+        arguments.topology.to_string_lossy().into_owned(),
+    ];
+    let options = run::options(
+        &arguments.run,
+        [command, compose.words()].concat(),
+        listener,
+    );
+    let report = runner::run(&prompt.scenario(shown), options).await?;
+    run::tell_folder(false, &report)?;
+    if let Some(message) = &report.message {
+        // The terminal may be gone.
+        let _ = output::say(message);
+    }
+    Ok(ExitCode::from(report.verdict.exit_code()))
+}

@@ -1,0 +1,139 @@
+//! `mvm-ci replay`: repeats a deterministic run exactly, or the run of a workload with the faults that it saved.
+
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
+
+use mvm_lab_core::{
+    report,
+    runner::{self, Report, RunOptions},
+    script,
+    seed::Seed,
+    simulation::Original,
+    topology::Selection,
+};
+use mvm_text::quoted;
+use mvm_workload_core::{
+    record::Record,
+    saved::SavedError,
+    spec::{Request, Source},
+};
+
+use super::{
+    deterministic::{self, Recipe, Refusal},
+    latest, run,
+    workload::Test,
+};
+use crate::cli::ReplayRunArgs;
+
+/// A run cannot be repeated without its test.
+#[derive(Debug, thiserror::Error)]
+#[error("could not find the test of the run at {}", quoted(.path.display()))]
+pub(super) struct NoTest {
+    path: PathBuf,
+}
+
+pub(super) async fn replay(
+    mut arguments: ReplayRunArgs,
+    until: Option<Duration>,
+) -> anyhow::Result<ExitCode> {
+    arguments.folder =
+        latest::run_folder(&arguments.folder, &arguments.run, arguments.json, |_| true)?;
+    let (folder, path) = (&arguments.folder, arguments.test.as_deref());
+    let listener = match arguments.json {
+        true => report::json_lines(std::io::stdout()),
+        false => report::terminal(std::io::stdout(), run::colours(), run::live()),
+    };
+    let mut command = vec!["replay".to_owned(), folder.to_string_lossy().into_owned()];
+    if let Some(path) = path {
+        command.extend(["--test".to_owned(), path.to_string_lossy().into_owned()]);
+    }
+    let options = run::options(&arguments.run, command, listener);
+    let report = if let Some(original) = Original::read(folder)? {
+        exactly(original, folder, path, options, until).await?
+    } else {
+        anyhow::ensure!(
+            until.is_none() || !folder.is_dir(),
+            Refusal::NotDeterministic
+        );
+        let record = read(folder, path)?;
+        load(&record)?.try_client().await?;
+        again(&record, options, None).await?
+    };
+    run::tell_folder(arguments.json, &report)?;
+    Ok(ExitCode::from(report.verdict.exit_code()))
+}
+
+/// Reads what a run left to repeat it. Its test may be elsewhere on this host.
+pub(super) fn read(folder: &Path, test: Option<&Path>) -> Result<Record, SavedError> {
+    let mut record = Record::read(folder)?;
+    if let Some(test) = test {
+        record.test = test.to_string_lossy().into_owned();
+    }
+    Ok(record)
+}
+
+/// Loads the test of a run, with the faults and clients of that run.
+pub(super) fn load(record: &Record) -> anyhow::Result<Test> {
+    let path = PathBuf::from(&record.test);
+    check_test(&path, &record.selection)?;
+    let request = Request {
+        selection: Selection {
+            kind: Some(record.kind),
+            ..record.selection.clone()
+        },
+        kind: Some(record.kind),
+        time: Some(Duration::from_millis(record.time_ms)),
+        clients: Some(record.clients),
+        keep_going: record.keep_going,
+        source: Source::Replay {
+            faults: record.faults.clone(),
+            leader_change: record.leader_change,
+        },
+        ..Request::default()
+    };
+    Test::load(&path, request, true, &record.digests)
+}
+
+/// Refuses a test that is not there.
+pub(super) fn check_test(path: &Path, selection: &Selection) -> Result<(), NoTest> {
+    match script::topology_file(path).exists() || !selection.files.is_empty() {
+        true => Ok(()),
+        false => Err(NoTest {
+            path: path.to_owned(),
+        }),
+    }
+}
+
+/// Repeats the deterministic run in `folder`, and compares the two.
+pub(super) async fn exactly(
+    original: Original,
+    folder: &Path,
+    path: Option<&Path>,
+    mut options: RunOptions,
+    until: Option<Duration>,
+) -> anyhow::Result<Report> {
+    let recipe = Recipe::read(&original, folder)?;
+    let test = recipe.load(folder, path)?;
+    test.try_client().await?;
+    recipe.apply(&mut options)?;
+    options.seed = Some(original.seed());
+    deterministic::run(&test, options, Some(original), until).await
+}
+
+/// Runs what `record` describes: deterministically if there is the recipe of such a run.
+pub(super) async fn again(
+    record: &Record,
+    mut options: RunOptions,
+    recipe: Option<&Recipe>,
+) -> anyhow::Result<Report> {
+    options.seed = Some(Seed(record.seed));
+    let test = load(record)?;
+    let Some(recipe) = recipe else {
+        return Ok(runner::run(&test.scenario, options).await?);
+    };
+    recipe.apply(&mut options)?;
+    deterministic::run(&test, options, None, None).await
+}

@@ -1,0 +1,138 @@
+//! What the commands that run a lab share.
+
+use std::io::{IsTerminal, Write};
+
+use mvm_lab_core::{
+    environment::{AcceleratorRequest, EnvironmentOptions},
+    event::Listener,
+    lab::StartBy,
+    report::Colours,
+    run_folder::shell_line,
+    runner::{Report, RunOptions},
+};
+use mvm_machine::accelerator::Accelerator;
+use rustix::io::Errno;
+
+pub(super) use super::live::live;
+use super::{live::Above, no_colour};
+use crate::cli::{AcceleratorArg, RunArgs};
+
+/// The options of a run; `command` is what was asked of this program, less what `arguments` has.
+pub(super) fn options(arguments: &RunArgs, command: Vec<String>, listener: Listener) -> RunOptions {
+    let (accelerator, flag) = accelerator(arguments.accelerator);
+    let mut again: Vec<String> = std::env::args().take(1).collect();
+    again.extend(command);
+    if arguments.cold {
+        again.push("--cold".to_owned());
+    }
+    if arguments.capture {
+        again.push("--capture".to_owned());
+    }
+    again.extend(flag.map(str::to_owned));
+    if let Some(display) = &arguments.display {
+        again.push(format!("--display={display}"));
+    }
+    if let Some(kernel) = &arguments.kernel {
+        again.extend(["--kernel".to_owned(), kernel.to_string_lossy().into_owned()]);
+    }
+    RunOptions {
+        capture: arguments.capture,
+        environment: EnvironmentOptions {
+            accelerator,
+            kernel: arguments.kernel.clone(),
+            warm: None,
+            qemu_options: qemu_options(arguments),
+        },
+        start: match arguments.cold {
+            true => StartBy::ColdBoot,
+            false => StartBy::Snapshot,
+        },
+        listeners: vec![listener],
+        ..RunOptions::new(arguments.runs.runs.clone(), again)
+    }
+}
+
+/// Returns the request for an accelerator, and the flag that repeats it.
+pub(super) fn accelerator(wanted: AcceleratorArg) -> (AcceleratorRequest, Option<&'static str>) {
+    match wanted {
+        AcceleratorArg::Auto => (AcceleratorRequest::Auto, None),
+        AcceleratorArg::Kvm => (
+            AcceleratorRequest::Only(Accelerator::Kvm),
+            Some("--accelerator=kvm"),
+        ),
+        AcceleratorArg::Tcg => (
+            AcceleratorRequest::Only(Accelerator::Tcg),
+            Some("--accelerator=tcg"),
+        ),
+    }
+}
+
+/// What `QEMU_OPTS` says, as NixOS's tests have it, and `--display`.
+fn qemu_options(arguments: &RunArgs) -> Vec<String> {
+    let mut options: Vec<String> = std::env::var("QEMU_OPTS")
+        .unwrap_or_default()
+        .split_whitespace()
+        .map(str::to_owned)
+        .collect();
+    if let Some(display) = &arguments.display {
+        options.extend(["-vga", "std", "-display", display].map(str::to_owned));
+    }
+    options
+}
+
+pub(super) fn colours() -> Colours {
+    if std::io::stdout().is_terminal() && !no_colour() {
+        Colours::On
+    } else {
+        Colours::Off
+    }
+}
+
+/// Every run ends with where its files are.
+pub(super) fn tell_folder(json: bool, report: &Report) -> anyhow::Result<()> {
+    let folder = shell_line(&[report.folder.to_string_lossy().into_owned()]);
+    tell(json, &format!("run folder: {folder}\n"))
+}
+
+/// Says something to people after or before a run's own lines; beside JSON that is talk, for standard error.
+pub(super) fn tell(json: bool, text: &str) -> anyhow::Result<()> {
+    let written = match json {
+        true => Above(std::io::stderr()).write_all(text.as_bytes()),
+        false => Above(std::io::stdout()).write_all(text.as_bytes()),
+    };
+    // Nobody reads a closed pipe or a terminal that has hung up. The exit code and the run folder still have the verdict.
+    match written {
+        Err(error) if !matches!(Errno::from_io_error(&error), Some(Errno::PIPE | Errno::IO)) => {
+            Err(error.into())
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(flatten)]
+        run: RunArgs,
+    }
+
+    #[test]
+    fn a_run_is_repeated_with_its_flags() {
+        let flags = [
+            "--cold",
+            "--capture",
+            "--accelerator=tcg",
+            "--display=gtk",
+            "--kernel",
+            "a kernel",
+        ];
+        let line = Line::parse_from(["x"].into_iter().chain(flags));
+        let options = options(&line.run, vec!["demo".to_owned()], Box::new(|_| {}));
+        assert_eq!(options.command[2..], flags);
+    }
+}

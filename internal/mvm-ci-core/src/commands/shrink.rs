@@ -1,0 +1,282 @@
+//! `mvm-ci shrink`: runs the candidates of the search for a smaller schedule that fails, and prints the result.
+
+use std::{
+    fmt::Write as _,
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+use mvm_lab_core::{
+    interrupts::Interrupts,
+    run_folder::shell_line,
+    runner::{self, Report},
+    simulation::Original,
+    verdict::Verdict,
+};
+use mvm_machine::status::Status;
+use mvm_text::{counted, duration::show};
+use mvm_workload_core::{
+    faults::Planned,
+    record::Record,
+    saved::{self, Broken},
+    shrink::{self, MEASURED_RUNS, Search, Tally},
+};
+
+use super::{deterministic::Recipe, latest, replay, run};
+use crate::cli::ShrinkArgs;
+
+type Case = shrink::Case<Planned>;
+
+/// So many runs without a verdict in a row count as one that did not fail.
+const UNKNOWN_MAX: u32 = 3;
+/// After the last fault of a candidate, clients continue for so long.
+const AFTERWARDS_MS: u64 = 2000;
+
+/// There is nothing to make smaller.
+#[derive(Debug, thiserror::Error)]
+#[error("could not shrink the run: it did not fail, so there is nothing to look for")]
+pub(super) struct NotFailed;
+
+/// Why no more cases were tried.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Finished,
+    OutOfTime,
+    Interrupted,
+}
+
+struct Shrinker<'a> {
+    arguments: &'a ShrinkArgs,
+    record: Record,
+    /// Of a deterministic run. Its candidates are deterministic, too.
+    recipe: Option<Recipe>,
+    broken: Broken,
+    search: Search<Planned>,
+    ending: Ending,
+    /// The last run of the smallest case that failed.
+    smallest: PathBuf,
+}
+
+pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
+    // A script may fail although its workload has passed.
+    let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.broken.is_some());
+    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
+    let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
+    let original = Original::read(&arguments.folder)?;
+    let recipe = original
+        .map(|original| Recipe::read(&original, &arguments.folder))
+        .transpose()?;
+    let search = match recipe {
+        Some(_) => Search::exact,
+        None => Search::new,
+    };
+    let mut shrinker = Shrinker {
+        recipe,
+        arguments: &arguments,
+        broken: record.broken.ok_or(NotFailed)?,
+        search: search(Case {
+            faults: record.faults.clone(),
+            clients: record.clients,
+        }),
+        // The first violation is enough.
+        record: Record {
+            keep_going: false,
+            ..record
+        },
+        ending: Ending::Finished,
+        smallest: arguments.folder.clone(),
+    };
+    replay::load(&shrinker.record)?.try_client().await?;
+    let searched = shrinker.search().await;
+    // The result may be the original run, which has no such file.
+    let _ = fs::remove_file(shrinker.smallest.join(latest::CANDIDATE));
+    // After an error, what was found until then is printed all the same.
+    if searched.is_ok() || shrinker.search.is_reproduced() {
+        run::tell(false, &shrinker.conclusion(searched.is_ok()))?;
+    }
+    searched?;
+    let verdict = match (shrinker.ending, shrinker.search.is_reproduced()) {
+        (Ending::Interrupted, _) => Verdict::Interrupted,
+        (_, false) => Verdict::Unknown,
+        (_, true) => Verdict::Passed,
+    };
+    Ok(ExitCode::from(verdict.exit_code()))
+}
+
+impl Shrinker<'_> {
+    async fn search(&mut self) -> anyhow::Result<()> {
+        let (began, allowed) = (Instant::now(), self.arguments.time);
+        // Each run ends by itself at a signal; this is for the time between two.
+        let mut interrupts = Interrupts::listen()?;
+        let (mut unknown, mut last_took) = (0, Duration::ZERO);
+        let mut last_failure: Option<(Case, PathBuf)> = None;
+        let status = Status::new("shrinking");
+        loop {
+            let (limit, smallest) = (show(allowed), describe(self.search.best().0));
+            status.set(format_args!(
+                "shrinking for up to {limit}; the smallest so far: {smallest}"
+            ));
+            let left = allowed.saturating_sub(began.elapsed());
+            // The end of the time is kept for measuring the result.
+            let is_late =
+                self.recipe.is_none() && left <= (last_took * MEASURED_RUNS).min(allowed / 3);
+            if self.search.is_searching()
+                && (left.is_zero() || is_late && self.search.is_reproduced())
+            {
+                self.ending = Ending::OutOfTime;
+                self.drop_candidate()?;
+                self.search.cut_short();
+            }
+            if !interrupts.take().is_empty() {
+                self.ending = Ending::Interrupted;
+            }
+            let continues = self.ending != Ending::Interrupted && !left.is_zero();
+            let Some(case) = self.search.next().filter(|_| continues).cloned() else {
+                return Ok(());
+            };
+            let started = Instant::now();
+            let Ok(report) = tokio::time::timeout(left, self.run(&case)).await else {
+                continue;
+            };
+            let (report, failed) = report?;
+            last_took = started.elapsed();
+            if report.verdict == Verdict::Interrupted {
+                self.ending = Ending::Interrupted;
+            }
+            // A deterministic run would come to no verdict again, unless the host was the cause.
+            let may_differ = self.recipe.is_none() || report.verdict != Verdict::Unknown;
+            unknown = if failed.is_none() && may_differ {
+                unknown + 1
+            } else {
+                0
+            };
+            if unknown % UNKNOWN_MAX > 0 {
+                continue;
+            }
+            if failed == Some(true) {
+                last_failure = Some((case, report.folder));
+            }
+            let before = self.search.best().0.clone();
+            self.search.told(failed == Some(true));
+            if *self.search.best().0 != before {
+                run::tell(false, "    accepted as the smallest so far\n")?;
+            }
+            if let Some((_, folder)) = last_failure
+                .as_ref()
+                .filter(|(case, _)| case == self.search.best().0)
+            {
+                self.smallest.clone_from(folder);
+            }
+        }
+    }
+
+    /// Explains why a candidate that has failed is not the result.
+    fn drop_candidate(&self) -> anyhow::Result<()> {
+        let is_smaller = self.search.next() != Some(self.search.best().0);
+        if is_smaller && self.search.tally().failed > 0 {
+            run::tell(false, "    not accepted: not enough time to confirm it\n")?;
+        }
+        Ok(())
+    }
+
+    /// Runs a case, and returns whether it failed in the same way, unless it came to no verdict.
+    async fn run(&self, case: &Case) -> anyhow::Result<(Report, Option<bool>)> {
+        let last_end_ms = case.faults.iter().map(Planned::end_ms).max();
+        let record = Record {
+            faults: case.faults.clone(),
+            clients: case.clients,
+            time_ms: last_end_ms.unwrap_or(0).saturating_add(AFTERWARDS_MS),
+            ..self.record.clone()
+        };
+        let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
+        let options = run::options(&self.arguments.run, command, Box::new(|_| {}));
+        let (folder, path) = (&self.arguments.folder, self.arguments.test.as_deref());
+        // The test or the host may have changed since.
+        let report = match Original::read(folder)?.filter(|_| !self.search.is_reproduced()) {
+            Some(original) => replay::exactly(original, folder, path, options, None).await?,
+            None => replay::again(&record, options, self.recipe.as_ref()).await?,
+        };
+        fs::write(report.folder.join(latest::CANDIDATE), "")?;
+        // A script may expect the failure: then it passes with it, and not without.
+        let failed = match (
+            Record::read(&report.folder)
+                .ok()
+                .and_then(|record| record.broken),
+            report.verdict,
+        ) {
+            (Some(found), _) => Some(found == self.broken),
+            (None, _) if saved::was_valid(&report.folder) => Some(false),
+            (None, Verdict::Passed | Verdict::Failed) => Some(false),
+            (None, Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted) => None,
+        };
+        let result = match failed {
+            Some(true) => "failed again",
+            Some(false) => "did not fail",
+            None => report.verdict.word(),
+        };
+        let purpose = if self.search.is_searching() {
+            ""
+        } else {
+            "measuring "
+        };
+        let (case, number) = (describe(case), self.search.tally().runs + 1);
+        run::tell(false, &format!("{purpose}{case}, run {number}: {result}\n"))?;
+        Ok((report, failed))
+    }
+
+    /// Returns how the search ended, the smallest schedule, and how to run it.
+    fn conclusion(&self, is_orderly: bool) -> String {
+        let (case, Tally { runs, failed }) = self.search.best();
+        let ending = match self.ending {
+            _ if !is_orderly => "the search ended with an error",
+            Ending::Finished if self.recipe.is_some() && !self.search.is_reproduced() => {
+                "the run did not fail again; `mvm-ci replay` says what has changed"
+            }
+            Ending::Finished
+                if self.recipe.is_none() && self.search.measured().is_none() && failed < 2 =>
+            {
+                "the run fails too rarely to be shrunk"
+            }
+            Ending::Finished => "the search finished",
+            Ending::OutOfTime => {
+                "the search ran out of time; a longer --for may find a smaller schedule"
+            }
+            Ending::Interrupted => "the search was interrupted",
+        };
+        let rate = match self.search.measured() {
+            _ if self.recipe.is_some() && self.search.is_reproduced() => {
+                "it is deterministic, so it fails in every replay".to_owned()
+            }
+            Some(_) => format!(
+                "it failed in {failed} of {}",
+                counted(runs, "fresh run", "fresh runs")
+            ),
+            None => format!(
+                "it failed in {failed} of {} of the search, and no new run confirmed it",
+                counted(runs, "run", "runs")
+            ),
+        };
+        let mut text = format!("\n{ending}\nthe smallest: {}; {rate}\n", describe(case));
+        for fault in &case.faults {
+            let _ = writeln!(text, "{:>8.1} s  {fault}", fault.at_ms as f64 / 1000.0);
+        }
+        let folder = self.smallest.to_string_lossy().into_owned();
+        let again = shell_line(&["mvm-ci".to_owned(), "replay".to_owned(), folder]);
+        format!("{text}run it again: {again}\n")
+    }
+}
+
+fn describe(case: &Case) -> String {
+    let total_ms = case
+        .faults
+        .iter()
+        .fold(0_u64, |sum, fault| sum.saturating_add(fault.lasts_ms));
+    format!(
+        "{} of {:.1} s in all, {}",
+        counted(case.faults.len(), "fault", "faults"),
+        total_ms as f64 / 1000.0,
+        counted(case.clients, "client", "clients")
+    )
+}

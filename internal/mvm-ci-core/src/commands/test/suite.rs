@@ -1,0 +1,274 @@
+//! Several runs on one host: so many at once, the longest first, none hidden by another.
+
+use std::{
+    cmp::Reverse,
+    collections::VecDeque,
+    num::NonZeroUsize,
+    sync::Arc,
+    thread::available_parallelism,
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use mvm_lab_core::{
+    durations::Durations,
+    event::Listener,
+    interrupts::{Interrupt, Interrupts},
+    report::{self, Junit, Prefixed},
+    runner::{self, Report, RunOptions, Stay},
+    scenario::Scenario,
+    seed::Seed,
+    verdict::Verdict,
+};
+use mvm_machine::{cache::Cache, pool::Pool};
+
+use super::{
+    super::{code, deterministic, run, with_causes, workload::Test},
+    Chosen, Runnable, Unbegun,
+    hunt::Episodes,
+};
+use crate::cli::{ComposeFlags, TestArgs, WorkloadFlags};
+
+/// A cluster keeps about two processors busy.
+const PROCESSORS_PER_RUN: usize = 2;
+
+/// What the runs of one command share.
+pub(super) struct Suite<'a> {
+    pub(super) arguments: &'a TestArgs,
+    pub(super) flags: &'a WorkloadFlags,
+    pub(super) compose: &'a ComposeFlags,
+    pub(super) pool: Option<Arc<Pool>>,
+    pub(super) junit: Option<Junit>,
+}
+
+/// One run that is over, or could not even begin.
+pub(super) struct Done {
+    pub(super) name: String,
+    pub(super) took: Duration,
+    pub(super) report: Result<Report, Unbegun>,
+}
+
+impl Done {
+    pub(super) fn verdict(&self) -> Verdict {
+        self.report
+            .as_ref()
+            .map_or(Verdict::Unknown, |report| report.verdict)
+    }
+
+    pub(super) fn exit_code(&self) -> u8 {
+        match &self.report {
+            Ok(report) => report.verdict.exit_code(),
+            Err(error) => code(error),
+        }
+    }
+}
+
+impl Suite<'_> {
+    /// Runs all, each as often as is asked, and returns what became of them in the order of their ends. After a
+    /// signal nothing more is begun, even if it came too late to change the verdict of a run.
+    pub(super) async fn run(&self, chosen: Vec<Chosen>, mut interrupts: Interrupts) -> Vec<Done> {
+        let repeat = self.arguments.repeat.get();
+        // Hunts follow each other, and each runs its episodes side by side.
+        let most = if self.flags.hunt.is_some() {
+            1
+        } else {
+            chosen.len() * repeat
+        };
+        let jobs = self.jobs().min(most);
+        let mut durations = Cache::for_user().ok().map(|cache| Durations::load(&cache));
+        let order: Vec<usize> = (0..chosen.len()).collect();
+        let mut waiting: VecDeque<usize> = order.repeat(repeat).into();
+        if let Some(durations) = durations.as_ref().filter(|_| jobs > 1) {
+            let expected = |at: &usize| Reverse(durations.expected(&chosen[*at].0));
+            waiting.make_contiguous().sort_by_key(expected);
+        }
+        let mut running = FuturesUnordered::new();
+        let mut done: Vec<Done> = Vec::new();
+        let mut stopped = false;
+        loop {
+            // Where machines stay to be looked at, Ctrl-C only lets them go.
+            let stops = |signal| signal != Interrupt::Keyboard || !self.arguments.pause_on_failure;
+            stopped |= interrupts.take().into_iter().any(stops);
+            stopped |= done
+                .iter()
+                .any(|done| done.verdict() == Verdict::Interrupted);
+            while running.len() < jobs && !stopped {
+                let Some(at) = waiting.pop_front() else { break };
+                running.push(self.one(&chosen, at, jobs));
+            }
+            let Some(ended) = running.next().await else {
+                break;
+            };
+            if let Some(durations) = durations
+                .as_mut()
+                .filter(|_| ended.report.is_ok() && self.flags.hunt.is_none())
+            {
+                durations.observe(&ended.name, ended.took);
+            }
+            done.push(ended);
+        }
+        if let Some(junit) = &self.junit {
+            for at in waiting {
+                junit.add_unbegun(&chosen[at].0, "not started: interrupted");
+            }
+        }
+        if let Some(durations) = durations {
+            durations.save();
+        }
+        done
+    }
+
+    /// One at a time where machines may stay to be looked at: the Ctrl-C that lets them go is for nobody else.
+    pub(super) fn jobs(&self) -> usize {
+        if self.arguments.pause_on_failure {
+            return 1;
+        }
+        let processors = available_parallelism().map_or(1, NonZeroUsize::get);
+        let fitting = (processors / PROCESSORS_PER_RUN).max(1);
+        self.arguments.jobs.map_or(fitting, NonZeroUsize::get)
+    }
+
+    async fn one(&self, chosen: &[Chosen], at: usize, jobs: usize) -> Done {
+        let began = Instant::now();
+        let (name, scenario) = &chosen[at];
+        let report = match scenario {
+            Ok(runnable) => {
+                let told_as = told_as(chosen, name, &runnable.test.scenario);
+                let begun = self.begin(name, runnable, told_as, jobs).await;
+                begun.map_err(Unbegun::new)
+            }
+            Err(error) => Err(Unbegun::clone(error)),
+        };
+        if let (Err(error), Some(junit)) = (&report, &self.junit) {
+            junit.add_unbegun(name, &with_causes(error));
+        }
+        Done {
+            name: name.to_owned(),
+            took: began.elapsed(),
+            report,
+        }
+    }
+
+    async fn begin(
+        &self,
+        name: &str,
+        Runnable { test, hunt }: &Runnable,
+        told_as: &str,
+        jobs: usize,
+    ) -> anyhow::Result<Report> {
+        test.try_client().await?;
+        if let (Some((hunt, seed)), Some(allowed)) = (hunt, self.flags.hunt) {
+            let episodes = Episodes {
+                suite: self,
+                name: told_as,
+                test,
+                hunt,
+                seed: *seed,
+            };
+            return episodes.run(allowed).await;
+        }
+        let mut command = vec!["test".to_owned(), name.to_owned()];
+        if self.arguments.warm > 0 {
+            command.extend(["--warm".to_owned(), self.arguments.warm.to_string()]);
+        }
+        if self.flags.deterministic {
+            command.push("--deterministic".to_owned());
+        }
+        command.extend(self.compose.words());
+        command.extend(self.flags.words());
+        let options = self.options(command, told_as, self.listener(told_as, jobs));
+        let report = self.run_test(test, options).await?;
+        run::tell_folder(self.arguments.json, &report)?;
+        Ok(report)
+    }
+
+    /// Runs a test on the clock that was asked for.
+    pub(super) async fn run_test(
+        &self,
+        test: &Test,
+        options: RunOptions,
+    ) -> anyhow::Result<Report> {
+        match self.flags.deterministic {
+            true => deterministic::run(test, options, None, None).await,
+            false => Ok(runner::run(&test.scenario, options).await?),
+        }
+    }
+
+    /// Returns the options of a run that `command` repeats.
+    pub(super) fn options(
+        &self,
+        command: Vec<String>,
+        told_as: &str,
+        listener: Listener,
+    ) -> RunOptions {
+        let arguments = self.arguments;
+        let mut options = run::options(&arguments.run, command, listener);
+        options.environment.warm = self.pool.clone();
+        options.seed = arguments.seed.map(Seed);
+        if arguments.pause_on_failure {
+            options.stay = Stay::Unpassed;
+        }
+        let junit = self.junit.as_ref();
+        options
+            .listeners
+            .extend(junit.map(|junit| junit.listener(told_as)));
+        options
+    }
+
+    fn listener(&self, told_as: &str, jobs: usize) -> Listener {
+        let output = std::io::stdout;
+        match (self.arguments.json, jobs) {
+            (true, 1) => return report::json_lines(output()),
+            (true, _) => return report::json_lines_of(told_as, output()),
+            (false, _) => {}
+        }
+        if jobs > 1 {
+            let output = Prefixed::new(told_as, super::super::live::Above(output()));
+            return report::terminal(output, run::colours(), None);
+        }
+        report::terminal(output(), run::colours(), run::live())
+    }
+}
+
+/// What a run is called in the log and in reports: as its scenario, unless another of these is called so too.
+fn told_as<'n>(chosen: &'n [Chosen], name: &'n str, scenario: &'n Scenario) -> &'n str {
+    let of_this_name = |(_, other): &&Chosen| {
+        let other = other.as_ref();
+        other.is_ok_and(|other| other.test.scenario.name == scenario.name)
+    };
+    match chosen.iter().filter(of_this_name).count() {
+        1 => &scenario.name,
+        _ => name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+    use clap::Parser;
+    use rustix::process::{self, getpid, kill_process};
+    use tokio::signal::unix::{SignalKind, signal};
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+
+    #[tokio::test]
+    async fn a_signal_that_no_run_heeds_keeps_others_from_being_started() {
+        let Command::Test(arguments) = Cli::parse_from(["mvm-ci", "test", "a"]).command else {
+            panic!("this is no test");
+        };
+        let suite = Suite {
+            compose: &ComposeFlags::default(),
+            arguments: &arguments,
+            flags: &WorkloadFlags::default(),
+            pool: None,
+            junit: None,
+        };
+        let interrupts = Interrupts::listen().unwrap();
+        let mut heard = signal(SignalKind::interrupt()).unwrap();
+        kill_process(getpid(), process::Signal::INT).unwrap();
+        heard.recv().await;
+        let chosen = vec![("a".to_owned(), Err(Unbegun::new(anyhow!("no such test"))))];
+        assert!(suite.run(chosen, interrupts).await.is_empty());
+    }
+}

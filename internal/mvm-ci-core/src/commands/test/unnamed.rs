@@ -1,0 +1,48 @@
+//! The notice that `mvm-ci test` prints first if no test is named.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use mvm_lab_core::script;
+
+use crate::commands::output;
+
+/// Levels of subfolders to search for a test: enough for `scenarios/NAME`.
+const DEPTH: usize = 2;
+
+/// Says on standard error that the built-in scenarios run, and how to run the user's test.
+pub(super) fn announce() {
+    let own = (0..=DEPTH).find_map(|depth| find_test(Path::new("."), depth));
+    let own = own.map_or_else(|| "FOLDER".to_owned(), |path| shell_word(&path));
+    // Standard error may be closed.
+    let _ = output::say(
+        "no test is named, so this runs the built-in scenarios, which test mvm-ci itself",
+    );
+    let _ = output::say(&format!("to run your own test: mvm-ci test {own}"));
+}
+
+/// Returns the first folder with a topology or a compose file, exactly `depth` levels below
+/// `folder`. Hidden folders are skipped.
+fn find_test(folder: &Path, depth: usize) -> Option<PathBuf> {
+    if depth == 0 {
+        let is_test = script::topology_file(folder).is_file();
+        return is_test.then(|| folder.to_owned());
+    }
+    let entries = fs::read_dir(folder).ok()?.flatten();
+    entries
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+        .filter_map(|entry| find_test(&entry.path(), depth - 1))
+        .min()
+}
+
+fn shell_word(path: &Path) -> String {
+    let word = output::printable(&path.to_string_lossy());
+    let is_plain = |character: char| character.is_alphanumeric() || "./-_".contains(character);
+    match word.chars().all(is_plain) {
+        true => word,
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}

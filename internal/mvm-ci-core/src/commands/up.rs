@@ -1,0 +1,81 @@
+//! `mvm-ci up`: brings the machines of a topology up and keeps them.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    process::ExitCode,
+};
+
+use mvm_lab_core::{
+    report,
+    runner::{self, Stay},
+    scenario::{Outcome, Run, Scenario},
+};
+
+use super::{run, workload};
+use crate::cli::{ComposeFlags, UpArgs};
+
+pub(super) async fn up(arguments: UpArgs, compose: &ComposeFlags) -> anyhow::Result<ExitCode> {
+    let topology = workload::read(&arguments.topology, &compose.selection())?.topology;
+    let scenario = Scenario {
+        name: "up".into(),
+        about: "starts machines and keeps them running".into(),
+        topology,
+        prepare: None,
+        run: Box::new(|run| Box::pin(start(run))),
+    };
+    let listener = match arguments.json {
+        true => report::json_lines(std::io::stdout()),
+        // For as long as this may take, nothing moves on the terminal.
+        false => report::terminal(std::io::stdout(), run::colours(), None),
+    };
+    let command = vec![
+        "up".to_owned(),
+        arguments.topology.to_string_lossy().into_owned(),
+    ];
+    let mut options = run::options(
+        &arguments.run,
+        [command, compose.words()].concat(),
+        listener,
+    );
+    options.stay = Stay::Passed;
+    if !arguments.json {
+        options.lines = Some(report::lines(std::io::stdout(), run::colours()));
+    }
+    let report = runner::run(&scenario, options).await?;
+    run::tell_folder(arguments.json, &report)?;
+    Ok(ExitCode::from(report.verdict.exit_code()))
+}
+
+/// Starts the machines, and forwards the TCP ports that a compose file publishes.
+async fn start(run: &Run) -> Outcome {
+    run.lab.start_all().await?;
+    for node in run.nodes() {
+        for (host, guest) in node
+            .member()
+            .config
+            .container()
+            .unwrap_or_default()
+            .published_ports()
+        {
+            let at = |port| node.forward(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), guest);
+            // The port may be taken, or reserved for root.
+            let (forward, remark) = match at(host).await {
+                Ok(forward) => (forward, String::new()),
+                Err(_) => (
+                    at(0).await?,
+                    format!(", since port {host} is not available"),
+                ),
+            };
+            run.note(format!(
+                "port {guest} of {} is at {}{remark}",
+                node.name(),
+                forward.local_addr()
+            ));
+            run.beside(async move {
+                let _forward = forward;
+                std::future::pending().await
+            });
+        }
+    }
+    Ok(())
+}

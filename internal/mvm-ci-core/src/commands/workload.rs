@@ -1,0 +1,235 @@
+//! Loads tests that may have a workload, and runs the built-in clients.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::{Arc, Mutex},
+};
+
+use anyhow::Context;
+use mvm_lab_core::{
+    container,
+    scenario::{Failure, Scenario},
+    script::{self, ScriptTest, Workload},
+    topology::{Definition, Selection},
+    verdict::Verdict,
+};
+use mvm_text::listed;
+use mvm_workload_core::{
+    PlanError, Scripted, clients,
+    hunt::EPISODE,
+    saved::HISTORY,
+    spec::{Request, Source, Spec},
+};
+use tokio::sync::OnceCell;
+
+use super::deterministic::Recipe;
+use crate::{
+    cli::{ClientArgs, ComposeFlags, WorkloadFlags},
+    scenarios::bring_program,
+};
+
+/// The client of a workload does not follow the protocol.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct BadClient(String);
+
+/// Keeps a script from passing without the workload that flags ask for.
+fn requiring_workload(mut scenario: Scenario) -> Scenario {
+    let script = scenario.run;
+    scenario.run = Box::new(move |run| {
+        let steps = script(run);
+        Box::pin(async move {
+            steps.await?;
+            run.folder
+                .path()
+                .join(HISTORY)
+                .exists()
+                .then_some(())
+                .ok_or_else(|| Failure {
+                    verdict: Verdict::Unknown,
+                    message:
+                        "the flags ask for a workload, but the script did not call `workload.run()`"
+                            .to_owned(),
+                })
+        })
+    });
+    scenario
+}
+
+/// A test that can be run.
+pub(super) struct Test {
+    pub(super) scenario: Arc<Scenario>,
+    /// How to load it again. A built-in scenario has none.
+    pub(super) recipe: Option<Recipe>,
+    /// Its topology or compose files, and its script.
+    pub(super) files: Vec<PathBuf>,
+    workload: Option<Spec>,
+    tried: OnceCell<Result<(), String>>,
+}
+
+impl From<Scenario> for Test {
+    fn from(scenario: Scenario) -> Test {
+        let tried = OnceCell::new();
+        Test {
+            scenario: Arc::new(scenario),
+            recipe: None,
+            files: Vec::new(),
+            workload: None,
+            tried,
+        }
+    }
+}
+
+impl Test {
+    /// Reads the test at a path: a script, which may run the topology's workload; the workload alone; or containers with neither. With
+    /// `needs_workload`, it is an error if there is none. `digests` pins container images.
+    pub(super) fn load(
+        path: &Path,
+        mut request: Request,
+        needs_workload: bool,
+        digests: &BTreeMap<String, String>,
+    ) -> anyhow::Result<Test> {
+        let program = std::env::current_exe().context("could not find this program's own file")?;
+        let mut test = read(path, &request.selection)?;
+        test.topology.pin_images(digests);
+        let images = BTreeSet::from_iter(
+            test.topology
+                .machines
+                .iter()
+                .filter_map(|machine| Some(machine.container()?.image)),
+        );
+        for image in images
+            .iter()
+            .filter(|image| !digests.is_empty() && !digests.contains_key(*image))
+        {
+            tracing::warn!(
+                "the original run did not use the image {image}, but {}; this is not the same test",
+                listed(digests.keys())
+            );
+        }
+        let (name, topology) = (test.name.clone(), test.topology.clone());
+        let has_script = test.script.is_file();
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let Selection {
+            files, env_files, ..
+        } = &mut request.selection;
+        for file in files.iter_mut().chain(env_files.iter_mut()) {
+            *file = absolute(file);
+        }
+        let own = [script::topology_file(path), test.script.clone()];
+        let files = Vec::from_iter(
+            own.iter()
+                .chain(&*files)
+                .chain(&*env_files)
+                .filter(|file| file.is_file())
+                .cloned(),
+        );
+        let Some(section) = test.workload.clone() else {
+            anyhow::ensure!(!needs_workload, PlanError::NoWorkload);
+            let mut machines = topology.machines.iter();
+            let are_containers =
+                machines.all(|machine| machine.container().is_some() || machine.is_nat_router());
+            let scenario = match are_containers && !has_script && topology.script.path.is_none() {
+                true => container::scenario(name, topology),
+                false => ScriptTest::of(test)?.scenario(),
+            };
+            return Ok(Test {
+                recipe: Some(Recipe::of(path, &request)),
+                files,
+                ..scenario.into()
+            });
+        };
+        (request.test, request.program) = (absolute(path).to_string_lossy().into_owned(), program);
+        request.has_script = has_script;
+        if let Source::Hunt(_) = request.source {
+            request.time.get_or_insert(section.time.min(EPISODE));
+        }
+        let recipe = Some(Recipe::of(path, &request));
+        let spec = Spec::new(&topology, &section, request.clone())?;
+        let scenario = if request.has_script {
+            let is_asked_for = needs_workload
+                || request.faults.is_some()
+                || request.time.is_some()
+                || request.kind.is_some()
+                || request.clients.is_some();
+            let workload: Arc<dyn Workload> =
+                Arc::new(Scripted::with(topology.clone(), section, request));
+            let scenario = ScriptTest::of(test)?.scenario_with(Some(workload));
+            if is_asked_for {
+                requiring_workload(scenario)
+            } else {
+                scenario
+            }
+        } else {
+            spec.clone().scenario(name, topology)
+        };
+        Ok(Test {
+            recipe,
+            files,
+            workload: Some(spec),
+            ..scenario.into()
+        })
+    }
+
+    /// Tries the workload's client, once, so that its mistakes show before images are built and machines boot.
+    pub(super) async fn try_client(&self) -> Result<(), BadClient> {
+        let Some(spec) = &self.workload else {
+            return Ok(());
+        };
+        let tried = self.tried.get_or_init(async || {
+            if let Some(why) = spec.try_client().await? {
+                tracing::warn!(
+                    "the client cannot start, unless the script provides what is missing: {why}"
+                );
+            }
+            Ok(())
+        });
+        tried.await.clone().map_err(BadClient)
+    }
+}
+
+/// Reads the files of a test, prints their warnings, and gives its machines this program if they ask for it.
+pub(super) fn read(path: &Path, selection: &Selection) -> anyhow::Result<Definition> {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut test = Definition::read(path, selection)?;
+    for warning in &test.warnings {
+        // A shrink reads the files for each of its runs.
+        if PRINTED
+            .lock()
+            .is_ok_and(|mut printed| printed.insert(warning.clone()))
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+    bring_program(
+        &mut test.topology,
+        &std::env::current_exe().context("could not find this program's own file")?,
+    );
+    Ok(test)
+}
+
+/// Returns what the flags of `mvm-ci test` ask for.
+pub(super) fn request(flags: &WorkloadFlags, compose: &ComposeFlags) -> anyhow::Result<Request> {
+    Ok(Request {
+        selection: Selection {
+            kind: flags.workload,
+            client: flags.client.clone(),
+            port: flags.port,
+            servers: flags.servers.clone(),
+            ..compose.selection()
+        },
+        kind: flags.workload,
+        faults: flags.choice()?,
+        time: flags.time,
+        keep_going: flags.keep_going,
+        ..Request::default()
+    })
+}
+
+/// Runs a built-in client.
+pub(super) async fn client(arguments: ClientArgs) -> anyhow::Result<ExitCode> {
+    clients::serve(&arguments.name).await?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,166 @@
+//! `under-load`: a checkpoint taken while all three nodes are written to, restored twice.
+//!
+//! What a writer was told stands in its machine's memory, and so comes back with the checkpoint: whatever was
+//! acknowledged before it must still be there afterwards, once.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use mvm_lab_core::{
+    checkpoint::WallClock,
+    ensure,
+    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
+};
+use mvm_text::quoted;
+
+use super::{
+    cluster_nodes::{AGREE_ALLOWED, Cluster, three_nodes},
+    deadline::in_time,
+};
+
+/// The second one shows that the first left the checkpoint as it was.
+const RESTORES: usize = 2;
+/// How many writes each node acknowledges before the checkpoint, and after each restore.
+const WRITES: usize = 5;
+/// A restored cluster must keep its leader. Guests that stand still for a second, as on a busy host, are no reason to elect another.
+const ELECTION_MS: [(&str, &str); 2] = [
+    ("MVM_CI_ELECTION_MIN_MS", "5000"),
+    ("MVM_CI_ELECTION_MAX_MS", "10000"),
+];
+/// A write takes some hundredths of a second under an emulator.
+const WRITES_ALLOWED: Duration = Duration::from_secs(60);
+const CHECKPOINT: &str = "under load";
+/// Writes job after job to its own node until it is told to stop, and keeps what was acknowledged.
+const WRITER: &str = r#"
+cat > /tmp/writer <<'END'
+i=0
+read host < /proc/sys/kernel/hostname
+while test ! -e /tmp/stop; do
+    i=$((i + 1))
+    url=https://example.org/load/$host/$i
+    wget -q -O /dev/null --header 'content-type: application/json' --header "idempotency-key: $url" \
+        --post-data "{\"url\": \"$url\"}" http://127.0.0.1:3020/new-job && echo $url >> /tmp/acknowledged
+done
+touch /tmp/stopped
+END
+touch /tmp/acknowledged
+setsid sh /tmp/writer > /dev/null 2>&1 < /dev/null &
+"#;
+
+pub(super) fn scenario(program: &Path) -> Scenario {
+    let mut scenario = three_nodes(
+        program,
+        "under-load",
+        "a checkpoint of three nodes under write load, restored twice",
+        |run| -> ScenarioFuture<'_> { Box::pin(steps(run)) },
+    );
+    let machines = scenario.topology.machines.iter_mut();
+    for service in machines.flat_map(|machine| &mut machine.services) {
+        let settings = ELECTION_MS.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        service.environment.extend(settings);
+    }
+    scenario
+}
+
+async fn steps(run: &Run) -> Outcome {
+    let cluster = &Cluster::new(&run.lab);
+    cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
+    let step = run.step("a checkpoint is taken during writes to all nodes", async {
+        for name in cluster.names() {
+            cluster.node(name).succeed(WRITER).await?;
+        }
+        acknowledged_more(cluster, &BTreeMap::new()).await?;
+        let before = cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
+        run.lab.checkpoint(CHECKPOINT).await?;
+        Ok(before)
+    });
+    let before = step.await?;
+    run.step(
+        "the parent continues and keeps every acknowledged write",
+        check(run, cluster),
+    )
+    .await?;
+    for number in 1..=RESTORES {
+        let step = format!("restore {number} of {RESTORES}: nothing missing, nothing duplicated");
+        run.step(&step, async {
+            run.lab.restore(CHECKPOINT, WallClock::Now).await?;
+            let after = cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
+            before.kept(&after, "a restore")?;
+            check(run, cluster).await
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// Lets the writers write on, stops them, and compares what they were told with what each node lists.
+async fn check(run: &Run, cluster: &Cluster<'_>) -> Outcome {
+    let counts = counts(cluster).await?;
+    acknowledged_more(cluster, &counts).await?;
+    let mut acknowledged = Vec::new();
+    for name in cluster.names() {
+        let node = cluster.node(name);
+        node.succeed("touch /tmp/stop").await?;
+        let stopping = node.wait_until_succeeds("test -e /tmp/stopped", WRITES_ALLOWED);
+        in_time(&run.lab, stopping).await?;
+        let told = node.succeed("cat /tmp/acknowledged").await?;
+        acknowledged.extend(told.lines().map(str::to_owned));
+    }
+    cluster.agree(&cluster.names(), AGREE_ALLOWED).await?;
+    for name in cluster.names() {
+        let listed = cluster.read_jobs(name).await?;
+        let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+        for url in &listed {
+            *times.entry(url).or_default() += 1;
+        }
+        let missing: Vec<_> = acknowledged
+            .iter()
+            .filter(|url| !times.contains_key(url.as_str()))
+            .collect();
+        let doubled: Vec<_> = times.iter().filter(|(_, times)| **times > 1).collect();
+        ensure!(
+            missing.is_empty() && doubled.is_empty(),
+            "{name} lists {} jobs; {} were acknowledged; missing: {}; duplicated: {}",
+            listed.len(),
+            acknowledged.len(),
+            mvm_text::listed(missing),
+            mvm_text::listed(doubled.iter().map(|(url, _)| url))
+        );
+    }
+    run.note(format!(
+        "{} writes acknowledged, {} of them before the writers continued",
+        acknowledged.len(),
+        counts.values().sum::<usize>()
+    ));
+    Ok(())
+}
+
+/// Waits until each node has acknowledged more writes than `than`.
+async fn acknowledged_more(cluster: &Cluster<'_>, than: &BTreeMap<String, usize>) -> Outcome {
+    for name in cluster.names() {
+        let enough = than.get(name).copied().unwrap_or_default() + WRITES;
+        let command = format!("test $(wc -l < /tmp/acknowledged) -ge {enough}");
+        let node = cluster.node(name);
+        in_time(
+            cluster.lab,
+            node.wait_until_succeeds(&command, WRITES_ALLOWED),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// How many writes each node has acknowledged.
+async fn counts(cluster: &Cluster<'_>) -> Outcome<BTreeMap<String, usize>> {
+    let mut counts = BTreeMap::new();
+    for name in cluster.names() {
+        let told = cluster
+            .node(name)
+            .succeed("wc -l < /tmp/acknowledged")
+            .await?;
+        let count = told.trim().parse();
+        let count =
+            count.map_err(|_| Failure::broken(format!("{} is not a count", quoted(&told))))?;
+        counts.insert(name.to_owned(), count);
+    }
+    Ok(counts)
+}

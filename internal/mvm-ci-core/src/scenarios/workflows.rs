@@ -1,0 +1,111 @@
+//! Workflows as scenarios use them: by a node's interface for them, from the host.
+
+use std::time::{Duration, Instant};
+
+use mvm_lab_core::{
+    node::Node,
+    scenario::{Failure, Outcome},
+    wait::{self, Seen},
+};
+use serde_json::{Value, json};
+
+use super::api;
+use crate::exchange::Content;
+
+/// The module `compat` of this repository, whose workflow `crash` asks for a, b and c, one after the other. A link leads to it,
+/// since `cargo package` follows links, and no paths out of the crate.
+const MODULE: &[u8] = include_bytes!("compat.wasm");
+
+/// A translated guest compiles a module for tens of seconds.
+pub(super) const RUNS_ALLOWED: Duration = Duration::from_secs(600);
+
+/// Deploys the module on a node.
+pub(super) async fn deploy(node: &Node) -> Outcome {
+    let deployed = wait::until("the module is deployed", RUNS_ALLOWED, || async {
+        let form = Content::form("module", MODULE);
+        match api::flow(node, "POST", "/api/module/deploy", Some(form)).await {
+            Ok(answer) if answer.status == 200 => Seen::Done(()),
+            // It may be compiled for longer than an answer is waited for; then it is there the next time.
+            Ok(answer) => Seen::NotYet(format!("{} {}", answer.status, answer.body)),
+            Err(error) => Seen::NotYet(error.to_string()),
+        }
+    });
+    Ok(deployed.await?)
+}
+
+/// Starts a workflow, and returns its id.
+pub(super) async fn start(node: &Node, workflow: &str, input: Value) -> Outcome<String> {
+    wait::until("the workflow is started", RUNS_ALLOWED, || {
+        try_start(node, workflow, input.clone())
+    })
+    .await?
+}
+
+/// Asks once. What the node cannot do now, as when its leader is too slow, can be asked for again; if it does not know what
+/// became of it, the first may run all the same.
+pub(super) async fn try_start(node: &Node, workflow: &str, input: Value) -> Seen<Outcome<String>> {
+    let start = json!({ "module": "compat", "workflow": workflow, "input": input });
+    let answer = match api::flow(node, "POST", "/api/v1/workflows", Some(start.into())).await {
+        Ok(answer) => answer,
+        Err(error) => return Seen::NotYet(error.to_string()),
+    };
+    let told = format!(
+        "{} answered {} to the start of {workflow}: {}",
+        node.name(),
+        answer.status,
+        answer.body
+    );
+    match (answer.status, answer.body["id"].as_str()) {
+        (201, Some(id)) => Seen::Done(Ok(id.to_owned())),
+        (503 | 504, _) => Seen::NotYet(told),
+        _ => Seen::Done(Err(Failure::broken(told))),
+    }
+}
+
+/// How a workflow stands, as a node says.
+pub(super) async fn shown(node: &Node, id: &str) -> Result<Value, String> {
+    let answer = api::flow(node, "GET", &format!("/api/v1/workflows/{id}"), None).await;
+    let answer = answer.map_err(|error| error.to_string())?;
+    match answer.status {
+        200 => Ok(answer.body),
+        status => Err(format!("{status}: {}", answer.body)),
+    }
+}
+
+/// Waits until all of these have completed, as a node says.
+pub(super) async fn all_complete(node: &Node, ids: &[String]) -> Outcome {
+    let began = Instant::now();
+    for (id, number) in ids.iter().zip(1..) {
+        let condition = format!("workflow {number} of {} complete", ids.len());
+        let left = RUNS_ALLOWED.saturating_sub(began.elapsed());
+        let complete = wait::until(&condition, left, || async {
+            match shown(node, id).await {
+                Ok(shown) if shown["state"] == "completed" => Seen::Done(()),
+                Ok(shown) => Seen::NotYet(shown.to_string()),
+                Err(seen) => Seen::NotYet(format!("{id}: {seen}")),
+            }
+        });
+        complete.await?;
+    }
+    Ok(())
+}
+
+/// The node that has a workflow, or had it last; nothing before the first.
+pub(super) async fn owner(node: &Node, id: &str) -> Outcome<Option<u64>> {
+    let path = format!("/api/v1/jobs/{id}?consistency=local");
+    let answer = api::get(node, &path).await?;
+    Ok(answer.body["job"]["claimed_on"].as_u64())
+}
+
+/// The response of a workflow that has one.
+pub(super) async fn response(node: &Node, id: &str) -> Outcome<Value> {
+    let path = format!("/api/v1/workflows/{id}/response");
+    let response = wait::until("the response arrives", RUNS_ALLOWED, || async {
+        match api::flow(node, "GET", &path, None).await {
+            Ok(answer) if answer.status == 200 => Seen::Done(answer.body["response"].clone()),
+            Ok(answer) => Seen::NotYet(format!("{} {}", answer.status, answer.body)),
+            Err(error) => Seen::NotYet(error.to_string()),
+        }
+    });
+    Ok(response.await?)
+}

@@ -1,0 +1,137 @@
+//! Faults as values: [`Lab::inject`] takes any [`Fault`], and [`Lab::revert`] ends one of them.
+//!
+//! The methods of [`Node`] and [`Network`](crate::network::Network) build such values and inject them in the same way.
+//!
+//! ```no_run
+//! # async fn example(run: &mvm_lab_core::scenario::Run) -> mvm_lab_core::scenario::Outcome {
+//! use mvm_lab_core::fault::{Fault, NetworkFault};
+//!
+//! let halves = run.lab.inject(NetworkFault::Halves).await?;
+//! let hang = run.lab.inject(Fault::Hang { machine: "n1".into() }).await?;
+//! run.lab.revert(halves).await?; // n1 still hangs
+//! run.lab.revert(hang).await?;
+//! # Ok(())
+//! # }
+//! ```
+
+use std::collections::BTreeSet;
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::join_all;
+pub use mvm_fault_core::{
+    Directions, Fault, FaultChoice, FaultId, FaultKind, InvalidFault, JitterShape, NemesisKind,
+    NetworkFault,
+};
+use mvm_text::{listed, quoted};
+
+pub use crate::event::Injected;
+use crate::{
+    lab::Lab,
+    network::NetworkError,
+    node::{self, Hit, Node, NodeError},
+    scenario::Failure,
+};
+
+/// Why a fault could not be injected or reverted.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FaultError {
+    /// The fault's values are not valid.
+    #[error("could not inject the fault: {0}")]
+    Invalid(#[from] InvalidFault),
+    /// The topology has no such machine.
+    #[error(
+        "could not inject the fault: there is no machine {}; the machines are {}",
+        quoted(name),
+        listed(known)
+    )]
+    UnknownMachine {
+        /// The name in the fault.
+        name: String,
+        /// The machines of the topology.
+        known: Vec<String>,
+    },
+    /// No fault of this run has the id.
+    #[error("could not revert fault {0}: this run has not injected it")]
+    UnknownId(FaultId),
+    /// The network refused.
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    /// A machine refused, or did not respond.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+impl From<FaultError> for Failure {
+    fn from(error: FaultError) -> Failure {
+        match error {
+            FaultError::Node(error) => error.into(),
+            error => Failure::trouble(&error),
+        }
+    }
+}
+
+impl Lab {
+    /// Injects a fault, which is in force when this returns. It lasts until it is reverted or cleared, or the run ends.
+    ///
+    /// If an earlier fault sets the same thing, such as the latency of one disk, the later fault applies. The earlier one
+    /// applies again when the later one is reverted.
+    ///
+    /// # Errors
+    ///
+    /// If the fault is not valid or has nothing to act on. Nothing is changed then.
+    pub async fn inject(&self, fault: impl Into<Fault>) -> Result<FaultId, FaultError> {
+        Ok(self.hit(fault.into()).await?.injected.id)
+    }
+
+    /// Injects a fault, and returns what it hit.
+    #[boxed]
+    pub(crate) async fn hit(&self, fault: Fault) -> Result<Hit, FaultError> {
+        fault.validate()?;
+        if let Fault::Network { fault, segment } = fault {
+            return Ok(self.network().view(segment)?.inject(fault)?.into());
+        }
+        let names: BTreeSet<&String> = fault.machines().iter().collect();
+        let nodes = names.into_iter().map(|name| self.find(name));
+        let nodes: Vec<&Node> = nodes.collect::<Result<_, _>>()?;
+        Ok(node::inject(&nodes, fault).await?)
+    }
+
+    /// Ends one fault, and leaves all others in force. Reverting a crash or a power loss starts its machines.
+    ///
+    /// If a machine is off, paused or hanging, the change reaches its guest when the machine runs again. A fault that has
+    /// already ended needs no reverting, and neither does one that happens at an instant, such as a kill.
+    ///
+    /// # Errors
+    ///
+    /// If the id is not from this run, or a machine does not start or respond.
+    #[boxed]
+    pub async fn revert(&self, id: FaultId) -> Result<(), FaultError> {
+        if !self.common.recorder.has_issued(id) {
+            return Err(FaultError::UnknownId(id));
+        }
+        self.network().revert(id)?;
+        // One machine that fails must not keep the others from it.
+        let reverted = join_all(self.nodes_and_routers().map(|node| node.revert(id))).await;
+        Ok(reverted.into_iter().collect::<Result<(), NodeError>>()?)
+    }
+
+    /// Returns the faults that are in force, oldest first. A power loss is listed once for each machine that is still off.
+    pub fn faults(&self) -> Vec<Injected> {
+        let mut faults = self.network().faults_in_force();
+        faults.extend(
+            self.nodes_and_routers()
+                .flat_map(|node| node.faults_in_force()),
+        );
+        faults.sort_by_key(|injected| injected.id);
+        faults
+    }
+
+    fn find(&self, name: &str) -> Result<&Node, FaultError> {
+        let found = self.nodes.get(name).map(|node| &**node);
+        found.ok_or_else(|| FaultError::UnknownMachine {
+            name: name.to_owned(),
+            known: self.nodes.keys().cloned().collect(),
+        })
+    }
+}

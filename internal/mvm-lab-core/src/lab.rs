@@ -1,0 +1,461 @@
+//! A running lab: its machines, their network and what they share.
+//!
+//! What the host offers is found out in `environment`; what happens in the lab is a `scenario`; how all machines
+//! are frozen together and come back is `checkpoint`'s.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    sync::{
+        Arc, Mutex as StdMutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
+    thread::available_parallelism,
+};
+
+use async_recursion::async_recursion as boxed;
+use mvm_disk::{Chain, PowerLoss, Server};
+use mvm_fault_core::Fault;
+use mvm_machine::{
+    cache::Lease,
+    console::Console,
+    data_disk::{self, DataDisk, DataDiskError},
+    machine::{Gateway, MachineSpec, Memory, Nic},
+};
+use tokio::{
+    sync::{Mutex, Notify, Semaphore},
+    task::JoinSet,
+};
+
+pub use crate::node::StartBy;
+use crate::{
+    checkpoint::content::Checkpoint,
+    container::Contained,
+    environment::Environment,
+    event::Recorder,
+    host_memory::{self, Asked, HostMemory, Measured, MemoryError},
+    lock::lock,
+    network::{Capture, ConnectError, Network, NetworkError},
+    node::{self, Common, Node, NodeError},
+    run_folder::RunFolder,
+    scratch,
+    seed::Seed,
+    storage,
+    topology::{MachineConfig, Member, MemoryPlan, Topology, TopologyError},
+};
+
+/// Why a lab could not be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum LabError {
+    /// The topology is wrong.
+    #[error("could not build the topology: {0}")]
+    Topology(#[from] TopologyError),
+    /// The host has too little memory.
+    #[error(transparent)]
+    Memory(#[from] MemoryError),
+    /// The switch did not start or connect.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The network has no such machine.
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    /// A temporary folder or the host's facts could not be had.
+    #[error("could not {what}: {source}")]
+    Host {
+        /// What was tried.
+        what: &'static str,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// A disk could not be made.
+    #[error("could not create a disk of machine {machine}: {source}")]
+    DataDisk {
+        /// The machine.
+        machine: String,
+        /// Why.
+        source: DataDiskError,
+    },
+}
+
+/// The machines of a run and the network between them. Dropping it kills and removes everything but
+/// the run folder.
+pub struct Lab {
+    pub(crate) topology: Topology,
+    pub(crate) nodes: BTreeMap<String, Arc<Node>>,
+    pub(crate) common: Arc<Common>,
+    measured: StdMutex<Measured>,
+    /// Taken in this lab or one it was forked from, by name.
+    pub(crate) checkpoints: StdMutex<BTreeMap<String, Arc<Checkpoint>>>,
+    /// Empty file systems that machines' disks are based on.
+    _leases: Vec<Lease>,
+    /// Checkpoints that machines' disks and memories are based on.
+    pub(crate) based_on: StdMutex<Vec<Arc<Checkpoint>>>,
+    /// Of the whole network, while the lab lasts.
+    capture: StdMutex<Option<Capture>>,
+    /// Tells files of one machine apart.
+    numbers: AtomicU64,
+}
+
+impl Lab {
+    /// Sets the lab up; no machine is started yet.
+    #[boxed]
+    pub async fn build(
+        topology: &Topology,
+        environment: &Arc<Environment>,
+        start: StartBy,
+        seed: Seed,
+        folder: &RunFolder,
+        recorder: &Recorder,
+    ) -> Result<Lab, LabError> {
+        let members = topology.members()?;
+        let measured = Measured::load(environment.cache.root().join("memory-by-kind.json"));
+        let host = HostMemory::read().map_err(|source| LabError::Host {
+            what: "read the host's memory",
+            source,
+        })?;
+        let asked: Vec<_> = members
+            .values()
+            .map(|member| Asked {
+                machine: member.config.name.clone(),
+                nominal_mib: member.config.memory_mib,
+                kind: kind(member, topology.memory),
+            })
+            .collect();
+        host_memory::check(host, &asked, &measured)?;
+
+        // A job's supervisor kills the watcher too, and removes only the job's working directory.
+        let scratch = match topology.machines.iter().any(MachineConfig::is_sandbox) {
+            true => std::env::current_dir().and_then(|here| scratch::guarded(&here)),
+            false => scratch::folder_in(&environment.cache),
+        };
+        let scratch = scratch.map_err(|source| LabError::Host {
+            what: "create a temporary folder",
+            source,
+        })?;
+        std::fs::create_dir_all(folder.shared()).map_err(|source| LabError::Host {
+            what: "create the shared directory",
+            source,
+        })?;
+        let common = Arc::new(Common {
+            environment: Arc::clone(environment),
+            network: Network::connect(members.values(), &topology.segments, seed, recorder)?,
+            members: members.clone(),
+            nodes: OnceLock::new(),
+            folder: folder.clone(),
+            recorder: recorder.clone(),
+            boot_timeout: topology.boot_timeout,
+            start,
+            memory: topology.memory,
+            scratch,
+            resuming: Semaphore::new(resumed_at_once()),
+            choices: AtomicU64::new(0),
+        });
+        let mut disks = Disks {
+            common: &common,
+            server: None,
+            leases: Vec::new(),
+        };
+        let mut nodes = BTreeMap::new();
+        for (name, member) in members {
+            let data_disk = member
+                .data_disk_bytes()
+                .map(|bytes| disks.formatted(&name, bytes))
+                .transpose()?;
+            let empty_disks = disks.empty(&member.config)?;
+            let node = node(&common, member, data_disk, empty_disks)?;
+            nodes.insert(name, Arc::new(node));
+        }
+        common
+            .nodes
+            .get_or_init(|| nodes.values().map(Arc::downgrade).collect());
+        let leases = disks.leases;
+        Ok(Lab {
+            topology: topology.clone(),
+            nodes,
+            common,
+            measured: StdMutex::new(measured),
+            checkpoints: StdMutex::default(),
+            _leases: leases,
+            based_on: StdMutex::default(),
+            capture: StdMutex::default(),
+            numbers: AtomicU64::new(1),
+        })
+    }
+
+    /// Returns a number that was not used in this lab yet.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.numbers.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Keeps a checkpoint in the cache while the machines' disks are based on it.
+    pub(crate) fn keep_base(&self, checkpoint: &Arc<Checkpoint>) {
+        let mut bases = lock(&self.based_on);
+        if !bases.iter().any(|base| Arc::ptr_eq(base, checkpoint)) {
+            bases.push(Arc::clone(checkpoint));
+        }
+    }
+
+    /// Returns a machine by name.
+    ///
+    /// # Panics
+    ///
+    /// If the topology has no such machine: scenarios name the machines they asked for.
+    pub fn node(&self, name: &str) -> &Arc<Node> {
+        self.nodes
+            .get(name)
+            .unwrap_or_else(|| panic!("the topology has no machine {}", mvm_text::quoted(name)))
+    }
+
+    /// Returns all machines except NAT routers, sorted by name.
+    pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+        let nodes = self.nodes_and_routers();
+        nodes.filter(|node| !node.member.config.is_nat_router())
+    }
+
+    /// Returns the routers that [`Topology::with_nat`] added, sorted by name.
+    pub fn routers(&self) -> impl Iterator<Item = &Arc<Node>> {
+        let nodes = self.nodes_and_routers();
+        nodes.filter(|node| node.member.config.is_nat_router())
+    }
+
+    pub(crate) fn nodes_and_routers(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes.values()
+    }
+
+    /// Returns the network.
+    pub fn network(&self) -> &Network {
+        &self.common.network
+    }
+
+    /// Starts every machine, in parallel, and waits until all are up.
+    #[boxed]
+    pub async fn start_all(&self) -> Result<(), NodeError> {
+        let mut starting = JoinSet::new();
+        for node in self.nodes.values() {
+            let node = Arc::clone(node);
+            starting.spawn(async move { node.start().await });
+        }
+        while let Some(started) = starting.join_next().await {
+            // A panic in a start is ours; let it go on to the caller.
+            started.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+        }
+        Ok(())
+    }
+
+    /// Has machines lose their power at one instant, as when a rack does: see [`Node::power_loss`].
+    ///
+    /// # Errors
+    ///
+    /// If no machine is named, or the host cannot store what survives.
+    ///
+    /// # Panics
+    ///
+    /// If the topology has no such machine.
+    pub async fn power_loss(&self, machines: &[&str]) -> Result<(), NodeError> {
+        self.power_loss_with(machines, PowerLoss::default()).await
+    }
+
+    /// [`Lab::power_loss`], with a say in which writes survive.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lab::power_loss`].
+    ///
+    /// # Panics
+    ///
+    /// As [`Lab::power_loss`].
+    pub async fn power_loss_with(
+        &self,
+        machines: &[&str],
+        writes: PowerLoss,
+    ) -> Result<(), NodeError> {
+        let machines: BTreeSet<&str> = machines.iter().copied().collect();
+        let nodes: Vec<&Node> = machines.iter().map(|name| &**self.node(name)).collect();
+        let machines = machines.into_iter().map(str::to_owned).collect();
+        let fault = Fault::PowerLoss { machines, writes };
+        fault.validate().map_err(|why| NodeError::Impossible {
+            machine: "(none)".to_owned(),
+            what: "cut the power of",
+            why: why.to_string(),
+        })?;
+        match node::inject(&nodes, fault).await {
+            Ok(_) | Err(NodeError::Off { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Records all that passes the network, until the lab ends.
+    pub(crate) fn capture_all(&self) -> Result<(), NetworkError> {
+        let file = self.common.folder.network_capture();
+        *lock(&self.capture) = Some(self.network().capture(&file)?);
+        Ok(())
+    }
+
+    /// Tells whether this file has all that passes the network already.
+    pub(crate) fn is_captured_to(&self, file: &Path) -> bool {
+        lock(&self.capture).is_some() && file == self.common.folder.network_capture()
+    }
+
+    /// Kills every machine and keeps what was learnt about their memory.
+    #[boxed]
+    pub async fn end(&self) {
+        for node in self.nodes.values() {
+            node.end().await;
+            node.warn_of_waiting_damage();
+            let most = *lock(&node.private_bytes_max);
+            if most > 0 {
+                let kind = kind(&node.member, self.common.memory);
+                lock(&self.measured).observe(&kind, most);
+            }
+        }
+        drop(lock(&self.capture).take());
+        if let Err(error) = lock(&self.measured).save() {
+            tracing::warn!(%error, "could not save the machines' measured memory");
+        }
+        storage::keep_bound(&self.common.environment.cache);
+    }
+}
+
+/// One more than there are processors, since each waits for us in between. Many at once would share caches that hold the
+/// work of few.
+fn resumed_at_once() -> usize {
+    match mvm_clock::is_simulated() {
+        // The host must not show in the run.
+        true => Semaphore::MAX_PERMITS,
+        false => available_parallelism().map_or(2, usize::from) + 1,
+    }
+}
+
+/// Names the machines that use memory like this one: as large, of the same image, and running the same.
+fn kind(member: &Member, memory: MemoryPlan) -> String {
+    let services = member.config.services.iter();
+    let mut services: Vec<_> = services.map(|service| service.command.join(" ")).collect();
+    if let Some(container) = member.config.container() {
+        services.extend(
+            [container.image]
+                .into_iter()
+                .chain(container.command.into_iter().flatten()),
+        );
+    }
+    let (mib, image) = (member.config.memory_mib, member.image.kind);
+    // Debug format: a key in the cache.
+    format!("{mib} MiB, {image:?}, {memory:?}: {services:?}")
+}
+
+/// The disks of a lab that is built. One server serves all of them, so that they can lose power at one instant.
+struct Disks<'a> {
+    common: &'a Common,
+    /// Started for the first disk.
+    server: Option<Server>,
+    leases: Vec<Lease>,
+}
+
+impl Disks<'_> {
+    fn formatted(&mut self, machine: &str, bytes: u64) -> Result<DataDisk, LabError> {
+        let common = self.common;
+        let (cache, folder) = (&common.environment.cache, common.scratch.path());
+        let name = format!("{machine}.data");
+        let made = self
+            .server()
+            .and_then(|server| DataDisk::formatted(&server, cache, folder, &name, bytes));
+        let (disk, lease) = made.map_err(|source| unmade(machine, source))?;
+        self.leases.push(lease);
+        Ok(disk)
+    }
+
+    /// The disks on which nothing is at first.
+    fn empty(&mut self, machine: &MachineConfig) -> Result<Vec<DataDisk>, LabError> {
+        let (common, mut disks) = (self.common, Vec::new());
+        for (number, mib) in (1..).zip(&machine.disks_mib) {
+            let name = format!("{}.disk{number}", machine.name);
+            let chain = Chain::empty(u64::from(*mib) << 20);
+            let folder = common.scratch.path();
+            let made = self
+                .server()
+                .and_then(|server| DataDisk::over(&server, folder, &name, chain));
+            disks.push(made.map_err(|source| unmade(&machine.name, source))?);
+        }
+        Ok(disks)
+    }
+
+    fn server(&mut self) -> Result<Server, DataDiskError> {
+        if let Some(server) = &self.server {
+            return Ok(server.clone());
+        }
+        let server = data_disk::serve()?;
+        self.server = Some(server.clone());
+        Ok(server)
+    }
+}
+
+fn unmade(machine: &str, source: DataDiskError) -> LabError {
+    LabError::DataDisk {
+        machine: machine.to_owned(),
+        source,
+    }
+}
+
+fn console(common: &Common, machine: &str) -> Console {
+    let console = Console::new(common.folder.console(machine), common.recorder.origin());
+    let (recorder, machine) = (common.recorder.clone(), machine.to_owned());
+    console.with_lines_told(Arc::new(move |text| recorder.console_line(&machine, text)))
+}
+
+fn node(
+    common: &Arc<Common>,
+    member: Member,
+    data_disk: Option<DataDisk>,
+    empty_disks: Vec<DataDisk>,
+) -> Result<Node, LabError> {
+    let name = member.config.name.clone();
+    let environment = &common.environment;
+    let spec = MachineSpec {
+        name: name.clone(),
+        memory_mib: member.config.memory_mib,
+        cpus: member.config.cpus,
+        memory: Memory::Anonymous,
+        image: Arc::clone(environment.image(&member.image)),
+        nics: member
+            .cards
+            .iter()
+            .map(|card| Nic { mtu: card.mtu })
+            .chain(member.config.public_network().map(|_| Nic::default()))
+            .collect(),
+        gateway: member.config.gateway.then_some(Gateway),
+        data_disk,
+        empty_disks,
+        accelerator: environment.accelerator.accelerator,
+        kernel_parameters: Vec::new(),
+        qemu_options: environment.qemu_options.clone(),
+        console: console(common, &name),
+        qemu: environment.qemu.clone(),
+        qemu_log: common.folder.qemu_log(&name),
+    };
+    let container = member
+        .config
+        .container()
+        .zip(environment.container(&member.image));
+    Ok(Node {
+        container: container.map(|(config, image)| Contained::new(config, Arc::clone(image))),
+        member,
+        common: Arc::clone(common),
+        spec: StdMutex::new(spec),
+        machine: Mutex::new(None),
+        shutting_down: Mutex::default(),
+        still: StdMutex::default(),
+        faults: StdMutex::default(),
+        fault_turn: Mutex::default(),
+        fill_turn: Mutex::default(),
+        starting: AtomicUsize::default(),
+        limiter: StdMutex::default(),
+        gateway: StdMutex::default(),
+        known: AtomicBool::new(false),
+        agent: Arc::default(),
+        services: Mutex::new(BTreeMap::new()),
+        beside: StdMutex::default(),
+        lost: StdMutex::default(),
+        private_bytes_max: StdMutex::new(0),
+        impatient: Notify::new(),
+    })
+}

@@ -1,0 +1,204 @@
+//! The faults of the network or of one machine, as layers of settings.
+//!
+//! Each fault sets some things, such as the delay of three links. The newest setting of a thing applies, and older ones wait
+//! below it. So removing one fault leaves every other as it is, in any order. A fault is *in force* while at least one of
+//! its settings applies and does harm. The ledger records an event whenever that begins or ends.
+//!
+//! `network::state` and `node::faults::state` define the settings; their owners apply them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mvm_fault_core::{Fault, FaultId};
+use serde::{Deserialize, Serialize};
+
+use crate::event::{Details, Event, Injected, Recorder};
+
+/// A value that a fault gives to one thing.
+pub(crate) trait Setting: Clone {
+    /// Identifies the thing.
+    type Key: Clone + Ord;
+
+    fn key(&self) -> Self::Key;
+
+    /// Whether it does no harm, like a loss of 0. It still covers older settings.
+    fn is_neutral(&self) -> bool;
+
+    /// Whether older settings of the thing stay in force beside it, as jumps of a clock or two stalls of a disk do.
+    fn adds_up(&self) -> bool {
+        false
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Ledger<S: Setting> {
+    /// The settings of each thing, oldest first. No stack is empty.
+    stacks: BTreeMap<S::Key, Vec<(FaultId, S)>>,
+    /// The faults that have settings. A temporary heal has settings, but is not a fault.
+    faults: BTreeMap<FaultId, Fault>,
+    /// The faults that are in force according to the events so far.
+    recorded: BTreeMap<FaultId, Fault>,
+}
+
+/// A ledger in a checkpoint or a guard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Saved<S> {
+    pub(crate) settings: Vec<(FaultId, S)>,
+    pub(crate) faults: BTreeMap<FaultId, Fault>,
+}
+
+/// The fault that an event is about.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    None,
+    /// It has settings.
+    Lasting(FaultId),
+    /// It begins and ends with this event.
+    Instant(&'a Injected),
+}
+
+impl<S: Setting> Default for Ledger<S> {
+    fn default() -> Ledger<S> {
+        Ledger {
+            stacks: BTreeMap::new(),
+            faults: BTreeMap::new(),
+            recorded: BTreeMap::new(),
+        }
+    }
+}
+
+impl<S> Default for Saved<S> {
+    fn default() -> Saved<S> {
+        Saved {
+            settings: Vec::new(),
+            faults: BTreeMap::new(),
+        }
+    }
+}
+
+impl<S: Setting> Ledger<S> {
+    /// Lays settings over the existing ones.
+    pub(crate) fn push(&mut self, id: FaultId, fault: Option<Fault>, settings: Vec<S>) {
+        if let Some(fault) = fault.filter(|_| !settings.is_empty()) {
+            self.faults.insert(id, fault);
+        }
+        for setting in settings {
+            let stack = self.stacks.entry(setting.key()).or_default();
+            stack.push((id, setting));
+        }
+    }
+
+    /// Removes settings, and returns them. A fault without settings is forgotten.
+    pub(crate) fn remove(&mut self, mut unwanted: impl FnMut(FaultId, &S) -> bool) -> Vec<S> {
+        let (mut removed, mut left) = (Vec::new(), BTreeSet::new());
+        self.stacks.retain(|_, stack| {
+            let gone = stack.extract_if(.., |(id, setting)| unwanted(*id, setting));
+            removed.extend(gone.map(|(_, setting)| setting));
+            left.extend(stack.iter().map(|(id, _)| *id));
+            !stack.is_empty()
+        });
+        self.faults.retain(|id, _| left.contains(id));
+        removed
+    }
+
+    pub(crate) fn fault(&self, id: FaultId) -> Option<&Fault> {
+        self.faults.get(&id)
+    }
+
+    /// Returns the newest setting of a thing.
+    pub(crate) fn top(&self, key: &S::Key) -> Option<&(FaultId, S)> {
+        self.stacks.get(key)?.last()
+    }
+
+    /// Returns all settings. Those of one thing come oldest first.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = &(FaultId, S)> {
+        self.stacks.values().flatten()
+    }
+
+    pub(crate) fn in_force(&self) -> Vec<Injected> {
+        let applying = self.stacks.values().flat_map(|stack| {
+            let top = stack.iter().rposition(|(_, setting)| !setting.adds_up());
+            &stack[top.unwrap_or(0)..]
+        });
+        let harmful = applying.filter(|(_, setting)| !setting.is_neutral());
+        let ids: BTreeSet<FaultId> = harmful.map(|(id, _)| *id).collect();
+        let injected = |id| {
+            let fault = self.faults.get(&id)?.clone();
+            Some(Injected { id, fault })
+        };
+        ids.into_iter().filter_map(injected).collect()
+    }
+
+    pub(crate) fn save(&self) -> Saved<S> {
+        Saved {
+            settings: self.settings().cloned().collect(),
+            faults: self.faults.clone(),
+        }
+    }
+
+    /// Replaces all settings with saved ones.
+    pub(crate) fn load(&mut self, saved: Saved<S>) {
+        self.stacks.clear();
+        self.faults = saved.faults;
+        for (id, setting) in saved.settings {
+            self.push(id, None, vec![setting]);
+        }
+        self.remove(|_, _| false);
+    }
+
+    /// Whether a fault has begun or ended since the last event.
+    pub(crate) fn has_changed(&self) -> bool {
+        let now = self.in_force();
+        let now = now.iter().map(|injected| (&injected.id, &injected.fault));
+        !now.eq(&self.recorded)
+    }
+
+    /// Records an event with its subject and with all faults that have ended since the last one. Every other fault that has
+    /// come into force gets an event of its own, which `event_of` makes.
+    pub(crate) fn record(
+        &mut self,
+        recorder: &Recorder,
+        event: Event,
+        subject: Subject<'_>,
+        event_of: impl Fn(&Fault) -> Event,
+    ) {
+        let now = self.in_force().into_iter();
+        let now = now.map(|injected| (injected.id, injected.fault)).collect();
+        let before = std::mem::replace(&mut self.recorded, now);
+        let mut details = Details::default();
+        let ended = only_in(&before, &self.recorded);
+        details.ends.extend(ended.map(|injected| injected.id));
+        let mut begun: Vec<Injected> = only_in(&self.recorded, &before).collect();
+        match subject {
+            Subject::None => {}
+            Subject::Lasting(id) => {
+                details.begins = begun.extract_if(.., |injected| injected.id == id).next();
+            }
+            Subject::Instant(injected) => {
+                details.begins = Some(injected.clone());
+                details.ends.push(injected.id);
+            }
+        }
+        recorder.record_with(event, details);
+        for injected in begun {
+            let event = event_of(&injected.fault);
+            let details = Details {
+                begins: Some(injected),
+                ..Details::default()
+            };
+            recorder.record_with(event, details);
+        }
+    }
+}
+
+fn only_in(
+    these: &BTreeMap<FaultId, Fault>,
+    others: &BTreeMap<FaultId, Fault>,
+) -> impl Iterator<Item = Injected> {
+    // A checkpoint from another run may use an id for a different fault.
+    let only = these.iter();
+    let only = only.filter(|(id, fault)| others.get(id) != Some(fault));
+    only.map(|(id, fault)| Injected {
+        id: *id,
+        fault: fault.clone(),
+    })
+}

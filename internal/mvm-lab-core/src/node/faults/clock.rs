@@ -1,0 +1,279 @@
+//! Faults of a machine's wall clock.
+//!
+//! The agent makes the clock jump and drift. The lab knows the total skew, so that it outlasts restarts and checkpoints.
+//! While the clock is wrong, services that would set it are stopped.
+
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use mvm_agent::{
+    boot::STATE_FOLDER,
+    client::{Agent, AgentError, Bend},
+};
+use mvm_fault_core::Fault;
+
+use super::state::{MachineSetting, Skew};
+use crate::{
+    ledger::Subject,
+    lock::lock,
+    node::{Node, NodeError},
+};
+
+const CHANGE: &str = "change the clock of";
+const MICROSECONDS: f64 = 1e6;
+
+/// What sets the clock of a machine with systemd.
+const TIMEKEEPERS: &[&str] = &["chrony", "ntp", "ntpsec", "openntpd", "systemd-timesyncd"];
+/// Where it is noted which of them are stopped: with the machine's state, so that it is right after a restore.
+const STOPPED_TIMEKEEPERS: &str = "stopped-timekeepers";
+
+/// The wall clock of a machine, which can be made wrong; see [`Node::clock`].
+///
+/// Each change adds to those before, and lasts until [`Clock::clear`], a guard ([`Node::guard`]) or the end of the run. A
+/// restart of the machine does not end it. A checkpoint contains it.
+#[derive(Clone, Copy)]
+pub struct Clock<'n>(&'n Node);
+
+impl Clock<'_> {
+    /// Has the clock jump, ahead or back. Monotonic clocks do not notice.
+    ///
+    /// # Errors
+    ///
+    /// For a date before 1970 or after 2232; if the machine is off, paused or hanging.
+    pub async fn jump(self, seconds: f64) -> Result<(), NodeError> {
+        let fault = |machine| Fault::ClockJump { machine, seconds };
+        self.0.inject(fault).await.map(drop)
+    }
+
+    /// Has the clock run too fast by so many ppm, or too slow; 0 ends that. The monotonic clock runs as fast.
+    ///
+    /// # Errors
+    ///
+    /// For more than 100,000, which is 10 %; if the machine is off, paused or hanging.
+    pub async fn drift(self, ppm: f64) -> Result<(), NodeError> {
+        let fault = |machine| Fault::ClockDrift { machine, ppm };
+        self.0.inject(fault).await.map(drop)
+    }
+
+    /// Has the clock jump now, back after `every`, and so on. The monotonic clock does not notice.
+    ///
+    /// # Errors
+    ///
+    /// For less than a millisecond in between; if the machine is off, paused or hanging.
+    pub async fn strobe(self, seconds: f64, every: Duration) -> Result<(), NodeError> {
+        let fault = |machine| Fault::ClockStrobe {
+            machine,
+            seconds,
+            every,
+        };
+        self.0.inject(fault).await.map(drop)
+    }
+
+    /// Ends all faults of the clock, and sets it to the host's time. If the machine is off, paused or hanging, that happens
+    /// when it runs again.
+    ///
+    /// # Errors
+    ///
+    /// If the machine does not respond.
+    pub async fn clear(self) -> Result<(), NodeError> {
+        let turn = self.0.fault_turn.lock().await;
+        // A pause or a command may have moved it, too.
+        lock(&self.0.faults).applied.clock = None;
+        lock(&self.0.faults).ledger.remove(|_, setting| {
+            matches!(
+                setting,
+                MachineSetting::JumpUs(_)
+                    | MachineSetting::Drift { .. }
+                    | MachineSetting::Strobe(_)
+            )
+        });
+        drop(turn);
+        let words = "clock is cleared".to_owned();
+        self.0.record_fault(words, Subject::None);
+        self.0.apply_faults().await
+    }
+
+    /// Measures how far the clock is ahead of the host's, in seconds; less than 0 if it is behind.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off, paused or hanging.
+    pub async fn offset(self) -> Result<f64, NodeError> {
+        let measured = self.0.awake_agent()?.clock_ahead_us().await;
+        let ahead_us = measured.map_err(|source| self.0.agent_error(source))?;
+        Ok(ahead_us as f64 / MICROSECONDS)
+    }
+}
+
+impl Node {
+    /// Returns the machine's wall clock, to make it wrong or to look at it.
+    pub fn clock(&self) -> Clock<'_> {
+        Clock(self)
+    }
+
+    /// Sets the wall clock, which a pause leaves behind, to the host's time plus the skew of the faults in force. It ends no fault.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off, paused or hanging.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn resync_clock(&self) -> Result<(), NodeError> {
+        self.awake_agent()?;
+        let turn = self.fault_turn.lock().await;
+        lock(&self.faults).applied.clock = None;
+        drop(turn);
+        self.apply_clock().await
+    }
+
+    #[boxed]
+    pub(in crate::node) async fn apply_clock(&self) -> Result<(), NodeError> {
+        let _turn = self.fault_turn.lock().await;
+        let wanted = self.wanted().clock;
+        if wanted.is_wrong() {
+            self.stop_timekeepers(true).await?;
+        }
+        let applied = lock(&self.faults).applied.clock;
+        match applied {
+            Some(applied) if applied == wanted => {}
+            Some(applied) => self.move_clock(applied, wanted).await?,
+            None => {
+                let agent = self.awake_agent()?;
+                let steady = agent.bend_clock(bend(Skew::default(), 0)).await;
+                steady.map_err(|source| self.fault_error(CHANGE, source))?;
+                self.set_clock(&agent).await?;
+            }
+        }
+        self.stop_timekeepers(wanted.is_wrong()).await
+    }
+
+    /// Moves the clock by the difference, so that changes which the lab did not make stay.
+    async fn move_clock(&self, from: Skew, to: Skew) -> Result<(), NodeError> {
+        let (agent, now_us) = (self.awake_agent()?, self.now_us());
+        let ahead_us = |skew: Skew| skew.at(now_us).ahead_us;
+        let jump_us = ahead_us(to).saturating_sub(ahead_us(from));
+        // If this is cancelled, or gets no response, the clock may have moved or not.
+        lock(&self.faults).applied.clock = None;
+        let moved = agent.bend_clock(bend(to, jump_us)).await;
+        lock(&self.faults).applied.clock = match &moved {
+            Ok(()) => Some(to),
+            Err(AgentError::Guest { .. }) => Some(from),
+            Err(_) => None,
+        };
+        moved.map_err(|source| self.fault_error(CHANGE, source))
+    }
+
+    /// Sets the clock of a machine that has just come up to the host's time, plus the skew of its faults.
+    pub(crate) async fn set_clock(&self, agent: &Agent) -> Result<(), NodeError> {
+        let wanted = self.wanted().clock;
+        let set = agent
+            .set_clock_ahead(wanted.at(self.now_us()).ahead_us)
+            .await;
+        set.map_err(|source| self.agent_error(source))?;
+        if wanted.drift_ppb != 0 || wanted.strobe.is_some() {
+            let continued = agent.bend_clock(bend(wanted, 0)).await;
+            continued.map_err(|source| self.agent_error(source))?;
+        }
+        lock(&self.faults).applied.clock = Some(wanted);
+        Ok(())
+    }
+
+    /// Stops the services that set the clock, or starts them again. systemd may need a disk that stalls, so that waits.
+    async fn stop_timekeepers(&self, stopped: bool) -> Result<(), NodeError> {
+        let is_done = lock(&self.faults).applied.timekeepers_stopped == stopped;
+        if is_done || !self.has_systemd() || self.root_disk_stalls() {
+            return Ok(());
+        }
+        // If stopping fails, some may be stopped nevertheless.
+        lock(&self.faults).applied.timekeepers_stopped = true;
+        match stopped {
+            true => self.run(&stopping_timekeepers("")).await?,
+            false => self.run(&starting_timekeepers("")).await?,
+        }
+        lock(&self.faults).applied.timekeepers_stopped = stopped;
+        Ok(())
+    }
+
+    /// Microseconds on the run's clock.
+    pub(super) fn now_us(&self) -> i64 {
+        let now = self.common.recorder.elapsed();
+        i64::try_from(now.as_micros()).unwrap_or(i64::MAX)
+    }
+}
+
+/// Returns the request that makes a clock jump now, and then continue with this skew.
+fn bend(skew: Skew, jump_us: i64) -> Bend {
+    Bend {
+        jump_us,
+        drift_ppb: skew.drift_ppb,
+        strobe: skew.strobe,
+    }
+}
+
+/// Stops what sets the clock, and notes what ran or was about to. The folders are those below `root`.
+fn stopping_timekeepers(root: &str) -> String {
+    let names = TIMEKEEPERS.join(" ");
+    let folder = format!("{root}{STATE_FOLDER}");
+    format!(
+        "set -e
+for name in {names}; do
+    [ -e {root}/lib/systemd/system/$name.service ] || [ -e {root}/etc/systemd/system/$name.service ] || continue
+    case $(systemctl show --property=ActiveState,Job $name) in
+    *=activ* | *Job=[1-9]*)
+        echo $name >>{folder}/{STOPPED_TIMEKEEPERS}
+        systemctl stop $name
+        ;;
+    esac
+done"
+    )
+}
+
+/// Starts again what [`stopping_timekeepers`] stopped.
+fn starting_timekeepers(root: &str) -> String {
+    let noted = format!("{root}{STATE_FOLDER}/{STOPPED_TIMEKEEPERS}");
+    format!("if [ -e {noted} ]; then systemctl start $(cat {noted}) && rm {noted}; fi")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// Runs a command below a folder, with a `systemctl` that says what it was asked for.
+    fn run(folder: &str, command: &str) -> String {
+        let systemctl =
+            format!("systemctl() {{ case $1 in show) cat {folder}/$3 ;; *) echo $* ;; esac; }}");
+        let output = Command::new("sh")
+            .args(["-c", &format!("{systemctl}\n{command}")])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[test]
+    fn only_timekeepers_that_ran_are_started_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().to_str().unwrap();
+        for (place, name, state) in [
+            ("lib", "chrony", "ActiveState=inactive\nJob=12\n"),
+            ("etc", "ntpsec", "ActiveState=active\n"),
+            ("lib", "systemd-timesyncd", "ActiveState=inactive\n"),
+        ] {
+            let units = folder.path().join(place).join("systemd/system");
+            std::fs::create_dir_all(&units).unwrap();
+            std::fs::write(units.join(format!("{name}.service")), "").unwrap();
+            std::fs::write(folder.path().join(name), state).unwrap();
+        }
+        std::fs::create_dir_all(format!("{root}{STATE_FOLDER}")).unwrap();
+        assert_eq!(run(root, &starting_timekeepers(root)), "");
+        let stopped = run(root, &stopping_timekeepers(root));
+        assert_eq!(stopped, "stop chrony\nstop ntpsec\n");
+        assert_eq!(
+            run(root, &starting_timekeepers(root)),
+            "start chrony ntpsec\n"
+        );
+        assert_eq!(run(root, &starting_timekeepers(root)), "");
+    }
+}

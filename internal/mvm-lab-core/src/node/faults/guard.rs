@@ -1,0 +1,121 @@
+//! A guard that returns all faults of a machine to an earlier state.
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+
+use super::state::MachineSetting;
+use crate::{
+    event::Event,
+    ledger::{Saved, Setting},
+    lock::lock,
+    node::{Node, NodeError},
+};
+
+/// Returns a machine's faults to their earlier state when it is dropped; made by [`Node::guard`].
+///
+/// It does not start a machine that is off. [`Lab::revert`](crate::lab::Lab::revert) ends a single fault.
+#[must_use = "the faults are reverted when this is dropped"]
+pub struct Guard {
+    node: Arc<Node>,
+    earlier: Option<Saved<MachineSetting>>,
+}
+
+impl Guard {
+    /// Returns the faults to their earlier state, and waits for that.
+    ///
+    /// # Errors
+    ///
+    /// If the machine does not respond.
+    pub async fn put_back(mut self) -> Result<(), NodeError> {
+        self.rewind();
+        self.node.apply_faults().await
+    }
+
+    /// Leaves the faults as they are.
+    pub fn keep(mut self) {
+        self.earlier = None;
+    }
+
+    /// Changes the ledger; false if there is nothing left to do.
+    fn rewind(&mut self) -> bool {
+        let Some(earlier) = self.earlier.take() else {
+            return false;
+        };
+        let is_on = self.node.agent().is_ok();
+        let mut faults = lock(&self.node.faults);
+        let rewound = rewound(faults.ledger.save(), earlier, is_on);
+        faults.ledger.load(rewound);
+        drop(faults);
+        let words = "faults are as before the guard".to_owned();
+        self.node.record_if_changed(words);
+        true
+    }
+}
+
+impl Drop for Guard {
+    /// Applies the change soon. Outside of a tokio runtime, the run is over.
+    fn drop(&mut self) {
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        if !self.rewind() {
+            return;
+        }
+        let node = Arc::clone(&self.node);
+        // The task ends with its machine at the latest.
+        runtime.spawn(async move {
+            if let Err(error) = node.apply_faults().await {
+                let text = format!("could not revert faults: {error}");
+                node.common.recorder.record(Event::Warning { text });
+            }
+        });
+    }
+}
+
+/// Returns the earlier settings. A guard does not start or stop anything, so a machine or process that runs now continues.
+fn rewound(
+    now: Saved<MachineSetting>,
+    mut earlier: Saved<MachineSetting>,
+    is_on: bool,
+) -> Saved<MachineSetting> {
+    let comes_back = |setting: &MachineSetting| match setting {
+        MachineSetting::Down => false,
+        MachineSetting::MemoryMib(_) => is_on,
+        setting => !setting.ends_with_machine(),
+    };
+    let stays = |setting: &MachineSetting| {
+        let mut earlier = earlier.settings.iter();
+        let was_set = earlier.any(|(_, earlier)| earlier.key() == setting.key());
+        *setting == MachineSetting::Down || was_set && !comes_back(setting)
+    };
+    let mut settings = now.settings;
+    settings.retain(|(_, setting)| stays(setting));
+    earlier.settings.retain(|(_, setting)| comes_back(setting));
+    earlier.settings.extend(settings);
+    earlier.faults.extend(now.faults);
+    earlier
+}
+
+impl Node {
+    /// Returns a guard for this machine's faults. When it is dropped, the clock, processor, memory and disks are as they
+    /// are now, and the machine and its processes continue unless they are stopped now.
+    ///
+    /// ```no_run
+    /// # async fn example(run: &mvm_lab_core::scenario::Run) -> Result<(), mvm_lab_core::node::NodeError> {
+    /// let node = run.node("n1");
+    /// let guard = node.guard();
+    /// node.clock().jump(-30.0).await?;
+    /// node.cpu(0.1).await?;
+    /// // Here n1 is slow and half a minute behind.
+    /// guard.put_back().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn guard(self: &Arc<Self>) -> Guard {
+        Guard {
+            node: Arc::clone(self),
+            earlier: Some(lock(&self.faults).ledger.save()),
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Machines that stand still: paused, as a virtual machine that its host suspends, or hanging, as one without a processor.
+//!
+//! What differs is time. In a paused machine it stands still too. In one that hangs it goes on, and shows when it is over: to
+//! leases and timeouts that is the opposite.
+
+use async_recursion::async_recursion as boxed;
+use mvm_fault_core::Fault;
+use mvm_machine::{machine::Running, process::Held};
+
+use super::state::MachineSetting;
+use crate::{
+    event::{Injected, MachineState},
+    lock::lock,
+    node::{Node, NodeError},
+};
+
+/// Whether a machine stands still.
+#[derive(Debug, Default)]
+pub(crate) enum Still {
+    #[default]
+    No,
+    /// By its QEMU.
+    Paused,
+    /// With its QEMU, for as long as this is kept.
+    Hanging(Held),
+}
+
+impl Node {
+    /// Stops the machine's processors, and its clocks with them: it does not notice that time passes, so that its leases and
+    /// timeouts do not run out meanwhile. Its disks are flushed first.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off, or hangs, or one of its disks stalls.
+    #[boxed]
+    pub async fn pause(&self) -> Result<(), NodeError> {
+        self.inject(|machine| Fault::Pause { machine })
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn pause_by(&self, new: &Injected) -> Result<(), NodeError> {
+        // One that has ended by itself is off from here on.
+        if !self.is_on().await {
+            return Err(self.off());
+        }
+        let machine = self.machine.lock().await;
+        let running = machine.as_ref().ok_or_else(|| self.off())?;
+        if self.hangs() {
+            return Err(self.hanging());
+        }
+        if self.has_stalled_disk() {
+            let why =
+                "a pause flushes its disks, and one of its disks stalls; clear it first".to_owned();
+            return Err(self.impossible("pause", why));
+        }
+        let _calm = self.calm_disks();
+        running
+            .pause()
+            .await
+            .map_err(|source| self.monitor_error(source))?;
+        *lock(&self.still) = Still::Paused;
+        self.push(new, vec![MachineSetting::Still]);
+        self.entered_by(MachineState::Paused, new.id);
+        Ok(())
+    }
+
+    /// Stops all of the machine from outside, while its clocks go on: to itself it was without a processor for that long,
+    /// once it is resumed, and its leases and timeouts have run out.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off, or paused.
+    #[boxed]
+    pub async fn hang(&self) -> Result<(), NodeError> {
+        self.inject(|machine| Fault::Hang { machine })
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn hang_by(&self, new: &Injected) -> Result<(), NodeError> {
+        // One that has ended by itself is off from here on.
+        if !self.is_on().await {
+            return Err(self.off());
+        }
+        let machine = self.machine.lock().await;
+        let running = machine.as_ref().ok_or_else(|| self.off())?;
+        if !self.hangs() {
+            self.check_awake()?;
+            // It fails only for one that is ending.
+            let held = running.brake().hold().map_err(|_| self.off())?;
+            *lock(&self.still) = Still::Hanging(held);
+        }
+        self.push(new, vec![MachineSetting::Still]);
+        self.entered_by(MachineState::Hanging, new.id);
+        Ok(())
+    }
+
+    /// Lets a machine run on that is paused or hangs.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off.
+    #[boxed]
+    pub async fn resume(&self) -> Result<(), NodeError> {
+        // One that has ended by itself is off from here on.
+        if !self.is_on().await {
+            return Err(self.off());
+        }
+        let machine = self.machine.lock().await;
+        let running = machine.as_ref().ok_or_else(|| self.off())?;
+        self.run_again(running).await?;
+        drop(machine);
+        self.apply_faults().await
+    }
+
+    /// Resumes the machine if no fault stops it any more.
+    pub(super) async fn apply_still(&self) -> Result<(), NodeError> {
+        let machine = self.machine.lock().await;
+        let running = machine.as_ref().ok_or_else(|| self.off())?;
+        match self.check_awake().is_err() && !self.wanted().still {
+            true => self.run_again(running).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn run_again(&self, running: &Running) -> Result<(), NodeError> {
+        if !self.hangs() {
+            running
+                .resume()
+                .await
+                .map_err(|source| self.monitor_error(source))?;
+        }
+        self.run_on();
+        lock(&self.faults)
+            .ledger
+            .remove(|_, setting| *setting == MachineSetting::Still);
+        self.entered(MachineState::AgentUp);
+        Ok(())
+    }
+
+    /// Lets go of a machine that hangs, and knows of none that stands still.
+    pub(crate) fn run_on(&self) {
+        if let Still::Hanging(held) = std::mem::take(&mut *lock(&self.still)) {
+            drop(held);
+        }
+    }
+
+    /// Refuses what only a machine that does not stand still can do.
+    pub(crate) fn check_awake(&self) -> Result<(), NodeError> {
+        match &*lock(&self.still) {
+            Still::No => Ok(()),
+            Still::Paused => Err(NodeError::Paused {
+                machine: self.name().to_owned(),
+            }),
+            Still::Hanging(_) => Err(self.hanging()),
+        }
+    }
+
+    pub(super) fn hangs(&self) -> bool {
+        matches!(*lock(&self.still), Still::Hanging(_))
+    }
+
+    pub(super) fn hanging(&self) -> NodeError {
+        NodeError::Hanging {
+            machine: self.name().to_owned(),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! What a node is told about itself and its cluster: from a file, the environment and flags.
+//!
+//! Each source fills a [`Settings`]; later ones win: file, then environment, then flags. The result is
+//! checked as a whole and becomes a [`Config`], which holds no maybes.
+
+mod access;
+mod check;
+mod complete;
+mod credentials;
+mod error;
+mod file;
+mod member;
+mod origin;
+mod p2p;
+mod secret;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod variables;
+
+use std::{
+    ffi::OsString,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use mvm_job::Machines;
+
+pub use self::{
+    access::{AccessConfig, Auth, AuthMode, TlsFiles},
+    error::ConfigError,
+    file::read_worker_file,
+    member::{Member, MemberSyntax},
+    p2p::P2pConfig,
+    secret::Secret,
+    settings::{ENV_PREFIX, Settings},
+    variables::{UnknownVariable, unknown_variables},
+};
+pub(crate) use self::{complete::LEASE, origin::Origin};
+use crate::forge::Repository;
+
+/// The file that is read from the current directory if none is named.
+pub const DEFAULT_FILE: &str = "mvm-ci.toml";
+
+/// The configuration of a node, complete and consistent.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Config {
+    /// This node's number.
+    pub node_id: u64,
+    /// Where it keeps its data. Created if missing.
+    pub data_dir: PathBuf,
+    /// Address and port of the HTTP interface.
+    pub listen: SocketAddr,
+    /// Address of the Raft and store ports.
+    pub cluster_listen: IpAddr,
+    /// All nodes, this one included; never empty.
+    pub members: Vec<Member>,
+    /// Proves to other nodes' Raft ports that we belong.
+    pub secret_raft: Secret,
+    /// Proves the same to their store and HTTP ports.
+    pub secret_store: Secret,
+    /// How often the leader is heard.
+    pub heartbeat: Duration,
+    /// The shortest silence after which a follower stands for election.
+    pub election_min: Duration,
+    /// The longest one.
+    pub election_max: Duration,
+    /// How long a worker keeps a job without renewing its lease.
+    pub lease: Duration,
+    /// A new backup removes those that are older.
+    pub backup_keep: Duration,
+    /// How many jobs this node runs at once; with none it runs no worker.
+    pub slots: u32,
+    /// What its worker offers to jobs that ask for it.
+    pub labels: Vec<String>,
+    /// Address and port of the interface for workflows, if there is one.
+    pub flow_listen: Option<SocketAddr>,
+    /// How many workflows this node runs at once; with none it runs no engine.
+    pub flow_slots: u32,
+    /// The file of secrets that workflows of this node may ask for.
+    pub flow_secrets: Option<PathBuf>,
+    /// What workflows may have by their module; see [`mvm_flow_core::limits`].
+    pub flow_limits: Option<PathBuf>,
+    /// How long a node that stops lets its jobs go on before it gives them back.
+    pub stop_grace: Duration,
+    /// How many finished jobs the cluster keeps.
+    pub retain_jobs: u64,
+    /// For how long it keeps them; for ever if nothing.
+    pub retain_for: Option<Duration>,
+    /// Who may come in by HTTP, and how.
+    pub access: AccessConfig,
+    /// Whether nodes without certificates encrypt what they send each other.
+    pub cluster_tls: bool,
+}
+
+/// Where settings come from.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    /// A file that must exist. Without one, [`DEFAULT_FILE`] is read if it exists.
+    pub file: Option<PathBuf>,
+    /// The environment, of which the variables in question are picked.
+    pub environment: Vec<(OsString, OsString)>,
+    /// What the command line says.
+    pub flags: Settings,
+}
+
+/// All that a node is told: a [`Config`], and the settings that came after that type was released.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct NodeConfig {
+    /// The node and its cluster.
+    pub base: Config,
+    /// How it accepts peer-to-peer connections, if it does.
+    pub p2p: Option<P2pConfig>,
+    /// Its settings for machine jobs, if it takes them.
+    pub machines: Option<Machines>,
+    pub(crate) repositories: Arc<[Repository]>,
+}
+
+impl From<Config> for NodeConfig {
+    fn from(base: Config) -> Self {
+        Self {
+            base,
+            p2p: None,
+            machines: None,
+            repositories: Arc::default(),
+        }
+    }
+}
+
+impl NodeConfig {
+    /// Reads all sources and checks the result.
+    pub fn load(sources: Sources) -> Result<Self, ConfigError> {
+        let (from_file, p2p, mut tables) = match &sources.file {
+            Some(path) => file::read(path)?,
+            None if Path::new(DEFAULT_FILE).exists() => file::read(Path::new(DEFAULT_FILE))?,
+            None => Default::default(),
+        };
+        let from_environment = Settings::from_environment(&sources.environment)?;
+        let directory = |variable: &str| {
+            let mut variables = sources.environment.iter();
+            let found = variables.find(|(name, _)| name == variable);
+            found.map(|(_, value)| Path::new(value))
+        };
+        let settings = from_file
+            .overridden_by(from_environment)
+            .overridden_by(sources.flags)
+            .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
+        let text = |text: &str| Some(text.to_owned());
+        let public_url = settings::variable(&sources.environment, "public_url", text)?;
+        let public_url = public_url.or(tables.public_url);
+        let mut base = settings.complete(directory("HOME"), public_url.as_deref())?;
+        let p2p = p2p.overridden_by(&sources.environment, directory("HOME"))?;
+        let p2p = p2p.complete(&base)?;
+        let repositories = Repository::all(tables.repository, public_url.as_deref());
+        let repositories = repositories.map_err(|problem| ConfigError::Inconsistent {
+            key: "repository",
+            problem,
+        })?;
+        if let Some(machines) = &mut tables.machines {
+            machines
+                .sources
+                .extend(repositories.iter().map(Repository::source));
+        }
+        let machines = tables.machines.map(file::complete_machines).transpose()?;
+        base.labels
+            .extend(machines.iter().flat_map(Machines::labels));
+        Ok(Self {
+            base,
+            p2p,
+            machines,
+            repositories: repositories.into(),
+        })
+    }
+}
+
+impl Config {
+    /// Reads all sources and checks the result. [`NodeConfig::load`] also returns the settings that this type lacks.
+    pub fn load(sources: Sources) -> Result<Self, ConfigError> {
+        NodeConfig::load(sources).map(|config| config.base)
+    }
+
+    /// This node among the members.
+    pub fn this_member(&self) -> &Member {
+        // `complete` has checked that there is one.
+        self.members
+            .iter()
+            .find(|member| member.id == self.node_id)
+            .unwrap_or(&self.members[0])
+    }
+}

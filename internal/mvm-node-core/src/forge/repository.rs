@@ -1,0 +1,311 @@
+//! `[[repository]]` in a node's configuration, and the jobs that it defines.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+
+use glob::Pattern;
+use mvm_job::{
+    MachineJob, Machines, Network, RepositoryUrl, Source, read_secret, script_command, size_label,
+};
+use mvm_queue_core::JobSpec;
+use mvm_text::quoted;
+use reqwest::Url;
+use serde::Deserialize;
+
+use super::webhook::Push;
+
+const JOBS_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 100;
+
+/// The software of a forge.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Forge {
+    GitHub,
+    #[serde(alias = "forgejo")]
+    Gitea,
+    GitLab,
+}
+
+/// The table as it is written.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RepositorySettings {
+    url: RepositoryUrl,
+    forge: Forge,
+    forge_url: Option<RepositoryUrl>,
+    webhook_secret_file: PathBuf,
+    token_file: PathBuf,
+    #[serde(default, rename = "job")]
+    jobs: Vec<JobSettings>,
+}
+
+/// A repository whose pushes run jobs.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Repository {
+    pub(super) url: RepositoryUrl,
+    pub(super) forge: Forge,
+    /// The forge's home page, without a final slash.
+    pub(super) forge_url: String,
+    /// `OWNER/NAME`, with subgroups on GitLab.
+    pub(super) path: String,
+    /// The cluster's pages, without a final slash.
+    pub(super) public_url: String,
+    pub(super) webhook_secret_file: PathBuf,
+    pub(super) token_file: PathBuf,
+    jobs: Vec<JobSettings>,
+}
+
+/// `[[repository.job]]`
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct JobSettings {
+    pub(super) name: String,
+    image: String,
+    command: Command,
+    branches: Option<Vec<String>>,
+    forks: Option<bool>,
+    #[serde(default)]
+    network: Network,
+    #[serde(default)]
+    environment: BTreeMap<String, String>,
+    #[serde(default)]
+    secrets: BTreeMap<String, PathBuf>,
+    #[serde(default)]
+    caches: BTreeMap<String, String>,
+    #[serde(default)]
+    artifacts: Vec<String>,
+    size: Option<String>,
+    #[serde(default)]
+    labels: BTreeSet<String>,
+    time_limit: Option<String>,
+    attempts_max: Option<u32>,
+    losses_max: Option<u32>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
+#[serde(
+    untagged,
+    expecting = "expected a shell script as a string, or an array of a program and its arguments"
+)]
+enum Command {
+    Script(String),
+    Words(Vec<String>),
+}
+
+impl Repository {
+    /// Checks the tables of a configuration, and that their files can be read.
+    pub(crate) fn all(
+        settings: Vec<RepositorySettings>,
+        public_url: Option<&str>,
+    ) -> Result<Vec<Self>, String> {
+        let mut all: Vec<Self> = Vec::new();
+        for settings in settings {
+            let url = settings.url.clone();
+            if Self::find(&all, &url).is_ok() {
+                return Err(format!("{url} is listed twice"));
+            }
+            all.push(
+                Self::new(settings, public_url).map_err(|problem| format!("{url}: {problem}"))?,
+            );
+        }
+        Ok(all)
+    }
+
+    fn new(settings: RepositorySettings, public_url: Option<&str>) -> Result<Self, String> {
+        let public_url = public_url
+            .filter(|url| Url::parse(url).is_ok_and(|url| is_http(&url) && url.path() == "/"));
+        let public_url = public_url.ok_or("statuses need a link: set public_url = \"https://HOST[:PORT]\" before the file's first table")?;
+        let forge_url = match &settings.forge_url {
+            Some(url) => url.identity().to_owned(),
+            None => settings.url.url().origin().ascii_serialization(),
+        };
+        let path = settings
+            .url
+            .identity()
+            .strip_prefix(&format!("{forge_url}/"));
+        let is_whole = |path: &&str| match path.matches('/').count() {
+            0 => false,
+            1 => true,
+            _ => settings.forge == Forge::GitLab,
+        };
+        let path = path
+            .filter(is_whole)
+            .filter(|_| is_http(settings.url.url()));
+        let path = path.ok_or("the url must be http(s)://HOST/OWNER/NAME; set forge_url if the forge's own URL has a path")?;
+        secret("webhook_secret_file", &settings.webhook_secret_file)?;
+        secret("token_file", &settings.token_file)?;
+        let repository = Self {
+            path: path.to_owned(),
+            public_url: public_url.trim_end_matches('/').to_owned(),
+            forge_url,
+            url: settings.url,
+            forge: settings.forge,
+            webhook_secret_file: settings.webhook_secret_file,
+            token_file: settings.token_file,
+            jobs: settings.jobs,
+        };
+        repository.check_jobs()?;
+        Ok(repository)
+    }
+
+    fn check_jobs(&self) -> Result<(), String> {
+        if !(1..=JOBS_MAX).contains(&self.jobs.len()) {
+            return Err(format!(
+                "it must have 1 to {JOBS_MAX} tables [[repository.job]]"
+            ));
+        }
+        let mut names = BTreeSet::new();
+        for job in &self.jobs {
+            let of_job = |problem: String| format!("job {}: {problem}", quoted(&job.name));
+            // GitHub compares the names of statuses without case.
+            if !(1..=NAME_BYTES_MAX).contains(&job.name.len())
+                || !names.insert(job.name.to_lowercase())
+            {
+                return Err(of_job(format!(
+                    "its name must be unique, and have 1 to {NAME_BYTES_MAX} bytes"
+                )));
+            }
+            for pattern in job.branches.iter().flatten() {
+                if pattern.starts_with("refs/") {
+                    return Err(of_job(format!(
+                        "write the branch {} without refs/heads/",
+                        quoted(pattern)
+                    )));
+                }
+                Pattern::new(pattern).map_err(|error| {
+                    of_job(format!("branch pattern {}: {}", quoted(pattern), error.msg))
+                })?;
+            }
+            job.spec(&self.example_push()).map_err(of_job)?;
+        }
+        Ok(())
+    }
+
+    fn example_push(&self) -> Push {
+        Push {
+            repository: self.url.clone(),
+            revision: "0".repeat(40),
+            before: None,
+            updated_ms: None,
+            branch: "main".into(),
+            fork: false,
+        }
+    }
+
+    /// Says which of its jobs a host with these settings and labels cannot run. They are no errors, because another host may differ.
+    pub(crate) fn warnings(&self, machines: &Machines, labels: &[String]) -> Vec<String> {
+        let check = |job: &JobSettings| {
+            let spec = job.spec(&self.example_push())?;
+            machines
+                .size(&spec.labels)
+                .map_err(|problem| format!("will wait for another host: {problem}"))?;
+            match job.labels.iter().all(|label| labels.contains(label)) {
+                true => machines
+                    .permit(&MachineJob::parse(&spec.payload)?)
+                    .map_err(|problem| format!("will fail here: {problem}")),
+                false => Ok(()),
+            }
+        };
+        let warning = |job: &JobSettings| {
+            Some(format!(
+                "job {} of {} {}",
+                quoted(&job.name),
+                self.url,
+                check(job).err()?
+            ))
+        };
+        self.jobs.iter().filter_map(warning).collect()
+    }
+
+    pub(super) fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
+        let found = all
+            .iter()
+            .find(|repository| repository.url.identity() == url.identity());
+        found.ok_or_else(|| {
+            format!("this node has no [[repository]] for {url}; all nodes need the same ones")
+        })
+    }
+
+    /// Lets the node's own worker fetch it.
+    pub(crate) fn source(&self) -> Source {
+        Source {
+            url: self.url.clone(),
+            user: None,
+            token_file: Some(self.token_file.clone()),
+        }
+    }
+
+    pub(crate) fn jobs_for(&self, push: &Push) -> impl Iterator<Item = &JobSettings> {
+        self.jobs.iter().filter(move |job| job.runs_for(push))
+    }
+}
+
+impl JobSettings {
+    /// A fork chooses the names of its branches, so they select no job.
+    fn runs_for(&self, push: &Push) -> bool {
+        let matches = |pattern: &String| {
+            Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(&push.branch))
+        };
+        match push.fork {
+            true => self.forks.unwrap_or(self.branches.is_none()),
+            false => self
+                .branches
+                .as_ref()
+                .is_none_or(|patterns| patterns.iter().any(matches)),
+        }
+    }
+
+    /// Returns the job for a push, with the current content of its secrets.
+    pub(super) fn spec(&self, push: &Push) -> Result<JobSpec, String> {
+        let secrets = self.secrets.iter().filter(|_| !push.fork);
+        let secrets = secrets
+            .map(|(name, file)| Ok((name.clone(), secret(&format!("secrets.{name}"), file)?)));
+        let job = MachineJob {
+            name: Some(self.name.clone()),
+            image: self.image.clone(),
+            command: match self.command.clone() {
+                Command::Script(script) if script.trim().is_empty() => Vec::new(),
+                Command::Script(script) => script_command(script),
+                Command::Words(words) => words,
+            },
+            repository: Some(push.repository.clone()),
+            revision: Some(push.revision.clone()),
+            branch: Some(push.branch.clone()),
+            fork: push.fork,
+            network: self.network,
+            environment: self.environment.clone(),
+            secret_environment: secrets.collect::<Result<_, String>>()?,
+            caches: self.caches.clone(),
+            artifacts: self.artifacts.clone(),
+        };
+        job.validate()?;
+        let mut spec = job.spec();
+        spec.labels = self
+            .labels
+            .iter()
+            .cloned()
+            .chain(self.size.as_deref().and_then(size_label))
+            .collect();
+        spec.attempts_max = self.attempts_max.unwrap_or(spec.attempts_max);
+        spec.losses_max = self.losses_max.unwrap_or(spec.losses_max);
+        if let Some(limit) = &self.time_limit {
+            let limit =
+                mvm_text::duration::parse(limit).map_err(|error| format!("time_limit: {error}"))?;
+            spec.timeout_ms = Some(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
+        }
+        spec.validate().map_err(|invalid| invalid.to_string())?;
+        Ok(spec)
+    }
+}
+
+/// The error names the key and not the file, in whose place the secret itself may have been written.
+pub(super) fn secret(key: &str, file: &Path) -> Result<String, String> {
+    read_secret(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
+}
+
+fn is_http(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https")
+}

@@ -1,0 +1,131 @@
+//! Claims the tasks of pushes, and holds their leases while they run. They take none of the node's slots.
+
+use std::{sync::Arc, time::Duration};
+
+use mvm_queue_core::{Claim, Report, RequestId};
+use serde_json::{Value, json};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::{Jobs, Repository, TASK_KIND, Task, dispatch::dispatch, report::report};
+use crate::{
+    id::{self, IdMaker},
+    store::Store,
+    worker::{LocalQueue, Queue as _, Update, claim, insist},
+};
+
+const AT_ONCE_MAX: usize = 32;
+
+struct Runner<S> {
+    queue: LocalQueue<S>,
+    ids: IdMaker,
+    repositories: Arc<[Repository]>,
+}
+
+/// Runs tasks until it is dropped. Another node takes those that were under way when their leases end.
+pub(crate) async fn run<S: Store>(
+    store: Arc<S>,
+    node: u64,
+    lease: Duration,
+    repositories: Arc<[Repository]>,
+) {
+    let ours = || [TASK_KIND.to_owned()].into();
+    let queue = LocalQueue {
+        store,
+        node,
+        labels: ours(),
+        kinds: ours(),
+        members: Vec::new(),
+        lease,
+    };
+    let runner = Arc::new(Runner {
+        queue,
+        ids: IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX)),
+        repositories,
+    });
+    let mut running = JoinSet::new();
+    loop {
+        if running.len() == AT_ONCE_MAX {
+            running.join_next().await;
+        }
+        runner.queue.ready().await;
+        let asked = Instant::now();
+        for claim in claim(&runner.queue, &runner.request(), 1).await {
+            running.spawn(Arc::clone(&runner).hold(claim, asked));
+        }
+    }
+}
+
+impl<S: Store> Runner<S> {
+    async fn hold(self: Arc<Self>, claim: Claim, asked: Instant) {
+        let work = async {
+            Some(
+                self.update(&claim, Update::Start)
+                    .await
+                    .then(|| self.perform(&claim))?
+                    .await,
+            )
+        };
+        let done = tokio::select! {
+            biased;
+            () = self.keep_lease(&claim, asked) => None,
+            done = work => done,
+        };
+        let report = match done {
+            None => return,
+            Some(Ok(result)) => Report::Succeeded { result },
+            Some(Err(problem)) => {
+                tracing::warn!(job = claim.job.0, problem, "a task of a push failed");
+                Report::failed(&problem, false)
+            }
+        };
+        // Without the report, the task runs again.
+        let _ = timeout(
+            self.queue.lease,
+            self.update(&claim, Update::Finish(report)),
+        )
+        .await;
+    }
+
+    async fn perform(&self, claim: &Claim) -> Result<Value, String> {
+        let jobs = Jobs {
+            store: &*self.queue.store,
+            ids: &self.ids,
+            node: self.queue.node,
+        };
+        let find = |url| Repository::find(&self.repositories, url);
+        match &Task::of(&self.queue.spec(claim)).ok_or("this node does not know the task")? {
+            Task::Dispatch(push) => Ok(
+                json!({ "jobs": dispatch(&jobs, find(&push.repository)?, &claim.job, push).await? }),
+            ),
+            Task::Report(check) => report(&jobs, find(&check.push.repository)?, &claim.job, check)
+                .await
+                .map(|()| Value::Null),
+        }
+    }
+
+    /// Returns when the task may be another node's.
+    async fn keep_lease(&self, claim: &Claim, mut confirmed: Instant) {
+        let renewal = || async {
+            sleep(self.queue.lease / 3).await;
+            let asked = Instant::now();
+            self.update(claim, Update::Renew).await.then_some(asked)
+        };
+        while let Ok(Some(asked)) = timeout_at(confirmed + self.queue.lease, renewal()).await {
+            confirmed = asked;
+        }
+    }
+
+    /// Returns whether the claim still holds.
+    async fn update(&self, claim: &Claim, update: Update) -> bool {
+        insist(&self.queue, claim, &self.request(), &update)
+            .await
+            .is_ok()
+    }
+
+    fn request(&self) -> RequestId {
+        RequestId(self.ids.request(id::now()))
+    }
+}

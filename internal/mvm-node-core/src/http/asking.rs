@@ -1,0 +1,262 @@
+//! From a request to the store and back: what every route of the queue has in common.
+//!
+//! The payloads and results in all answers of the store are [`quoted`].
+
+use axum::{
+    Json,
+    extract::{FromRequestParts, Path},
+    http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use mvm_api_core::{Changed, IDEMPOTENCY_KEY_BYTES_MAX, Read};
+use mvm_queue_core::{
+    Answer, Change, Command, Effect, JobId, JobState, Query, Refusal, RequestId, WORD_BYTES_MAX,
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    App,
+    problem::{Problem, REQUEST_ID_HEADER},
+};
+use crate::{
+    consensus::{Barrier, Proposal, Reading},
+    forge, id,
+    store::{Deadline, Store, quoted},
+};
+
+const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// A JSON body with its keys in alphabetical order, whatever the order of the type's fields.
+pub(super) struct Sorted<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Sorted<T> {
+    fn into_response(self) -> Response {
+        match serde_json::to_value(self.0) {
+            Ok(sorted) => Json(sorted).into_response(),
+            Err(error) => Problem::broken(error.to_string()).into_response(),
+        }
+    }
+}
+
+/// A [`Sorted`] body that has [`quoted`] payloads, which the client gets as plain JSON.
+pub(super) struct Plain<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Plain<T> {
+    fn into_response(self) -> Response {
+        match serde_json::to_value(self.0).and_then(|sorted| quoted::to_json(&sorted)) {
+            Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+            Err(error) => Problem::broken(error.to_string()).into_response(),
+        }
+    }
+}
+
+/// What the path names.
+pub(super) struct Named<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Named<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        match Path::<T>::from_request_parts(parts, state).await {
+            Ok(Path(named)) => Ok(Self(named)),
+            Err(rejection) => Err(Problem::bad_request(rejection.body_text())),
+        }
+    }
+}
+
+/// The job that the path names. One that no job can be is not asked for.
+pub(super) struct NamedJob(pub(super) JobId);
+
+impl<S: Send + Sync> FromRequestParts<S> for NamedJob {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Named(id) = Named::<String>::from_request_parts(parts, state).await?;
+        let possible = id.len() <= WORD_BYTES_MAX && !id.contains(char::is_control);
+        let job = JobId(id);
+        match possible {
+            true => Ok(Self(job)),
+            false => Err(Problem::refused(&Refusal::UnknownJob { job })),
+        }
+    }
+}
+
+/// The request's name: the client's idempotency key, else its request id, else a new one.
+pub(super) fn request_id<S: Store>(
+    app: &App<S>,
+    headers: &HeaderMap,
+) -> Result<RequestId, Problem> {
+    let id = given_id(headers).unwrap_or_else(|| Ok(new_id(app)));
+    id.map(RequestId)
+}
+
+/// A name for a request that has none.
+pub(super) fn new_id<S>(app: &App<S>) -> String {
+    app.ids.request(id::now())
+}
+
+/// The name that the client gave.
+pub(super) fn given_id(headers: &HeaderMap) -> Option<Result<String, Problem>> {
+    let names = [IDEMPOTENCY_KEY_HEADER, REQUEST_ID_HEADER];
+    let (name, value) = names
+        .iter()
+        .find_map(|name| headers.get(name).map(|value| (name, value)))?;
+    let visible = value
+        .to_str()
+        .ok()
+        .filter(|key| key.bytes().all(|byte| byte.is_ascii_graphic()));
+    let fits = visible.filter(|key| (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()));
+    Some(fits.map(str::to_owned).ok_or_else(|| {
+        Problem::bad_request(format!(
+            "the {name} must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters"
+        ))
+    }))
+}
+
+/// Proposes a change; what is not success names the request.
+pub(super) async fn propose<S: Store>(
+    app: &App<S>,
+    request: &RequestId,
+    change: Change,
+) -> Result<Effect, Problem> {
+    if let Change::Retry { job, .. } = &change
+        && !app.host.repositories.is_empty()
+    {
+        let expected = forge::expect_retry(&app.jobs(), job).await;
+        expected.map_err(|detail| Problem::not_prepared(detail).of_request(request))?;
+    }
+    let command = Command {
+        request: request.clone(),
+        at: id::now(),
+        change,
+    };
+    let proposing = app.store.propose_quoted(command, Deadline::starting_now());
+    let problem = match app.store.metrics().store.proposal(proposing).await {
+        Proposal::Committed { effect } => return Ok(effect),
+        Proposal::Rejected { refusal } => Problem::refused(&refusal),
+        Proposal::Unavailable { cause } => Problem::unavailable(&cause),
+        Proposal::Unknown => Problem::unknown(),
+        Proposal::Broken { detail } => {
+            tracing::error!(
+                request = request.0,
+                detail,
+                "a command failed on every replica"
+            );
+            Problem::broken(detail)
+        }
+    };
+    Err(problem.of_request(request))
+}
+
+/// Names the request in an answer.
+pub(super) fn of_request(answer: impl IntoResponse, request: &RequestId) -> Response {
+    let mut response = answer.into_response();
+    // Checked to be a header value when it came in.
+    if let Ok(id) = HeaderValue::from_str(&request.0) {
+        response.headers_mut().insert(REQUEST_ID_HEADER, id);
+    }
+    response
+}
+
+/// Asks for a change of one job, and answers with the state that it leaves the job in.
+pub(super) async fn transition<S: Store>(
+    app: &App<S>,
+    headers: &HeaderMap,
+    job: &JobId,
+    change: Change,
+) -> Result<Response, Problem> {
+    let request = request_id(app, headers)?;
+    let state = match propose(app, &request, change).await? {
+        Effect::Started => JobState::InProgress,
+        Effect::Retried => JobState::Pending,
+        Effect::Ended { state, .. }
+        | Effect::Cancelled { state, .. }
+        | Effect::Paused { state }
+        | Effect::Parked { state, .. } => state,
+        other => return Err(mismatch(&other)),
+    };
+    let told = Sorted(Changed {
+        id: job.clone(),
+        state,
+    });
+    Ok(of_request(told, &request))
+}
+
+/// The consistency and the log index of a read.
+#[derive(Clone, Copy)]
+pub(super) struct Freshness {
+    barrier: Barrier,
+    log_index: u64,
+}
+
+impl Freshness {
+    pub(super) fn wrap<T>(self, value: T) -> Read<T> {
+        Read {
+            value,
+            consistency: self.barrier.as_str().to_owned(),
+            log_index: self.log_index,
+        }
+    }
+}
+
+/// Reads with the consistency that the client asked for.
+pub(super) async fn read<S: Store>(
+    app: &App<S>,
+    consistency: Option<&str>,
+    query: Query,
+) -> Result<(Answer, Freshness), Problem> {
+    let barrier = barrier(consistency)?;
+    let reading = app
+        .store
+        .read_quoted(barrier, query, Deadline::starting_now());
+    let (answer, log_index) = done(reading.await)?;
+    Ok((answer, Freshness { barrier, log_index }))
+}
+
+/// The answer of a reading and its log index, or why there is none.
+pub(super) fn done(reading: Reading) -> Result<(Answer, u64), Problem> {
+    match reading {
+        Reading::Done { answer, log_index } => Ok((answer, log_index)),
+        Reading::Unavailable { cause } => Err(Problem::unavailable(&cause)),
+        Reading::Broken { detail } => {
+            tracing::error!(detail, "a read failed");
+            Err(Problem::broken(detail))
+        }
+    }
+}
+
+/// What a client asks for by `consistency`.
+pub(super) fn barrier(consistency: Option<&str>) -> Result<Barrier, Problem> {
+    match consistency {
+        None | Some("linearizable") => Ok(Barrier::Linearizable),
+        Some("local") => Ok(Barrier::Local),
+        Some(word) => Err(Problem::bad_request(format!(
+            "unknown consistency {}",
+            mvm_text::quoted(word)
+        ))
+        .hint("use linearizable (the default) or local")),
+    }
+}
+
+/// The store did something else than it was told.
+pub(super) fn mismatch(answer: &impl std::fmt::Debug) -> Problem {
+    // Its first word says which one; the rest may hold secrets of jobs.
+    let text = format!("{answer:?}");
+    let name = text
+        .split(|character: char| !character.is_alphanumeric())
+        .next();
+    let name = name.unwrap_or_default();
+    Problem::broken(format!("the store sent an unexpected answer: {name}"))
+}
+
+pub(super) fn parse_state(word: &str) -> Result<JobState, Problem> {
+    JobState::parse(word).ok_or_else(|| {
+        let known = JobState::ALL.map(JobState::as_str).join(", ");
+        Problem::bad_request(format!("unknown state {word:?}")).hint(format!("states are {known}"))
+    })
+}
+
+pub(super) fn number<T: std::str::FromStr>(name: &str, text: &str) -> Result<T, Problem> {
+    text.parse()
+        .map_err(|_| Problem::bad_request(format!("{name} {text:?} is not a valid number")))
+}

@@ -1,0 +1,66 @@
+//! Keeps a token that is limited to labels away from other jobs: it neither claims them nor reports on them.
+
+use std::collections::BTreeSet;
+
+use axum::extract::{FromRequestParts, Request};
+use mvm_queue_core::{Answer, JobId, Query, Refusal};
+use mvm_text::listed;
+
+use super::{
+    App,
+    asking::{NamedJob, mismatch, read},
+    problem::Problem,
+};
+use crate::{auth::Identity, store::Store};
+
+/// Refuses labels that the request's token may not offer. A worker gets only jobs whose labels it offers.
+pub(super) fn permit(
+    identity: Option<&Identity>,
+    labels: &BTreeSet<String>,
+) -> Result<(), Problem> {
+    let Some(Identity {
+        name,
+        labels: Some(allowed),
+        ..
+    }) = identity
+    else {
+        return Ok(());
+    };
+    let Some(other) = labels.difference(allowed).next() else {
+        return Ok(());
+    };
+    let allowed = match allowed.is_empty() {
+        true => "jobs without labels".to_owned(),
+        false => listed(allowed).to_string(),
+    };
+    let detail =
+        format!("the token {name} does not allow the label {other}; it is limited to {allowed}");
+    Err(Problem::out_of_scope(detail))
+}
+
+/// Refuses a request whose path names a job that the token could not have claimed. Fencing tokens are small numbers, and prove nothing.
+pub(super) async fn permit_job<S: Store>(
+    app: &App<S>,
+    identity: &Identity,
+    request: Request,
+) -> Result<Request, Problem> {
+    let (mut parts, body) = request.into_parts();
+    let NamedJob(job) = NamedJob::from_request_parts(&mut parts, &()).await?;
+    permit(Some(identity), &labels_of(app, job).await?)?;
+    Ok(Request::from_parts(parts, body))
+}
+
+/// A job's labels never change, so any replica that has the job will do.
+async fn labels_of<S: Store>(app: &App<S>, job: JobId) -> Result<BTreeSet<String>, Problem> {
+    for consistency in [Some("local"), None] {
+        match read(app, consistency, Query::Job { job: job.clone() })
+            .await?
+            .0
+        {
+            Answer::Job { job: Some(job) } => return Ok(job.spec.labels),
+            Answer::Job { job: None } => {}
+            other => return Err(mismatch(&other)),
+        }
+    }
+    Err(Problem::refused(&Refusal::UnknownJob { job }))
+}

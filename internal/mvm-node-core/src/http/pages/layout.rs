@@ -1,0 +1,123 @@
+//! The frame of every page: headers, navigation, style and script.
+
+use std::{convert::Infallible, sync::LazyLock};
+
+use axum::{
+    extract::FromRequestParts,
+    http::{StatusCode, header, request::Parts},
+    response::{Html, IntoResponse, Response},
+};
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+use sha2::{Digest as _, Sha256};
+
+use super::{LOGOUT, NODES};
+use crate::{
+    auth::{Identity, Scope},
+    http::problem::Problem,
+};
+
+const STYLE: &str = include_str!("style.css");
+const SCRIPT: &str = include_str!("live.js");
+
+/// Only [`SCRIPT`] runs. The colours of output need inline styles.
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let hash = data_encoding::BASE64.encode(&Sha256::digest(SCRIPT));
+    format!(
+        "default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-{hash}'; connect-src 'self'; \
+         form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+    )
+});
+
+/// The user of a page. There is no identity before the login, or on a node without tokens.
+pub(in crate::http) struct Viewer(pub(super) Option<Identity>);
+
+impl<S: Sync> FromRequestParts<S> for Viewer {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(parts.extensions.get().cloned()))
+    }
+}
+
+impl Viewer {
+    pub(super) fn may(&self, scope: Scope) -> bool {
+        self.0.as_ref().is_none_or(|identity| identity.may(scope))
+    }
+
+    pub(super) fn page(&self, title: &str, content: Markup) -> Response {
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { (title) " · mvm-ci" }
+                    style { (PreEscaped(STYLE)) }
+                }
+                body {
+                    header { (self.navigation()) }
+                    p #stale role="status" hidden { "This page could not be updated. Trying again…" }
+                    main { (content) }
+                    script { (PreEscaped(SCRIPT)) }
+                }
+            }
+        };
+        let headers = [
+            (header::CONTENT_SECURITY_POLICY, POLICY.as_str()),
+            (header::CACHE_CONTROL, "no-store"),
+            (header::REFERRER_POLICY, "same-origin"),
+        ];
+        (headers, Html(page.into_string())).into_response()
+    }
+
+    /// Shows a problem as a page, with its status code.
+    pub(super) fn error(&self, problem: Problem) -> Response {
+        let mvm_api_core::Problem {
+            status,
+            title,
+            detail,
+            ..
+        } = problem.into();
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        (
+            status,
+            self.page(&title, html! { h1 { (title) } p.alert { (detail) } }),
+        )
+            .into_response()
+    }
+
+    fn navigation(&self) -> Markup {
+        html! {
+            nav {
+                strong { "mvm-ci" }
+                a href="/" { "Jobs" }
+                a href=(NODES) { "Nodes" }
+                @if let Some(identity) = &self.0 {
+                    form method="post" action=(LOGOUT) { span.muted { (identity.name) } button #logout { "Log out" } }
+                }
+            }
+        }
+    }
+}
+
+/// Shows a part of a page, or the reason why it is missing.
+pub(super) fn or_note(part: Result<Markup, Problem>) -> Markup {
+    part.unwrap_or_else(
+        |problem| html! { p.note { (mvm_api_core::Problem::from(problem).detail) } },
+    )
+}
+
+/// An entry of a `dl.facts`, unless the value is empty.
+pub(super) fn fact(name: &str, value: impl maud::Render) -> Markup {
+    let value = value.render();
+    html! { @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } } }
+}
+
+/// A table that scrolls sideways on a narrow screen.
+pub(super) fn table(columns: &[&str], rows: Markup) -> Markup {
+    html! { div.card { table { thead { tr { @for column in columns { th { (column) } } } } tbody { (rows) } } } }
+}
+
+pub(super) fn badge(state: &str) -> Markup {
+    html! { span class={ "state " (state) } { (state.replace('_', " ")) } }
+}

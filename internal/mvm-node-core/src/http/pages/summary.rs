@@ -1,0 +1,95 @@
+//! The fields of a payload that identify a job to a person. Jobs of any kind may have them.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use mvm_queue_core::Job;
+use serde_json::{Value, value::RawValue};
+
+use super::text::{cut, href};
+use crate::store::quoted;
+
+const FIELD_CHARS_MAX: usize = 512;
+
+/// A field that the job lacks is empty.
+pub(super) struct Summary {
+    /// The job's name, or else its kind.
+    pub(super) name: String,
+    pub(super) repository: String,
+    pub(super) branch: String,
+    pub(super) commit: String,
+    pub(super) image: String,
+    pub(super) is_fork: bool,
+    pub(super) has_artifacts: bool,
+}
+
+impl Summary {
+    pub(super) fn of(job: &Job) -> Self {
+        let payload = Fields::of(&job.spec.payload);
+        let (commit, branch) = match payload.string("revision") {
+            Some(revision) if is_commit_id(&revision) => (Some(revision), None),
+            revision => (None, revision),
+        };
+        let checked_out = job
+            .result
+            .as_ref()
+            .and_then(|result| Fields::of(result).string("commit"));
+        Self {
+            name: payload
+                .string("name")
+                .unwrap_or_else(|| job.spec.kind.clone()),
+            repository: payload.string("repository").unwrap_or_default(),
+            branch: payload.string("branch").or(branch).unwrap_or_default(),
+            commit: checked_out.or(commit).unwrap_or_default(),
+            image: payload.string("image").unwrap_or_default(),
+            is_fork: payload.json("fork") == Some("true"),
+            has_artifacts: payload.json("artifacts").is_some_and(|paths| paths != "[]"),
+        }
+    }
+
+    pub(super) fn commit_link(&self) -> Markup {
+        filter_link(
+            "commit",
+            &self.commit,
+            self.commit.get(..10).unwrap_or(&self.commit),
+        )
+    }
+
+    pub(super) fn branch_link(&self) -> Markup {
+        html! { (filter_link("branch", &self.branch, &self.branch)) @if self.is_fork { " (fork)" } }
+    }
+
+    pub(super) fn repository_link(&self) -> Markup {
+        let short = self
+            .repository
+            .split_once("://")
+            .map_or(&*self.repository, |(_, rest)| rest);
+        filter_link("repository", &self.repository, short)
+    }
+}
+
+fn filter_link(filter: &str, value: &str, label: &str) -> Markup {
+    html! { @if !value.is_empty() { a class=(filter) href=(href("/", [(filter, value)])) title=(value) { (label) } } }
+}
+
+fn is_commit_id(revision: &str) -> bool {
+    matches!(revision.len(), 40 | 64) && revision.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// An object whose values are parsed on demand.
+struct Fields<'a>(BTreeMap<String, &'a RawValue>);
+
+impl<'a> Fields<'a> {
+    fn of(value: &'a Value) -> Self {
+        Self(serde_json::from_str(quoted::text(value)).unwrap_or_default())
+    }
+
+    fn json(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|value| value.get())
+    }
+
+    fn string(&self, name: &str) -> Option<String> {
+        let string: String = serde_json::from_str(self.json(name)?).ok()?;
+        (!string.trim().is_empty()).then(|| cut(&string, FIELD_CHARS_MAX))
+    }
+}

@@ -1,0 +1,78 @@
+//! Keeps secrets in payloads from whoever only looks at jobs.
+
+use std::{borrow::Cow, collections::BTreeMap};
+
+use mvm_queue_core::JobSpec;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::store::quoted;
+
+/// The field of a payload, of any kind, whose values only workers see.
+pub(super) const SECRET_FIELD: &str = "secret_environment";
+
+/// Stands for a value.
+const HIDDEN: &str = "***";
+
+/// An object whose values are not parsed.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+/// What of a [`quoted`] job may be shown: all but the values of [`SECRET_FIELD`].
+pub(super) fn shown(spec: &JobSpec) -> Cow<'_, JobSpec> {
+    let payload = match without_secrets(quoted::text(&spec.payload)) {
+        Ok(None) => return Cow::Borrowed(spec),
+        Ok(Some(payload)) => payload,
+        // What cannot be read may have secrets.
+        Err(_) => format!("\"{HIDDEN}\""),
+    };
+    Cow::Owned(JobSpec {
+        payload: payload.into(),
+        ..spec.clone()
+    })
+}
+
+/// The JSON text of a payload with its secrets hidden; nothing if it has none.
+fn without_secrets(payload: &str) -> serde_json::Result<Option<String>> {
+    if !payload.starts_with('{') {
+        return Ok(None);
+    }
+    let mut fields: Fields<'_> = serde_json::from_str(payload)?;
+    let Some(secrets) = fields.get(SECRET_FIELD) else {
+        return Ok(None);
+    };
+    let hidden = match serde_json::from_str::<Fields<'_>>(secrets.get()) {
+        Ok(secrets) => {
+            let names = secrets.into_keys().map(|name| (name, HIDDEN));
+            to_raw_value(&names.collect::<BTreeMap<_, _>>())?
+        }
+        // Of a kind that means something else by it; no reason to show that.
+        Err(_) => to_raw_value(HIDDEN)?,
+    };
+    fields.insert(SECRET_FIELD.to_owned(), &hidden);
+    serde_json::to_string(&fields).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn values_are_hidden_and_names_are_not() {
+        for (payload, expected) in [
+            (json!({"script": "x"}), json!({"script": "x"})),
+            (
+                json!({"script": "x", "secret_environment": {"A": "hush", "B": {"c": 1}}}),
+                json!({"script": "x", "secret_environment": {"A": "***", "B": "***"}}),
+            ),
+            (
+                json!({"secret_environment": ["hush"]}),
+                json!({"secret_environment": "***"}),
+            ),
+            (json!("text"), json!("text")),
+        ] {
+            let spec = JobSpec::new("any", payload.to_string().into());
+            assert_eq!(shown(&spec).payload, expected.to_string());
+        }
+    }
+}

@@ -1,0 +1,689 @@
+//! The one list of public routes: the router, the document at `/api/openapi.json` and the help texts are made from it.
+//!
+//! What a route does is its handler's; how bodies look is in [`mvm_api_core`].
+
+use std::sync::Arc;
+
+use axum::{
+    handler::Handler,
+    routing::{MethodFilter, MethodRouter, on},
+};
+use mvm_api_core::{self as api, BodyType, Read, shape};
+use schemars::JsonSchema;
+use serde_json::{Value, json};
+
+use super::{
+    App, artifacts, backups, cluster, events, host, metrics, openapi, output, pages, queue,
+    schedules, v1, webhooks, work,
+};
+use crate::{auth::Scope, store::Store};
+
+/// One public route, for help texts.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    /// The method.
+    pub method: &'static str,
+    /// The path; `{id}` stands for a job's id, other words in braces for what they say.
+    pub path: &'static str,
+    /// What it does, in a few words.
+    pub summary: &'static str,
+    /// What a client's token must allow, where the node asks for tokens; nothing where everybody may come in.
+    pub scope: Option<Scope>,
+}
+
+/// A route with all that is known of it.
+pub(super) struct Endpoint<S> {
+    pub(super) route: Route,
+    pub(super) handler: MethodRouter<Arc<App<S>>>,
+    pub(super) operation: Operation,
+}
+
+/// What a route takes and answers, as the document tells it.
+#[derive(Default)]
+pub(super) struct Operation {
+    pub(super) parameters: Vec<Parameter>,
+    /// By content type: the body's type, and an example.
+    pub(super) takes: Vec<(&'static str, BodyType, Value)>,
+    pub(super) answers: Vec<Reply>,
+    /// The answers that are problems.
+    pub(super) problems: Vec<u16>,
+}
+
+pub(super) struct Parameter {
+    pub(super) place: &'static str,
+    pub(super) name: &'static str,
+    pub(super) required: bool,
+    pub(super) about: &'static str,
+    pub(super) schema: Value,
+}
+
+/// An answer that is success.
+pub(super) struct Reply {
+    pub(super) status: u16,
+    pub(super) about: &'static str,
+    pub(super) content: Content,
+    /// Describes the header `Location`, if the answer has one.
+    pub(super) location: Option<&'static str>,
+}
+
+pub(super) enum Content {
+    Nothing,
+    Html,
+    /// As a job wrote them.
+    Bytes,
+    /// Of SQLite.
+    Database,
+    /// In a format of Prometheus.
+    Metrics,
+    Json(BodyType),
+    /// Events by name, with the types of their data.
+    Events(Vec<(&'static str, BodyType)>),
+}
+
+const OPEN: Option<Scope> = None;
+const READ: Option<Scope> = Some(Scope::Read);
+const SUBMIT: Option<Scope> = Some(Scope::Submit);
+const WORKER: Option<Scope> = Some(Scope::Worker);
+const ADMIN: Option<Scope> = Some(Scope::Admin);
+
+const JSON: &str = "application/json";
+const FORM: &str = "application/x-www-form-urlencoded";
+
+/// The public routes, in the order in which one gets to know them.
+pub(super) fn endpoints<S: Store>() -> Vec<Endpoint<S>> {
+    let mut endpoints = jobs();
+    endpoints.extend(ci());
+    endpoints.extend(schedules());
+    endpoints.extend(work());
+    endpoints.extend(short_forms());
+    endpoints.extend(node());
+    endpoints
+}
+
+fn jobs<S: Store>() -> Vec<Endpoint<S>> {
+    let submit = "submit a job (JSON: kind, payload, labels, priority ...)";
+    vec![
+        Endpoint::post(SUBMIT, "/api/v1/jobs", submit, v1::submit_job::<S>)
+            .takes::<shape::JobSpec>(json!({"kind": "build", "payload": {"commit": "c633108"}, "labels": ["linux"], "priority": 1}))
+            .submits(),
+        Endpoint::get(READ, "/api/v1/jobs", "list jobs (limit, after, order, state, label ...)", v1::jobs::<S>).lists_jobs(),
+        Endpoint::get(READ, "/api/v1/jobs/{id}", "get a job", v1::job::<S>)
+            .reads()
+            .answers::<Read<api::JobRead>>(200, "the job"),
+        Endpoint::get(READ, "/api/v1/jobs/{id}/events", "follow a job's changes (server-sent events)", events::job::<S>)
+            .streams::<api::Job>("job"),
+        Endpoint::get(READ, "/api/v1/jobs/{id}/attempts", "list a job's attempts", v1::attempts::<S>)
+            .reads()
+            .answers::<Read<api::Attempts>>(200, "the attempts, oldest first; empty before the first claim"),
+        Endpoint::get(READ, "/api/v1/jobs/{id}/attempts/{attempt}/{stream}", "get output that exceeds the log, from its node's disk", output::output::<S>)
+            .parameter("path", "attempt", true, "the attempt's token", shape::Token::schema())
+            .parameter("path", "stream", true, "the output stream", shape::Stream::schema())
+            .problem(503)
+            .reply(200, "the first 32 MiB and the end of the output", Content::Bytes)
+            .reply(307, "another node has the output", Content::Nothing)
+            .location("URL on the node that has the output"),
+        Endpoint::get(READ, "/api/v1/jobs/{id}/log", "get an attempt's output (attempt, from)", v1::log::<S>)
+            .reads()
+            .required_query("attempt", "the attempt's token", shape::Token::schema())
+            .query("from", "the number of the first chunk", shape::Unsigned32::schema())
+            .answers::<Read<api::Log>>(200, "a page of chunks; empty if there is no such attempt"),
+        Endpoint::get(READ, "/api/v1/jobs/{id}/log/events", "follow a job's output (server-sent events)", events::log::<S>)
+            .query("attempt", "follow this attempt only; by default, the latest and later attempts", shape::Token::schema())
+            .query("from", "the number of the first chunk", shape::Unsigned32::schema())
+            .header("Last-Event-ID", "the id of the last event received: ATTEMPT:NEXT", shape::EventId::schema())
+            .streams::<api::Chunk>("chunk"),
+        Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/cancel", "cancel a job", v1::cancel::<S>).moves(),
+        Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/retry", "retry a failed or dead job", v1::retry::<S>).moves(),
+    ]
+}
+
+fn ci<S: Store>() -> Vec<Endpoint<S>> {
+    let of_attempt = |endpoint: Endpoint<S>| {
+        endpoint
+            .parameter(
+                "path",
+                "attempt",
+                true,
+                "the attempt's token",
+                shape::Token::schema(),
+            )
+            .problem(503)
+    };
+    let list = Endpoint::get(
+        READ,
+        "/api/v1/jobs/{id}/attempts/{attempt}/artifacts",
+        "list an attempt's artifacts",
+        artifacts::index::<S>,
+    );
+    let file = Endpoint::get(
+        READ,
+        "/api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}",
+        "get an artifact",
+        artifacts::file::<S>,
+    );
+    let webhook = Endpoint::post(
+        OPEN,
+        "/api/v1/webhooks",
+        "receive a forge's webhook, verified by its secret",
+        webhooks::receive::<S>,
+    );
+    vec![
+        of_attempt(list).answers::<api::Artifacts>(200, "the files"),
+        of_attempt(file)
+            .parameter(
+                "path",
+                "path",
+                true,
+                "the file's path",
+                json!({"type": "string", "minLength": 1}),
+            )
+            .reply(
+                200,
+                "the file; pages, images and text have their media type",
+                Content::Bytes,
+            ),
+        [400, 403, 404, 408, 413, 504]
+            .into_iter()
+            .fold(webhook, Endpoint::problem)
+            .answers::<api::Delivered>(202, "the push is stored")
+            .answers::<api::Delivered>(200, "it is a repetition, or starts no job"),
+    ]
+}
+
+fn schedules<S: Store>() -> Vec<Endpoint<S>> {
+    let example = || json!({"cron": "30 2 * * *", "job": {"kind": "report", "payload": {}}});
+    vec![
+        Endpoint::get(
+            READ,
+            "/api/v1/schedules",
+            "list schedules",
+            schedules::list::<S>,
+        )
+        .reads()
+        .answers::<Read<api::Schedules>>(200, "all schedules, sorted by name"),
+        Endpoint::put(
+            SUBMIT,
+            "/api/v1/schedules/{name}",
+            "create or replace a schedule (JSON: cron, job, missed)",
+            schedules::set::<S>,
+        )
+        .named()
+        .takes::<api::SetSchedule>(example())
+        .changes()
+        .answers::<api::ScheduleSet>(200, "the schedule is active"),
+        Endpoint::delete(
+            SUBMIT,
+            "/api/v1/schedules/{name}",
+            "delete a schedule",
+            schedules::remove::<S>,
+        )
+        .named()
+        .changes()
+        .problem(404)
+        .reply(
+            204,
+            "the schedule is deleted; jobs that it submitted remain",
+            Content::Nothing,
+        ),
+    ]
+}
+
+fn work<S: Store>() -> Vec<Endpoint<S>> {
+    vec![
+        Endpoint::post(WORKER, "/api/v1/workers", "announce a worker, and wait for a job (JSON: worker, slots, busy, labels, kinds, wait)", work::contact::<S>)
+            .takes::<api::Contact>(json!({"worker": "builder-1", "slots": 2, "busy": 0, "labels": ["linux"], "kinds": ["build"]}))
+            .problem(503)
+            .answers::<api::Prospect>(200, "whether a job is ready; with `wait`, as soon as one is, or after 2 s"),
+        Endpoint::get(READ, "/api/v1/workers", "list the workers that announced themselves to this node", work::workers::<S>)
+            .answers::<api::Workers>(200, "the workers of the last 24 hours, sorted by name"),
+        Endpoint::post(WORKER, "/api/v1/claims", "claim jobs (JSON: worker, slots, labels, kinds, start)", work::claim::<S>)
+            .takes::<api::Offer>(json!({"worker": "builder-1", "slots": 2, "labels": ["linux"], "kinds": ["build"]}))
+            .changes()
+            .answers::<api::Claims>(200, "the claimed jobs"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/start", "start a claimed job (JSON: token)", work::start::<S>)
+            .takes::<api::Held>(json!({"token": 1}))
+            .moves(),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/renew", "renew the lease (JSON: token)", work::renew::<S>)
+            .takes::<api::Held>(json!({"token": 1}))
+            .changes()
+            .problem(409)
+            .answers::<api::Renewed>(200, "the lease is renewed"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/log", "add output (JSON: token, number, stream, base64)", work::log::<S>)
+            .takes::<api::Output>(json!({"token": 1, "number": 0, "stream": "stdout", "base64": "aGVsbG8K"}))
+            .changes()
+            .problem(409)
+            .answers::<api::Logged>(200, "the log has the chunk"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/finish", "finish an attempt (JSON: token, report)", work::finish::<S>)
+            .takes::<api::Finish>(json!({"token": 1, "report": {"report": "failed", "error": "no space left", "permanent": false}}))
+            .moves(),
+        Endpoint::get(READ, "/api/v1/stats", "count the jobs in each state", v1::stats::<S>)
+            .reads()
+            .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),
+    ]
+}
+
+fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
+    let fetch = || json!({"url": "https://example.org/"});
+    vec![
+        Endpoint::post(
+            SUBMIT,
+            "/new-job",
+            "submit a job that fetches a URL, or with kind=flow runs a workflow with it (form or JSON: url, kind, module, workflow)",
+            queue::new_job::<S>,
+        )
+        .takes::<api::NewJob>(fetch())
+        .takes_as::<api::NewJob>(FORM, fetch())
+        .submits(),
+        Endpoint::post(
+            SUBMIT,
+            "/queue/publish",
+            "submit a job of any kind (JSON: kind, payload)",
+            queue::publish::<S>,
+        )
+        .takes::<api::Publish>(json!({"kind": "report", "payload": {"week": 47}}),
+        )
+        .submits(),
+        Endpoint::post(
+            WORKER,
+            "/queue/claim",
+            "claim one job (JSON: worker, kinds)",
+            queue::claim::<S>,
+        )
+        .takes::<api::ShortOffer>(json!({"worker": "reporter", "kinds": ["report"]}),
+        )
+        .changes()
+        .answers::<api::ShortClaim>(200, "the claimed job")
+        .reply(204, "there is nothing to claim", Content::Nothing),
+        Endpoint::post(
+            WORKER,
+            "/queue/status/{id}",
+            "change a job's state (JSON: state, token)",
+            queue::set_status::<S>,
+        )
+        .takes::<api::SetStatus>(json!({"state": "in_progress", "token": 1}))
+        .moves(),
+        Endpoint::get(READ, "/queue/status/{id}", "get a job", queue::status::<S>)
+            .reads()
+            .answers::<Read<api::JobRead>>(200, "the job"),
+        Endpoint::get(READ, "/queue/list", "as /api/v1/jobs", queue::list::<S>).lists_jobs(),
+        Endpoint::get(READ, "/queue/stats", "as /api/v1/stats", queue::stats::<S>)
+            .reads()
+            .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),
+    ]
+}
+
+fn node<S: Store>() -> Vec<Endpoint<S>> {
+    vec![
+        Endpoint::get(
+            READ,
+            "/api/v1/node",
+            "get this node's worker status: slots, busy, draining",
+            host::node::<S>,
+        )
+        .answers::<api::HostView>(200, "the status of this node's worker"),
+        Endpoint::get(
+            READ,
+            "/api/v1/node/ticket",
+            "get the ticket for peer-to-peer connections to this node",
+            host::ticket::<S>,
+        )
+        .answers::<api::NodeTicket>(200, "the ticket; null without `p2p = true`"),
+        Endpoint::post(
+            ADMIN,
+            "/api/v1/backups",
+            "back up the queue, on every node",
+            backups::make::<S>,
+        )
+        .problem(503)
+        .problem(504)
+        .problem(507)
+        .answers::<api::BackupView>(
+            201,
+            "every node has a backup of this name, apart from the node number",
+        )
+        .location("URL of this node's backup")
+        .answers::<api::BackupView>(200, "a backup from the same second already exists")
+        .location("URL of this node's backup"),
+        Endpoint::get(
+            ADMIN,
+            "/api/v1/backups",
+            "list this node's backups",
+            backups::list::<S>,
+        )
+        .problem(503)
+        .answers::<api::BackupsView>(200, "the backups, newest first"),
+        Endpoint::get(
+            ADMIN,
+            "/api/v1/backups/{backup}",
+            "download a backup from this node",
+            backups::fetch::<S>,
+        )
+        .parameter(
+            "path",
+            "backup",
+            true,
+            "the backup's name",
+            shape::Text::schema(),
+        )
+        .problem(404)
+        .problem(503)
+        .reply(200, "an SQLite database", Content::Database),
+        Endpoint::post(
+            ADMIN,
+            "/api/v1/node/drain",
+            "stop or resume claiming jobs (JSON: draining)",
+            host::drain::<S>,
+        )
+        .takes::<api::Drain>(json!({"draining": true}))
+        .answers::<api::WorkerView>(200, "the status of this node's worker"),
+        Endpoint::get(
+            OPEN,
+            "/health",
+            "200 while the process is running",
+            cluster::health::<S>,
+        )
+        .answers::<api::Health>(200, "the process is running"),
+        Endpoint::get(
+            OPEN,
+            "/ready",
+            "200 while this node reaches a leader with a quorum",
+            cluster::ready::<S>,
+        )
+        .problem(503)
+        .answers::<api::Ready>(200, "the node is ready for linearizable requests"),
+        Endpoint::get(
+            READ,
+            "/metrics",
+            "Prometheus metrics",
+            metrics::metrics::<S>,
+        )
+        .reply(
+            200,
+            "the metrics, in the format that Accept selects",
+            Content::Metrics,
+        ),
+        Endpoint::get(
+            READ,
+            "/cluster",
+            "members, leader, term, log",
+            cluster::cluster::<S>,
+        )
+        .answers::<api::Cluster>(
+            200,
+            "this node's view of the cluster, even during a partition",
+        ),
+        Endpoint::get(
+            READ,
+            "/api/openapi.json",
+            "this API as an OpenAPI document",
+            openapi::openapi::<S>,
+        )
+        .answers::<shape::Document>(200, "OpenAPI 3.1"),
+        Endpoint::get(READ, "/", "HTML status page", pages::list::page::<S>).reply(
+            200,
+            "the page",
+            Content::Html,
+        ),
+        Endpoint::get(
+            READ,
+            "/workflows/{id}",
+            "HTML status page of a workflow",
+            pages::workflow::page::<S>,
+        )
+        .reply(200, "the page", Content::Html)
+        .problem(404)
+        .problem(503),
+    ]
+}
+
+impl<S: Store> Endpoint<S> {
+    fn get<H: Handler<T, Arc<App<S>>>, T: 'static>(
+        scope: Option<Scope>,
+        path: &'static str,
+        summary: &'static str,
+        handler: H,
+    ) -> Self {
+        Self::new(scope, "GET", path, summary, on(MethodFilter::GET, handler))
+    }
+
+    fn post<H: Handler<T, Arc<App<S>>>, T: 'static>(
+        scope: Option<Scope>,
+        path: &'static str,
+        summary: &'static str,
+        handler: H,
+    ) -> Self {
+        Self::new(
+            scope,
+            "POST",
+            path,
+            summary,
+            on(MethodFilter::POST, handler),
+        )
+    }
+
+    fn put<H: Handler<T, Arc<App<S>>>, T: 'static>(
+        scope: Option<Scope>,
+        path: &'static str,
+        summary: &'static str,
+        handler: H,
+    ) -> Self {
+        Self::new(scope, "PUT", path, summary, on(MethodFilter::PUT, handler))
+    }
+
+    fn delete<H: Handler<T, Arc<App<S>>>, T: 'static>(
+        scope: Option<Scope>,
+        path: &'static str,
+        summary: &'static str,
+        handler: H,
+    ) -> Self {
+        Self::new(
+            scope,
+            "DELETE",
+            path,
+            summary,
+            on(MethodFilter::DELETE, handler),
+        )
+    }
+
+    fn new(
+        scope: Option<Scope>,
+        method: &'static str,
+        path: &'static str,
+        summary: &'static str,
+        handler: MethodRouter<Arc<App<S>>>,
+    ) -> Self {
+        let route = Route {
+            method,
+            path,
+            summary,
+            scope,
+        };
+        let endpoint = Self {
+            route,
+            handler,
+            operation: Operation::default(),
+        };
+        // Whoever sends too much is told so, everywhere. A token of any scope may read.
+        let guarded = match scope {
+            None => endpoint.problem(429),
+            Some(Scope::Read) => endpoint.problem(429).problem(401),
+            Some(_) => endpoint.problem(429).problem(401).problem(403),
+        };
+        match path.contains("{id}") {
+            true => guarded
+                .parameter("path", "id", true, "the job's id", shape::Text::schema())
+                .problem(404),
+            false => guarded,
+        }
+    }
+
+    fn parameter(
+        mut self,
+        place: &'static str,
+        name: &'static str,
+        required: bool,
+        about: &'static str,
+        schema: Value,
+    ) -> Self {
+        self.operation.parameters.push(Parameter {
+            place,
+            name,
+            required,
+            about,
+            schema,
+        });
+        self.problem(400)
+    }
+
+    fn query(self, name: &'static str, about: &'static str, schema: Value) -> Self {
+        self.parameter("query", name, false, about, schema)
+    }
+
+    fn required_query(self, name: &'static str, about: &'static str, schema: Value) -> Self {
+        self.parameter("query", name, true, about, schema)
+    }
+
+    fn header(self, name: &'static str, about: &'static str, schema: Value) -> Self {
+        self.parameter("header", name, false, about, schema)
+    }
+
+    fn reply(mut self, status: u16, about: &'static str, content: Content) -> Self {
+        self.operation.answers.push(Reply {
+            status,
+            about,
+            content,
+            location: None,
+        });
+        self
+    }
+
+    /// The answer that was added last has the header `Location`.
+    fn location(mut self, about: &'static str) -> Self {
+        if let Some(reply) = self.operation.answers.last_mut() {
+            reply.location = Some(about);
+        }
+        self
+    }
+
+    fn answers<T: JsonSchema>(self, status: u16, about: &'static str) -> Self {
+        self.reply(status, about, Content::Json(BodyType::of::<T>()))
+    }
+
+    fn problem(mut self, status: u16) -> Self {
+        if !self.operation.problems.contains(&status) {
+            self.operation.problems.push(status);
+        }
+        self
+    }
+
+    fn takes<T: JsonSchema>(self, example: Value) -> Self {
+        self.takes_as::<T>(JSON, example)
+    }
+
+    fn takes_as<T: JsonSchema>(mut self, content_type: &'static str, example: Value) -> Self {
+        self.operation
+            .takes
+            .push((content_type, BodyType::of::<T>(), example));
+        self.problem(400).problem(408).problem(413).problem(415)
+    }
+
+    /// Its path has a schedule's name.
+    fn named(self) -> Self {
+        self.parameter(
+            "path",
+            "name",
+            true,
+            "the schedule's name",
+            shape::Key::schema(),
+        )
+    }
+
+    /// It reads with a barrier.
+    fn reads(self) -> Self {
+        self.query(
+            "consistency",
+            "read consistency; local reads this node's replica",
+            shape::Consistency::schema(),
+        )
+        .problem(503)
+    }
+
+    /// It proposes a change.
+    fn changes(self) -> Self {
+        self.header(
+            "Idempotency-Key",
+            "identifies the request, so that it is safe to retry",
+            shape::IdempotencyKey::schema(),
+        )
+        .problem(422)
+        .problem(503)
+        .problem(504)
+        .problem(507)
+    }
+
+    fn submits(self) -> Self {
+        self.changes()
+            .answers::<api::Submitted>(201, "the job is stored on the disks of a majority")
+            .location("URL of the job")
+            .answers::<api::Submitted>(200, "a job with this idempotency key already exists")
+            .location("URL of the job")
+    }
+
+    /// It moves one job on.
+    fn moves(self) -> Self {
+        self.changes()
+            .problem(409)
+            .answers::<api::Changed>(200, "the job's current state")
+    }
+
+    fn lists_jobs(self) -> Self {
+        self.reads()
+            .query(
+                "limit",
+                "maximum number of jobs per page",
+                shape::PageSize::schema(),
+            )
+            .query("after", "the `next` cursor of the previous page", shape::Cursor::schema())
+            .query("order", "sort order, by submission", shape::Order::schema())
+            .query("state", "only jobs in this state", shape::State::schema())
+            .query(
+                "label",
+                "only jobs that need this label",
+                shape::Text::schema(),
+            )
+            .query(
+                "submitted_on",
+                "only jobs submitted on this node",
+                shape::NodeNumber::schema(),
+            )
+            .query(
+                "claimed_on",
+                "only jobs last claimed by a worker of this node",
+                shape::NodeNumber::schema(),
+            )
+            .query(
+                "created_from_ms",
+                "only jobs submitted at this time or later",
+                shape::Time::schema(),
+            )
+            .query(
+                "created_before_ms",
+                "only jobs submitted before this time",
+                shape::Time::schema(),
+            )
+            .answers::<Read<api::Jobs>>(200, "a page, which ends with the job that brings it to 1 MiB; it may be short or empty even if `next` is set")
+    }
+
+    /// It answers with events until there are no more to come.
+    fn streams<T: JsonSchema>(self, event: &'static str) -> Self {
+        let events = vec![
+            (event, BodyType::of::<T>()),
+            ("end", BodyType::of::<api::End>()),
+        ];
+        self.problem(503).reply(
+            200,
+            "events, from this node's replica",
+            Content::Events(events),
+        )
+    }
+}

@@ -1,0 +1,51 @@
+//! The mvm-ci node: a job queue that is replicated by Raft, behind an HTTP interface.
+//!
+//! ```text
+//!   config ──▶ serve ──▶ http ──▶ store ──▶ mvm-store-core
+//!                          └────────┴── mvm-queue-core: what is done, without I/O
+//! ```
+//!
+//! - [`consensus`]: what the store answers.
+//! - `protocol`: the routes and headers by which nodes talk to each other.
+//! - [`store`]: the replicated store and its promises under partition.
+//! - [`http`]: the interface that clients and other nodes speak.
+//! - [`auth`]: who may do what.
+//! - [`tls`]: certificates of the HTTP interface.
+//! - [`metrics`]: what it counts, for Prometheus.
+//! - [`join`]: whether a node without data founds a cluster, joins one, or waits.
+//! - [`config`]: settings from file, environment and flags.
+//! - [`restore`]: what is checked before a cluster is started from a backup.
+//! - [`flow`]: runs workflows, by `mvm-flow-core`.
+//! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
+//! - `forge`: webhooks, the jobs of pushes, and commit statuses.
+//! - `artifacts`: reads the files that jobs have kept, on any node.
+//! - `notify`: tells systemd how the node is.
+//! - [`serve`]: runs a node until told to stop.
+//!
+//! Not here: virtual machines, the command line.
+
+mod artifacts;
+pub mod auth;
+pub mod config;
+pub mod consensus;
+mod descriptors;
+mod disk;
+pub mod flow;
+mod forge;
+pub mod http;
+mod id;
+pub mod join;
+pub mod metrics;
+mod notify;
+mod protocol;
+mod reload;
+mod request;
+pub mod restore;
+mod serve;
+pub mod store;
+pub mod tls;
+pub mod worker;
+
+#[doc(hidden)]
+pub use self::forge::TASK_KIND;
+pub use self::serve::{Reload, ServeError, serve, serve_node, serve_reloading, serve_restored};

@@ -1,0 +1,314 @@
+//! What is checked before a new cluster is started from a backup, on node 1, and how the data directory of a stopped node
+//! becomes such a backup.
+//!
+//! What lives elsewhere: how the other nodes join ([`crate::join`]), and making backups ([`crate::store`]).
+
+use std::{
+    ffi::OsString,
+    fs::{self, File, TryLockError},
+    io,
+    os::unix::ffi::{OsStrExt as _, OsStringExt as _},
+    path::{Path, PathBuf},
+};
+
+use mvm_queue_core::sql;
+use mvm_store_core::{Loss, Reach, Salvaged, SetAside};
+use rusqlite::{Connection, OpenFlags};
+
+use crate::{
+    join::{Directory, LOCK_FILE, STORE},
+    protocol::Phase,
+};
+
+/// In the data directory: what could be read of a store that has lost something. The operator decides whether to restore it.
+const PARTIAL: &str = "partial.sqlite";
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The file is no backup, or not whole.
+    #[error("could not restore from {path}: {detail}")]
+    Backup {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// Only node 1 founds clusters.
+    #[error(
+        "could not restore on node {node}: a backup is restored on node 1, \
+         and the others join it with empty data directories"
+    )]
+    NotTheFounder {
+        /// Which node.
+        node: u64,
+    },
+    /// There is something to lose.
+    #[error(
+        "could not restore into {path}: there is data in it; stop all nodes and move the contents of their data directories away first"
+    )]
+    NotEmpty {
+        /// Which directory.
+        path: PathBuf,
+    },
+    /// The others have not been stopped.
+    #[error(
+        "could not restore: the other nodes are a cluster; stop all nodes and move the contents of their data directories away first"
+    )]
+    ClusterExists,
+    /// Never returned: only the store of the first release read such variables.
+    #[error(
+        "could not start: the environment variable {variable} is set, with which the store {effect}"
+    )]
+    Environment {
+        /// The variable's name.
+        variable: &'static str,
+        /// What it would do.
+        effect: &'static str,
+    },
+}
+
+/// The environment variable that the first release needed to restore this file. Setting it does no harm.
+#[deprecated(note = "`serve_restored` needs no variable")]
+pub fn variable(backup: &Path) -> io::Result<(&'static str, String)> {
+    let path = std::path::absolute(backup)?;
+    Ok(("HQL_BACKUP_RESTORE", format!("file:{}", path.display())))
+}
+
+/// The file that a cluster is founded from. One that was made for this purpose is removed when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Source {
+    path: PathBuf,
+    is_temporary: bool,
+}
+
+impl Source {
+    /// Checks a backup. Writes nothing.
+    pub(crate) fn backup(path: &Path) -> Result<Self, RestoreError> {
+        let mut wal = path.as_os_str().to_owned();
+        wal.push("-wal");
+        let has_wal = fs::metadata(wal).is_ok_and(|wal| wal.len() > 0);
+        let is_of_store =
+            path.extension().is_some_and(|it| it == "db") && path.with_file_name("log").is_dir();
+        if has_wal || is_of_store {
+            return Err(RestoreError::Backup {
+                path: path.to_owned(),
+                detail: "it is not a backup, and its newest changes are in other files; if it is a node's database, name the data directory".into(),
+            });
+        }
+        validate(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+            is_temporary: false,
+        })
+    }
+
+    /// Makes a backup in `data_dir` of the newest data in the data directory `from` of a stopped node, or in one store of it.
+    pub(crate) fn salvage(from: &Path, data_dir: &Path) -> Result<Self, RestoreError> {
+        let bad = |detail: String| RestoreError::Backup {
+            path: from.to_owned(),
+            detail,
+        };
+        let lock = File::open(from.join(LOCK_FILE)).map(|lock| lock.try_lock_shared());
+        if let Ok(Err(TryLockError::WouldBlock)) = lock {
+            return Err(bad("a node is running on it; stop all nodes, and move their data directories away first".into()));
+        }
+        fs::read_dir(from).map_err(|error| bad(error.to_string()))?;
+        let mut stores = SetAside::of(&from.join(STORE)).stores();
+        stores.push(from.join(STORE));
+        stores.retain(|store| store.is_dir());
+        if stores.is_empty() {
+            stores.push(from.to_owned());
+        }
+        let (mut whole, mut partial) = (Vec::new(), Vec::new());
+        for (number, store) in stores.iter().enumerate() {
+            let source = Self {
+                path: data_dir.join(format!("salvaged-{number}.sqlite")),
+                is_temporary: true,
+            };
+            match mvm_store_core::salvage(store, &source.path)
+                .map_err(|error| bad(error.to_string()))?
+            {
+                Salvaged::Whole(reach) => whole.push((reach, source)),
+                Salvaged::Partial { had, loss } => partial.push((had, loss, source)),
+                Salvaged::Nothing => {}
+            }
+        }
+        let whole = whole.into_iter().max_by_key(|(reach, _)| *reach);
+        let reach = whole.as_ref().map(|(reach, _)| *reach);
+        partial.retain(|(had, ..)| had.is_none() || *had > reach);
+        if let Some((had, loss, source)) = partial.into_iter().max_by_key(|(had, ..)| *had) {
+            let file = data_dir.join(PARTIAL);
+            fs::rename(&source.path, &file).map_err(|error| bad(error.to_string()))?;
+            return Err(bad(last_resort(had, &loss, &file)));
+        }
+        let (reach, source) =
+            whole.ok_or_else(|| bad("it is not a data directory, or it has no data".into()))?;
+        validate(&source.path).map_err(|error| match error {
+            RestoreError::Backup { detail, .. } => bad(detail),
+            other => other,
+        })?;
+        tracing::info!(from = %from.display(), "restoring the data up to {reach}");
+        Ok(source)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        if self.is_temporary {
+            // It is not there if nothing could be salvaged.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+fn last_resort(had: Option<Reach>, loss: &Loss, file: &Path) -> String {
+    let entry =
+        |reach: Option<Reach>| reach.map_or("its beginning".to_owned(), |reach| reach.to_string());
+    let loss = match loss {
+        Loss::Entries(last) => format!(
+            "its log reaches {}, but can be applied only up to {}",
+            entry(had),
+            entry(*last)
+        ),
+        Loss::Rows { damage, incomplete } if incomplete.is_empty() => {
+            format!(
+                "its database is damaged ({damage}); all rows could be read, but values may be wrong"
+            )
+        }
+        Loss::Rows { damage, incomplete } => format!(
+            "its database is damaged ({damage}), and these tables have lost rows: {}",
+            incomplete.join(", ")
+        ),
+    };
+    format!(
+        "{loss}; prefer another node's directory or a backup; as a last resort, restore {}, which has what could be read",
+        file.display()
+    )
+}
+
+/// Looks at a backup from end to end. Writes nothing.
+fn validate(backup: &Path) -> Result<(), RestoreError> {
+    let bad = |detail: String| RestoreError::Backup {
+        path: backup.to_owned(),
+        detail,
+    };
+    // The system says better than SQLite why a file cannot be read.
+    let found = File::open(backup).and_then(|_file| backup.canonicalize());
+    let found = found.map_err(|error| bad(error.to_string()))?;
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY
+        | OpenFlags::SQLITE_OPEN_NO_MUTEX
+        | OpenFlags::SQLITE_OPEN_URI;
+    let connection = Connection::open_with_flags(unchanging(&found), flags)
+        .map_err(|error| bad(error.to_string()))?;
+    let text = |query: &str| {
+        connection
+            .query_row(query, (), |row| row.get::<_, String>(0))
+            .map_err(|error| bad(error.to_string()))
+    };
+    let problem = text("PRAGMA integrity_check")?;
+    if problem != "ok" {
+        return Err(bad(problem));
+    }
+    // Those of the first release have another mark.
+    let marks = text(
+        "SELECT CAST(count(*) AS TEXT) FROM sqlite_schema
+         WHERE type = 'table' AND name IN ('_position', '_metadata')",
+    )?;
+    if marks == "0" {
+        return Err(bad("it is a database, but not a backup of a node".into()));
+    }
+    let version = text(sql::VERSION_QUERY)?;
+    match version.parse::<i64>() {
+        Ok(0) | Err(_) => Err(bad("it has no jobs table".into())),
+        Ok(version) if version > sql::VERSION => Err(bad(format!(
+            "it has version {version} of the tables, and this build knows {}",
+            sql::VERSION
+        ))),
+        Ok(version) => sql::check_version(version).map_err(|old| bad(old.to_string())),
+    }
+}
+
+/// Names a file as one that does not change. SQLite makes files beside any other, and the node may not be allowed to.
+fn unchanging(path: &Path) -> PathBuf {
+    let mut name = b"file:".to_vec();
+    for byte in path.as_os_str().as_bytes() {
+        match byte {
+            b'%' | b'?' | b'#' => name.extend(format!("%{byte:02x}").into_bytes()),
+            _ => name.push(*byte),
+        }
+    }
+    name.extend(b"?immutable=1");
+    OsString::from_vec(name).into()
+}
+
+/// Refuses to restore anywhere but on a node 1 that has nothing.
+pub(crate) fn check_target(directory: &Directory, path: &Path) -> Result<(), RestoreError> {
+    let standing = directory.standing();
+    if standing.node != 1 {
+        return Err(RestoreError::NotTheFounder {
+            node: standing.node,
+        });
+    }
+    if standing.phase != Phase::New || directory.had_data() {
+        return Err(RestoreError::NotEmpty {
+            path: path.to_owned(),
+        });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The service can write almost nowhere.
+    #[test]
+    fn nothing_is_written_beside_a_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let backup = directory.path().join("100%?#.sqlite");
+        Connection::open(&backup)
+            .unwrap()
+            .execute_batch(
+                "PRAGMA journal_mode = WAL;
+                 CREATE TABLE _position (id INTEGER);
+                 CREATE VIEW schema_version_3 AS SELECT 3;",
+            )
+            .unwrap();
+        validate(&backup).unwrap();
+        assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+    }
+
+    #[test]
+    fn what_is_no_backup_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str, bytes: &[u8]| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, bytes).unwrap();
+            path
+        };
+        let database = directory.path().join("database");
+        Connection::open(&database)
+            .unwrap()
+            .execute_batch("CREATE TABLE jobs (id TEXT)")
+            .unwrap();
+        for path in [
+            directory.path().join("missing"),
+            file("empty", b""),
+            file("garbage", &[b'x'; 8_192]),
+            database,
+        ] {
+            let before: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
+            assert!(
+                matches!(validate(&path), Err(RestoreError::Backup { .. })),
+                "{path:?}"
+            );
+            let after: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
+            assert_eq!(before.len(), after.len(), "{path:?}");
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! Runs a node: checks the host, opens the ports, joins the cluster, and takes it all down again.
+//!
+//! ```text
+//!  check data directory and ports ──▶ open HTTP ──▶ take part ──▶ serve
+//!                                       /health 200, /ready 503    /ready 200
+//!                                       systemd: started
+//!  shutdown: clients get 503 ──▶ another node leads (others are still served) ──▶ close HTTP
+//! ```
+
+mod again;
+mod announce;
+mod doors;
+mod error;
+mod first_release;
+mod host;
+mod p2p;
+mod part;
+mod pulse;
+mod work;
+
+use std::{fs, future::Future, path::Path, sync::Arc, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_queue_core::UnixMillis;
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinSet,
+};
+
+pub use self::{again::Reload, error::ServeError};
+use self::{
+    announce::Announcer,
+    doors::Doors,
+    host::{Ports, prepare_data_directory},
+    p2p::Peers,
+};
+use crate::{
+    artifacts::Artifacts,
+    config::{Config, NodeConfig},
+    descriptors, disk, flow, forge,
+    http::{self, App, HEAD_TIMEOUT, Host, Limits},
+    join::{self, Directory},
+    notify::Manager,
+    restore::{self, Source},
+    store::{BACKUPS, ClusterStore, Store, remove_unfinished_backups},
+    worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
+};
+
+/// Connections of other nodes. Each has some dozens.
+const NODE_CONNECTIONS_MAX: usize = 1024;
+
+/// Requests still under way get so long after everything else has stopped.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What a stop takes besides the grace that jobs and workflows have, by a wide margin.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs a node until `shutdown` completes, then closes it in order.
+///
+/// Fails within a second or so if the host is unfit: the data directory cannot be written or is in
+/// use, or a port is taken. Forming a cluster takes as long as it takes; the HTTP interface says so.
+///
+/// Closing a node takes about as long as its jobs take to end: what it leads, another leads at once. A caller may stop
+/// waiting for it; nothing acknowledged is lost.
+///
+/// If systemd has started this process as a service, it is told how the node is.
+///
+/// Must be called in a multi-threaded Tokio runtime with I/O and time.
+pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
+    serve_reloading(config, None, Reload::default(), shutdown).await
+}
+
+/// Founds a cluster with the contents of a backup, and then does as [`serve`].
+///
+/// For node 1 with an empty data directory only; the other nodes are started without data, as for a new cluster. Fails
+/// before anything is written if the backup is not whole. `backup` may also be the data directory of a stopped node.
+pub async fn serve_restored(
+    config: Config,
+    backup: &Path,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    serve_reloading(config, Some(backup), Reload::default(), shutdown).await
+}
+
+/// Does as [`serve`], or as [`serve_restored`] if there is a `backup`, and reads the configuration again when `reload` says so.
+pub async fn serve_reloading(
+    config: Config,
+    backup: Option<&Path>,
+    reload: Reload,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    serve_node(config.into(), backup, reload, shutdown).await
+}
+
+/// Does as [`serve_reloading`], with all settings.
+pub async fn serve_node(
+    config: NodeConfig,
+    backup: Option<&Path>,
+    reload: Reload,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    let (tell, told) = oneshot::channel();
+    let mut node = run(config, backup, reload, told);
+    tokio::select! {
+        ended = &mut node => return ended,
+        () = shutdown => {}
+    }
+    // It may have ended in this instant.
+    let _ = tell.send(());
+    node.await
+}
+
+#[boxed]
+async fn run(
+    config: NodeConfig,
+    backup: Option<&Path>,
+    reload: Reload,
+    mut shutdown: oneshot::Receiver<()>,
+) -> Result<(), ServeError> {
+    let NodeConfig {
+        base: config,
+        p2p,
+        machines,
+        repositories,
+    } = config;
+    let manager = Manager::from_environment();
+    mvm_store_core::tune();
+    descriptors::make_room(config.access.connections_max);
+    let file = backup.filter(|path| !path.is_dir());
+    let mut source = file.map(Source::backup).transpose()?;
+    let _lock = prepare_data_directory(&config.data_dir)?;
+    let mut directory = Directory::open(&config.data_dir, config.node_id)?;
+    if let Some(backup) = backup {
+        restore::check_target(&directory, &config.data_dir)?;
+        directory.begin_restore()?;
+        if source.is_none() {
+            let salvaged = Source::salvage(backup, &config.data_dir);
+            source = Some(salvaged.inspect_err(|_refused| directory.end_restore())?);
+        }
+    }
+    let doors = Doors::open(&config)?;
+    // It outlives the ports, so that no command reaches this node without finding its token.
+    let announcer = Arc::new(Announcer::bind(&config));
+    let Ports {
+        clients: listener,
+        nodes: node_listener,
+        workflows: flow_listener,
+    } = Ports::open(&config).await?;
+    tracing::info!(
+        node = config.node_id,
+        listen = %config.listen,
+        data_dir = %config.data_dir.display(),
+        members = config.members.len(),
+        "node starting"
+    );
+    doors::warn(&config, config.listen);
+    let peers = Peers::open(&config, p2p).await?;
+
+    let backups = config.data_dir.join(BACKUPS);
+    fs::create_dir_all(&backups).map_err(|source| ServeError::DataDirectory {
+        path: backups.clone(),
+        source,
+    })?;
+    remove_unfinished_backups(&backups, UnixMillis(i64::MAX)).await;
+    // So that others may count on what this node says that it is.
+    if !directory.has_lost_store() {
+        directory.note(directory.standing().clone())?;
+    }
+    let store = ClusterStore::new(&config, directory.standing().clone(), doors.client.clone());
+    // Before other nodes can ask: they must not take this one for new.
+    part::give_up_store(&config, &store, &directory).await?;
+    let control = Arc::new(Control::new(config.slots));
+    let outputs = Arc::new(Outputs::new(&config.data_dir));
+    let members = config.members.iter();
+    let flow_limits = flow::limits(config.flow_limits.as_deref())?;
+    let host = Host {
+        control: Arc::clone(&control),
+        labels: config.labels.clone(),
+        kinds: crate::worker::kinds(machines.as_ref()),
+        outputs: Arc::clone(&outputs),
+        artifacts: Artifacts {
+            node: config.node_id,
+            data_dir: Some(config.data_dir.clone()),
+            peers: Some(Arc::clone(&store.peers)),
+        },
+        repositories: Arc::clone(&repositories),
+        addresses: members.map(|member| (member.id, member.http())).collect(),
+        speaks_tls: doors.server.is_some(),
+        flow_limits: flow_limits.clone(),
+        lease: config.lease,
+        p2p: peers.listener.clone(),
+    };
+    let app = App::on_host(
+        Arc::clone(&store),
+        config.node_id,
+        config.secret_store.expose(),
+        doors.guard(),
+        host,
+    );
+    let limits = Limits {
+        connections_max: config.access.connections_max,
+        head_timeout: HEAD_TIMEOUT,
+    };
+    let tls = doors.server.clone();
+    let (close_http, http_closing) = watch::channel(());
+    let closing = || {
+        let mut closed = http_closing.clone();
+        // It fails when the sender is dropped.
+        async move { drop(closed.changed().await) }
+    };
+    let mut http = JoinSet::new();
+    let names = doors.names.clone();
+    let for_own_pages = move |router| match &names {
+        Some(names) => names.clone().guard(router),
+        None => router,
+    };
+    let router = for_own_pages(Arc::clone(&app).router());
+    if let Some(streams) = peers.clients {
+        http.spawn(http::serve_peers(
+            streams,
+            router.clone(),
+            limits,
+            closing(),
+        ));
+    }
+    http.spawn(http::serve(listener, router, tls, limits, closing()));
+    let mut keeper = JoinSet::new();
+    if let Some(listener) = peers.listener.clone() {
+        keeper.spawn(async move { listener.run().await });
+    }
+    if let Some(listener) = node_listener {
+        let limits = Limits {
+            connections_max: NODE_CONNECTIONS_MAX,
+            head_timeout: HEAD_TIMEOUT,
+        };
+        let router = Arc::clone(&app).router_for_nodes();
+        let tls = doors.nodes.clone();
+        keeper.spawn(http::serve(
+            listener,
+            router,
+            tls,
+            limits,
+            std::future::pending(),
+        ));
+    }
+    keeper.spawn({
+        let (store, keep) = (Arc::clone(&store), config.backup_keep);
+        async move { store.keep(keep).await }
+    });
+    keeper.spawn({
+        let (data_dir, metrics) = (config.data_dir.clone(), Arc::clone(store.metrics()));
+        async move { disk::probe(data_dir, &metrics).await }
+    });
+    let (tokens, flow_tls) = (doors.tokens.clone(), doors.server.clone());
+    let client_tls = doors.client.clone();
+    keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));
+    keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
+
+    if !repositories.is_empty() {
+        match &machines {
+            _ if config.slots == 0 => {}
+            None => tracing::warn!(
+                "this node has no [machines], so the jobs of pushes wait for another node or a worker"
+            ),
+            Some(machines) => repositories
+                .iter()
+                .flat_map(|repository| repository.warnings(machines, &config.labels))
+                .for_each(|warning| tracing::warn!("{warning}")),
+        }
+        keeper.spawn(forge::run(
+            Arc::clone(&store),
+            config.node_id,
+            config.lease,
+            repositories,
+        ));
+    }
+
+    let mut worker = JoinSet::new();
+    if config.slots > 0 {
+        worker.spawn(work::jobs(&config, &store, &control, outputs, machines)?);
+    }
+
+    let mut workflows = JoinSet::new();
+    let (stop_workflows, workflows_stop) = watch::channel(false);
+    if config.flow_slots > 0 {
+        let engine = Arc::new(work::engine(&config, &store, &control, flow_limits)?);
+        let journal = Arc::clone(engine.journal());
+        keeper.spawn(async move {
+            journal.keep().await;
+        });
+        let router = mvm_flow_core::api::router(Arc::clone(&engine));
+        let router = for_own_pages(flow::guarded(router, tokens));
+        if let Some(streams) = peers.workflows {
+            keeper.spawn(http::serve_peers(
+                streams,
+                router.clone(),
+                limits,
+                std::future::pending(),
+            ));
+        }
+        if let Some(listener) = flow_listener {
+            // Cut off with the node: what is under way is waited for by clients that ask again.
+            keeper.spawn(http::serve(
+                listener,
+                router,
+                flow_tls,
+                limits,
+                std::future::pending(),
+            ));
+        }
+        workflows.spawn(async move { engine.run(workflows_stop).await });
+    }
+
+    // HTTP answers. When the cluster serves is for `/ready` to say: it may be waiting for nodes that start after this one.
+    manager.ready().await;
+    keeper.spawn({
+        let (manager, node) = (manager.clone(), config.node_id);
+        let (store, control) = (Arc::clone(&store), Arc::clone(&control));
+        async move { pulse::beat(manager, node, &*store, &control).await }
+    });
+
+    let outcome = tokio::select! {
+        outcome = part::take_part(&config, &store, &mut directory, source, client_tls) => match outcome {
+            Err(error) => Err(error),
+            Ok(never) => match never {},
+        },
+        never = join::report_lost_majority(&store, backup.is_some()) => match never {},
+        _ = &mut shutdown => Ok(()),
+        ended = http.join_next() => Err(http_ended(ended)),
+    };
+
+    tracing::info!(node = config.node_id, "node stopping");
+    // Jobs and workflows each have the grace.
+    let at_most = 2 * config.stop_grace + STOP_TIMEOUT;
+    manager.stopping(at_most).await;
+    // Also without a worker: `/ready` and the workflows go by it.
+    control.stop(config.stop_grace).await;
+    // What it could not give back ends with it, and is free for others with its lease.
+    let _ = tokio::time::timeout(GIVE_BACK_TIMEOUT, worker.join_next()).await;
+    worker.shutdown().await;
+    stop_workflows.send_replace(true);
+    // The engine cuts off itself what goes on for too long.
+    workflows.join_next().await;
+    store.refuse_clients();
+    app.end_streams();
+    store.shut_down().await;
+    keeper.shutdown().await;
+    drop(close_http);
+    let drained = async { while http.join_next().await.is_some() {} };
+    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        tracing::warn!("closed connections that were still busy");
+    }
+    if let Some(listener) = peers.listener {
+        listener.close().await;
+    }
+    tracing::info!(node = config.node_id, "node stopped");
+    outcome
+}
+
+fn http_ended(ended: Option<Result<(), tokio::task::JoinError>>) -> ServeError {
+    let detail = match ended {
+        Some(Ok(())) | None => "it ended without an error".to_owned(),
+        Some(Err(error)) => error.to_string(),
+    };
+    ServeError::Http { detail }
+}

@@ -1,0 +1,98 @@
+//! Shows commands on this host where the local token is. [`mvm_api_core::local`] has the protocol.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use mvm_api_core::local::{self, Announcement};
+use tokio::{io::AsyncWriteExt as _, net::UnixListener};
+
+use crate::{auth::Tokens, config::Config};
+
+/// After a failed `accept`, which means that the process has no file descriptor left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The sockets of a node. It has them also without a local token, which a reload may add.
+pub(super) struct Announcer {
+    sockets: Vec<io::Result<UnixListener>>,
+    json: Vec<u8>,
+}
+
+impl Announcer {
+    /// Opens the sockets. Their clients wait for [`Announcer::run`], or until this is dropped.
+    pub(super) fn bind(config: &Config) -> Self {
+        let workflows = config.flow_listen.filter(|_| config.flow_slots > 0);
+        let ports = [config.listen].into_iter().chain(workflows);
+        let sockets = ports.flat_map(addresses).map(local::socket);
+        Self {
+            sockets: sockets.map(UnixListener::bind).collect(),
+            json: serde_json::to_vec(&announcement(config)).unwrap_or_default(),
+        }
+    }
+
+    /// Responds until it is dropped. The node must have its TCP ports, or commands would send the
+    /// token to the server that has them.
+    pub(super) async fn run(self: Arc<Self>, tokens: Arc<Tokens>) {
+        let mut responding = Vec::new();
+        for socket in &self.sockets {
+            match socket {
+                Ok(socket) => responding.push(self.respond(socket, &tokens)),
+                Err(error) if tokens.are_local() => tracing::warn!(
+                    %error,
+                    "could not open the socket by which commands find the local token; they need --token-file"
+                ),
+                Err(_) => {}
+            }
+        }
+        join_all(responding).await;
+    }
+
+    async fn respond(&self, socket: &UnixListener, tokens: &Tokens) {
+        loop {
+            match socket.accept().await {
+                // It fits into the socket's buffer, so no client can delay the next one.
+                Ok((mut client, _)) if tokens.are_local() => {
+                    drop(client.write_all(&self.json).await)
+                }
+                Ok(_) => {}
+                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            }
+        }
+    }
+}
+
+fn announcement(config: &Config) -> Announcement {
+    let scheme = match config.access.tls {
+        Some(_) => "https",
+        None => "http",
+    };
+    // A member on this host has its own socket. If the nodes listen on loopback, the port of a
+    // member on another host is not that member's.
+    let members = config.members.iter().filter(|member| {
+        member.id != config.node_id && !member.is_loopback() && !config.listen.ip().is_loopback()
+    });
+    let members = members.map(|member| format!("{scheme}://{}", member.http()));
+    let data_dir = std::path::absolute(&config.data_dir);
+    Announcement {
+        data_dir: data_dir.unwrap_or_else(|_| config.data_dir.clone()).into(),
+        members: members.collect(),
+    }
+}
+
+/// Returns the addresses at which commands on this host reach a listener.
+fn addresses(listen: SocketAddr) -> Vec<SocketAddr> {
+    let has_ipv4 = || fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|value| value == b"0\n");
+    let (v4, v6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
+    let hosts = match listen.ip() {
+        host if !host.is_unspecified() => vec![host],
+        IpAddr::V4(_) => vec![v4],
+        IpAddr::V6(_) if has_ipv4() => vec![v4, v6],
+        IpAddr::V6(_) => vec![v6],
+    };
+    let with_port = |host| SocketAddr::new(host, listen.port());
+    hosts.into_iter().map(with_port).collect()
+}

@@ -1,0 +1,188 @@
+//! What guards the HTTP interface, from the files that the configuration names; they are read again when they change.
+
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+
+use super::{ServeError, again::Reload};
+use crate::{
+    auth::{Tokens, local},
+    config::{AccessConfig, Auth, Config},
+    http::{Guard, Names, RateLimiter},
+    notify::Manager,
+    reload::Watch,
+    tls::{ClientTls, ServerTls},
+};
+
+/// Tokens and certificates in use.
+pub(super) struct Doors {
+    /// The tokens. An open node has them too, because a reload can close it.
+    pub(super) tokens: Arc<Tokens>,
+    /// What this node shows.
+    pub(super) server: Option<Arc<ServerTls>>,
+    /// The same, for other nodes alone.
+    pub(super) nodes: Option<Arc<ServerTls>>,
+    /// How it knows others.
+    pub(super) client: Option<Arc<ClientTls>>,
+    /// Whose pages may ask. A page has no token; without tokens it must be known by where it is from.
+    pub(super) names: Option<Names>,
+    rate: RateLimiter,
+    watch: Watch,
+}
+
+impl Doors {
+    /// Reads all files, which must be sound.
+    pub(super) fn open(config: &Config) -> Result<Self, ServeError> {
+        let access = &config.access;
+        let watch = Watch::new(files(access));
+        let tokens = Arc::new(Tokens::of(config)?);
+        let (mut server, mut nodes, mut client) = (None, None, None);
+        if config.cluster_tls {
+            nodes = Some(Arc::new(ServerTls::for_secret(&config.secret_raft)?));
+            client = Some(Arc::new(ClientTls::for_secret(&config.secret_raft)?));
+        }
+        if let Some(tls) = &access.tls {
+            server = Some(Arc::new(ServerTls::open(&tls.cert, &tls.key)?));
+            if let Some(ca) = &tls.ca {
+                let hosts = config.members.iter().map(|member| member.host.clone());
+                let of_nodes = ServerTls::for_members(&tls.cert, &tls.key, ca, hosts.collect())?;
+                nodes = Some(Arc::new(of_nodes));
+                client = Some(Arc::new(ClientTls::open(ca, &tls.cert, &tls.key)?));
+            }
+        }
+        let names = (!tokens.are_required()).then(|| {
+            let members = config.members.iter().map(|member| member.host.clone());
+            let allowed = access.allowed_hosts.iter().cloned();
+            let setting = "allowed_hosts; the node then requires a token, unless auth = \"none\"";
+            let names = Names::new(allowed, setting).with_members(members);
+            names.until_required(Arc::clone(&tokens))
+        });
+        Ok(Self {
+            tokens,
+            server,
+            nodes,
+            client,
+            names,
+            rate: RateLimiter::changing(access.rate_limit_per_s),
+            watch,
+        })
+    }
+
+    /// What the interface asks of its clients.
+    pub(super) fn guard(&self) -> Guard {
+        Guard {
+            tokens: Some(Arc::clone(&self.tokens)),
+            rate: Some(self.rate.clone()),
+        }
+    }
+
+    /// Reads the files again after each change, and the whole configuration when that is wanted. Runs until dropped.
+    pub(super) async fn keep(mut self, mut config: Config, mut reload: Reload, manager: Manager) {
+        loop {
+            tokio::select! {
+                () = self.watch.change() => self.read_files(),
+                () = reload.wanted() => {
+                    manager.reloading().await;
+                    match self.configure(&config, &reload) {
+                        Ok(next) => {
+                            config = next;
+                            tracing::info!("reloaded the configuration");
+                        }
+                        Err(error) => {
+                            tracing::error!(error, "could not use the new configuration; the previous one stays in use");
+                        }
+                    }
+                    manager.ready().await;
+                }
+            }
+        }
+    }
+
+    fn read_files(&self) {
+        if self.tokens.are_required() {
+            match self.tokens.reload() {
+                Ok(count) => tracing::info!(count, "reloaded the tokens"),
+                Err(error) => {
+                    tracing::error!(%error, "could not reload the tokens; the previous ones stay in use")
+                }
+            }
+        }
+        let mut servers = [&self.server, &self.nodes].into_iter().flatten();
+        let shown = servers.try_for_each(|server| server.reload());
+        let client = self.client.as_ref();
+        let trusted = client.map_or(Ok(()), |client| client.reload());
+        match shown.and(trusted) {
+            Ok(()) if self.server.is_some() => tracing::info!("reloaded the certificates"),
+            Ok(()) => {}
+            Err(error) => {
+                tracing::error!(%error, "could not reload the certificates; the previous ones stay in use")
+            }
+        }
+    }
+
+    /// Guards from now on as the configuration says that is to be read. An error changes nothing.
+    fn configure(&mut self, running: &Config, reload: &Reload) -> Result<Config, String> {
+        let config = reload.read(running).map_err(|error| error.to_string())?;
+        let next = Self::open(&config).map_err(|error| error.to_string())?;
+        // Before the new names are allowed.
+        self.tokens.take_over(&next.tokens);
+        if config.access.auth != running.access.auth {
+            warn(&config, config.listen);
+        }
+        // A reload does not switch TLS on or off, so each certificate has a successor.
+        for (server, next) in [(&self.server, &next.server), (&self.nodes, &next.nodes)] {
+            if let (Some(server), Some(next)) = (server, next) {
+                server.take_over(next);
+            }
+        }
+        if let (Some(client), Some(next)) = (&self.client, &next.client) {
+            client.take_over(next);
+        }
+        if let Some(names) = &self.names {
+            names.allow(config.access.allowed_hosts.iter().cloned());
+        }
+        self.rate.set(config.access.rate_limit_per_s);
+        self.watch = next.watch;
+        Ok(config)
+    }
+}
+
+fn files(access: &AccessConfig) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    if let Auth::Tokens(path) = &access.auth {
+        files.push(path.clone());
+    }
+    if let Some(tls) = &access.tls {
+        files.extend([tls.cert.clone(), tls.key.clone()]);
+        files.extend(tls.ca.clone());
+    }
+    files
+}
+
+/// Says what an operator should know who lets others in.
+pub(super) fn warn(config: &Config, listen: SocketAddr) {
+    if config.access.auth == local::auth(&config.data_dir) {
+        tracing::warn!(
+            file = %config.data_dir.join(mvm_api_core::local::FILE).display(),
+            "public_url or allowed_hosts shows that other hosts reach this node, so all requests but webhooks and health checks need \
+             the token in this file; mvm-ci finds it on this host. Set tokens = \"PATH\" for tokens of your own (`mvm-ci token new`), \
+             or auth = \"none\" to allow every request"
+        );
+    }
+    if listen.ip().to_canonical().is_loopback() {
+        return;
+    }
+    match (&config.access.auth, &config.access.tls) {
+        (Auth::None, _) if config.slots > 0 => tracing::warn!(
+            %listen,
+            "auth = \"none\": any client that can reach this address can run commands on this host"
+        ),
+        (Auth::None, _) => tracing::warn!(
+            %listen,
+            "auth = \"none\": any client that can reach this address can submit, see and change jobs"
+        ),
+        (Auth::Tokens(_), None) => tracing::warn!(
+            %listen,
+            "without tls_cert and tls_key, tokens are sent over the network unencrypted"
+        ),
+        (Auth::Tokens(_), Some(_)) => {}
+    }
+}

@@ -1,0 +1,696 @@
+//! The store of a cluster's node: finds the leader, hands each request to it once, and keeps the
+//! promises about time and certainty that [`super::Store`] makes.
+//!
+//! ```text
+//!  follower                                   leader
+//!   propose ── POST /internal/v1/propose ──▶ LocalRaft::propose ──▶ log
+//!      │  connect failed, or turned away: not handed over; look for the leader again until refuse_at
+//!      │  written, no answer: handed over; only a *new* leader is asked again, with the same request
+//!      │                      id, until give_up_at; then the outcome is unknown
+//! ```
+
+mod presence;
+
+use std::{
+    collections::HashMap,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use mvm_queue_core::{Answer, Command, Query, sql};
+use mvm_store_core::{Ended, Replica, View, Wire};
+use tokio::sync::{mpsc, watch};
+
+pub(crate) use self::presence::Role;
+use super::{
+    Backup, BackupContents, BackupMade, BackupsUnread, Deadline, Glance, MemberStatus, RaftGlance,
+    Status, Store, backups,
+    forward::Forwarder,
+    peers::{Exchange, PeerWire, Peers, until},
+    quoted::{OnWire, Quotable as _},
+    raft::LocalRaft,
+    room::Room,
+    timekeeper::Timekeeper,
+};
+use crate::{
+    config::{Config, Member},
+    consensus::{Barrier, Proposal, Reading, Unavailable},
+    metrics::Metrics,
+    protocol::{self, Condition, Standing},
+    tls::ClientTls,
+};
+
+/// Pause between two looks for a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often it is looked at whether the way to a leader is open, and the tables are there.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// A quorum that has been gone for so long is not waited for: requests are refused at once.
+/// An election takes less.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+/// How long a follower waits for the leader's word on whether it has a quorum.
+const LEADER_CHECK_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// How long a backup may take that another node makes for us.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A follower that has what the leader had so long ago is as good as up to date.
+const LAG_MAX: Duration = Duration::from_millis(500);
+
+/// A node whose disk hangs stops as well. Its log has what its database lacks.
+const CLOSING: Duration = Duration::from_secs(10);
+
+/// A node's view of, and way into, the replicated store.
+pub(crate) struct ClusterStore {
+    node: u64,
+    members: Vec<Member>,
+    pub(crate) peers: Arc<Peers>,
+    forwarder: Forwarder,
+    /// What this node is told to be, see [`crate::join`].
+    standing: Mutex<Standing>,
+    /// Why it takes no part now, if that is more than that it has just started.
+    absent: Mutex<Option<Unavailable>>,
+    /// What is wrong with this node's data, if anything is.
+    damage: Mutex<Option<Condition>>,
+    /// Why the cluster cannot continue without an operator, if it cannot.
+    lost: Mutex<Option<String>>,
+    /// This node's part in the group, while it has one.
+    local: watch::Sender<Option<Arc<LocalRaft>>>,
+    /// The same, of before this node is a voter: other nodes reach it.
+    replica: Mutex<Option<Arc<Replica>>>,
+    /// Set once the tables are on this replica.
+    has_schema: AtomicBool,
+    shutting_down: AtomicBool,
+    /// When the way to a leader with a quorum was last seen to be open.
+    last_good: Mutex<Instant>,
+    backups: PathBuf,
+    /// What is left on the disk.
+    room: Arc<Room>,
+    metrics: Arc<Metrics>,
+}
+
+impl ClusterStore {
+    /// A store that has not joined yet. With `tls` it speaks to other nodes by that.
+    pub(crate) fn new(
+        config: &Config,
+        standing: Standing,
+        tls: Option<Arc<ClientTls>>,
+    ) -> Arc<Self> {
+        let addresses: HashMap<_, _> = config
+            .members
+            .iter()
+            .map(|member| (member.id, (member.host.clone(), member.raft_port)))
+            .collect();
+        let metrics = Arc::new(Metrics::default());
+        let secret = config.secret_store.clone();
+        let peers = Arc::new(Peers::new(addresses, secret, tls, Arc::clone(&metrics)));
+        Arc::new(Self {
+            node: config.node_id,
+            members: config.members.clone(),
+            forwarder: Forwarder::new(Arc::clone(&peers)),
+            peers,
+            standing: Mutex::new(standing),
+            absent: Mutex::default(),
+            damage: Mutex::default(),
+            lost: Mutex::default(),
+            local: watch::Sender::default(),
+            replica: Mutex::default(),
+            has_schema: AtomicBool::new(false),
+            shutting_down: AtomicBool::new(false),
+            last_good: Mutex::new(Instant::now()),
+            backups: config.data_dir.join(backups::FOLDER),
+            room: Arc::new(Room::new(&config.data_dir)),
+            metrics,
+        })
+    }
+
+    /// The way by which replicas speak to one another.
+    pub(crate) fn wire(&self) -> Arc<dyn Wire> {
+        Arc::new(PeerWire(Arc::clone(&self.peers)))
+    }
+
+    /// From now on other nodes reach this replica; or none.
+    pub(crate) fn answers(&self, replica: Option<Arc<Replica>>) {
+        *lock(&self.replica) = replica;
+    }
+
+    /// Takes part with a replica that votes, until it ends or this is dropped. Says why it ended.
+    pub(crate) async fn serve(&self, replica: Arc<Replica>, config: &Config) -> Ended {
+        let (tell, applied) = mpsc::unbounded_channel();
+        let mut backed_up = replica.backed_up();
+        let local = Arc::new(LocalRaft::new(
+            replica,
+            config.election_min,
+            self.backups.clone(),
+            Arc::clone(&self.room),
+            tell,
+            Arc::clone(&self.metrics),
+        ));
+        *lock(&self.absent) = None;
+        self.local.send_replace(Some(Arc::clone(&local)));
+        let timekeeper = Timekeeper::new(config, applied, Arc::clone(&self.metrics));
+        let keeping = async {
+            self.settle_schema(&local).await;
+            timekeeper.keep(&local).await;
+            std::future::pending::<()>().await;
+        };
+        let expiring = async {
+            // The sender lives as long as the replica.
+            while backed_up.changed().await.is_ok() {
+                backups::forget(&self.backups, config.backup_keep).await;
+            }
+        };
+        let ended = tokio::select! {
+            ended = local.ended() => ended,
+            _ = async { tokio::join!(keeping, expiring) } => Ended::Stopped,
+        };
+        self.withdraw();
+        ended
+    }
+
+    /// Takes the replica out of service. One whose [`ClusterStore::serve`] was dropped stays in service, so that it can hand over.
+    pub(crate) fn withdraw(&self) {
+        self.has_schema.store(false, Ordering::Relaxed);
+        self.local.send_replace(None);
+    }
+
+    /// From now on every new request of a client is refused. What other nodes ask is still answered.
+    pub(crate) fn refuse_clients(&self) {
+        self.shutting_down.store(true, Ordering::Relaxed);
+    }
+
+    /// Closes the store, see [`LocalRaft::shut_down`]. Does nothing on a node that never joined.
+    pub(crate) async fn shut_down(&self) {
+        let (local, replica) = (self.part(), lock(&self.replica).clone());
+        let closing = async {
+            match (local, replica) {
+                (Some(local), _) => local.shut_down().await,
+                (None, Some(replica)) => replica.close().await,
+                (None, None) => {}
+            }
+        };
+        if until(Instant::now() + CLOSING, closing).await.is_none() {
+            tracing::warn!(
+                node = self.node,
+                "stopped without closing the store, since the disk does not respond"
+            );
+        }
+    }
+
+    /// Remembers when a quorum was last seen, and looks after backups. Runs until dropped.
+    pub(crate) async fn keep(&self, keep_backups: Duration) {
+        let looking = async {
+            loop {
+                if let Some(local) = self.part()
+                    && self.is_good(&local, &local.view())
+                {
+                    self.mark_good();
+                }
+                tokio::time::sleep(LOOK).await;
+            }
+        };
+        let daily = async {
+            loop {
+                backups::daily().await;
+                if let Some(local) = self.part() {
+                    local.look_after_itself().await;
+                }
+                backups::forget(&self.backups, keep_backups).await;
+            }
+        };
+        tokio::join!(looking, daily, self.room.keep());
+    }
+
+    /// Compares the replicas if this node leads; says whether all are the same.
+    pub(crate) async fn compare(&self) -> bool {
+        match self.part() {
+            Some(local) => local.compare().await,
+            None => false,
+        }
+    }
+
+    async fn settle_schema(&self, local: &LocalRaft) {
+        while !local.has_schema().await {
+            if let Some(Err(old)) = local.schema_version().await.map(sql::check_version) {
+                tracing::error!(node = self.node, "{old}");
+                self.wait_for(old.to_string());
+                std::future::pending::<()>().await;
+            }
+            local
+                .create_schema(Instant::now() + super::GIVE_UP_AFTER)
+                .await;
+            if !local.has_schema().await {
+                tokio::time::sleep(LOOK).await;
+            }
+        }
+        self.has_schema.store(true, Ordering::Relaxed);
+        tracing::info!(node = self.node, "the store is ready");
+    }
+
+    fn is_good(&self, local: &LocalRaft, view: &View) -> bool {
+        match view.leader {
+            None => false,
+            Some(leader) if leader == self.node => local.holds_lease(view).is_ok(),
+            Some(_) => true,
+        }
+    }
+
+    fn mark_good(&self) {
+        *lock(&self.last_good) = Instant::now();
+    }
+
+    fn is_hopeless(&self) -> bool {
+        lock(&self.last_good).elapsed() > PATIENCE
+    }
+
+    fn part(&self) -> Option<Arc<LocalRaft>> {
+        self.local.borrow().clone()
+    }
+
+    fn local(&self) -> Result<Arc<LocalRaft>, Unavailable> {
+        let ready = self.has_schema.load(Ordering::Relaxed);
+        self.part()
+            .filter(|_| ready)
+            .ok_or_else(|| lock(&self.absent).clone().unwrap_or(Unavailable::Forming))
+    }
+
+    /// The local part, unless clients are not served at all.
+    fn open(&self) -> Result<Arc<LocalRaft>, Unavailable> {
+        if self.shutting_down.load(Ordering::Relaxed) {
+            return Err(Unavailable::ShuttingDown);
+        }
+        if let Some(detail) = lock(&self.lost).clone() {
+            return Err(Unavailable::Recovering { detail });
+        }
+        self.local()
+    }
+
+    /// Hands a command to the leader, which is this node or another.
+    async fn propose_to(
+        &self,
+        local: &LocalRaft,
+        leader: u64,
+        command: &Command,
+        deadline: Deadline,
+    ) -> Proposal {
+        if leader == self.node {
+            return local.propose(command.clone(), deadline.give_up_at).await;
+        }
+        match self.forwarder.propose(leader, command, deadline).await {
+            Proposal::Unavailable { cause } => Proposal::Unavailable {
+                cause: cause.of_leader(leader),
+            },
+            proposal => proposal,
+        }
+    }
+
+    async fn read_from(
+        &self,
+        local: &LocalRaft,
+        leader: u64,
+        query: &Query,
+        give_up_at: Instant,
+    ) -> Reading {
+        if leader == self.node {
+            return match local.barrier(give_up_at).await {
+                Ok(()) => read_replica(local, query).await,
+                Err(cause) => Reading::Unavailable { cause },
+            };
+        }
+        let unreachable = |detail| Reading::Unavailable {
+            cause: Unavailable::LeaderUnreachable { leader, detail },
+        };
+        match self
+            .peers
+            .call(leader, protocol::READ, query, give_up_at)
+            .await
+        {
+            Exchange::Answered(OnWire(Reading::Unavailable { cause })) => Reading::Unavailable {
+                cause: cause.of_leader(leader),
+            },
+            Exchange::Answered(OnWire(reading)) => reading,
+            Exchange::NotSent { detail } => unreachable(detail),
+            Exchange::Lost => unreachable("no answer".into()),
+        }
+    }
+
+    /// Reads this replica once it has the changes that this node has answered for. The leader's answer comes before its news of
+    /// the commit.
+    async fn read_local(&self, local: &LocalRaft, query: &Query) -> Reading {
+        // Only this node's worker and engine ask for these. They ask again after later entries, or ask the leader.
+        let may_be_late = matches!(
+            query,
+            Query::Ready { .. } | Query::Inbox { .. } | Query::Modules | Query::Chunk { .. }
+        );
+        if !may_be_late && let Some((index, at)) = self.forwarder.answered() {
+            until(at + LAG_MAX, local.applied(index.saturating_sub(1))).await;
+        }
+        read_replica(local, query).await
+    }
+
+    async fn read_linearizable(&self, query: &Query, refuse_at: Instant) -> Reading {
+        loop {
+            let local = match self.open() {
+                Ok(local) => local,
+                Err(cause) => return Reading::Unavailable { cause },
+            };
+            let view = local.view();
+            let reading = match view.leader {
+                None => Reading::Unavailable {
+                    cause: Unavailable::NoLeader,
+                },
+                Some(leader) => tokio::select! {
+                    reading = self.read_from(&local, leader, query, refuse_at) => reading,
+                    () = local.superseded(&view) => {
+                        Reading::Unavailable { cause: Unavailable::NotLeader { node: leader } }
+                    }
+                },
+            };
+            let unavailable = matches!(reading, Reading::Unavailable { .. });
+            if !unavailable || self.is_hopeless() || Instant::now() + RETRY_PAUSE >= refuse_at {
+                return reading;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+async fn read_replica(local: &LocalRaft, query: &Query) -> Reading {
+    read_by(local, local.query(query)).await
+}
+
+async fn read_by(
+    local: &LocalRaft,
+    query: impl Future<Output = Result<Answer, String>>,
+) -> Reading {
+    // Taken before the read: the answer reflects at least this much.
+    let log_index = local.view().applied_index;
+    tokio::select! {
+        biased;
+        answered = query => match answered {
+            Ok(answer) => Reading::Done { answer, log_index },
+            Err(detail) => local.failed_read(detail),
+        },
+        () = local.hangs() => Reading::Unavailable {
+            cause: Unavailable::Recovering { detail: "its disk does not respond".into() },
+        },
+    }
+}
+
+impl Store for ClusterStore {
+    async fn propose(&self, command: Command, deadline: Deadline) -> Proposal {
+        self.propose_quoted(command, deadline).await.unquoted()
+    }
+
+    async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
+        self.read_quoted(barrier, query, deadline).await.unquoted()
+    }
+
+    async fn propose_forwarded(&self, command: Command, deadline: Deadline) -> Proposal {
+        self.propose_forwarded_quoted(command, deadline)
+            .await
+            .unquoted()
+    }
+
+    async fn read_forwarded(&self, query: Query, deadline: Deadline) -> Reading {
+        self.read_forwarded_quoted(query, deadline).await.unquoted()
+    }
+
+    async fn read_part(&self, part: &sql::Part) -> Reading {
+        match self.local() {
+            Ok(local) => read_by(&local, local.query_part(part)).await,
+            Err(cause) => Reading::Unavailable { cause },
+        }
+    }
+
+    async fn propose_quoted(&self, command: Command, deadline: Deadline) -> Proposal {
+        // The leader and term that may have the command already.
+        let mut handed_to: Option<(u64, u64)> = None;
+        loop {
+            let refusal = match self.open() {
+                Err(cause) => cause,
+                Ok(local) => {
+                    let view = local.view();
+                    match view.leader {
+                        None => Unavailable::NoLeader,
+                        Some(leader) if handed_to == Some((leader, view.term)) => {
+                            Unavailable::NoLeader
+                        }
+                        Some(leader) => {
+                            let proposal = tokio::select! {
+                                proposal = self.propose_to(&local, leader, &command, deadline) => proposal,
+                                () = local.superseded(&view) => Proposal::Unknown,
+                            };
+                            match proposal {
+                                Proposal::Unavailable { cause } => cause,
+                                Proposal::Unknown => {
+                                    handed_to = Some((leader, view.term));
+                                    Unavailable::NoLeader
+                                }
+                                decided => return decided,
+                            }
+                        }
+                    }
+                }
+            };
+            let now = Instant::now();
+            if handed_to.is_some() {
+                if now + RETRY_PAUSE >= deadline.give_up_at {
+                    return Proposal::Unknown;
+                }
+            } else if self.gives_up(&refusal) || now + RETRY_PAUSE >= deadline.refuse_at {
+                return Proposal::Unavailable { cause: refusal };
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn read_quoted(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
+        match barrier {
+            Barrier::Linearizable => self.read_linearizable(&query, deadline.refuse_at).await,
+            Barrier::Local => match self.local() {
+                Ok(local) => self.read_local(&local, &query).await,
+                Err(cause) => Reading::Unavailable { cause },
+            },
+        }
+    }
+
+    async fn status(&self) -> Status {
+        let view = self.part().map(|local| local.view());
+        let voters = view
+            .as_ref()
+            .map(|view| view.voters.as_slice())
+            .unwrap_or_default();
+        let members = self.members.iter().map(|member| MemberStatus {
+            id: member.id,
+            http: member.http(),
+            raft: member.raft(),
+            store: member.store(),
+            voter: voters.contains(&member.id),
+        });
+        Status {
+            node: self.node,
+            members: members.collect(),
+            leader: view.as_ref().and_then(|view| view.leader),
+            term: view.as_ref().map_or(0, |view| view.term),
+            last_log_index: view.as_ref().map_or(0, |view| view.last_log_index),
+            applied_index: view.as_ref().map_or(0, |view| view.applied_index),
+            unavailable: self.check_quorum().await.err(),
+        }
+    }
+
+    async fn glance(&self) -> Glance {
+        let raft = match self.part() {
+            Some(local) => {
+                let view = local.view();
+                Some(RaftGlance {
+                    leader: view.leader,
+                    leads: local.takes_writes().is_ok(),
+                    term: view.term,
+                    last_log_index: view.last_log_index,
+                    applied_index: view.applied_index,
+                    voters: view.voters.len() as u64,
+                    quorum_age: view.quorum_age,
+                })
+            }
+            None => None,
+        };
+        Glance {
+            closed: match self.shutting_down.load(Ordering::Relaxed) {
+                true => Some(Unavailable::ShuttingDown),
+                false => self.local().err(),
+            },
+            raft,
+        }
+    }
+
+    fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    async fn propose_forwarded_quoted(&self, command: Command, deadline: Deadline) -> Proposal {
+        match self.local() {
+            Ok(local) => local.propose(command, deadline.give_up_at).await,
+            Err(cause) => Proposal::Unavailable { cause },
+        }
+    }
+
+    async fn read_forwarded_quoted(&self, query: Query, deadline: Deadline) -> Reading {
+        match self.local() {
+            Ok(local) => {
+                self.read_from(&local, self.node, &query, deadline.give_up_at)
+                    .await
+            }
+            Err(cause) => Reading::Unavailable { cause },
+        }
+    }
+
+    async fn applied(&self, beyond: u64) -> u64 {
+        let mut part = self.local.subscribe();
+        loop {
+            part.mark_unchanged();
+            if let Ok(local) = self.local() {
+                tokio::select! {
+                    index = local.applied(beyond) => return index,
+                    // A replica that has ended applies nothing more. The next one does.
+                    _ = part.changed() => {}
+                }
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    async fn lead(&self) -> Result<(), Unavailable> {
+        self.local()?.takes_writes()
+    }
+
+    async fn answer(&self, message: Bytes) -> Result<Bytes, String> {
+        let replica = lock(&self.replica).clone();
+        let replica = replica.ok_or("this node has not joined yet")?;
+        let answered = replica.answer(message).await;
+        answered.map_err(|away| away.to_string())
+    }
+
+    async fn back_up(&self) -> BackupMade {
+        let asked = async {
+            let local = self.open()?;
+            let leader = local.view().leader.ok_or(Unavailable::NoLeader)?;
+            if leader == self.node {
+                return Ok(local.back_up().await);
+            }
+            let give_up_at = Instant::now() + BACKUP_TIMEOUT;
+            match self
+                .peers
+                .call(leader, protocol::BACK_UP, &(), give_up_at)
+                .await
+            {
+                Exchange::Answered(BackupMade::Unavailable { cause }) => {
+                    Err(cause.of_leader(leader))
+                }
+                Exchange::Answered(made) => {
+                    if let BackupMade::Done { made, is_new: true } = &made {
+                        // The client may fetch it from this node next.
+                        until(give_up_at, backups::written(&self.backups, &made.name)).await;
+                    }
+                    Ok(made)
+                }
+                Exchange::NotSent { detail } => {
+                    Err(Unavailable::LeaderUnreachable { leader, detail })
+                }
+                Exchange::Lost => Ok(BackupMade::Unknown {
+                    detail: format!("no answer from the leader, node {leader}"),
+                }),
+            }
+        };
+        asked
+            .await
+            .unwrap_or_else(|cause| BackupMade::Unavailable { cause })
+    }
+
+    async fn back_up_forwarded(&self) -> BackupMade {
+        match self.local() {
+            Ok(local) => local.back_up().await,
+            Err(cause) => BackupMade::Unavailable { cause },
+        }
+    }
+
+    async fn backups(&self) -> Result<Vec<Backup>, BackupsUnread> {
+        self.local()?;
+        Ok(backups::list(&self.backups).await?)
+    }
+
+    async fn open_backup(&self, name: &str) -> Result<Option<BackupContents>, BackupsUnread> {
+        self.local()?;
+        Ok(backups::open(&self.backups, name).await?)
+    }
+
+    fn standing(&self) -> Standing {
+        lock(&self.standing).clone()
+    }
+
+    fn condition(&self) -> Option<Condition> {
+        Some(self.own_condition())
+    }
+}
+
+impl ClusterStore {
+    fn gives_up(&self, cause: &Unavailable) -> bool {
+        match cause {
+            Unavailable::Forming
+            | Unavailable::Waiting { .. }
+            | Unavailable::Recovering { .. }
+            | Unavailable::ShuttingDown
+            | Unavailable::NoRoom { .. } => true,
+            Unavailable::Behind { .. }
+            | Unavailable::NoLeader
+            | Unavailable::NoQuorum { .. }
+            | Unavailable::LeaderUnreachable { .. }
+            | Unavailable::NotLeader { .. } => self.is_hopeless(),
+        }
+    }
+
+    /// Whether a linearizable request would be served now, asking the leader if that is another node.
+    async fn check_quorum(&self) -> Result<(), Unavailable> {
+        let local = self.open()?;
+        let leader = local.view().leader.ok_or(Unavailable::NoLeader)?;
+        if leader == self.node {
+            return local.takes_writes();
+        }
+        let give_up_at = Instant::now() + LEADER_CHECK_TIMEOUT;
+        match self
+            .peers
+            .call::<_, Result<u64, Unavailable>>(leader, protocol::LEAD, &(), give_up_at)
+            .await
+        {
+            Exchange::Answered(Ok(index)) => keeps_up(&local, index).await,
+            Exchange::Answered(Err(cause)) => Err(cause.of_leader(leader)),
+            Exchange::NotSent { detail } => Err(Unavailable::LeaderUnreachable { leader, detail }),
+            Exchange::Lost => Err(Unavailable::LeaderUnreachable {
+                leader,
+                detail: "no answer".into(),
+            }),
+        }
+    }
+}
+
+/// Whether a replica soon has what its leader had.
+async fn keeps_up(local: &LocalRaft, index: u64) -> Result<(), Unavailable> {
+    let reached = local.applied(index.saturating_sub(1));
+    match tokio::time::timeout(LAG_MAX, reached).await {
+        Ok(_) => Ok(()),
+        Err(_) => Err(Unavailable::Behind {
+            entries: index.saturating_sub(local.view().applied_index),
+        }),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

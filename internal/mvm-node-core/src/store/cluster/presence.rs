@@ -1,0 +1,120 @@
+//! What this node reports about its part in the cluster, and what it asks other nodes about theirs. [`crate::join`] decides by both.
+
+use std::time::{Duration, Instant};
+
+use mvm_queue_core::Query;
+
+use super::{ClusterStore, lock};
+use crate::{
+    consensus::{Reading, Unavailable},
+    protocol::{self, Condition, Data, Introduction, Phase, Standing},
+    store::{Exchange, REFUSE_AFTER, Store as _},
+};
+
+/// How long another node may take to say what it is.
+const STANDING_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// What another node does in the cluster.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Role {
+    /// Nothing, as far as one can see.
+    Absent,
+    /// It takes part, and does not lead a majority.
+    Follows,
+    /// It leads, and its log takes entries.
+    Commits,
+}
+
+impl ClusterStore {
+    /// Says from now on that this node is such; it waits for nobody.
+    pub(crate) fn stands(&self, standing: Standing) {
+        *lock(&self.standing) = standing;
+        *lock(&self.absent) = None;
+    }
+
+    /// Refuses requests with this as the reason, until [`ClusterStore::stands`] is called.
+    pub(crate) fn wait_for(&self, reason: String) {
+        *lock(&self.absent) = Some(Unavailable::Waiting { detail: reason });
+    }
+
+    /// Refuses requests, since the store has failed with this as the reason.
+    pub(crate) fn recover(&self, reason: String) {
+        *lock(&self.absent) = Some(Unavailable::Recovering { detail: reason });
+    }
+
+    /// Reports this damage to other nodes from now on, or none.
+    pub(crate) fn set_damage(&self, damage: Option<Condition>) {
+        *lock(&self.damage) = damage;
+    }
+
+    /// Refuses all but local reads, because the cluster needs an operator for this reason; or ends that.
+    pub(crate) fn set_lost(&self, reason: Option<String>) {
+        *lock(&self.lost) = reason;
+    }
+
+    /// Whether this node neither leads nor hears a leader, and no election under way explains that.
+    pub(crate) fn misses_leader(&self) -> bool {
+        let replica = lock(&self.replica).clone();
+        replica.is_none_or(|replica| replica.misses_leader())
+    }
+
+    /// All members but this node.
+    pub(crate) fn others(&self) -> Vec<u64> {
+        let ids = self.members.iter().map(|member| member.id);
+        ids.filter(|id| *id != self.node).collect()
+    }
+
+    /// Asks another node what it is. An error says why there is no answer.
+    pub(crate) async fn introduction_of(&self, peer: u64) -> Result<Introduction, String> {
+        let give_up_at = Instant::now() + STANDING_TIMEOUT;
+        match self
+            .peers
+            .call(peer, protocol::STANDING, &(), give_up_at)
+            .await
+        {
+            Exchange::Answered(introduction) => Ok(introduction),
+            Exchange::NotSent { detail } => Err(detail),
+            Exchange::Lost => Err("no answer".into()),
+        }
+    }
+
+    /// What another node does in the cluster, now.
+    pub(crate) async fn role_of(&self, peer: u64) -> Role {
+        let give_up_at = Instant::now() + REFUSE_AFTER;
+        let exchange = self
+            .peers
+            .call(peer, protocol::READ, &Query::Stats, give_up_at)
+            .await;
+        match exchange {
+            Exchange::Answered(Reading::Done { .. }) => Role::Commits,
+            Exchange::Answered(Reading::Unavailable {
+                cause:
+                    Unavailable::Forming
+                    | Unavailable::Waiting { .. }
+                    | Unavailable::Recovering { .. }
+                    | Unavailable::ShuttingDown,
+            })
+            | Exchange::NotSent { .. }
+            | Exchange::Lost => Role::Absent,
+            Exchange::Answered(Reading::Unavailable { .. } | Reading::Broken { .. }) => {
+                Role::Follows
+            }
+        }
+    }
+
+    /// The state of this node's data.
+    pub(super) fn own_condition(&self) -> Condition {
+        let data = match self.standing().phase {
+            Phase::New => Data::Missing,
+            Phase::Founding | Phase::Restoring | Phase::Joining | Phase::Member => Data::Intact,
+        };
+        let damage = lock(&self.damage).clone();
+        let mut condition = damage.unwrap_or_else(|| Condition::new(data, None));
+        if let Some(replica) = &*lock(&self.replica) {
+            condition.reach = condition.reach.max(replica.reach());
+            condition.electorates = replica.electorates();
+            condition.leader = replica.view().leader.filter(|_| !replica.misses_leader());
+        }
+        condition
+    }
+}

@@ -1,0 +1,393 @@
+//! Requests from this node to another, over few and long-lived connections to its port for nodes.
+//!
+//! What matters here is to know what was handed over. A request that could not be written to any
+//! connection was not ([`Exchange::NotSent`]); one that was written and not answered may have been
+//! ([`Exchange::Lost`]).
+
+use std::{
+    collections::HashMap,
+    future::Future,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{
+    Request, Response, StatusCode, body::Incoming, client::conn::http1::SendRequest, header,
+};
+use hyper_util::rt::TokioIo;
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    task::JoinSet,
+    time::timeout_at,
+};
+
+use mvm_queue_core::{Versioned, WIRE_VERSION};
+use mvm_store_core::{NoAnswer, Sending, Wire};
+
+use crate::{
+    config::Secret,
+    metrics::{Forwarded, Metrics},
+    protocol::{self, DEADLINE_HEADER, REQUEST_ID_HEADER, SECRET_HEADER},
+    request,
+    tls::ClientTls,
+};
+
+/// How long a connection may take. Shorter than any deadline, so that an unreachable leader is
+/// noticed while there is time to find its successor.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// With TLS it takes more than one way there and back.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Idle connections kept per peer: as many as requests are commonly in flight to a leader.
+const IDLE_MAX: usize = 64;
+
+/// Connections that were idle for longer are not used again: the peer closes them some time later, and a request that
+/// crosses that would be lost.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The largest answer taken from a peer: a full page of the largest jobs, and then some.
+const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+type Connection = SendRequest<Full<Bytes>>;
+
+/// A connection that waits for its next request, and since when.
+type Idle = (Connection, Instant);
+
+/// What became of one request to a peer.
+#[derive(Debug)]
+pub(crate) enum Exchange<T> {
+    /// The peer answered.
+    Answered(T),
+    /// The peer never got the request, or turned it away unread. It had no effect and never will.
+    NotSent {
+        /// What went wrong.
+        detail: String,
+    },
+    /// The request was written and no answer came.
+    Lost,
+}
+
+/// The connections to all peers.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    addresses: HashMap<u64, (String, u16)>,
+    secret: Secret,
+    /// Without it, peers speak plain HTTP.
+    tls: Option<Arc<ClientTls>>,
+    idle: Mutex<HashMap<u64, Vec<Idle>>>,
+    /// The tasks that drive the connections; they end with their connection, or with this.
+    drivers: Mutex<JoinSet<()>>,
+    metrics: Arc<Metrics>,
+}
+
+impl Peers {
+    /// Knows peers by number, host and port. Connects to nobody yet.
+    pub(crate) fn new(
+        addresses: HashMap<u64, (String, u16)>,
+        secret: Secret,
+        tls: Option<Arc<ClientTls>>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self {
+            addresses,
+            secret,
+            tls,
+            idle: Mutex::default(),
+            drivers: Mutex::default(),
+            metrics,
+        }
+    }
+
+    /// Sends `body` to a route of a peer and reads the answer, until `give_up_at`.
+    pub(crate) async fn call<Q, A>(
+        &self,
+        peer: u64,
+        path: &str,
+        body: &Q,
+        give_up_at: Instant,
+    ) -> Exchange<A>
+    where
+        Q: Serialize + Sync,
+        A: DeserializeOwned,
+    {
+        let exchange = self.exchange(peer, path, body, give_up_at).await;
+        let result = match &exchange {
+            Exchange::Answered(_) => Forwarded::Answered,
+            Exchange::NotSent { .. } => Forwarded::NotSent,
+            Exchange::Lost => Forwarded::Lost,
+        };
+        self.metrics.store.forwarded(path, result);
+        exchange
+    }
+
+    async fn exchange<Q, A>(
+        &self,
+        peer: u64,
+        path: &str,
+        body: &Q,
+        give_up_at: Instant,
+    ) -> Exchange<A>
+    where
+        Q: Serialize + Sync,
+        A: DeserializeOwned,
+    {
+        let body = match serde_json::to_vec(&Versioned::new(body)) {
+            Ok(body) => Bytes::from(body),
+            Err(error) => {
+                return Exchange::NotSent {
+                    detail: error.to_string(),
+                };
+            }
+        };
+        let answer = match self.raw(peer, path, body, give_up_at).await {
+            Exchange::Answered(answer) => answer,
+            Exchange::NotSent { detail } => return Exchange::NotSent { detail },
+            Exchange::Lost => return Exchange::Lost,
+        };
+        match serde_json::from_slice::<Versioned<A>>(&answer) {
+            Ok(Versioned {
+                version: WIRE_VERSION,
+                body,
+            }) => Exchange::Answered(body),
+            Ok(_) | Err(_) => Exchange::Lost,
+        }
+    }
+
+    /// Sends bytes to a route of a peer, and reads the bytes of the answer.
+    pub(crate) async fn raw(
+        &self,
+        peer: u64,
+        path: &str,
+        body: Bytes,
+        give_up_at: Instant,
+    ) -> Exchange<Bytes> {
+        let left = give_up_at.saturating_duration_since(Instant::now());
+        let request = match self.request(peer, path, body, left) {
+            Ok(request) => request,
+            Err(detail) => return Exchange::NotSent { detail },
+        };
+        let sent = match until(give_up_at, self.deliver(peer, request)).await {
+            Some(Ok(response)) => response,
+            Some(Err(Failure::NotSent(detail))) => return Exchange::NotSent { detail },
+            Some(Err(Failure::Lost)) | None => return Exchange::Lost,
+        };
+        let (connection, response) = sent;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
+        let Some(Ok(body)) = until(give_up_at, body).await else {
+            return Exchange::Lost;
+        };
+        self.keep(peer, connection);
+        match status {
+            StatusCode::OK => Exchange::Answered(body.to_bytes()),
+            // Nothing else is forbidden to a node.
+            StatusCode::FORBIDDEN => Exchange::NotSent {
+                detail: "it has a different secret_store".into(),
+            },
+            // Internal routes answer 200 whenever they looked at the request.
+            _ => Exchange::NotSent {
+                detail: format!("it returned HTTP {status} for {path}"),
+            },
+        }
+    }
+
+    fn request(
+        &self,
+        peer: u64,
+        path: &str,
+        body: Bytes,
+        left: Duration,
+    ) -> Result<Request<Full<Bytes>>, String> {
+        let (host, port) = self
+            .addresses
+            .get(&peer)
+            .ok_or_else(|| format!("node {peer} is not configured"))?;
+        let mut composed = Request::post(path);
+        // The other node's log lines carry the name of the same request.
+        if let Some(id) = request::current() {
+            composed = composed.header(REQUEST_ID_HEADER, id);
+        }
+        composed
+            .header(header::HOST, format!("{host}:{port}"))
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(SECRET_HEADER, self.secret.expose())
+            .header(DEADLINE_HEADER, left.as_millis().to_string())
+            .body(Full::new(body))
+            .map_err(|error| error.to_string())
+    }
+
+    /// Tries the idle connections, then a new one. hyper hands a request back that it did not write.
+    async fn deliver(
+        &self,
+        peer: u64,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<(Connection, Response<Incoming>), Failure> {
+        while let Some(mut connection) = self.take(peer) {
+            match connection.try_send_request(request).await {
+                Ok(response) => return Ok((connection, response)),
+                Err(mut error) => request = error.take_message().ok_or(Failure::Lost)?,
+            }
+        }
+        let mut connection = self.connect(peer).await.map_err(Failure::NotSent)?;
+        match connection.try_send_request(request).await {
+            Ok(response) => Ok((connection, response)),
+            Err(mut error) => Err(match error.take_message() {
+                Some(_) => Failure::NotSent(error.into_error().to_string()),
+                None => Failure::Lost,
+            }),
+        }
+    }
+
+    async fn connect(&self, peer: u64) -> Result<Connection, String> {
+        let (host, port) = self
+            .addresses
+            .get(&peer)
+            .ok_or_else(|| format!("node {peer} is not configured"))?;
+        self.open(peer, host, *port)
+            .await
+            .map_err(|error| format!("no connection to {host}:{port}: {error}"))
+    }
+
+    async fn open(&self, peer: u64, host: &str, port: u16) -> Result<Connection, String> {
+        let connecting = async {
+            let connected = TcpStream::connect((host, port)).await;
+            connected.map_err(|error| error.to_string())
+        };
+        let stream = within(CONNECT_TIMEOUT, connecting).await?;
+        // Small requests, and somebody waits for each.
+        stream
+            .set_nodelay(true)
+            .map_err(|error| error.to_string())?;
+        match &self.tls {
+            Some(tls) => {
+                let stream = within(HANDSHAKE_TIMEOUT, tls.connect(host, stream)).await?;
+                self.drive(peer, stream).await
+            }
+            None => self.drive(peer, stream).await,
+        }
+    }
+
+    async fn drive(
+        &self,
+        peer: u64,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> Result<Connection, String> {
+        let (connection, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| error.to_string())?;
+        let mut drivers = self.drivers.lock().unwrap_or_else(PoisonError::into_inner);
+        while drivers.try_join_next().is_some() {}
+        drivers.spawn(async move {
+            if let Err(error) = driver.await {
+                tracing::debug!(peer, %error, "connection to a peer ended");
+            }
+        });
+        Ok(connection)
+    }
+
+    fn take(&self, peer: u64) -> Option<Connection> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = idle.get_mut(&peer)?;
+        while let Some((connection, since)) = connections.pop() {
+            if connection.is_ready() && since.elapsed() < IDLE_TIMEOUT {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
+    fn keep(&self, peer: u64, connection: Connection) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = idle.entry(peer).or_default();
+        if !connection.is_closed() && connections.len() < IDLE_MAX {
+            connections.push((connection, Instant::now()));
+        }
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    connecting: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    let late = || Err(format!("timed out after {} ms", limit.as_millis()));
+    let connected = tokio::time::timeout(limit, connecting).await;
+    connected.unwrap_or_else(|_| late())
+}
+
+/// The way by which replicas speak to one another.
+#[derive(Debug)]
+pub(super) struct PeerWire(pub(super) Arc<Peers>);
+
+impl Wire for PeerWire {
+    fn cluster_size(&self) -> usize {
+        self.0.addresses.len()
+    }
+
+    fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {
+        let peers = Arc::clone(&self.0);
+        Box::pin(async move {
+            let give_up_at = Instant::now() + within;
+            match peers.raw(node, protocol::STORE, message, give_up_at).await {
+                Exchange::Answered(answer) => Ok(answer),
+                Exchange::NotSent { detail } => Err(NoAnswer::NotSent(detail)),
+                Exchange::Lost => Err(NoAnswer::Lost),
+            }
+        })
+    }
+}
+
+enum Failure {
+    NotSent(String),
+    Lost,
+}
+
+/// The output of a future, or nothing if it is not there by then.
+pub(super) async fn until<F: Future>(deadline: Instant, future: F) -> Option<F::Output> {
+    timeout_at(deadline.into(), future).await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{io::AsyncReadExt as _, net::TcpListener};
+
+    use super::*;
+
+    #[test]
+    fn another_node_hears_the_name_of_the_request() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let port = listener.local_addr().unwrap().port();
+            let addresses = HashMap::from([(2, ("127.0.0.1".to_owned(), port))]);
+            let peers = Peers::new(addresses, "secret".to_owned().into(), None, Arc::default());
+            let give_up_at = Instant::now() + Duration::from_secs(20);
+            let call = peers.call::<_, ()>(2, protocol::LEAD, &(), give_up_at);
+            let call = request::within("its-name".into(), call);
+            let peer = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut heard = Vec::new();
+                while !heard.windows(4).any(|window| window == b"\r\n\r\n") {
+                    assert!(stream.read_buf(&mut heard).await.unwrap() > 0);
+                }
+                String::from_utf8(heard).unwrap()
+            };
+            let (exchange, heard) = tokio::join!(call, peer);
+            assert!(
+                heard.contains("\r\nx-mvm-request-id: its-name\r\n"),
+                "{heard}"
+            );
+            assert!(
+                matches!(exchange, Exchange::Lost),
+                "hung up without an answer"
+            );
+        });
+    }
+}

@@ -1,0 +1,351 @@
+//! What this node does when it leads, kept within our deadlines: [`mvm_store_core::Replica`], with the queue's words.
+//!
+//! A linearizable read waits until a majority has said that this node still leads; reads that come at the same time share
+//! one such question.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use mvm_queue_core::{
+    Answer, Command, Query,
+    sql::{self, Statement},
+};
+use mvm_store_core::{Ended, Replica, View};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+};
+
+use super::{
+    BackupMade, backups,
+    peers::until,
+    quoted,
+    room::{LOOK, Room},
+    writes::{Applied, Writer},
+};
+use crate::{
+    consensus::{Proposal, Reading, Unavailable},
+    metrics::{Entry, Metrics},
+};
+
+/// Reads that may wait for the next question; more than that wait before the queue.
+const BARRIER_QUEUE_MAX: usize = 1_024;
+
+/// How long a majority may take to say that this node leads.
+const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// How long another node leads at least when this one's disk is nearly full: its own may be as well.
+const LEAD_OF_OTHERS: Duration = Duration::from_secs(60);
+
+/// What is under way when a node stops may take so long.
+const LAST_WRITES: Duration = Duration::from_millis(500);
+
+/// This node's part in the Raft group.
+pub(super) struct LocalRaft {
+    replica: Arc<Replica>,
+    /// A leader that has not heard from a majority for so long proposes nothing.
+    lease: Duration,
+    barriers: mpsc::Sender<oneshot::Sender<()>>,
+    writer: Writer,
+    closing: AtomicBool,
+    backups: PathBuf,
+    room: Arc<Room>,
+    /// Drops, and so ends, the barrier task with this.
+    _tasks: JoinSet<()>,
+}
+
+impl LocalRaft {
+    /// Takes over a replica. `lease` is the shortest election timeout; `applied` is told of every command that goes through
+    /// here.
+    pub(super) fn new(
+        replica: Arc<Replica>,
+        lease: Duration,
+        backups: PathBuf,
+        room: Arc<Room>,
+        applied: mpsc::UnboundedSender<Vec<Applied>>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let (barriers, waiting) = mpsc::channel(BARRIER_QUEUE_MAX);
+        let writer = Writer::new(Arc::clone(&replica), applied, Arc::clone(&metrics));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(serve_barriers(Arc::clone(&replica), waiting, metrics));
+        tasks.spawn(lead_with_room(Arc::clone(&replica), Arc::clone(&room)));
+        Self {
+            replica,
+            lease,
+            barriers,
+            writer,
+            closing: AtomicBool::new(false),
+            backups,
+            room,
+            _tasks: tasks,
+        }
+    }
+
+    /// Looks at the local Raft state. Asks nobody.
+    pub(super) fn view(&self) -> View {
+        self.replica.view()
+    }
+
+    /// Returns once the group has a leader or a term other than in `view`: a caller that waits for the old leader's answer may
+    /// as well ask the new one.
+    pub(super) async fn superseded(&self, view: &View) {
+        let is_other = |leader: Option<u64>, term| {
+            leader.is_some() && (leader, term) != (view.leader, view.term)
+        };
+        self.replica.wait_for_leader(is_other).await;
+    }
+
+    /// Waits until this replica reflects the log beyond an index, and returns how far it does.
+    pub(super) async fn applied(&self, beyond: u64) -> u64 {
+        super::above(self.replica.applied(), beyond).await
+    }
+
+    /// Says whether this node leads and has lately heard from a majority.
+    ///
+    /// The answer may be out of date when it arrives. That is harmless: it only decides between "not applied" and
+    /// "unknown", never whether something is applied.
+    pub(super) fn lead(&self) -> Result<(), Unavailable> {
+        self.holds_lease(&self.view())
+    }
+
+    /// Whether this node leads, and enough members answer for a write to be acknowledged. Reads need
+    /// less, so that a missing member can still find the leader and join.
+    pub(super) fn takes_writes(&self) -> Result<(), Unavailable> {
+        self.lead()?;
+        match self.replica.lacks_majority(self.lease) {
+            Some(age) => Err(no_quorum(age)),
+            None => Ok(()),
+        }
+    }
+
+    /// [`Self::lead`], of a view that was taken before.
+    pub(super) fn holds_lease(&self, view: &View) -> Result<(), Unavailable> {
+        let node = self.replica.node();
+        if view.leader != Some(node) || self.closing.load(Ordering::Relaxed) {
+            return Err(Unavailable::NotLeader { node });
+        }
+        match view.quorum_age {
+            Some(age) if age <= self.lease => Ok(()),
+            // It begins or ceases to lead at this moment.
+            None => Ok(()),
+            Some(age) => Err(no_quorum(age)),
+        }
+    }
+
+    /// Applies a command if this node leads.
+    pub(super) async fn propose(&self, command: Command, give_up_at: Instant) -> Proposal {
+        if let Err(cause) = self.takes_writes() {
+            return Proposal::Unavailable { cause };
+        }
+        match self.room.has_for(&command.change) {
+            Ok(()) => self.writer.propose(command, give_up_at).await,
+            Err(free_bytes) => {
+                let node = self.replica.node();
+                let cause = Unavailable::NoRoom { node, free_bytes };
+                Proposal::Unavailable { cause }
+            }
+        }
+    }
+
+    /// Waits until this replica reflects everything that was acknowledged before the call.
+    pub(super) async fn barrier(&self, give_up_at: Instant) -> Result<(), Unavailable> {
+        self.lead()?;
+        let (done, passed) = oneshot::channel();
+        let wait = async {
+            self.barriers.send(done).await.ok()?;
+            passed.await.ok()
+        };
+        match until(give_up_at, wait).await.flatten() {
+            Some(()) => Ok(()),
+            None => {
+                // The lease may lapse only now; a leader that still holds it was merely too slow.
+                self.lead()?;
+                Err(Unavailable::NoQuorum { since_ms: 0 })
+            }
+        }
+    }
+
+    /// Reads this replica, with [`quoted`] payloads; an error is a defect.
+    pub(super) async fn query(&self, query: &Query) -> Result<Answer, String> {
+        let statement = sql::select(query);
+        let rows = match query {
+            Query::Job { .. }
+            | Query::Stats
+            | Query::Ready { .. }
+            | Query::Execution { .. }
+            | Query::Inbox { .. } => self.replica.glance(&statement).await?,
+            _ => self.replica.read(&statement).await?,
+        };
+        quoted::answer(query, rows)
+    }
+
+    /// The same for a part of an answer.
+    pub(super) async fn query_part(&self, part: &sql::Part) -> Result<Answer, String> {
+        quoted::answer(&part.whole(), self.replica.read(&part.select()).await?)
+    }
+
+    /// The outcome of a read that failed with `detail`. If SQLite has found damage, the replica ends and another node can answer.
+    /// Otherwise damage is still a possible cause, and the databases are compared.
+    pub(super) fn failed_read(&self, detail: String) -> Reading {
+        if let Some(cause) = self.damaged() {
+            return Reading::Unavailable { cause };
+        }
+        self.replica.suspect_damage();
+        Reading::Broken { detail }
+    }
+
+    fn damaged(&self) -> Option<Unavailable> {
+        let detail = format!("its database is damaged ({})", self.replica.damage()?);
+        Some(Unavailable::Recovering { detail })
+    }
+
+    /// Makes a backup on every node if this node leads.
+    pub(super) async fn back_up(&self) -> BackupMade {
+        match self.lead() {
+            Ok(()) => {
+                let made = backups::make(&self.replica, &self.backups).await;
+                self.damaged()
+                    .map_or(made, |cause| BackupMade::Unavailable { cause })
+            }
+            Err(cause) => BackupMade::Unavailable { cause },
+        }
+    }
+
+    /// Compares the replicas if this node leads; says whether all have answered, and were the same.
+    pub(super) async fn compare(&self) -> bool {
+        if self.lead().is_err() {
+            return false;
+        }
+        match self.replica.compare().await {
+            Ok(compared) => {
+                tracing::info!(
+                    index = compared.index,
+                    same = ?compared.same,
+                    differ = ?compared.differ,
+                    silent = ?compared.silent,
+                    "the nodes' databases were compared"
+                );
+                compared.differ.is_empty() && compared.silent.is_empty()
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the nodes' databases could not be compared");
+                false
+            }
+        }
+    }
+
+    /// What a leader does every day: makes a backup, and sees that all nodes hold the same.
+    pub(super) async fn look_after_itself(&self) {
+        if self.lead().is_err() {
+            return;
+        }
+        match self.back_up().await {
+            BackupMade::Done { made, .. } => {
+                tracing::info!(name = made.name, "made the daily backup")
+            }
+            other => tracing::error!(?other, "could not make the daily backup"),
+        }
+        self.compare().await;
+    }
+
+    /// Whether this replica has the present tables.
+    pub(super) async fn has_schema(&self) -> bool {
+        self.schema_version()
+            .await
+            .is_some_and(|version| version >= sql::VERSION)
+    }
+
+    /// The version of the tables, if it can be read.
+    pub(super) async fn schema_version(&self) -> Option<i64> {
+        let query = Statement {
+            sql: sql::VERSION_QUERY.into(),
+            parameters: Vec::new(),
+        };
+        let rows = self.replica.read(&query).await.ok()?;
+        rows.first()?.parse().ok()
+    }
+
+    /// Asks the log to bring the tables up to date. Harmless if they are.
+    pub(super) async fn create_schema(&self, give_up_at: Instant) {
+        let (Ok(()), Some(version)) = (self.lead(), self.schema_version().await) else {
+            return;
+        };
+        let written = self.replica.write(sql::upgrade(version), None);
+        if let Some(Err(error)) = until(give_up_at, written).await {
+            tracing::warn!(%error, "could not create the tables; trying again");
+        }
+    }
+
+    /// Waits until the disk has given no answer for too long. What is read then may have none for as long.
+    pub(super) async fn hangs(&self) {
+        self.replica.hangs().await;
+    }
+
+    /// Waits until the replica takes no part any more, and says why.
+    pub(super) async fn ended(&self) -> Ended {
+        self.replica.ended().await
+    }
+
+    /// Lets another node lead if this one does, and closes the files.
+    pub(super) async fn shut_down(&self) {
+        self.closing.store(true, Ordering::Relaxed);
+        // Callers that wait for an answer get it, if it comes soon.
+        until(Instant::now() + LAST_WRITES, self.writer.idle()).await;
+        self.replica.hand_over().await;
+        self.replica.close().await;
+    }
+}
+
+fn no_quorum(age: Duration) -> Unavailable {
+    Unavailable::NoQuorum {
+        since_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+/// Lets another node lead while this one's disk is nearly full.
+async fn lead_with_room(replica: Arc<Replica>, room: Arc<Room>) {
+    loop {
+        tokio::time::sleep(LOOK).await;
+        if room.is_short()
+            && replica.view().leader == Some(replica.node())
+            && replica.hand_over().await
+        {
+            tracing::warn!(
+                node = replica.node(),
+                "the disk is nearly full, so another node leads"
+            );
+            tokio::time::sleep(LEAD_OF_OTHERS).await;
+        }
+    }
+}
+
+/// Asks one question for all who wait, again and again. Who comes while it is under way waits for the next one, since some
+/// write that he must see may have been acknowledged after it began.
+async fn serve_barriers(
+    replica: Arc<Replica>,
+    mut waiting: mpsc::Receiver<oneshot::Sender<()>>,
+    metrics: Arc<Metrics>,
+) {
+    let mut batch = Vec::new();
+    while waiting.recv_many(&mut batch, BARRIER_QUEUE_MAX).await > 0 {
+        let asked = Instant::now();
+        match replica.catch_up((asked + BARRIER_TIMEOUT).into()).await {
+            Ok(()) => {
+                metrics.store.written(Entry::Barrier, asked.elapsed());
+                for waiter in batch.drain(..) {
+                    // A waiter whose deadline has passed is gone.
+                    let _ = waiter.send(());
+                }
+            }
+            Err(error) => tracing::debug!(%error, "could not confirm leadership for a read"),
+        }
+        batch.clear();
+    }
+}

@@ -1,0 +1,151 @@
+//! The queue of a node's own worker: the node's store.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use mvm_queue_core::{
+    Answer, Change, Claim, Command, Effect, FencingToken, JobId, JobSpec, Query, RequestId,
+};
+use tokio::time::Instant;
+
+use super::{Directive, Failure, LOOK, Queue, Update};
+use crate::{
+    consensus::{Barrier, Proposal, Reading, Unavailable},
+    id,
+    store::{Deadline, Store, quoted},
+};
+
+/// A node's store, as its own worker uses it. The payloads of claims are [`quoted`].
+#[derive(Debug)]
+pub(crate) struct LocalQueue<S> {
+    pub(crate) store: Arc<S>,
+    pub(crate) node: u64,
+    pub(crate) labels: BTreeSet<String>,
+    pub(crate) kinds: BTreeSet<String>,
+    pub(crate) members: Vec<String>,
+    pub(crate) lease: Duration,
+}
+
+impl<S: Store> Queue for LocalQueue<S> {
+    fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    fn members(&self) -> Vec<String> {
+        self.members.clone()
+    }
+
+    fn ready(&self) -> BoxFuture<'_, ()> {
+        let (labels, kinds) = (self.labels.clone(), self.kinds.clone());
+        until_ready(&*self.store, Query::Ready { labels, kinds }).boxed()
+    }
+
+    fn claim<'a>(
+        &'a self,
+        request: &'a RequestId,
+        slots: u32,
+    ) -> BoxFuture<'a, Result<Vec<Claim>, Failure>> {
+        let change = Change::Claim {
+            node: self.node,
+            worker: format!("node{}", self.node),
+            slots,
+            labels: self.labels.clone(),
+            kinds: self.kinds.clone(),
+            start: false,
+        };
+        Box::pin(async move {
+            match self.propose(request, change).await? {
+                Effect::Claimed { claims } => Ok(claims),
+                _ => Err(Failure::Refused),
+            }
+        })
+    }
+
+    fn spec(&self, claim: &Claim) -> JobSpec {
+        quoted::parse(claim.spec.clone())
+    }
+
+    fn update<'a>(
+        &'a self,
+        request: &'a RequestId,
+        job: &'a JobId,
+        token: FencingToken,
+        update: Update,
+    ) -> BoxFuture<'a, Result<Directive, Failure>> {
+        let job = job.clone();
+        let change = match update {
+            Update::Start => Change::Start { job, token },
+            Update::Renew => Change::Renew { job, token },
+            Update::Log {
+                number,
+                stream,
+                bytes,
+            } => Change::Log {
+                job,
+                token,
+                number,
+                stream,
+                bytes,
+            },
+            Update::Finish(report) => Change::Finish { job, token, report },
+        };
+        Box::pin(async move {
+            Ok(match self.propose(request, change).await? {
+                Effect::Renewed { cancel: true, .. } => Directive::Cancel,
+                _ => Directive::Continue,
+            })
+        })
+    }
+
+    fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {
+        format!("/api/v1/jobs/{job}/attempts/{token}/{stream}")
+    }
+}
+
+impl<S: Store> LocalQueue<S> {
+    async fn propose(&self, request: &RequestId, change: Change) -> Result<Effect, Failure> {
+        let is_renewal = matches!(change, Change::Renew { .. });
+        let command = Command {
+            request: request.clone(),
+            at: id::now(),
+            change,
+        };
+        let proposing = self.store.propose_quoted(command, Deadline::starting_now());
+        match self.store.metrics().store.proposal(proposing).await {
+            Proposal::Committed { effect } => Ok(effect),
+            Proposal::Rejected { .. } => Err(Failure::Refused),
+            Proposal::Broken { detail } => {
+                tracing::error!(detail, request = request.0, "a worker's change failed");
+                // A job is not given up for one renewal.
+                Err(match is_renewal {
+                    true => Failure::Unknown,
+                    false => Failure::Refused,
+                })
+            }
+            Proposal::Unavailable {
+                cause: Unavailable::NoRoom { .. },
+            } => Err(Failure::NoRoom),
+            Proposal::Unavailable { .. } => Err(Failure::Unavailable),
+            Proposal::Unknown => Err(Failure::Unknown),
+        }
+    }
+}
+
+/// Waits until this node's replica has a job for a [`Query::Ready`].
+pub(crate) async fn until_ready<S: Store>(store: &S, query: Query) {
+    loop {
+        let looked = Instant::now();
+        let reading = store.read(Barrier::Local, query.clone(), Deadline::starting_now());
+        let seen = match reading.await {
+            Reading::Done {
+                answer: Answer::Ready { count: 1.. },
+                ..
+            } => return,
+            Reading::Done { log_index, .. } => log_index,
+            // A store that is not open yet has applied nothing.
+            Reading::Unavailable { .. } | Reading::Broken { .. } => 0,
+        };
+        store.applied(seen).await;
+        tokio::time::sleep_until(looked + LOOK).await;
+    }
+}

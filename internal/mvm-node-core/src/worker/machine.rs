@@ -1,0 +1,234 @@
+//! Jobs of kind `machine`. The supervised process is this program, as the runner of [`mvm_job::order`].
+
+use std::{
+    convert::Infallible,
+    env,
+    ffi::OsString,
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mvm_exec::{DiskPriority, Isolation, Job, Outcome, Priority, Spec, Stream};
+use mvm_job::{
+    Machines,
+    order::{Attempt, ENDING_FILE, Ending, ORDER_FILE, Order, STARTED_PIPE},
+    retention,
+};
+use mvm_queue_core::Report;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use serde_json::json;
+use tokio::{io::AsyncReadExt as _, net::unix::pipe, sync::Notify};
+
+use super::{process::OUTPUT_LIMITS, work::Event};
+
+/// In the data directory: the disks and orders of running jobs.
+const RUNNING: &str = "running";
+const RETENTION_PERIOD: Duration = Duration::from_secs(3600);
+/// A busy guest must not delay the node's heartbeats.
+const PRIORITY: Priority = Priority {
+    nice: 5,
+    disk: DiskPriority::Low,
+};
+/// The worker's variables that a runner needs to find programs, the lab's cache, registries and repositories. No guest gets them.
+const INHERITED: &str = "PATH HOME XDG_CACHE_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR MVM_CI_CACHE MVM_CI_CACHE_GIB MVM_CI_GUESTS \
+    MVM_CI_IMAGE_ENGINES MVM_CI_REGISTRY_MIRRORS DOCKER_CONFIG REGISTRY_AUTH_FILE SSL_CERT_FILE SSL_CERT_DIR GIT_SSL_CAINFO SSH_AUTH_SOCK \
+    http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY";
+
+/// The part of a worker that runs machine jobs.
+#[derive(Debug)]
+pub(crate) struct MachineHost {
+    pub(super) settings: Machines,
+    data_dir: PathBuf,
+    next_folder: AtomicU64,
+    job_ended: Notify,
+}
+
+impl MachineHost {
+    /// Removes the leftovers of an earlier process. The caller must have locked the data directory.
+    pub(super) fn new(settings: Machines, data_dir: &Path) -> io::Result<Self> {
+        let data_dir = std::path::absolute(data_dir)?;
+        // It is missing at the first start.
+        let _ = fs::remove_dir_all(data_dir.join(RUNNING));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(data_dir.join(RUNNING))?;
+        Ok(Self {
+            settings,
+            data_dir,
+            next_folder: AtomicU64::default(),
+            job_ended: Notify::new(),
+        })
+    }
+
+    /// Boots a machine. The error says what the host lacks.
+    pub(super) async fn trial(self: &Arc<Self>, isolation: &Isolation) -> Result<(), String> {
+        // They may be why the disk has no room.
+        self.remove_old_files().await;
+        let mut runner = self
+            .start(isolation, None, Vec::new())
+            .map_err(|error| error.to_string())?;
+        let outcome = runner.job.wait().await;
+        match runner.ending(&outcome) {
+            Ending::Lost(reason) | Ending::Invalid(reason) | Ending::Failed(reason) => Err(reason),
+            Ending::Succeeded { .. } | Ending::TimedOut => Ok(()),
+        }
+    }
+
+    /// Keeps caches and artifacts within their limits.
+    pub(super) async fn enforce_retention(self: Arc<Self>) -> Infallible {
+        loop {
+            self.remove_old_files().await;
+            let _ = tokio::time::timeout(RETENTION_PERIOD, self.job_ended.notified()).await;
+        }
+    }
+
+    async fn remove_old_files(self: &Arc<Self>) {
+        let host = Arc::clone(self);
+        let removing =
+            tokio::task::spawn_blocking(move || retention::enforce(&host.settings, &host.data_dir));
+        if let Ok(Err(error)) = removing.await {
+            tracing::warn!(%error, "could not remove old caches or artifacts");
+        }
+    }
+
+    pub(super) fn start(
+        self: &Arc<Self>,
+        isolation: &Isolation,
+        attempt: Option<Attempt>,
+        members: Vec<String>,
+    ) -> io::Result<Runner> {
+        let running = self.data_dir.join(RUNNING);
+        let folder =
+            Folder(running.join(self.next_folder.fetch_add(1, Ordering::Relaxed).to_string()));
+        fs::create_dir(&folder.0)?;
+        // This path survives an upgrade of the program's file.
+        let mut spec = Spec::program("/proc/self/exe")
+            .arguments(["run".as_ref(), "--job".as_ref(), folder.0.as_os_str()])
+            .private_directory_under(running)
+            .priority(PRIORITY)
+            .output(OUTPUT_LIMITS)
+            // Unless the worker has one: the lab's cache must outlive the job.
+            .env("HOME", &self.data_dir)
+            // A local engine has images that no permitted registry has.
+            .env("MVM_CI_IMAGE_ENGINES", "");
+        spec.environment
+            .extend(INHERITED.split(' ').filter_map(inherited));
+        let secrets = attempt
+            .iter()
+            .flat_map(|attempt| attempt.job.secret_environment.values());
+        spec.secrets
+            .extend(secrets.map(|secret| secret.clone().into_bytes()));
+        let order = Order {
+            machines: self.settings.clone(),
+            data_dir: self.data_dir.clone(),
+            members,
+            attempt,
+        };
+        fs::write(folder.0.join(ORDER_FILE), serde_json::to_vec(&order)?)?;
+        let started = folder.0.join(STARTED_PIPE);
+        mkfifoat(CWD, &started, Mode::RUSR | Mode::WUSR)?;
+        Ok(Runner {
+            started: pipe::OpenOptions::new()
+                .read_write(true)
+                .open_receiver(started)?,
+            job: Job::start(isolation, spec).map_err(io::Error::other)?,
+            host: Arc::clone(self),
+            folder,
+            is_lost: false,
+        })
+    }
+}
+
+/// The runner has another working directory, so paths become absolute.
+fn inherited(name: &str) -> Option<(OsString, OsString)> {
+    let value = env::var_os(name)?;
+    let is_path = ["_CACHE", "_GUESTS", "_CONFIG", "_FILE", "_CAINFO"]
+        .iter()
+        .any(|end| name.ends_with(end));
+    let absolute = std::path::absolute(&value)
+        .ok()
+        .filter(|_| is_path && !Path::new(&value).starts_with("~"));
+    Some((name.into(), absolute.map_or(value, OsString::from)))
+}
+
+/// The process that runs one job's machine.
+pub(super) struct Runner {
+    pub(super) job: Job,
+    host: Arc<MachineHost>,
+    folder: Folder,
+    started: pipe::Receiver,
+    /// Set once the reason is in the output, since a report of a lost attempt has none.
+    is_lost: bool,
+}
+
+impl Runner {
+    /// Waits for the next event. Cancel safe.
+    pub(super) async fn next_event(&mut self) -> Event {
+        while !self.is_lost {
+            let event = tokio::select! {
+                biased;
+                Ok(_) = self.started.read_u8() => return Event::Began,
+                event = self.job.next_event() => event,
+            };
+            match event {
+                mvm_exec::Event::Started { .. } => {}
+                mvm_exec::Event::Output(output) => {
+                    return Event::Output(output.stream, output.bytes);
+                }
+                mvm_exec::Event::Omitted { stream, bytes } => return Event::Omitted(stream, bytes),
+                mvm_exec::Event::Ended(outcome @ Outcome::Cancelled)
+                    if !matches!(self.ending(&outcome), Ending::Succeeded { .. }) =>
+                {
+                    return Event::Ended(Report::Cancelled);
+                }
+                mvm_exec::Event::Ended(outcome) => return self.conclude(&outcome),
+            }
+        }
+        Event::Ended(Report::Lost)
+    }
+
+    fn conclude(&mut self, outcome: &Outcome) -> Event {
+        self.host.job_ended.notify_one();
+        Event::Ended(match self.ending(outcome) {
+            Ending::Succeeded { commit } => Report::Succeeded {
+                result: json!({ "exit_code": 0, "commit": commit }),
+            },
+            Ending::Failed(reason) => Report::failed(&reason, false),
+            Ending::Invalid(reason) => Report::failed(&reason, true),
+            Ending::TimedOut => Report::TimedOut,
+            Ending::Lost(reason) => {
+                tracing::warn!(reason, "an attempt of a machine job was lost");
+                self.is_lost = true;
+                return Event::Output(
+                    Stream::Stderr,
+                    format!("mvm-ci: this attempt is lost: {reason}\n").into_bytes(),
+                );
+            }
+        })
+    }
+
+    fn ending(&self, outcome: &Outcome) -> Ending {
+        let text = fs::read(self.folder.0.join(ENDING_FILE)).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_else(|_| {
+            Ending::Lost(format!("the machine's runner left no result: {outcome}"))
+        })
+    }
+}
+
+/// The folder of an order, which is removed with this value.
+struct Folder(PathBuf);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // The worker's next start tries again.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}

@@ -1,0 +1,246 @@
+//! A worker: takes jobs of the kinds it can do, holds their leases, and says what became of them.
+//!
+//! ```text
+//!  Queue: a job is ready ──▶ claim ──▶ one task per job: hold ──▶ process, fetch, machine
+//!    ▲                                   renew, log, finish          └──▶ outputs (disk)
+//!    └── a slot is free
+//! ```
+//!
+//! A node runs one on its own store, and `mvm-ci worker` runs one on a client of the cluster.
+//!
+//! Every change it asks for has a name made from job and token, so that it may be repeated. What it cannot say any more,
+//! because its lease has ended, nobody needs to hear: another worker has the job.
+
+mod control;
+mod fetch;
+mod hold;
+mod host;
+mod local;
+mod log;
+mod machine;
+mod outputs;
+mod process;
+mod queue;
+#[cfg(test)]
+mod tests;
+mod work;
+
+use std::{
+    collections::BTreeSet,
+    future::pending,
+    io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::BoxFuture;
+use mvm_exec::Isolation;
+use mvm_job::Machines;
+use mvm_queue_core::{Claim, FETCH_KIND, RequestId};
+use tokio::{task::JoinSet, time::Instant};
+
+pub use self::queue::{Directive, Failure, Queue, Update};
+pub(crate) use self::{
+    control::Control,
+    hold::insist,
+    local::{LocalQueue, until_ready},
+    outputs::Outputs,
+    process::{PROCESS_KIND, Process},
+};
+use self::{control::Order, hold::Holder, host::Host, machine::MachineHost};
+use crate::{
+    id::{self, IdMaker},
+    metrics::WorkerMetrics,
+};
+
+/// The shortest time between two looks at the replica. One costs no write, but a busy cluster applies thousands of
+/// commands in a second.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// The pause after a claim that could not be made.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// What stopping jobs and giving them back may take.
+pub(crate) const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The kinds of job that a worker with these settings does.
+pub fn kinds(machines: Option<&Machines>) -> BTreeSet<String> {
+    let on_host = [PROCESS_KIND, FETCH_KIND]
+        .into_iter()
+        .filter(|_| machines.is_none_or(|machines| machines.host_jobs));
+    on_host
+        .chain(machines.map(|_| mvm_job::KIND))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Runs jobs on this host. The program must call [`mvm_exec::supervise_if_asked`] first.
+#[derive(Clone, Debug)]
+pub struct Worker {
+    /// Makes its requests distinct from those of other nodes; 0 if it is no member.
+    pub(crate) node: u64,
+    pub(crate) host: Host,
+    pub(crate) outputs: Arc<Outputs>,
+    pub(crate) control: Arc<Control>,
+    pub(crate) metrics: WorkerMetrics,
+}
+
+impl Worker {
+    /// Prepares a worker that runs `slots` jobs at once, and keeps long output in `data_dir`, which it creates.
+    ///
+    /// # Errors
+    ///
+    /// If the directory cannot be created or written.
+    pub fn new(slots: u32, isolation: Isolation, data_dir: &Path) -> io::Result<Self> {
+        Ok(Self {
+            node: 0,
+            host: isolation.into(),
+            outputs: Arc::new(Outputs::create(data_dir)?),
+            control: Arc::new(Control::new(slots)),
+            metrics: WorkerMetrics::default(),
+        })
+    }
+
+    /// Lets it run machine jobs, if there are settings for them. The program must be `mvm-ci`, and have `data_dir` to itself.
+    ///
+    /// # Errors
+    ///
+    /// If the directory cannot be written.
+    pub fn with_machines(
+        mut self,
+        settings: Option<Machines>,
+        data_dir: &Path,
+    ) -> io::Result<Self> {
+        self.host.machines = settings
+            .map(|settings| MachineHost::new(settings, data_dir))
+            .transpose()?
+            .map(Arc::new);
+        Ok(self)
+    }
+
+    /// Runs a job that does nothing.
+    ///
+    /// # Errors
+    ///
+    /// With what the host lacks, if it cannot run jobs now.
+    pub async fn trial(&self) -> io::Result<()> {
+        self.host.trial().await.map_err(io::Error::other)
+    }
+
+    /// How many jobs it runs now.
+    pub fn busy(&self) -> u32 {
+        self.control.busy()
+    }
+
+    /// Lets the jobs go on for `grace`, and then has [`Worker::run`] give them back.
+    ///
+    /// Returns when `run` has had its time for that. What is still held then is free for others when its lease ends.
+    pub async fn stop(&self, grace: Duration) {
+        self.control.stop(grace).await;
+        tokio::time::sleep(GIVE_BACK_TIMEOUT).await;
+    }
+
+    /// Takes and runs jobs until it is dropped, which ends them all, or has given all back.
+    #[boxed]
+    pub async fn run(&self, queue: Arc<dyn Queue>) {
+        // Attempts that were cut off with the program have left theirs.
+        if let Err(error) = self.outputs.keep_bound() {
+            tracing::warn!(%error, "could not clean up the output of jobs on disk");
+        }
+        let _retention = JoinSet::from_iter(
+            self.host
+                .machines
+                .clone()
+                .map(MachineHost::enforce_retention),
+        );
+        let ids = IdMaker::new(u16::try_from(self.node).unwrap_or(u16::MAX));
+        let holder = Arc::new(Holder {
+            queue: Arc::clone(&queue),
+            host: self.host.clone(),
+            outputs: Arc::clone(&self.outputs),
+            orders: self.control.orders(),
+            lost: AtomicBool::new(false),
+        });
+        let mut orders = self.control.orders();
+        let (mut running, mut recovering) = (JoinSet::new(), JoinSet::new());
+        // It outlives a turn of the loop: dropping a request would close its connection.
+        let mut ready = None;
+        self.metrics.set_slots(self.control.slots());
+        loop {
+            while running.try_join_next().is_some() {}
+            let busy = u32::try_from(running.len()).unwrap_or(u32::MAX);
+            self.control.tell_busy(busy);
+            let order = *orders.borrow_and_update();
+            if order == Order::GiveBack && running.is_empty() {
+                return;
+            }
+            let free = self
+                .control
+                .slots()
+                .saturating_sub(busy)
+                .min(mvm_queue_core::SLOTS_MAX);
+            if recovering.is_empty() && holder.lost.swap(false, Ordering::Relaxed) {
+                recovering.spawn(self.host.clone().recovered(Arc::clone(&self.control)));
+            }
+            let looks = order == Order::Work && free > 0 && recovering.is_empty();
+            ready = looks.then(|| ready.take().unwrap_or_else(|| queue.ready()));
+            tokio::select! {
+                biased;
+                // The one who gives orders is ours.
+                _ = orders.changed() => continue,
+                Some(_) = running.join_next() => continue,
+                Some(_) = recovering.join_next() => continue,
+                () = under_way(&mut ready) => ready = None,
+            }
+            let asked = Instant::now();
+            let request = RequestId(ids.request(id::now()));
+            for claim in claim(&*queue, &request, free).await {
+                let (holder, busy) = (Arc::clone(&holder), self.metrics.busy());
+                running.spawn(async move {
+                    let _busy = busy;
+                    holder.hold(claim, asked).await;
+                });
+            }
+        }
+    }
+}
+
+/// Claims jobs, and pauses if it gets none. Where the answer is lost, the same request is asked again for as long as a lease lasts:
+/// what it claimed must not wait for its lease.
+pub(crate) async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) -> Vec<Claim> {
+    let lease_end = Instant::now() + queue.lease();
+    let mut may_have_claimed = false;
+    while Instant::now() < lease_end {
+        let failure = match queue.claim(request, slots).await {
+            Ok(claims) => {
+                if claims.is_empty() {
+                    tokio::time::sleep(LOOK).await;
+                }
+                return claims;
+            }
+            Err(failure) => failure,
+        };
+        tracing::debug!(?failure, "no job was claimed");
+        tokio::time::sleep(RETRY).await;
+        match failure {
+            Failure::Unknown => may_have_claimed = true,
+            // Nothing came of it this time. Of the time before, nobody knows.
+            Failure::Unavailable | Failure::NoRoom if may_have_claimed => {}
+            Failure::Unavailable | Failure::NoRoom | Failure::Refused => break,
+        }
+    }
+    Vec::new()
+}
+
+/// What a task ends with; nothing ever if there is none.
+async fn under_way<T>(task: &mut Option<BoxFuture<'_, T>>) -> T {
+    match task {
+        Some(task) => task.await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,108 @@
+//! A claimed job's work, of whatever kind: what it says, and how it ends.
+
+use mvm_exec::{Job, Stream};
+use mvm_job::order::Attempt;
+use mvm_queue_core::{Claim, FETCH_KIND, Report};
+
+use super::{
+    Queue,
+    fetch::Fetch,
+    host::Host,
+    machine::Runner,
+    process::{PROCESS_KIND, Process, report},
+};
+
+/// What a job's work tells.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// It has begun, so this host can run it.
+    Began,
+    /// A piece of output.
+    Output(Stream, Vec<u8>),
+    /// So many bytes of output are left out here.
+    Omitted(Stream, u64),
+    /// It has ended.
+    Ended(Report),
+}
+
+/// Work under way. Dropping it ends it at once.
+pub(super) enum Work {
+    Process(Job),
+    Fetch(Fetch),
+    Machine(Runner),
+}
+
+impl Work {
+    /// Begins the work of a job, unless it cannot be begun.
+    pub(super) fn begin(host: &Host, queue: &dyn Queue, claim: &Claim) -> Result<Self, Report> {
+        let job = &queue.spec(claim);
+        let misunderstood = |problem: String| Report::failed(&problem, true);
+        let has_host_jobs = host
+            .machines
+            .as_ref()
+            .is_none_or(|machines| machines.settings.host_jobs);
+        match (job.kind.as_str(), &host.machines) {
+            (PROCESS_KIND, _) if has_host_jobs => {
+                let process = Process::parse(&job.payload).map_err(misunderstood)?;
+                Job::start(&host.isolation, process.spec(job))
+                    .map(Self::Process)
+                    .map_err(lost)
+            }
+            (FETCH_KIND, _) if has_host_jobs => {
+                Ok(Self::Fetch(Fetch::begin(job).map_err(misunderstood)?))
+            }
+            (mvm_job::KIND, Some(machines)) => {
+                let attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
+                    .map_err(misunderstood)?;
+                machines
+                    .start(&host.isolation, Some(attempt), queue.members())
+                    .map(Self::Machine)
+                    .map_err(lost)
+            }
+            (kind, _) => Err(misunderstood(format!(
+                "this worker does not run jobs of kind {kind}"
+            ))),
+        }
+    }
+
+    /// Whether it has a preparation, which lasts until [`Event::Began`] and does not count as the job's time.
+    pub(super) const fn has_preparation(&self) -> bool {
+        matches!(self, Self::Machine(_))
+    }
+
+    /// Waits for what happens next. Cancel safe.
+    pub(super) async fn next_event(&mut self) -> Event {
+        match self {
+            Self::Process(job) => match job.next_event().await {
+                mvm_exec::Event::Started { .. } => Event::Began,
+                mvm_exec::Event::Output(output) => Event::Output(output.stream, output.bytes),
+                mvm_exec::Event::Omitted { stream, bytes } => Event::Omitted(stream, bytes),
+                mvm_exec::Event::Ended(outcome) => Event::Ended(report(outcome)),
+            },
+            Self::Fetch(fetch) => Event::Ended(fetch.ended().await),
+            Self::Machine(runner) => runner.next_event().await,
+        }
+    }
+
+    /// Asks it to end; how that went is told by the events.
+    pub(super) fn cancel(&mut self) {
+        match self {
+            Self::Process(job) | Self::Machine(Runner { job, .. }) => job.cancel(),
+            Self::Fetch(fetch) => fetch.cancel(),
+        }
+    }
+
+    /// Ends it at once, which its events tell like a cancellation. What had ended before has ended.
+    pub(super) fn kill(&mut self) {
+        match self {
+            Self::Process(job) | Self::Machine(Runner { job, .. }) => job.kill(),
+            Self::Fetch(fetch) => fetch.cancel(),
+        }
+    }
+}
+
+/// The host is short of something; another may have it.
+fn lost(error: impl std::error::Error) -> Report {
+    tracing::warn!(%error, "could not start a job");
+    Report::Lost
+}

@@ -1,0 +1,600 @@
+//! A node's part in the store, from opening its files until it stops or fails.
+
+use async_recursion::async_recursion as boxed;
+use std::{
+    fmt, io,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
+
+use mvm_queue_core::sql::Statement;
+use openraft::{
+    Config, ServerState, SnapshotPolicy,
+    error::{ClientWriteError, RaftError},
+};
+use tokio::{
+    sync::{Mutex as AsyncMutex, watch},
+    task::JoinSet,
+    time::Instant,
+};
+
+use crate::{
+    blocking::aside,
+    disk::{Disk, Folder},
+    elect::{self, Silence},
+    log::LogStore,
+    majority::Contacts,
+    open::{Opened, open_files},
+    state::{self, Machine, State},
+    types::{Answer, Incarnation, Raft, Reach},
+    wire::{Backlog, Fetching, Links, Loan, Wire},
+    write::Work,
+};
+
+/// The folder of the log, in the store's.
+pub(crate) const LOG: &str = "log";
+
+/// What one entry may take. Far more than a batch of commands has.
+pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A vote may take this and a heartbeat: the way there and back, and the disk of a node that has hardly any time.
+const VOTE_MS: u64 = 10_000;
+
+/// Entries sent in a row before the follower's answer is looked at; how many bytes is seen to elsewhere.
+const ENTRIES_MAX: u64 = 512;
+
+/// What a node is told about itself and its times.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Its number.
+    pub node: u64,
+    /// Which data directory it has.
+    pub incarnation: Incarnation,
+    /// Where its files are.
+    pub folder: PathBuf,
+    /// Where backups go.
+    pub backups: PathBuf,
+    /// How often a leader says that it lives.
+    pub heartbeat: Duration,
+    /// A follower that hears nothing for at least this long wants to lead ...
+    pub election_min: Duration,
+    /// ... and at most this long.
+    pub election_max: Duration,
+}
+
+/// Why a node cannot take part.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The host refuses, for now.
+    #[error("could not open the store: {0}")]
+    Host(String),
+    /// The log lacks entries that it had promised to keep. The node must come back as one that lost its disk.
+    #[error("{0}; the data must be fetched from the other nodes")]
+    LogDamaged(String),
+    /// The database is missing, broken, or behind what the log still has. It must come from another node.
+    #[error("the database is damaged or out of date ({0}); it must be fetched from another node")]
+    DatabaseDamaged(String),
+}
+
+impl From<io::Error> for OpenError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::InvalidData => Self::LogDamaged(error.to_string()),
+            _ => Self::Host(error.to_string()),
+        }
+    }
+}
+
+/// Why a replica stopped by itself.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Ended {
+    /// It was told to stop.
+    Stopped,
+    /// The host failed it: its disk, most often. Opened again, it goes on where it was.
+    Failed(String),
+    /// Its disk has given no answer since then, and no error either. Opened again, it goes on where it was once there is one.
+    Hangs(SystemTime),
+    /// Its database is of no use, or not what the others have. It must come from another node.
+    Damaged(String),
+}
+
+/// What became of a write that has no answer.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum WriteError {
+    /// It is larger than an entry may be, and was not tried.
+    #[error("it has {0} bytes; at most {ENTRY_BYTES_MAX} are allowed")]
+    TooLarge(usize),
+    /// It may be applied, or not.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+/// What the group looks like from here, at one moment.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct View {
+    /// The leader, if one is known.
+    pub leader: Option<u64>,
+    /// The current term.
+    pub term: u64,
+    /// The last entry of this node's log.
+    pub last_log_index: u64,
+    /// The last entry that its database has.
+    pub applied_index: u64,
+    /// The members that vote. While the membership changes, those that vote both before and after.
+    pub voters: Vec<u64>,
+    /// On a leader only: how long ago a majority last answered it, or it began to lead if none has.
+    pub quorum_age: Option<Duration>,
+}
+
+/// A node that takes part.
+pub struct Replica {
+    options: Options,
+    raft: Raft,
+    log: LogStore,
+    state: Arc<State>,
+    links: Links,
+    fetching: Fetching,
+    silence: Silence,
+    /// The leader, if one is known, and the term.
+    leadership: watch::Sender<(Option<u64>, u64)>,
+    /// The last term in which this node led, and since when.
+    led: Mutex<(u64, Instant)>,
+    questions: AtomicU64,
+    /// One change of members at a time.
+    pub(crate) admitting: AsyncMutex<()>,
+    /// When each member last asked for a vote or about its membership.
+    pub(crate) requests: Contacts,
+    /// A copy that another node gets without being told to by Raft.
+    loan: Loan,
+    backlog: Backlog,
+    /// The node whose reads failed in a way that damage would explain, until the databases have been compared.
+    pub(crate) suspect: watch::Sender<Option<u64>>,
+    /// Set when the others say that this database is not theirs.
+    differs: watch::Sender<Option<u64>>,
+    /// Set once most others had the same.
+    confirmed: watch::Sender<bool>,
+    /// End with this.
+    _tasks: Mutex<JoinSet<()>>,
+}
+
+impl fmt::Debug for Replica {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Replica")
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Replica {
+    /// Opens the files of a node and takes part.
+    pub async fn open(options: Options, wire: Arc<dyn Wire>) -> Result<Arc<Self>, OpenError> {
+        let folder = options.folder.join(LOG);
+        let disk = aside(move || Folder::open(&folder)).await?;
+        Self::open_on(options, wire, Arc::new(disk)).await
+    }
+
+    /// The same, with the log on another disk.
+    #[boxed]
+    pub async fn open_on(
+        options: Options,
+        wire: Arc<dyn Wire>,
+        disk: Arc<dyn Disk>,
+    ) -> Result<Arc<Self>, OpenError> {
+        if cfg!(test) {
+            disk.answers().await;
+        }
+        let opening = {
+            let options = options.clone();
+            move || open_files(&options, disk)
+        };
+        let Opened {
+            log,
+            state,
+            has_led,
+        } = aside(opening).await?;
+        let log = LogStore::new(options.node, log);
+        let machine = Machine::new(Arc::clone(&state), log.clone());
+        let links = Links {
+            node: options.node,
+            incarnation: options.incarnation,
+            copy_failures: Arc::default(),
+            answered: Arc::default(),
+            wire: Arc::clone(&wire),
+            heartbeat: options.heartbeat,
+            log: log.clone(),
+        };
+        let config = raft_config(&options).map_err(OpenError::Host)?;
+        let raft = Raft::new(
+            options.node,
+            Arc::new(config),
+            links.clone(),
+            log.clone(),
+            machine.clone(),
+        );
+        let raft = raft
+            .await
+            .map_err(|error| OpenError::Host(error.to_string()))?;
+        machine.runs();
+        let fetching = Fetching::new(options.node, options.folder.clone(), wire);
+        let replica = Arc::new(Self {
+            questions: AtomicU64::new(first_question(options.node)),
+            options,
+            raft,
+            log,
+            state,
+            links,
+            fetching,
+            silence: Silence::default(),
+            leadership: watch::Sender::default(),
+            led: Mutex::new((0, Instant::now())),
+            admitting: AsyncMutex::default(),
+            requests: Contacts::default(),
+            loan: Loan::default(),
+            backlog: Backlog::default(),
+            suspect: watch::Sender::default(),
+            differs: watch::Sender::default(),
+            confirmed: watch::Sender::default(),
+            _tasks: Mutex::default(),
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(replica.log.clone().keep_synced());
+        tasks.spawn(crate::compact::keep_small(Arc::downgrade(&replica)));
+        tasks.spawn(crate::members::finish_changes(Arc::downgrade(&replica)));
+        tasks.spawn(crate::compare::on_suspicion(Arc::downgrade(&replica)));
+        tasks.spawn(elect::stand_when_silent(Arc::downgrade(&replica)));
+        tasks.spawn(Self::tell_of_leaders(Arc::downgrade(&replica)));
+        if has_led {
+            tasks.spawn(elect::lead_again(Arc::downgrade(&replica)));
+        }
+        *replica
+            ._tasks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = tasks;
+        Ok(replica)
+    }
+
+    /// The node's number.
+    pub const fn node(&self) -> u64 {
+        self.options.node
+    }
+
+    pub(crate) const fn options(&self) -> &Options {
+        &self.options
+    }
+
+    pub(crate) const fn silence(&self) -> &Silence {
+        &self.silence
+    }
+
+    pub(crate) const fn incarnation(&self) -> Incarnation {
+        self.options.incarnation
+    }
+
+    pub(crate) const fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    pub(crate) const fn state(&self) -> &Arc<State> {
+        &self.state
+    }
+
+    pub(crate) const fn log(&self) -> &LogStore {
+        &self.log
+    }
+
+    pub(crate) const fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub(crate) const fn fetching(&self) -> &Fetching {
+        &self.fetching
+    }
+
+    pub(crate) const fn loan(&self) -> &Loan {
+        &self.loan
+    }
+
+    pub(crate) const fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    /// The last entry that this node has on its disk.
+    #[doc(hidden)]
+    pub fn reach(&self) -> Option<Reach> {
+        self.log.synced().map(Reach::from)
+    }
+
+    /// Changes each time that this node has written a backup.
+    #[doc(hidden)]
+    pub fn backed_up(&self) -> watch::Receiver<()> {
+        self.state.backed_up()
+    }
+
+    /// Looks at the group. Asks nobody.
+    pub fn view(&self) -> View {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let runs = metrics.running_state.is_ok();
+        // A candidate's vote names itself, and a leader that was removed does not lead.
+        let leader = metrics.current_leader.filter(|_| runs);
+        let leads = metrics.state == ServerState::Leader;
+        let members = metrics.membership_config.membership();
+        let configs = members.get_joint_config();
+        let is_in_all = |node: &u64| configs.iter().all(|voters| voters.contains(node));
+        View {
+            leader,
+            term: metrics.current_term,
+            last_log_index: metrics.last_log_index.unwrap_or(0),
+            applied_index: *self.state.applied().borrow(),
+            voters: members.voter_ids().filter(is_in_all).collect(),
+            quorum_age: (runs && leads).then(|| match metrics.millis_since_quorum_ack {
+                Some(millis) => Duration::from_millis(millis),
+                None => self.led_for(metrics.current_term),
+            }),
+        }
+    }
+
+    /// For how long this node has led in a term. The first call for a term marks its start.
+    pub(crate) fn led_for(&self, term: u64) -> Duration {
+        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        if led.0 != term {
+            *led = (term, Instant::now());
+        }
+        led.1.elapsed()
+    }
+
+    /// Waits until the leader, if one is known, and the term are as wanted. Raft's own news come with every entry, and there
+    /// may be many who wait here.
+    pub async fn wait_for_leader(&self, mut wanted: impl FnMut(Option<u64>, u64) -> bool) {
+        let mut leadership = self.leadership.subscribe();
+        let reached = leadership.wait_for(|(leader, term)| wanted(*leader, *term));
+        // The sender lives as long as this.
+        let _ = reached.await;
+    }
+
+    /// Tells those who wait for a leader. Ends with Raft.
+    async fn tell_of_leaders(replica: Weak<Self>) {
+        // All metrics change with every entry; these with members and leaders only.
+        let both = replica
+            .upgrade()
+            .map(|replica| (replica.raft.server_metrics(), replica.raft.metrics()));
+        let Some((mut news, mut metrics)) = both else {
+            return;
+        };
+        let mut has_ended = false;
+        loop {
+            let told = news.borrow_and_update().clone();
+            // What the view is taken from is told right after it.
+            let followed = metrics.wait_for(|all| {
+                let is_same = (all.vote, all.current_leader) == (told.vote, told.current_leader);
+                is_same || all.running_state.is_err()
+            });
+            tokio::select! {
+                _ = followed => {}
+                Ok(()) = news.changed() => continue,
+            }
+            let Some(replica) = replica.upgrade() else {
+                return;
+            };
+            replica.tell_of_leader();
+            drop(replica);
+            if has_ended {
+                return;
+            }
+            has_ended = news.changed().await.is_err();
+        }
+    }
+
+    fn tell_of_leader(&self) {
+        let view = self.view();
+        let now = (view.leader, view.term);
+        if view.leader == Some(self.node()) {
+            self.led_for(view.term);
+        }
+        self.leadership.send_if_modified(|known| {
+            let is_news = *known != now;
+            if is_news && let Some(leader) = view.leader {
+                tracing::info!(
+                    node = self.node(),
+                    leader,
+                    term = view.term,
+                    "a leader is known"
+                );
+            }
+            *known = now;
+            is_news
+        });
+    }
+
+    /// The index of the last entry that reads here see.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.state.applied()
+    }
+
+    /// Runs statements on every replica, in one transaction, and then `question` on this one. This node must lead.
+    ///
+    /// Dropped, it may be applied or not.
+    #[boxed]
+    pub async fn write(
+        &self,
+        statements: Vec<Statement>,
+        question: Option<Statement>,
+    ) -> Result<Answer, WriteError> {
+        let number = self.questions.fetch_add(1, Ordering::Relaxed);
+        let data = Work::Write {
+            question: number,
+            statements,
+        }
+        .encode();
+        if data.0.len() > ENTRY_BYTES_MAX {
+            return Err(WriteError::TooLarge(data.0.len()));
+        }
+        let _asked = question.map(|question| {
+            self.state.ask(number, question);
+            PendingQuestion(&self.state, number)
+        });
+        let members = self.members();
+        let written = self.raft.client_write(data).await.map_err(write_error)?;
+        self.wait_for_majority(written.log_id, &members).await?;
+        Ok(written.data)
+    }
+
+    /// Makes a backup of that name on every node. This node must lead; an error is its own.
+    #[boxed]
+    pub async fn back_up(&self, name: String) -> Result<Result<(), String>, WriteError> {
+        let question = self.questions.fetch_add(1, Ordering::Relaxed);
+        let made = self.state.hear_of_backup(question);
+        let _asked = PendingQuestion(&self.state, question);
+        let data = Work::BackUp { question, name }.encode();
+        self.raft.client_write(data).await.map_err(write_error)?;
+        made.await
+            .map_err(|_| WriteError::Unknown("the store has stopped".into()))
+    }
+
+    /// Reads what this replica has. Each row is one text.
+    pub async fn read(&self, statement: &Statement) -> Result<Vec<String>, String> {
+        self.state.read(statement).await
+    }
+
+    /// The same for what is found at once, such as a single row: cheaper where much is written, and nothing is applied meanwhile.
+    pub async fn glance(&self, statement: &Statement) -> Result<Vec<String>, String> {
+        self.state.glance(statement).await
+    }
+
+    /// Waits until its disk has given no answer for too long.
+    pub async fn hangs(&self) {
+        self.log.hang().begun().await;
+    }
+
+    /// Waits until it takes no part any more, and says why.
+    #[boxed]
+    pub async fn ended(&self) -> Ended {
+        let (mut news, mut differs) = (self.raft.server_metrics(), self.differs.subscribe());
+        let mut stuck = self.state.stuck();
+        let stopped = async {
+            // Until nobody tells any, which is right after the last metrics.
+            while news.changed().await.is_ok() {}
+            self.raft.metrics().borrow().running_state.clone().err()
+        };
+        tokio::select! {
+            biased;
+            Ok(stuck) = stuck.wait_for(Option::is_some) => match &*stuck {
+                Some(stuck) if stuck.is_broken => Ended::Damaged(stuck.to_string()),
+                Some(stuck) => Ended::Failed(stuck.to_string()),
+                None => Ended::Stopped,
+            },
+            detail = self.log.failed() => Ended::Failed(format!("could not write the log to the disk: {detail}")),
+            since = self.log.hang().begun() => Ended::Hangs(since),
+            error = stopped => match error {
+                Some(openraft::error::Fatal::Stopped) => Ended::Stopped,
+                Some(error) => Ended::Failed(error.to_string()),
+                // Whatever else ends Raft is in its last metrics.
+                None => Ended::Failed("Raft has panicked".into()),
+            },
+            Ok(index) = differs.wait_for(Option::is_some) => {
+                Ended::Damaged(difference((*index).unwrap_or_default()))
+            }
+        }
+    }
+
+    pub(crate) fn renew(&self, index: u64) {
+        self.state.distrust_backups();
+        self.differs.send_replace(Some(index));
+    }
+
+    pub(crate) fn confirm(&self) {
+        self.state.trust_backups();
+        self.confirmed.send_replace(true);
+    }
+
+    /// Waits until this node's database has been found to be what most others have.
+    pub async fn confirmed(&self) {
+        // The sender lives as long as this.
+        let _ = self.confirmed.subscribe().wait_for(|is| *is).await;
+    }
+
+    /// Takes no part any more. Its files may be opened again when this returns, which takes as long as the disk hangs.
+    #[boxed]
+    pub async fn close(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::debug!(%error, "the store had ended");
+        }
+        self.log.close();
+        // What is not committed comes from the log when it is opened again, which takes longer.
+        if let Err(error) = self.state.close().await {
+            tracing::debug!(%error, "the database had failed");
+        }
+        if let Some(detail) = self.damage() {
+            let folder = self.options.folder.clone();
+            if let Err(error) = aside(move || state::note_damage(&folder, &detail)).await {
+                tracing::warn!(%error, "could not record that the database is damaged");
+            }
+        }
+    }
+
+    /// Why the database is of no use any more, if it is not. The replica then ends as [`Ended::Damaged`].
+    #[doc(hidden)]
+    pub fn damage(&self) -> Option<String> {
+        let stuck = self.state.stuck().borrow().clone();
+        let broken = stuck.filter(|stuck| stuck.is_broken);
+        let differs = self.differs.borrow().map(difference);
+        broken.map(|stuck| stuck.to_string()).or(differs)
+    }
+}
+
+impl Drop for Replica {
+    /// What is left of Raft would wait for the disk for ever, and keep the database locked.
+    fn drop(&mut self) {
+        self.log.close();
+        self.state.let_go();
+    }
+}
+
+/// Takes a question back when its caller has gone.
+struct PendingQuestion<'a>(&'a State, u64);
+
+impl Drop for PendingQuestion<'_> {
+    fn drop(&mut self) {
+        self.0.forget(self.1);
+    }
+}
+
+fn difference(index: u64) -> String {
+    format!("after entry {index} it differs from the other nodes")
+}
+
+fn write_error(error: RaftError<u64, ClientWriteError<u64, Incarnation>>) -> WriteError {
+    WriteError::Unknown(error.to_string())
+}
+
+/// Numbers of questions are seen by all nodes, and only the one that asked may know them.
+fn first_question(node: u64) -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let micros = since.map_or(0, |since| since.as_micros());
+    (node << 52) ^ u64::try_from(micros).unwrap_or_default()
+}
+
+fn raft_config(options: &Options) -> Result<Config, String> {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let heartbeat = millis(options.heartbeat);
+    let config = Config {
+        cluster_name: "mvm-ci".into(),
+        heartbeat_interval: heartbeat,
+        // When to stand, and how long to keep to a leader, is decided in `elect`. So this is only how long a vote may take.
+        enable_elect: false,
+        election_timeout_min: heartbeat + VOTE_MS,
+        election_timeout_max: heartbeat + VOTE_MS + 1,
+        max_payload_entries: ENTRIES_MAX,
+        // The log is shortened by what it takes on the disk: `compact`.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        replication_lag_threshold: u64::MAX,
+        ..Config::default()
+    };
+    config.validate().map_err(|error| error.to_string())
+}

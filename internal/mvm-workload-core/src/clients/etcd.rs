@@ -1,0 +1,349 @@
+//! etcd by the JSON gateway that each server has on its usual port.
+//!
+//! Transactions read all their keys at one moment, and write if none of them was written meanwhile.
+
+#[cfg(test)]
+mod tests;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mvm_check_core::checkers::DataModel;
+use mvm_lab_core::topology::Reads;
+use serde_json::{Map, Value, json};
+
+use super::{
+    Client, Trouble,
+    deadline::Deadline,
+    http::Http,
+    or_initial,
+    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+    text,
+};
+use crate::{
+    generator::BALANCE,
+    protocol::{self, Answer, Call, Place},
+};
+
+/// A server responds to this without asking the others.
+const GREETING: &str = "/version";
+/// A lock whose holder is gone is free after this.
+const LOCK_SECONDS: u32 = 10;
+
+pub(super) struct Etcd {
+    /// The server of the client's machine, which passes requests on to the leader.
+    http: Http,
+    survey: Survey<Status>,
+    /// The deadline of the current operation.
+    deadline: Deadline,
+    place: Place,
+    /// The revision at which a lock was taken, by which it is given back.
+    held: Option<String>,
+}
+
+/// A key as it was read.
+struct Found {
+    key: String,
+    value: Value,
+    /// When it was written; 0 if never.
+    revision: String,
+}
+
+fn encoded(text: &str) -> String {
+    STANDARD.encode(text)
+}
+
+fn decoded(value: &Value) -> Vec<u8> {
+    STANDARD.decode(text(value)).unwrap_or_default()
+}
+
+impl Client for Etcd {
+    fn new(place: Place) -> Etcd {
+        Etcd {
+            http: Http::new(&place.address, GREETING),
+            survey: Survey::new(&place),
+            deadline: Deadline::after(PROBE_ALLOWED),
+            place,
+            held: None,
+        }
+    }
+
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+        self.deadline = deadline;
+        let key = text(&call.key);
+        match call.f.as_str() {
+            protocol::OPEN => {
+                status(&mut self.http, deadline).await?;
+                Ok(Answer::ok(Value::Null))
+            }
+            protocol::SETUP => self.set_up().await,
+            protocol::LEADER => Ok(Answer::ok(json!(self.survey.leader().await))),
+            "read" => self.read(key).await,
+            "write" => {
+                let body =
+                    json!({ "key": encoded(key), "value": encoded(&call.value.to_string()) });
+                self.ask("/v3/kv/put", &body).await?;
+                Ok(Answer::ok(Value::Null))
+            }
+            "cas" => {
+                let (old, new) = (&call.value[0], &call.value[1]);
+                let compare = json!({
+                    "key": encoded(key), "target": "VALUE", "value": encoded(&old.to_string()),
+                });
+                let put = put(key, new);
+                self.commit(vec![compare], vec![put]).await
+            }
+            "add" if self.place.kind == DataModel::Counter => self.increase(key, &call.value).await,
+            "add" => {
+                let element = format!("{key}/{}", call.value);
+                let body = json!({ "key": encoded(&element), "value": encoded("") });
+                self.ask("/v3/kv/put", &body).await?;
+                Ok(Answer::ok(Value::Null))
+            }
+            "txn" => self.transaction(&call.value).await,
+            "transfer" => self.transfer(&call.value).await,
+            "acquire" => self.acquire(key).await,
+            "release" => self.release(key).await,
+            _ => Ok(Answer::fail(protocol::UNSUPPORTED)),
+        }
+    }
+}
+
+/// A connection for the status of a server.
+struct Status(Http);
+
+impl Probe for Status {
+    async fn connect(address: &str) -> Result<Status, Trouble> {
+        Ok(Status(Http::new(address, GREETING)))
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        let status = status(&mut self.0, Deadline::after(PROBE_ALLOWED)).await?;
+        let leader = status["leader"].as_str().filter(|id| *id != "0");
+        Ok(View {
+            id: status["header"]["member_id"].as_str().map(str::to_owned),
+            leader: leader.map(|id| Leader::Id(id.to_owned())),
+            term: text(&status["raftTerm"]).parse().unwrap_or(0),
+        })
+    }
+}
+
+async fn status(http: &mut Http, deadline: Deadline) -> Result<Value, Trouble> {
+    match http
+        .send("/v3/maintenance/status", Some(&json!({})), deadline)
+        .await?
+    {
+        (200, body) => Ok(body),
+        (status, body) => Err(Trouble::NotDone(format!("{status}: {body}"))),
+    }
+}
+
+fn is_missing(key: &str) -> Value {
+    json!({ "key": encoded(key), "target": "CREATE", "createRevision": "0" })
+}
+
+fn put(key: &str, value: &Value) -> Value {
+    json!({ "requestPut": { "key": encoded(key), "value": encoded(&value.to_string()) } })
+}
+
+impl Etcd {
+    async fn ask(&mut self, path: &str, body: &Value) -> Result<Value, Trouble> {
+        match self.http.send(path, Some(body), self.deadline).await? {
+            (200, body) => Ok(body),
+            // It may have proposed the change before it lost its leader, or its patience.
+            (status, body) => {
+                let said = body["message"].as_str().or(body["error"].as_str());
+                let said = said.unwrap_or("no reason given");
+                Err(Trouble::Unknown(format!("{status}: {said}")))
+            }
+        }
+    }
+
+    async fn set_up(&mut self) -> Result<Answer, Trouble> {
+        let accounts = self.place.accounts.iter();
+        let keys: Vec<String> = accounts.map(|name| format!("accounts/{name}")).collect();
+        if !keys.is_empty() {
+            // An attempt that nobody heard of may be carried out when money has moved already.
+            let compare = keys.iter().map(|key| is_missing(key)).collect();
+            let changes = keys.iter().map(|key| put(key, &json!(BALANCE))).collect();
+            self.commit(compare, changes).await?;
+        }
+        Ok(Answer::ok(Value::Null))
+    }
+
+    async fn read(&mut self, key: &str) -> Result<Answer, Trouble> {
+        // etcd's word for a read that asks no other server.
+        let serializable = self.place.reads == Reads::Local;
+        let prefix = match self.place.kind {
+            DataModel::Set => format!("{key}/"),
+            DataModel::Bank => "accounts/".to_owned(),
+            _ => {
+                let body = json!({ "key": encoded(key), "serializable": serializable });
+                let body = self.ask("/v3/kv/range", &body).await?;
+                let value = parsed(&decoded(&body["kvs"][0]["value"]));
+                return Ok(Answer::ok(or_initial(value, self.place.kind)));
+            }
+        };
+        // All keys with the prefix: up to the character after the slash.
+        let end = prefix.replace('/', "0");
+        let body = json!({ "key": encoded(&prefix), "range_end": encoded(&end), "serializable": serializable });
+        let body = self.ask("/v3/kv/range", &body).await?;
+        let found = body["kvs"].as_array().into_iter().flatten().map(|pair| {
+            let key = String::from_utf8_lossy(&decoded(&pair["key"])).into_owned();
+            let name = key.strip_prefix(&prefix).unwrap_or_default().to_owned();
+            (name, pair)
+        });
+        Ok(Answer::ok(match self.place.kind {
+            DataModel::Bank => {
+                let accounts = found.map(|(name, pair)| (name, parsed(&decoded(&pair["value"]))));
+                Value::Object(accounts.collect::<Map<_, _>>())
+            }
+            _ => found.map(|(name, _)| parsed(name.as_bytes())).collect(),
+        }))
+    }
+
+    /// Reads keys at one moment.
+    async fn find(&mut self, keys: &[String]) -> Result<Vec<Found>, Trouble> {
+        let reads = keys
+            .iter()
+            .map(|key| json!({ "requestRange": { "key": encoded(key) } }));
+        let body = json!({ "success": reads.collect::<Vec<_>>() });
+        let body = self.ask("/v3/kv/txn", &body).await?;
+        let found = keys.iter().enumerate().map(|(place, key)| {
+            let pair = &body["responses"][place]["response_range"]["kvs"][0];
+            Found {
+                key: key.clone(),
+                value: parsed(&decoded(&pair["value"])),
+                revision: pair["mod_revision"].as_str().unwrap_or("0").to_owned(),
+            }
+        });
+        Ok(found.collect())
+    }
+
+    /// Carries out changes if all comparisons hold; a no otherwise.
+    async fn commit(
+        &mut self,
+        compare: Vec<Value>,
+        changes: Vec<Value>,
+    ) -> Result<Answer, Trouble> {
+        let body = json!({ "compare": compare, "success": changes });
+        let body = self.ask("/v3/kv/txn", &body).await?;
+        Ok(match body["succeeded"].as_bool() {
+            Some(true) => Answer::ok(body["header"]["revision"].clone()),
+            _ => Answer::no(),
+        })
+    }
+
+    async fn commit_unless_written(
+        &mut self,
+        found: &[Found],
+        changes: Vec<Value>,
+    ) -> Result<Answer, Trouble> {
+        let compare = found.iter().map(|found| {
+            json!({ "key": encoded(&found.key), "target": "MOD", "modRevision": found.revision })
+        });
+        self.commit(compare.collect(), changes).await
+    }
+
+    async fn transaction(&mut self, parts: &Value) -> Result<Answer, Trouble> {
+        let mut parts = parts.as_array().cloned().unwrap_or_default();
+        let mut keys: Vec<String> = parts.iter().map(|part| text(&part[1]).to_owned()).collect();
+        keys.sort();
+        keys.dedup();
+        let mut found = self.find(&keys).await.map_err(Trouble::of_read)?;
+        let mut written = Vec::new();
+        for part in &mut parts {
+            let key = text(&part[1]).to_owned();
+            let Some(found) = found.iter_mut().find(|found| found.key == key) else {
+                continue;
+            };
+            if found.value.is_null() && self.place.kind == DataModel::Append {
+                found.value = json!([]);
+            }
+            match (text(&part[0]), &mut found.value) {
+                ("r", value) => {
+                    part[2] = value.clone();
+                    continue;
+                }
+                ("w", value) => *value = part[2].clone(),
+                ("append", Value::Array(list)) => list.push(part[2].clone()),
+                _ => return Ok(Answer::fail(format!("cannot apply {part}"))),
+            }
+            written.push(key);
+        }
+        if !written.is_empty() {
+            let changed = found.iter().filter(|found| written.contains(&found.key));
+            let changes = changed.map(|found| put(&found.key, &found.value)).collect();
+            let committed = self.commit_unless_written(&found, changes).await?;
+            if committed.end != protocol::End::Ok {
+                return Ok(committed);
+            }
+        }
+        Ok(Answer::ok(parts.into()))
+    }
+
+    /// Adds to a counter. etcd has no increment, so this is a transaction, and may be in conflict.
+    async fn increase(&mut self, key: &str, amount: &Value) -> Result<Answer, Trouble> {
+        let found = self
+            .find(&[key.to_owned()])
+            .await
+            .map_err(Trouble::of_read)?;
+        let [old, amount] = [&found[0].value, amount].map(|number| number.as_i64().unwrap_or(0));
+        let change = put(key, &json!(old.saturating_add(amount)));
+        let answer = self.commit_unless_written(&found, vec![change]).await?;
+        Ok(Answer {
+            value: Value::Null,
+            ..answer
+        })
+    }
+
+    async fn transfer(&mut self, transfer: &Value) -> Result<Answer, Trouble> {
+        let keys = ["from", "to"].map(|side| format!("accounts/{}", text(&transfer[side])));
+        let found = self.find(&keys).await.map_err(Trouble::of_read)?;
+        let [Some(from), Some(to), Some(amount)] =
+            [&found[0].value, &found[1].value, &transfer["amount"]].map(Value::as_i64)
+        else {
+            return Ok(Answer::fail("an account is missing"));
+        };
+        if from < amount {
+            return Ok(Answer::no());
+        }
+        let changes = vec![
+            put(&keys[0], &json!(from - amount)),
+            put(&keys[1], &json!(to + amount)),
+        ];
+        self.commit_unless_written(&found, changes).await
+    }
+
+    async fn acquire(&mut self, key: &str) -> Result<Answer, Trouble> {
+        let granted = self
+            .ask("/v3/lease/grant", &json!({ "TTL": LOCK_SECONDS }))
+            .await;
+        let lease = granted.map_err(Trouble::of_read)?["ID"].clone();
+        let put = json!({ "requestPut": { "key": encoded(key), "lease": lease } });
+        let answer = self.commit(vec![is_missing(key)], vec![put]).await?;
+        if answer.end != protocol::End::Ok {
+            return Ok(answer);
+        }
+        let revision = text(&answer.value).to_owned();
+        let token = revision.parse::<i64>().map_or(Value::Null, Value::from);
+        self.held = Some(revision);
+        Ok(Answer::ok(token))
+    }
+
+    async fn release(&mut self, key: &str) -> Result<Answer, Trouble> {
+        let Some(revision) = &self.held else {
+            return Ok(Answer::no());
+        };
+        let compare =
+            json!({ "key": encoded(key), "target": "CREATE", "createRevision": revision });
+        let delete = json!({ "requestDeleteRange": { "key": encoded(key) } });
+        // After an error, the lock may still be held.
+        let answer = self.commit(vec![compare], vec![delete]).await?;
+        self.held = None;
+        Ok(answer)
+    }
+}
+
+/// A value as it was written; nothing if there is none.
+fn parsed(text: &[u8]) -> Value {
+    serde_json::from_slice(text).unwrap_or(Value::Null)
+}

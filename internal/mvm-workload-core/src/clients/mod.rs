@@ -1,0 +1,175 @@
+//! The clients that come with mvm-ci. Each is a program by the protocol of `docs/workloads.md`, as those of users are:
+//! `mvm-ci client NAME` runs one on standard input and output.
+//!
+//! None repeats an operation. After an error, the outcome of a change that was sent is unknown, unless the system reports that it did
+//! nothing. A client then drops its connection, and connects again at its next operation.
+
+mod deadline;
+mod etcd;
+mod http;
+#[cfg(test)]
+mod mock;
+mod postgres;
+mod queue;
+mod redis;
+mod survey;
+
+use async_recursion::async_recursion as boxed;
+use mvm_check_core::checkers::DataModel;
+use mvm_lab_core::topology::{Reads, WorkloadKind};
+use mvm_text::quoted;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use self::deadline::Deadline;
+use crate::protocol::{self, Answer, Call, Place};
+
+/// The names of all clients.
+pub const NAMES: &[&str] = &["etcd", "redis", "postgres", "queue"];
+
+/// The workloads of a client that [`WorkloadKind`] can name; `None` if there is no such client.
+pub fn kinds(name: &str) -> Option<&'static [WorkloadKind]> {
+    use WorkloadKind::{Append, Bank, Lock, Queue, Register, Set};
+    Some(match name {
+        "etcd" => &[Register, Set, Append, Bank, Lock],
+        "redis" => &[Register, Set, Queue],
+        "postgres" => &[Register, Set, Append, Bank],
+        "queue" => &[Queue],
+        _ => return None,
+    })
+}
+
+/// All workloads of a client; `None` if there is no such client.
+pub(crate) fn models(name: &str) -> Option<&'static [DataModel]> {
+    use DataModel::{Append, Bank, Counter, Lock, Queue, Register, RwRegister, Set};
+    Some(match name {
+        "etcd" => &[Register, Set, Append, Bank, Lock, Counter, RwRegister],
+        "redis" => &[Register, Set, Queue, Counter],
+        "postgres" => &[Register, Set, Append, Bank, Counter, RwRegister],
+        "queue" => &[Queue],
+        _ => return None,
+    })
+}
+
+/// Whether the system of a client gives an element of a queue out again if it does not hear that it was taken.
+pub(crate) fn may_deliver_again(name: &str) -> bool {
+    name == "queue"
+}
+
+/// Why an operation has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum Trouble {
+    /// It was surely not done.
+    #[error("{0}")]
+    NotDone(String),
+    /// It was not done because the server chose another transaction, as a healthy one does.
+    #[error("{0}")]
+    Conflict(String),
+    /// The outcome is unknown.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl From<Trouble> for Answer {
+    fn from(trouble: Trouble) -> Answer {
+        match trouble {
+            Trouble::NotDone(why) | Trouble::Conflict(why) => Answer::fail(why),
+            Trouble::Unknown(why) => Answer::info(why),
+        }
+    }
+}
+
+impl Trouble {
+    fn unknown(error: impl ToString) -> Trouble {
+        Trouble::Unknown(error.to_string())
+    }
+
+    /// The same for an operation that changes nothing.
+    fn of_read(self) -> Trouble {
+        match self {
+            Trouble::Unknown(why) => Trouble::NotDone(why),
+            Trouble::NotDone(_) | Trouble::Conflict(_) => self,
+        }
+    }
+}
+
+/// Whether a call goes to the server of the client's own machine, which need not be the primary.
+fn is_local(place: &Place, call: &Call) -> bool {
+    place.reads == Reads::Local && call.f == "read"
+}
+
+/// Whether a call changes nothing.
+fn is_read(call: &Call) -> bool {
+    let mut parts = call.value.as_array().into_iter().flatten();
+    call.f == "read" || call.f == "txn" && parts.all(|part| part[0] == "r")
+}
+
+/// A database as its clients use it.
+trait Client {
+    /// Creates a client without connecting.
+    fn new(place: Place) -> Self;
+
+    /// Carries out one operation, and connects first if needed. `open` only checks that the system responds.
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble>;
+}
+
+/// Is a client until standard input ends.
+///
+/// # Errors
+///
+/// If there is none of this name, or standard input or output fails.
+#[boxed(?Send)]
+pub async fn serve(name: &str) -> std::io::Result<()> {
+    match name {
+        "etcd" => answer::<etcd::Etcd>().await,
+        "redis" => answer::<redis::Redis>().await,
+        "postgres" => answer::<postgres::Postgres>().await,
+        "queue" => answer::<queue::Queue>().await,
+        _ => Err(std::io::Error::other(format!(
+            "there is no client {}, there are {}",
+            quoted(name),
+            NAMES.join(", ")
+        ))),
+    }
+}
+
+async fn answer<C: Client>() -> std::io::Result<()> {
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    let mut output = tokio::io::stdout();
+    let mut client: Option<C> = None;
+    while let Some(line) = lines.next_line().await? {
+        let call: Call = serde_json::from_str(&line)?;
+        if call.f == protocol::OPEN {
+            client = Some(C::new(serde_json::from_value(call.value.clone())?));
+        }
+        let answer = match &mut client {
+            Some(client) => respond(client, &call, Deadline::of(&call)).await,
+            None => Answer::fail("the client was not opened"),
+        };
+        let mut line = serde_json::to_vec(&answer)?;
+        line.push(b'\n');
+        output.write_all(&line).await?;
+        output.flush().await?;
+    }
+    Ok(())
+}
+
+async fn respond(client: &mut impl Client, call: &Call, deadline: Deadline) -> Answer {
+    match client.call(call, deadline).await {
+        Ok(answer) => answer,
+        Err(trouble) if is_read(call) || call.f == protocol::OPEN => trouble.of_read().into(),
+        Err(trouble) => trouble.into(),
+    }
+}
+
+/// A string in a call; empty if the value is not a string.
+fn text(value: &serde_json::Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The result of a read of one key: a counter without a value is 0.
+fn or_initial(value: serde_json::Value, kind: DataModel) -> serde_json::Value {
+    match value.is_null() && kind == DataModel::Counter {
+        true => 0.into(),
+        false => value,
+    }
+}

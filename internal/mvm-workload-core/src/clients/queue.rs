@@ -1,0 +1,203 @@
+//! The job queue of mvm-ci: an element is a job, and who takes it out reports that it is done.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{
+    Client, Trouble,
+    deadline::Deadline,
+    http::Http,
+    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+};
+use crate::protocol::{self, Answer, Call, Place};
+
+/// A node responds to this without asking the others.
+const GREETING: &str = "/health";
+const ELEMENT: &str = "element";
+/// Jobs of workers that are gone are given out again after their lease.
+const LEASE_LOOK: Duration = Duration::from_millis(500);
+/// No element is given up because its workers were lost. Nodes refuse a job that asks for more.
+const LOSSES_MAX: u32 = 100;
+
+pub(super) struct Queue {
+    http: Http,
+    survey: Survey<Cluster>,
+    /// The deadline of the current operation.
+    deadline: Deadline,
+    place: Place,
+}
+
+/// A connection for a node's view of its cluster.
+struct Cluster(Http);
+
+impl Probe for Cluster {
+    async fn connect(address: &str) -> Result<Cluster, Trouble> {
+        Ok(Cluster(Http::new(address, GREETING)))
+    }
+
+    async fn view(&mut self) -> Result<View, Trouble> {
+        let (_, view) = self
+            .0
+            .send("/cluster", None, Deadline::after(PROBE_ALLOWED))
+            .await?;
+        let id = |field: &str| view[field].as_u64().map(|id| id.to_string());
+        Ok(View {
+            id: id("node"),
+            leader: id("leader").map(Leader::Id),
+            term: view["term"].as_u64().unwrap_or(0),
+        })
+    }
+}
+
+impl Client for Queue {
+    fn new(place: Place) -> Queue {
+        Queue {
+            http: Http::new(&place.address, GREETING),
+            survey: Survey::new(&place),
+            deadline: Deadline::after(PROBE_ALLOWED),
+            place,
+        }
+    }
+
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+        self.deadline = deadline;
+        match call.f.as_str() {
+            // A queue has no keys. The engine reads one to see whether the node serves.
+            protocol::OPEN | "read" => match self.http.send("/ready", None, deadline).await? {
+                (200, _) => Ok(Answer::ok(Value::Null)),
+                (status, _) => Err(Trouble::NotDone(format!("the node is not ready: {status}"))),
+            },
+            "enqueue" => {
+                let job =
+                    json!({ "kind": ELEMENT, "payload": call.value, "losses_max": LOSSES_MAX });
+                self.ask("/api/v1/jobs", Some(&job)).await?;
+                Ok(Answer::ok(Value::Null))
+            }
+            "dequeue" => Ok(Answer::ok(self.take().await?.unwrap_or_default())),
+            "drain" => Ok(Answer::ok(self.drain().await?)),
+            protocol::LEADER => Ok(Answer::ok(json!(self.survey.leader().await))),
+            _ => Ok(Answer::fail(protocol::UNSUPPORTED)),
+        }
+    }
+}
+
+impl Queue {
+    async fn ask(&mut self, path: &str, body: Option<&Value>) -> Result<Value, Trouble> {
+        let (status, body) = self.http.send(path, body, self.deadline).await?;
+        let why = || {
+            format!(
+                "{status}: {}",
+                body["detail"].as_str().unwrap_or("no reason given")
+            )
+        };
+        match status {
+            200 | 201 => Ok(body),
+            400..500 | 503 | 507 => Err(Trouble::NotDone(why())),
+            _ => Err(Trouble::Unknown(why())),
+        }
+    }
+
+    /// Takes an element out; nothing if there is none.
+    async fn take(&mut self) -> Result<Option<Value>, Trouble> {
+        let worker = format!("client-{}", self.place.client);
+        let claim = json!({ "worker": worker, "slots": 1, "kinds": [ELEMENT], "start": true });
+        // Without its report, a job that was claimed is given out again.
+        let claimed = self.ask("/api/v1/claims", Some(&claim)).await;
+        let claimed = claimed.map_err(Trouble::of_read)?;
+        let claim = &claimed["claims"][0];
+        let Some(id) = claim["id"].as_str() else {
+            return Ok(None);
+        };
+        let report = json!({ "report": "succeeded", "result": null });
+        let report = json!({ "token": claim["token"], "report": report });
+        // If nobody hears that it is done, it comes again: delivered it was.
+        let _ = self
+            .ask(&format!("/api/v1/jobs/{id}/finish"), Some(&report))
+            .await;
+        Ok(Some(claim["payload"].clone()))
+    }
+
+    /// Takes an element out, or waits for those that others hold; nothing if the queue is empty.
+    async fn take_or_wait(&mut self) -> Result<Option<Option<Value>>, Trouble> {
+        if let Some(element) = self.take().await? {
+            return Ok(Some(Some(element)));
+        }
+        let stats = self.ask("/queue/stats", None).await;
+        let stats = stats.map_err(Trouble::of_read)?;
+        let open =
+            ["pending", "claimed", "in_progress"].map(|state| stats["counts"][state].as_u64());
+        match open == [Some(0); 3] {
+            true => Ok(None),
+            false => {
+                sleep(LEASE_LOOK).await;
+                Ok(Some(None))
+            }
+        }
+    }
+
+    async fn drain(&mut self) -> Result<Value, Trouble> {
+        let mut all = Vec::new();
+        while !self.deadline.has_passed() {
+            match self.take_or_wait().await {
+                Ok(Some(element)) => all.extend(element),
+                Ok(None) => return Ok(all.into()),
+                Err(trouble) if all.is_empty() => return Err(trouble),
+                // Only this response has the elements so far. Jobs of a claim without a response are given out again.
+                Err(_) => sleep(LEASE_LOOK).await,
+            }
+        }
+        Err(Trouble::unknown("the queue was not empty in time"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_check_core::checkers::DataModel;
+
+    use super::{
+        super::mock::{Mock, Reply, run},
+        *,
+    };
+
+    #[tokio::test]
+    async fn a_drain_continues_if_a_response_is_lost() {
+        let element = Reply::with(r#"{"claims":[{"id":"1","token":1,"payload":7}]}"#);
+        let mut claims = [element, Reply::Close, Reply::with(r#"{"claims":[]}"#)].into_iter();
+        let server = Mock::http(move |path, _| match path {
+            "/api/v1/claims" => claims.next().unwrap(),
+            _ => Reply::with(r#"{"counts":{"pending":0,"claimed":0,"in_progress":0}}"#),
+        })
+        .await;
+        let mut queue = Queue::new(Place::at(DataModel::Queue, &[&server.address]));
+        assert_eq!(
+            run(&mut queue, "drain", Value::Null).await,
+            Answer::ok(json!([7]))
+        );
+    }
+
+    #[tokio::test]
+    async fn the_leader_is_found_while_the_own_node_is_paused() {
+        let paused = Mock::http(|_, _| Reply::Silence).await;
+        let second = Mock::http(|_, _| Reply::with(r#"{"node":2,"leader":3,"term":2}"#)).await;
+        let third = Mock::http(|_, _| Reply::with(r#"{"node":3,"leader":3,"term":2}"#)).await;
+        let mut queue = Queue::new(Place::at(
+            DataModel::Queue,
+            &[&paused.address, &second.address, &third.address],
+        ));
+        assert_eq!(
+            run(&mut queue, "leader", Value::Null).await,
+            Answer::ok(json!("n3"))
+        );
+    }
+
+    #[test]
+    fn an_element_is_within_the_limits_of_nodes() {
+        let page = include_str!("../../../../docs/api.md");
+        let mut rows = page.lines();
+        let row = rows.find(|row| row.starts_with("| `losses_max`"));
+        let most = format!(", {LOSSES_MAX} at most");
+        assert!(row.unwrap().contains(&most), "{row:?} and {LOSSES_MAX}");
+    }
+}

@@ -1,0 +1,336 @@
+//! Finds the leader by asking all servers at once. Each system's module has the request itself, as a [`Probe`].
+//!
+//! A paused server accepts connections and never responds, and a deposed leader may still claim its role. So a round does not need all
+//! responses, and the newest term wins. Requests outlive their round, which keeps the connections to slow servers.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout, timeout_at},
+};
+
+use super::Trouble;
+use crate::protocol::Place;
+
+/// The limit of a round.
+const ROUND_ALLOWED: Duration = Duration::from_millis(1500);
+/// After this, a request is given up with its connection. A server that is slow to accept connections gets slower with each new one,
+/// and the connections of a machine that ends are reset, so this is long.
+pub(super) const PROBE_ALLOWED: Duration = Duration::from_secs(90);
+/// A server that has not responded for this long is probably paused.
+const OVERDUE: Duration = Duration::from_secs(1);
+/// How long a round waits for servers that probably add nothing.
+const GRACE: Duration = Duration::from_millis(200);
+
+/// A connection on which a server reports the leader.
+pub(super) trait Probe: Sized + Send + 'static {
+    fn connect(address: &str) -> impl Future<Output = Result<Self, Trouble>> + Send;
+
+    fn view(&mut self) -> impl Future<Output = Result<View, Trouble>> + Send;
+}
+
+/// One server's view of its cluster.
+pub(super) struct View {
+    /// The id by which other servers name this one.
+    pub(super) id: Option<String>,
+    pub(super) leader: Option<Leader>,
+    /// The term, epoch or timeline: a number that grows with each new leader.
+    pub(super) term: u64,
+}
+
+/// The ways in which a server names the leader.
+pub(super) enum Leader {
+    Itself,
+    Id(String),
+    Address(String),
+}
+
+/// The servers of a cluster, and the connections to them.
+pub(super) struct Survey<P> {
+    /// The server of the client's own machine is the first.
+    servers: Vec<Server<P>>,
+    requests: JoinSet<(usize, Outcome<P>)>,
+}
+
+/// The result of a request; `None` after a timeout.
+type Outcome<P> = Option<Result<(P, View), Trouble>>;
+
+struct Server<P> {
+    machine: String,
+    address: String,
+    /// Kept across rounds, since others may name this server while it is paused.
+    id: Option<String>,
+    connection: Option<P>,
+    is_asked: bool,
+    /// The time of the first request after the last response.
+    silent_since: Option<Instant>,
+    /// The response in this round.
+    view: Option<Result<View, Trouble>>,
+}
+
+impl<P: Probe> Survey<P> {
+    /// Surveys the workload's port of all machines.
+    pub(super) fn new(place: &Place) -> Survey<P> {
+        Survey::of(place, |machine| place.nodes.get(machine))
+    }
+
+    /// Surveys the machines for which `address` returns one.
+    pub(super) fn of<'a>(place: &Place, address: impl Fn(&str) -> Option<&'a String>) -> Survey<P> {
+        let others = place.nodes.keys().filter(|machine| **machine != place.node);
+        // Machines that are no servers, such as those of sentinels, are known only by their addresses, and under several names.
+        let more = place
+            .addresses
+            .keys()
+            .filter_map(|guest| Some(guest.rsplit_once(':')?.0));
+        let mut known = BTreeSet::new();
+        let servers = std::iter::once(&place.node)
+            .chain(others)
+            .map(String::as_str)
+            .chain(more)
+            .filter_map(|machine| {
+                Some(Server {
+                    machine: machine.to_owned(),
+                    address: address(machine)
+                        .filter(|address| known.insert(*address))?
+                        .clone(),
+                    id: None,
+                    connection: None,
+                    is_asked: false,
+                    silent_since: None,
+                    view: None,
+                })
+            });
+        Survey {
+            servers: servers.collect(),
+            requests: JoinSet::new(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.servers.is_empty()
+    }
+
+    /// Returns the leader's machine, or its address if servers name it so. Cancel safe.
+    pub(super) async fn leader(&mut self) -> Option<String> {
+        self.round(OVERDUE).await
+    }
+
+    /// The same for an operation, which cannot wait long for a second opinion.
+    pub(super) async fn leader_soon(&mut self) -> Option<String> {
+        self.round(GRACE).await
+    }
+
+    /// Hands over the connection to the server that reports itself as the leader. Cancel safe.
+    pub(super) async fn connect_to_leader(&mut self) -> Result<P, Trouble> {
+        let leader = self.leader_soon().await;
+        let mut servers = self.servers.iter_mut();
+        let server = servers.find(|server| Some(&server.machine) == leader.as_ref());
+        let connection = server.and_then(|server| server.connection.take());
+        connection.ok_or_else(|| self.no_leader())
+    }
+
+    fn no_leader(&self) -> Trouble {
+        let states = self.servers.iter().map(|server| match &server.view {
+            Some(Ok(_)) => format!("{}: not the primary", server.machine),
+            Some(Err(trouble)) => format!("{}: {trouble}", server.machine),
+            None => format!("{}: no response", server.machine),
+        });
+        Trouble::NotDone(format!("found no primary ({})", mvm_text::listed(states)))
+    }
+
+    /// Asks all servers. Once a minority has named a leader, the others have until `patience` to contradict it.
+    async fn round(&mut self, patience: Duration) -> Option<String> {
+        let began = Instant::now();
+        self.ask_all(began);
+        loop {
+            let (leader, votes) = self.tally().unzip();
+            if votes.is_some_and(|votes| self.is_majority(votes)) {
+                return leader;
+            }
+            let mut awaited = self.servers.iter().filter(|server| server.is_asked);
+            let allowed = match &leader {
+                _ if awaited.all(|server| server.is_overdue(began)) => GRACE,
+                Some(_) => patience,
+                None => ROUND_ALLOWED,
+            };
+            match timeout_at(began + allowed, self.requests.join_next()).await {
+                Ok(Some(Ok((index, outcome)))) => self.servers[index].record(outcome),
+                _ => return leader,
+            }
+        }
+    }
+
+    fn ask_all(&mut self, now: Instant) {
+        // Responses that arrived between rounds may be old, but their connections are good.
+        while let Some(Ok((index, outcome))) = self.requests.try_join_next() {
+            self.servers[index].record(outcome);
+        }
+        for (index, server) in self.servers.iter_mut().enumerate() {
+            server.view = None;
+            if !std::mem::replace(&mut server.is_asked, true) {
+                server.silent_since.get_or_insert(now);
+                let request = ask(server.connection.take(), server.address.clone());
+                self.requests
+                    .spawn(async move { (index, timeout(PROBE_ALLOWED, request).await.ok()) });
+            }
+        }
+    }
+
+    /// The leader of the newest term that has one, and how many servers name it. A tie goes to the client's own server.
+    fn tally(&self) -> Option<(String, usize)> {
+        let views = || {
+            let servers = self.servers.iter();
+            servers.filter_map(|server| Some((server, server.view.as_ref()?.as_ref().ok()?)))
+        };
+        let with_leader = views().filter(|(_, view)| view.leader.is_some());
+        let term = with_leader.map(|(_, view)| view.term).max()?;
+        // A single server that is cut off raises its term in vain. A majority in a later term has deposed the leader.
+        if self.is_majority(views().filter(|(_, view)| view.term > term).count()) {
+            return None;
+        }
+        let newest = views().filter(|(_, view)| view.term == term);
+        let names: Vec<&String> = newest
+            .filter_map(|(server, view)| self.name(server, view))
+            .collect();
+        let votes = |name| names.iter().filter(|other| **other == name).count();
+        let counted = names
+            .iter()
+            .rev()
+            .map(|name| ((*name).clone(), votes(*name)));
+        counted.max_by_key(|(_, votes)| *votes)
+    }
+
+    fn name<'a>(&'a self, server: &'a Server<P>, view: &'a View) -> Option<&'a String> {
+        match view.leader.as_ref()? {
+            Leader::Itself => Some(&server.machine),
+            Leader::Address(address) => Some(address),
+            Leader::Id(id) => {
+                let named = self
+                    .servers
+                    .iter()
+                    .find(|server| server.id.as_ref() == Some(id));
+                named.map(|server| &server.machine)
+            }
+        }
+    }
+
+    fn is_majority(&self, count: usize) -> bool {
+        count > self.servers.len() / 2
+    }
+}
+
+impl<P> Server<P> {
+    fn is_overdue(&self, now: Instant) -> bool {
+        self.silent_since
+            .is_some_and(|since| since + OVERDUE <= now)
+    }
+
+    fn record(&mut self, outcome: Outcome<P>) {
+        self.is_asked = false;
+        let Some(response) = outcome else { return };
+        self.silent_since = None;
+        self.view = Some(response.map(|(connection, view)| {
+            self.connection = Some(connection);
+            self.id.clone_from(&view.id);
+            view
+        }));
+    }
+}
+
+async fn ask<P: Probe>(kept: Option<P>, address: String) -> Result<(P, View), Trouble> {
+    // A kept connection may be from before a restart of the server.
+    if let Some(mut connection) = kept
+        && let Ok(view) = connection.view().await
+    {
+        return Ok((connection, view));
+    }
+    let mut connection = P::connect(&address).await?;
+    let view = connection.view().await?;
+    Ok((connection, view))
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_check_core::checkers::DataModel;
+
+    use super::*;
+
+    /// A server whose address is its view: `ID LEADER TERM`, where `-` is no leader and `self` the server itself.
+    struct Scripted {
+        address: String,
+        requests: usize,
+    }
+
+    impl Probe for Scripted {
+        async fn connect(address: &str) -> Result<Scripted, Trouble> {
+            let address = address.to_owned();
+            match address.as_str() {
+                "paused" => std::future::pending().await,
+                "down" => Err(Trouble::NotDone("refused".to_owned())),
+                _ => Ok(Scripted {
+                    address,
+                    requests: 0,
+                }),
+            }
+        }
+
+        async fn view(&mut self) -> Result<View, Trouble> {
+            self.requests += 1;
+            let words: Vec<&str> = self.address.split(' ').collect();
+            Ok(View {
+                id: Some(words[0].to_owned()),
+                leader: match words[1] {
+                    "-" => None,
+                    "self" => Some(Leader::Itself),
+                    id => Some(Leader::Id(id.to_owned())),
+                },
+                term: words[2].parse().unwrap(),
+            })
+        }
+    }
+
+    fn survey(servers: &[&str]) -> Survey<Scripted> {
+        Survey::new(&Place::at(DataModel::Register, servers))
+    }
+
+    #[tokio::test]
+    async fn the_newest_term_with_a_leader_wins() {
+        for (servers, expected) in [
+            (["a a 1", "b c 2", "c c 2"], Some("n3")),
+            (["paused", "b c 2", "c c 2"], Some("n3")),
+            (["a a 1", "down", "c c 2"], Some("n3")),
+            (["a - 9", "b b 2", "c b 2"], Some("n2")),
+            (["a a 1", "b - 2", "c - 2"], None),
+            (["a a 1", "b c 2", "down"], None),
+            (["a self 1", "b - 0", "c self 2"], Some("n3")),
+            (["a self 0", "b self 0", "c self 0"], Some("n1")),
+            (["down", "down", "down"], None),
+        ] {
+            let leader = survey(&servers).leader().await;
+            assert_eq!(leader.as_deref(), expected, "{servers:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn connections_are_kept_and_a_paused_server_is_not_awaited() {
+        let mut survey = survey(&["paused", "b self 1"]);
+        assert_eq!(survey.leader_soon().await.as_deref(), Some("n2"));
+        assert_eq!(survey.connect_to_leader().await.unwrap().requests, 2);
+        assert!(survey.servers[0].is_asked);
+        assert_eq!(survey.requests.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn the_error_has_the_state_of_each_server() {
+        let error = survey(&["down", "b - 0"])
+            .connect_to_leader()
+            .await
+            .err()
+            .unwrap();
+        assert_eq!(
+            error.to_string(),
+            "found no primary (n1: refused, n2: not the primary)"
+        );
+    }
+}

@@ -1,0 +1,274 @@
+//! What a run or a hunt exercised: faults by kind and target, operations by kind and outcome, and what never happened.
+
+use std::{collections::BTreeMap, fmt};
+
+use mvm_check_core::operations::{Function, Kind};
+use mvm_lab_core::fault::{FaultChoice, NemesisKind};
+use mvm_text::listed;
+use serde::{Deserialize, Serialize};
+
+use crate::schedule::Target;
+
+/// The counts. It displays as a table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    /// Each kind that was asked for.
+    faults: Vec<FaultCount>,
+    operations: Vec<OperationCount>,
+    left_out: Vec<LeftOut>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FaultCount {
+    kind: NemesisKind,
+    targets: BTreeMap<Target, u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct OperationCount {
+    f: String,
+    ok: u64,
+    fail: u64,
+    info: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    unsupported: bool,
+}
+
+/// A fault kind that cannot happen in this test.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftOut {
+    pub kind: NemesisKind,
+    pub reason: String,
+}
+
+impl LeftOut {
+    /// Removes kinds from a choice, or returns the first one that the choice names.
+    pub(crate) fn apply(left_out: &[LeftOut], choice: &mut FaultChoice) -> Result<(), LeftOut> {
+        if let Some(named) = left_out.iter().find(|one| choice.named.contains(&one.kind)) {
+            return Err(named.clone());
+        }
+        choice
+            .kinds
+            .retain(|kind| left_out.iter().all(|one| one.kind != *kind));
+        Ok(())
+    }
+}
+
+impl Coverage {
+    /// Asks for these kinds of faults, too.
+    pub(crate) fn expect_faults(&mut self, kinds: &[NemesisKind], left_out: &[LeftOut]) {
+        for kind in kinds {
+            self.targets(*kind);
+        }
+        for one in left_out {
+            if !self.left_out.contains(one) {
+                self.left_out.push(one.clone());
+            }
+        }
+    }
+
+    pub(crate) fn expect_operations(&mut self, functions: &[Function]) {
+        for function in functions {
+            self.operation(&function.to_string());
+        }
+    }
+
+    pub(crate) fn count_fault(&mut self, kind: NemesisKind, target: Target) {
+        *self.targets(kind).entry(target).or_default() += 1;
+    }
+
+    pub(crate) fn count_operation(
+        &mut self,
+        function: Function,
+        outcome: Kind,
+        is_unsupported: bool,
+    ) {
+        let count = self.operation(&function.to_string());
+        count.ok += u64::from(outcome == Kind::Ok);
+        count.fail += u64::from(outcome == Kind::Fail);
+        count.info += u64::from(outcome == Kind::Info);
+        count.unsupported |= is_unsupported;
+    }
+
+    /// Adds the counts of another run.
+    pub(crate) fn add(&mut self, other: &Coverage) {
+        self.expect_faults(&[], &other.left_out);
+        for FaultCount { kind, targets } in &other.faults {
+            let sums = self.targets(*kind);
+            for (target, count) in targets {
+                *sums.entry(*target).or_default() += count;
+            }
+        }
+        for count in &other.operations {
+            let sum = self.operation(&count.f);
+            (sum.ok, sum.fail, sum.info) = (
+                sum.ok + count.ok,
+                sum.fail + count.fail,
+                sum.info + count.info,
+            );
+            sum.unsupported |= count.unsupported;
+        }
+    }
+
+    pub(crate) fn succeeded(&self) -> u64 {
+        self.operations.iter().map(|count| count.ok).sum()
+    }
+
+    /// Returns the kinds that were asked for and never happened.
+    pub(crate) fn missing_faults(&self) -> Vec<NemesisKind> {
+        let missing = self.faults.iter().filter(|count| count.targets.is_empty());
+        missing.map(|count| count.kind).collect()
+    }
+
+    /// Returns the operations that the client supports and that never succeeded.
+    pub(crate) fn missing_operations(&self) -> Vec<&str> {
+        let missing = self
+            .operations
+            .iter()
+            .filter(|count| count.ok == 0 && !count.unsupported);
+        missing.map(|count| count.f.as_str()).collect()
+    }
+
+    fn targets(&mut self, kind: NemesisKind) -> &mut BTreeMap<Target, u64> {
+        let place = self
+            .faults
+            .binary_search_by_key(&kind, |count| count.kind)
+            .unwrap_or_else(|place| {
+                let targets = BTreeMap::new();
+                self.faults.insert(place, FaultCount { kind, targets });
+                place
+            });
+        &mut self.faults[place].targets
+    }
+
+    fn operation(&mut self, name: &str) -> &mut OperationCount {
+        let place = self
+            .operations
+            .iter()
+            .position(|count| count.f == name)
+            .unwrap_or_else(|| {
+                let f = name.to_owned();
+                self.operations.push(OperationCount {
+                    f,
+                    ..OperationCount::default()
+                });
+                self.operations.len() - 1
+            });
+        &mut self.operations[place]
+    }
+
+    fn write_faults(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let happened = Vec::from_iter(self.faults.iter().filter(|count| !count.targets.is_empty()));
+        let is_hit = |target: &Target| {
+            happened
+                .iter()
+                .any(|count| count.targets.contains_key(target))
+        };
+        let targets = Vec::from_iter(Target::ALL.into_iter().filter(is_hit));
+        if !happened.is_empty() {
+            row(out, "fault", targets.iter().map(|target| target.name()))?;
+        }
+        for count in happened {
+            let cell = |target| {
+                count
+                    .targets
+                    .get(target)
+                    .map_or("-".to_owned(), u64::to_string)
+            };
+            row(out, count.kind.name(), targets.iter().map(cell))?;
+        }
+        Ok(())
+    }
+}
+
+fn row(
+    out: &mut fmt::Formatter<'_>,
+    name: &str,
+    cells: impl IntoIterator<Item = impl fmt::Display>,
+) -> fmt::Result {
+    write!(out, "{name:<12}")?;
+    cells
+        .into_iter()
+        .try_for_each(|cell| write!(out, "{cell:>10}"))?;
+    writeln!(out)
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_faults(out)?;
+        let (unsupported, supported): (Vec<_>, Vec<_>) = self
+            .operations
+            .iter()
+            .partition(|count| count.unsupported && count.ok == 0);
+        if !supported.is_empty() {
+            row(out, "operation", ["ok", "fail", "info"])?;
+        }
+        for count in supported {
+            row(out, &count.f, [count.ok, count.fail, count.info])?;
+        }
+        let mut line = |heading: &str, names: Vec<&str>| match names.is_empty() {
+            true => Ok(()),
+            false => writeln!(out, "{heading}: {}", listed(names)),
+        };
+        line(
+            "never happened",
+            self.missing_faults()
+                .into_iter()
+                .map(NemesisKind::name)
+                .collect(),
+        )?;
+        line("never succeeded", self.missing_operations())?;
+        line(
+            "not supported by the client",
+            unsupported.iter().map(|count| count.f.as_str()).collect(),
+        )?;
+        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for LeftOut { kind, reason } in &self.left_out {
+            by_reason.entry(reason).or_default().push(kind.name());
+        }
+        by_reason.into_iter().try_for_each(|(reason, kinds)| {
+            writeln!(out, "left out: {}, because {reason}", listed(kinds))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+
+    #[test]
+    fn the_table_has_what_happened_and_what_did_not() {
+        let mut first = Coverage::default();
+        let reason = "the topology has fewer than 3 machines".to_owned();
+        first.expect_faults(
+            &[NemesisKind::Crash, NemesisKind::Partition],
+            &[LeftOut {
+                kind: NemesisKind::Ring,
+                reason,
+            }],
+        );
+        first.expect_operations(&[Function::Read, Function::Write, Function::Cas]);
+        first.count_fault(NemesisKind::Partition, Target::Leader);
+        first.count_operation(Function::Read, Kind::Ok, false);
+        first.count_operation(Function::Write, Kind::Info, false);
+        first.count_operation(Function::Cas, Kind::Fail, true);
+        let mut both = first.clone();
+        both.count_fault(NemesisKind::Hang, Target::All);
+        both.add(&first);
+        expect![[r#"
+            fault           leader       all
+            partition            2         -
+            hang                 -         1
+            operation           ok      fail      info
+            read                 2         0         0
+            write                0         0         2
+            never happened: crash
+            never succeeded: write
+            not supported by the client: cas
+            left out: ring, because the topology has fewer than 3 machines
+        "#]]
+        .assert_eq(&both.to_string());
+    }
+}

@@ -1,0 +1,320 @@
+//! The clients of a run. Each invokes one operation after the other; one more, the observer, asks who leads.
+
+mod backoff;
+mod launcher;
+mod observer;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    convert::Infallible,
+    fs::File,
+    io,
+    ops::ControlFlow,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::{join_all, join3};
+use mvm_check_core::{checkers::Validity, operations::Function};
+use mvm_clock::{Instant, sleep, timeout};
+use mvm_lab_core::topology::ClientPlan;
+use tokio::sync::Notify;
+
+use self::{
+    backoff::Backoff,
+    launcher::is_unsupported,
+    state::{Open, Phase},
+};
+pub(crate) use self::{
+    launcher::{Addresses, Launcher, Setback, try_client},
+    state::State,
+};
+use crate::{
+    process::Program,
+    protocol::{Answer, End},
+    saved::HISTORY,
+};
+
+/// After this time, the outcome of an operation is unknown.
+const OPERATION_ALLOWED: Duration = Duration::from_secs(5);
+/// Emptying a queue takes many operations of the system, and leases that run out.
+const DRAIN_ALLOWED: Duration = Duration::from_secs(90);
+/// Between two operations of a client; more of them would only take longer to check.
+const PACE: Duration = Duration::from_millis(5);
+/// In a deterministic run, most operations begin at multiples of this. A virtual second of busy machines costs the host many seconds,
+/// and operations that begin together still overlap.
+const SIMULATED_PACE: Duration = Duration::from_millis(200);
+/// A program that only reads is started again after so many errors in a row while no fault is in force. It may not reconnect by
+/// itself, and never has the unknown outcome after which the others are started again.
+const READER_ERRORS_MAX: u32 = 10;
+/// How long clients work before each round that checks what cannot be checked key by key, and how long a round may take.
+const ROUND: Duration = Duration::from_secs(1);
+const ROUND_ALLOWED: Duration = Duration::from_secs(5);
+/// The next round waits so many times as long as the last one took, as machines need the processor, too.
+const ROUND_PAUSE: u32 = 20;
+
+/// Returns the pause before a client's next operation, which is at least `pause`.
+fn paced(pause: Duration) -> Duration {
+    // Every third one follows at once. Otherwise no read would come soon enough after a write to see a replica lag.
+    if mvm_clock::seeded_number().is_none_or(|number| number % 3 == 0) {
+        return pause;
+    }
+    let late = (mvm_clock::unix_time() + pause).as_nanos() % SIMULATED_PACE.as_nanos();
+    pause + SIMULATED_PACE - Duration::from_nanos_u128(late)
+}
+
+/// Returns how long a check may take on the host. One that runs out of time would make a deterministic run depend on the host's load.
+pub(crate) fn check_allowed(usual: Duration) -> Duration {
+    match mvm_clock::is_simulated() {
+        true => 20 * usual,
+        false => usual,
+    }
+}
+
+/// All clients of a run.
+pub(crate) struct Crew<'s> {
+    launcher: Launcher<'s>,
+    state: Mutex<State>,
+    changed: Notify,
+    /// Has the observer ask at once.
+    look: Notify,
+}
+
+impl<'s> Crew<'s> {
+    /// Begins the history, whose times count from `origin`.
+    pub(crate) fn new(launcher: Launcher<'s>, seed: u64, origin: Instant) -> io::Result<Crew<'s>> {
+        // A second workload would find what the first one wrote, and report that as a violation.
+        let history = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(launcher.folder.join(HISTORY))
+            .map_err(|error| {
+                let why = match error.kind() {
+                    io::ErrorKind::AlreadyExists => "a run has at most one workload".to_owned(),
+                    _ => error.to_string(),
+                };
+                io::Error::other(format!("could not create {HISTORY}: {why}"))
+            })?;
+        Ok(Crew {
+            state: Mutex::new(State::new(launcher.spec, seed, history, origin)),
+            launcher,
+            changed: Notify::new(),
+            look: Notify::new(),
+        })
+    }
+
+    /// Runs the clients until the future is dropped. `observer` has run `setup`. The others wait for [`Crew::begin`].
+    #[boxed]
+    pub(crate) async fn run(&self, observer: Program) -> Infallible {
+        let clients = (0..self.launcher.observer()).map(|client| self.client(client));
+        join3(
+            join_all(clients),
+            self.observe(observer),
+            self.check_in_rounds(),
+        )
+        .await
+        .2
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Waits until something is true of the clients.
+    pub(crate) async fn until(&self, is_true: impl Fn(&State) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if is_true(&self.state()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits for a while until something is true, and returns whether it is.
+    pub(crate) async fn within(&self, allowed: Duration, is_true: impl Fn(&State) -> bool) -> bool {
+        timeout(allowed, self.until(is_true)).await.is_ok()
+    }
+
+    /// Lets the clients begin their operations.
+    pub(crate) fn begin(&self) {
+        self.change(|state| state.phase = Phase::Work);
+    }
+
+    /// Notes which machines faults cut off or hold now.
+    pub(crate) fn set_disturbed(&self, machines: Vec<String>) {
+        self.change(|state| state.disturbed = machines);
+    }
+
+    /// Has clients write to other keys from now on, so that reads can show what a fault did to these.
+    pub(crate) fn seal(&self) {
+        self.state().generator.seal();
+    }
+
+    /// Runs the final reads, preferably by clients that were served since `healed`. Gives up, and returns false, if none succeeds
+    /// for `allowed`.
+    pub(crate) async fn read_all(&self, healed: Instant, allowed: Duration) -> bool {
+        self.change(|state| state.begin_final_reads(healed));
+        loop {
+            let done = self.state().finals_done;
+            let has_moved = |state: &State| state.finals_done > done || state.has_read_all();
+            if !self.within(allowed, has_moved).await {
+                return false;
+            }
+            if self.state().has_read_all() {
+                return true;
+            }
+        }
+    }
+
+    /// Repeats the final reads while they miss writes that may only be late, for `late_allowed` at most.
+    pub(crate) async fn read_until_converged(
+        &self,
+        healed: Instant,
+        allowed: Duration,
+        late_allowed: Duration,
+    ) -> bool {
+        let (begun, mut pause) = (Instant::now(), ROUND);
+        loop {
+            let is_last = begun.elapsed() >= late_allowed;
+            if !self.read_all(healed, allowed).await {
+                return false;
+            }
+            let Some(case) = self.state().judge.late_case().filter(|_| !is_last) else {
+                return true;
+            };
+            let (finals_from, limit) = (self.state().finals_from(), check_allowed(ROUND_ALLOWED));
+            let checked = mvm_clock::blocking(move || case.check(limit, finals_from)).await;
+            if checked.is_ok_and(|checked| checked.judged.validity == Validity::Valid) {
+                return true;
+            }
+            sleep(pause.min(late_allowed.saturating_sub(begun.elapsed()))).await;
+            // Each time, the history grows by all elements.
+            pause *= 2;
+        }
+    }
+
+    /// Is one client until the run ends.
+    async fn client(&self, client: usize) -> Infallible {
+        let mut backoff = Backoff::new(client);
+        loop {
+            let mut program = self.open(client, &mut backoff).await;
+            backoff.restarted();
+            let pause = loop {
+                match self.operate(client, &mut program, &mut backoff).await {
+                    ControlFlow::Continue(pause) => sleep(paced(pause)).await,
+                    ControlFlow::Break(pause) => break pause,
+                }
+            };
+            // Its process ends before the next begins.
+            drop(program);
+            sleep(pause).await;
+        }
+    }
+
+    /// Opens a client, and repeats that until it works.
+    async fn open(&self, client: usize, backoff: &mut Backoff) -> Program {
+        loop {
+            let began = Instant::now();
+            let opened = self
+                .launcher
+                .open(client, self.launcher.machine_of(client))
+                .await;
+            self.state().seats[client].is_silent = matches!(opened, Err(Setback::Silent(_)));
+            match opened {
+                Ok(program) => return program,
+                Err(setback) => self.change(|state| state.set_back(client, setback)),
+            }
+            let is_under_fault = !self.state().disturbed.is_empty();
+            // Each attempt starts a process.
+            sleep(backoff.after(began.elapsed(), is_under_fault) + 20 * PACE).await;
+        }
+    }
+
+    /// Runs one operation, if it is the client's turn. Returns the pause until the next, and breaks if the client must start again.
+    async fn operate(
+        &self,
+        client: usize,
+        program: &mut Program,
+        backoff: &mut Backoff,
+    ) -> ControlFlow<Duration, Duration> {
+        let Some(open) = self.change(|state| state.invoke(client)) else {
+            return ControlFlow::Continue(2 * PACE);
+        };
+        let began = Instant::now();
+        let (answer, is_lost) = self.ask(client, program, &open).await;
+        self.change(|state| state.complete(client, &open, &answer));
+        let mut state = self.state();
+        if answer.is_served() || is_unsupported(&answer) {
+            backoff.reset();
+            // A large result stands for many operations in the history.
+            let elements = answer.value.as_array().map_or(0, Vec::len);
+            let pace = PACE * u32::try_from(1 + elements / 25).unwrap_or(1).min(20);
+            return ControlFlow::Continue(state.generator.hold(client).unwrap_or(pace));
+        }
+        let is_under_fault = !state.disturbed.is_empty();
+        let pause = backoff.after(began.elapsed(), is_under_fault);
+        // Programs may rely on a new start after an unknown outcome, to drop a connection whose response is still to come.
+        let is_program = matches!(self.launcher.spec.section.client, ClientPlan::Program(_));
+        // One that has given up reconnecting must not count as a system that does not recover.
+        let is_stuck = backoff.is_stuck()
+            || state.seats[client].reads_only
+                && backoff.errors().is_multiple_of(READER_ERRORS_MAX)
+                && !is_under_fault;
+        match is_lost || is_program && (is_stuck || answer.end == End::Info) {
+            true => ControlFlow::Break(pause),
+            false => ControlFlow::Continue(pause),
+        }
+    }
+
+    /// Returns the outcome of an operation, and whether the client gave no response.
+    async fn ask(&self, client: usize, program: &mut Program, open: &Open) -> (Answer, bool) {
+        let function = open.asked.function;
+        let allowed = if function == Function::Drain {
+            DRAIN_ALLOWED
+        } else {
+            OPERATION_ALLOWED
+        };
+        match program.ask(&open.asked.line(), allowed).await {
+            Ok(answer) => (answer, false),
+            Err(lost) => {
+                self.change(|state| {
+                    state.set_back(client, Setback::of(client, &function.to_string(), &lost))
+                });
+                let why = lost.to_string();
+                (Answer::info(why.lines().next().unwrap_or_default()), true)
+            }
+        }
+    }
+
+    /// Checks what cannot be checked key by key, every now and then.
+    async fn check_in_rounds(&self) -> Infallible {
+        let mut pause = ROUND;
+        loop {
+            sleep(pause).await;
+            let Some(case) = self.state().judge.round() else {
+                continue;
+            };
+            let (begun, limit) = (Instant::now(), check_allowed(ROUND_ALLOWED));
+            let judged = mvm_clock::blocking(move || case.judge(limit)).await;
+            pause = match mvm_clock::is_simulated() {
+                // A check takes no virtual time, but more of the host's as the history grows.
+                true => pause + pause / 4,
+                false => ROUND.max(begun.elapsed() * ROUND_PAUSE),
+            };
+            if let Ok(judged) = judged {
+                self.change(|state| state.judge.learn(judged));
+            }
+        }
+    }
+}

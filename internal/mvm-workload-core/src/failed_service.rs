@@ -1,0 +1,38 @@
+//! Services of the topology that have ended with an error.
+
+use mvm_lab_core::{ExitStatus, node::Node};
+
+const LINES_KEPT: usize = 8;
+
+pub(crate) struct FailedService {
+    pub(crate) name: String,
+    /// Its exit code or signal.
+    pub(crate) how: String,
+    /// Its last lines.
+    pub(crate) output: String,
+}
+
+impl FailedService {
+    /// Returns those of a machine since its last boot.
+    pub(crate) async fn all(node: &Node) -> Vec<FailedService> {
+        let mut failed = Vec::new();
+        for service in &node.member().config.services {
+            let how = node.service_ended(&service.name).await;
+            if let Some(how) = how.filter(|how| *how != ExitStatus::Code(0).to_string()) {
+                let log = std::fs::read(node.service_log(&service.name)).unwrap_or_default();
+                let log = String::from_utf8_lossy(&log);
+                let lines = Vec::from_iter(log.lines());
+                let output = lines[lines.len().saturating_sub(LINES_KEPT)..].join("\n");
+                let name = service.name.clone();
+                failed.push(FailedService { name, how, output });
+            }
+        }
+        failed
+    }
+
+    /// Returns whether it ended with `EADDRINUSE`, in the words of glibc or musl.
+    pub(crate) fn found_its_port_taken(&self) -> bool {
+        let output = self.output.to_lowercase();
+        output.contains("address already in use") || output.contains("address in use")
+    }
+}

@@ -1,0 +1,371 @@
+//! What a fault of a schedule does, and the faults of the lab that it consists of.
+
+use std::{fmt, time::Duration};
+
+use mvm_lab_core::{
+    PowerLoss,
+    fault::{Directions, Fault, JitterShape, NemesisKind, NetworkFault},
+};
+use serde::{Deserialize, Serialize};
+
+/// About ten full frames: with a longer queue, a slow link would only be a delayed one.
+const QUEUE_BYTES: u32 = 16 << 10;
+
+/// What a fault does to its machines. The names in files include those of version 1.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "fault")]
+pub enum Action {
+    /// Cuts them off from the others; if they are all machines, each from each.
+    Partition,
+    /// Splits the others in two halves that both reach the machine.
+    Bridge,
+    Ring,
+    /// Cuts the directions from the others to them, or the opposite ones.
+    OneWay {
+        inbound: bool,
+    },
+    Delay {
+        ms: u64,
+    },
+    Loss {
+        probability: f64,
+    },
+    SlowLink {
+        kbit_per_s: u64,
+    },
+    Kill,
+    Stop,
+    Crash,
+    /// Their disks stall for so long before, so that writes are in flight.
+    Power {
+        #[serde(default)]
+        stall_ms: u64,
+    },
+    Pause,
+    Hang,
+    Jump {
+        seconds: f64,
+    },
+    Strobe {
+        seconds: f64,
+        every_ms: u64,
+    },
+    Drift {
+        ppm: f64,
+    },
+    Cpu {
+        limit: f64,
+    },
+    SlowDisk {
+        ms: u64,
+    },
+    DiskStall,
+    /// Ends with a restart of the machine, whose file system may have become read-only.
+    DiskErrors {
+        probability: f64,
+    },
+    DiskFull,
+    /// Crashes the machine, and damages one of the server's files, which `file` chooses.
+    Corrupt {
+        truncate: bool,
+        file: u32,
+    },
+    /// The disk ignores flushes for so long, and then loses its power.
+    DiskLie {
+        lie_ms: u64,
+    },
+}
+
+/// How a fault bears on others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layer {
+    /// It cuts links. A second cut would replace it.
+    Cut,
+    /// It takes a machine or its server out. A machine has one such fault at a time.
+    Outage,
+    /// It degrades a machine or its links, and goes with anything.
+    Degradation,
+}
+
+impl Layer {
+    pub(crate) const fn of(kind: NemesisKind) -> Layer {
+        use NemesisKind::*;
+        match kind {
+            Partition | Bridge | Ring | OneWay => Layer::Cut,
+            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk => Layer::Degradation,
+            Kill | Stop | Crash | Power | Pause | Hang | DiskStall | DiskErrors | DiskFull
+            | Corrupt | DiskLie => Layer::Outage,
+        }
+    }
+}
+
+/// A machine that a fault hits.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Victim {
+    pub(crate) name: String,
+    pub(crate) disks: Vec<String>,
+    /// Selects the processes of its server.
+    pub(crate) process: String,
+    /// The server's data.
+    pub(crate) files: Vec<String>,
+}
+
+impl Action {
+    pub(crate) const fn kind(&self) -> NemesisKind {
+        match self {
+            Action::Partition => NemesisKind::Partition,
+            Action::Bridge => NemesisKind::Bridge,
+            Action::Ring => NemesisKind::Ring,
+            Action::OneWay { .. } => NemesisKind::OneWay,
+            Action::Delay { .. } => NemesisKind::Delay,
+            Action::Loss { .. } => NemesisKind::Loss,
+            Action::SlowLink { .. } => NemesisKind::SlowLink,
+            Action::Kill => NemesisKind::Kill,
+            Action::Stop => NemesisKind::Stop,
+            Action::Crash => NemesisKind::Crash,
+            Action::Power { .. } => NemesisKind::Power,
+            Action::Pause => NemesisKind::Pause,
+            Action::Hang => NemesisKind::Hang,
+            Action::Jump { .. } | Action::Strobe { .. } | Action::Drift { .. } => {
+                NemesisKind::Clock
+            }
+            Action::Cpu { .. } => NemesisKind::Cpu,
+            Action::SlowDisk { .. } => NemesisKind::SlowDisk,
+            Action::DiskStall => NemesisKind::DiskStall,
+            Action::DiskErrors { .. } => NemesisKind::DiskErrors,
+            Action::DiskFull => NemesisKind::DiskFull,
+            Action::Corrupt { .. } => NemesisKind::Corrupt,
+            Action::DiskLie { .. } => NemesisKind::DiskLie,
+        }
+    }
+
+    pub(crate) const fn layer(&self) -> Layer {
+        Layer::of(self.kind())
+    }
+
+    /// Returns whether it can only be injected into a machine that runs.
+    pub(crate) const fn needs_guest(&self) -> bool {
+        matches!(self.layer(), Layer::Outage)
+            || matches!(self.kind(), NemesisKind::Clock | NemesisKind::Cpu)
+    }
+
+    /// Returns whether its machines boot when it ends.
+    pub(crate) const fn reboots(&self) -> bool {
+        matches!(self, Action::Crash | Action::Power { .. }) || self.damages()
+    }
+
+    /// Returns whether the server may have to be started when it ends.
+    pub(crate) const fn ends_server(&self) -> bool {
+        self.reboots() || matches!(self, Action::Kill | Action::DiskFull)
+    }
+
+    /// Returns whether it destroys data that was synced. A correct server may then refuse to start.
+    pub(crate) const fn damages(&self) -> bool {
+        matches!(
+            self,
+            Action::DiskErrors { .. } | Action::Corrupt { .. } | Action::DiskLie { .. }
+        )
+    }
+
+    /// Returns the faults that lead up to a power loss, and for how long. They end with it.
+    pub(crate) fn prelude(&self, victims: &[Victim]) -> Option<(Vec<Fault>, Duration)> {
+        let (faults, ms) = match *self {
+            Action::Power { stall_ms } if stall_ms > 0 => {
+                (Action::DiskStall.faults(victims, &[]), stall_ms)
+            }
+            Action::DiskLie { lie_ms } => {
+                let lie = |machine, disk| Fault::DiskLie { machine, disk };
+                (on_disks(victims, lie), lie_ms)
+            }
+            _ => return None,
+        };
+        Some((faults, Duration::from_millis(ms)))
+    }
+
+    /// Returns the lab's faults that do this to `victims`; `others` are the remaining machines.
+    pub(crate) fn faults(&self, victims: &[Victim], others: &[String]) -> Vec<Fault> {
+        let names: Vec<String> = victims.iter().map(|victim| victim.name.clone()).collect();
+        let each = |fault: &dyn Fn(String) -> Fault| names.iter().cloned().map(fault).collect();
+        let on_servers = |fault: &dyn Fn(String, String) -> Fault| {
+            let fault = |victim: &Victim| fault(victim.name.clone(), victim.process.clone());
+            victims.iter().map(fault).collect()
+        };
+        let on_links = |fault: &dyn Fn(Directions) -> NetworkFault| match others {
+            [] => vec![fault(Directions::All).into()],
+            _ => each(&|machine| fault(Directions::Of(machine)).into()),
+        };
+        let ms = Duration::from_millis;
+        match *self {
+            Action::Partition => {
+                let size = if others.is_empty() {
+                    1
+                } else {
+                    names.len().max(1)
+                };
+                let groups = names.chunks(size).map(<[String]>::to_vec).collect();
+                vec![NetworkFault::Partition { groups }.into()]
+            }
+            Action::Bridge => each(&|machine| NetworkFault::Bridge { machine }.into()),
+            Action::Ring => vec![NetworkFault::MajoritiesRing.into()],
+            Action::OneWay { inbound: true } => one_way(others, &names),
+            Action::OneWay { inbound: false } => one_way(&names, others),
+            Action::Delay { ms: delay } => on_links(&|directions| NetworkFault::Delay {
+                directions,
+                delay: ms(delay),
+                jitter: ms(delay / 2),
+                shape: JitterShape::default(),
+            }),
+            Action::Loss { probability } => on_links(&|directions| NetworkFault::Loss {
+                directions,
+                probability,
+            }),
+            Action::SlowLink { kbit_per_s } => on_links(&|directions| NetworkFault::Rate {
+                directions,
+                bits_per_second: kbit_per_s.saturating_mul(1000),
+                queue_bytes: QUEUE_BYTES,
+            }),
+            Action::Kill => on_servers(&|machine, process| Fault::Kill { machine, process }),
+            Action::Stop => on_servers(&|machine, process| Fault::StopProcess { machine, process }),
+            Action::Crash | Action::Corrupt { .. } => each(&|machine| Fault::Crash { machine }),
+            Action::Power { .. } | Action::DiskLie { .. } => vec![Fault::PowerLoss {
+                machines: names,
+                writes: PowerLoss::default(),
+            }],
+            Action::Pause => each(&|machine| Fault::Pause { machine }),
+            Action::Hang => each(&|machine| Fault::Hang { machine }),
+            Action::Jump { seconds } => each(&|machine| Fault::ClockJump { machine, seconds }),
+            Action::Strobe { seconds, every_ms } => each(&|machine| Fault::ClockStrobe {
+                machine,
+                seconds,
+                every: ms(every_ms),
+            }),
+            Action::Drift { ppm } => each(&|machine| Fault::ClockDrift { machine, ppm }),
+            Action::Cpu { limit } => each(&|machine| Fault::CpuLimit { machine, limit }),
+            Action::SlowDisk { ms: latency } => {
+                on_disks(victims, |machine, disk| Fault::DiskSlow {
+                    machine,
+                    disk,
+                    latency: ms(latency),
+                    jitter: ms(latency / 2),
+                })
+            }
+            Action::DiskStall => {
+                on_disks(victims, |machine, disk| Fault::DiskStall { machine, disk })
+            }
+            Action::DiskErrors { probability } => {
+                on_disks(victims, |machine, disk| Fault::DiskErrors {
+                    machine,
+                    disk,
+                    read: 0.0,
+                    write: probability,
+                    flush: probability,
+                    bytes: None,
+                })
+            }
+            Action::DiskFull => {
+                on_disks(victims, |machine, disk| Fault::DiskFull { machine, disk })
+            }
+        }
+    }
+
+    /// Returns the damage that follows the crash of a machine.
+    pub(crate) fn damage(&self, victim: &Victim) -> Option<Fault> {
+        let Action::Corrupt { truncate, file } = *self else {
+            return None;
+        };
+        let place = (file as usize).checked_rem(victim.files.len())?;
+        let (machine, path) = (victim.name.clone(), victim.files[place].clone());
+        Some(match truncate {
+            true => Fault::TruncateFiles {
+                machine,
+                path,
+                by: None,
+            },
+            false => Fault::CorruptFiles {
+                machine,
+                path,
+                bits: 3,
+                bytes: None,
+            },
+        })
+    }
+}
+
+fn on_disks(victims: &[Victim], fault: impl Fn(String, String) -> Fault) -> Vec<Fault> {
+    let of = |victim: &Victim| {
+        let disks = victim.disks.iter();
+        Vec::from_iter(disks.map(|disk| fault(victim.name.clone(), disk.clone())))
+    };
+    victims.iter().flat_map(of).collect()
+}
+
+/// Forms a bridge or a ring of `servers` alone. The lab would count all machines, and might leave the servers connected.
+pub(crate) fn among(fault: Fault, servers: &[String]) -> Vec<Fault> {
+    match fault {
+        Fault::Network {
+            fault: NetworkFault::Bridge { machine },
+            ..
+        } => {
+            let mut first =
+                Vec::from_iter(servers.iter().filter(|name| **name != machine).cloned());
+            let second = first.split_off(first.len() / 2);
+            vec![NetworkFault::BridgeBetween { first, second }.into()]
+        }
+        Fault::Network {
+            fault: NetworkFault::MajoritiesRing,
+            ..
+        } => {
+            let (count, majority) = (servers.len(), servers.len() / 2 + 1);
+            let cuts = servers.iter().enumerate().flat_map(|(place, receiver)| {
+                // It hears a majority that has itself in the middle.
+                let unheard = servers
+                    .iter()
+                    .cycle()
+                    .skip(place + majority / 2 + 1)
+                    .take(count - majority);
+                one_way(
+                    &Vec::from_iter(unheard.cloned()),
+                    std::slice::from_ref(receiver),
+                )
+            });
+            cuts.collect()
+        }
+        fault => vec![fault],
+    }
+}
+
+fn one_way(senders: &[String], receivers: &[String]) -> Vec<Fault> {
+    let pairs = senders
+        .iter()
+        .flat_map(|from| receivers.iter().map(|to| (from.clone(), to.clone())));
+    pairs
+        .map(|(from, to)| NetworkFault::OneWay { from, to }.into())
+        .collect()
+}
+
+/// The kind and its values: `delay of 200 ms`.
+impl fmt::Display for Action {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}", self.kind())?;
+        let percent = |share: f64| share * 100.0;
+        match *self {
+            Action::OneWay { inbound: true } => write!(out, " (cannot receive)"),
+            Action::OneWay { inbound: false } => write!(out, " (cannot send)"),
+            Action::Delay { ms } | Action::SlowDisk { ms } => write!(out, " ({ms} ms)"),
+            Action::Loss { probability: share }
+            | Action::DiskErrors { probability: share }
+            | Action::Cpu { limit: share } => write!(out, " ({:.0} %)", percent(share)),
+            Action::SlowLink { kbit_per_s } => write!(out, " ({kbit_per_s} kbit/s)"),
+            Action::Power { stall_ms: ms @ 1.. } => write!(out, " (after a disk stall of {ms} ms)"),
+            Action::Jump { seconds } => write!(out, " (jump by {seconds:+} s)"),
+            Action::Strobe { seconds, every_ms } => {
+                write!(out, " (jump by {seconds:+} s and back every {every_ms} ms)")
+            }
+            Action::Drift { ppm } => write!(out, " (drift by {ppm:+} ppm)"),
+            Action::Corrupt { truncate: true, .. } => write!(out, " (truncate a file)"),
+            Action::Corrupt { .. } => write!(out, " (flip bits in a file)"),
+            Action::DiskLie { lie_ms } => write!(out, " ({lie_ms} ms before a power loss)"),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! A burst: a few faults that belong together. It chooses their machines and values.
+
+use mvm_lab_core::fault::NemesisKind;
+
+use super::{Action, Layer, Planned, Planner};
+use crate::schedule::Target;
+
+/// Shorter faults are hardly noticed.
+const SHORTEST_MS: u64 = 500;
+
+/// A burst that is being drawn. Its times begin at 0.
+pub(super) struct Burst<'p> {
+    pub(super) planner: &'p mut Planner,
+    /// All machines in a random order. The first one plays the leader.
+    pub(super) machines: Vec<String>,
+    faults: Vec<Planned>,
+}
+
+impl<'p> Burst<'p> {
+    pub(super) fn new(planner: &'p mut Planner) -> Burst<'p> {
+        let mut machines = planner.shape.machines.clone();
+        planner.random.shuffle(&mut machines);
+        let faults = Vec::new();
+        Burst {
+            planner,
+            machines,
+            faults,
+        }
+    }
+
+    /// Draws the duration of an ordinary fault.
+    pub(super) fn duration_ms(&mut self) -> u64 {
+        let every_ms = self.planner.every_ms();
+        self.planner
+            .between(every_ms / 3, every_ms * 3 / 2)
+            .max(SHORTEST_MS)
+    }
+
+    /// Adds a fault, and returns it for changes.
+    pub(super) fn add(
+        &mut self,
+        kind: NemesisKind,
+        target: Target,
+        at_ms: u64,
+        lasts_ms: u64,
+    ) -> &mut Planned {
+        let action = self.action(kind);
+        let machines = match action.damages() {
+            true => vec![self.planner.damaged.clone()],
+            false => self.machines_of(target),
+        };
+        self.faults.push(Planned {
+            at_ms,
+            lasts_ms,
+            action,
+            target,
+            machines,
+            leader: Some(self.machines[0].clone()),
+            until_failover: false,
+            until_restarted: false,
+            again: Vec::new(),
+        });
+        self.faults.last_mut().expect("a fault was just added")
+    }
+
+    /// Aims a fault that is alone: it outlasts the leader's lease, or sometimes returns during the recovery.
+    pub(super) fn sharpen_last(&mut self) {
+        let repeats = self.planner.random.u32(0..3) == 0;
+        let Some(fault) = self.faults.last_mut() else {
+            return;
+        };
+        let isolates = fault.action.layer() == Layer::Outage || fault.action == Action::Partition;
+        let stays_up = matches!(fault.action, Action::DiskStall | Action::DiskFull);
+        fault.until_failover = fault.target == Target::Leader && isolates && !stays_up;
+        if repeats {
+            self.repeat_last();
+        }
+    }
+
+    /// Has the last fault return during the recovery from it, if it ends the server.
+    pub(super) fn repeat_last(&mut self) {
+        let (random, is_slow) = (&mut self.planner.random, self.planner.shape.boots_slowly);
+        let Some(fault) = self.faults.last_mut() else {
+            return;
+        };
+        let shares = match fault.action {
+            // The server is the last thing that an operating system starts.
+            Action::Crash | Action::Power { .. } if is_slow => vec![0.7 + 0.35 * random.f64()],
+            Action::Kill | Action::Crash | Action::Power { .. } => {
+                Vec::from_iter((0..3).map(|third| (f64::from(third) + random.f64()) * 0.35))
+            }
+            _ => Vec::new(),
+        };
+        fault.again = Vec::from_iter(shares.iter().map(|share| (share * 100.0).round() / 100.0));
+    }
+
+    pub(super) fn finish(mut self) -> Vec<Planned> {
+        self.faults.sort_by_key(|fault| fault.at_ms);
+        self.faults
+    }
+
+    fn machines_of(&mut self, target: Target) -> Vec<String> {
+        let count = self.machines.len();
+        // Half of the groups have the leader.
+        let from = usize::from(self.planner.random.bool());
+        let places = match target {
+            Target::Leader => 0..1,
+            Target::One => count - 1..count,
+            Target::Minority => from..from + (count - 1) / 2,
+            Target::Majority => from..from + count / 2 + 1,
+            Target::All => 0..count,
+        };
+        let mut chosen = self.machines[places].to_vec();
+        chosen.sort();
+        chosen
+    }
+
+    fn action(&mut self, kind: NemesisKind) -> Action {
+        let planner = &mut *self.planner;
+        let (heads, sign) = (
+            planner.random.bool(),
+            f64::from(planner.random.i8(0..2) * 2 - 1),
+        );
+        let percent = |percent: u64| percent as f64 / 100.0;
+        match kind {
+            NemesisKind::Partition => Action::Partition,
+            NemesisKind::Bridge => Action::Bridge,
+            NemesisKind::Ring => Action::Ring,
+            NemesisKind::OneWay => Action::OneWay { inbound: heads },
+            NemesisKind::Delay => Action::Delay {
+                ms: planner.between(10, 400),
+            },
+            NemesisKind::Loss => Action::Loss {
+                probability: percent(planner.between(2, 30)),
+            },
+            NemesisKind::SlowLink => Action::SlowLink {
+                kbit_per_s: planner.between(64, 1000),
+            },
+            NemesisKind::Kill => Action::Kill,
+            NemesisKind::Stop => Action::Stop,
+            NemesisKind::Crash => Action::Crash,
+            NemesisKind::Power => Action::Power {
+                stall_ms: planner.between(200, 2000),
+            },
+            NemesisKind::Pause => Action::Pause,
+            NemesisKind::Hang => Action::Hang,
+            NemesisKind::Clock => match planner.random.u32(0..4) {
+                0 | 1 => Action::Jump {
+                    seconds: sign * planner.between(100, 300_000) as f64 / 1000.0,
+                },
+                2 => Action::Strobe {
+                    seconds: sign * planner.between(10, 5000) as f64 / 1000.0,
+                    every_ms: planner.between(10, 1000),
+                },
+                _ => Action::Drift {
+                    ppm: sign * planner.between(100, 50_000) as f64,
+                },
+            },
+            NemesisKind::Cpu => Action::Cpu {
+                limit: percent(planner.between(5, 30)),
+            },
+            NemesisKind::SlowDisk => Action::SlowDisk {
+                ms: planner.between(10, 150),
+            },
+            NemesisKind::DiskStall => Action::DiskStall,
+            NemesisKind::DiskErrors => Action::DiskErrors {
+                probability: percent(planner.between(5, 100)),
+            },
+            NemesisKind::DiskFull => Action::DiskFull,
+            NemesisKind::Corrupt => Action::Corrupt {
+                truncate: heads,
+                file: planner.random.u32(0..1000),
+            },
+            NemesisKind::DiskLie => Action::DiskLie {
+                lie_ms: planner.between(500, 3000),
+            },
+        }
+    }
+}

@@ -1,0 +1,550 @@
+//! What clients ask, from a seed: some keys much more often than others, each written value only once, and in the end all keys
+//! once more.
+//!
+//! A key is given up after so many operations, and sooner if the outcome of some is unknown: those may happen at any later time,
+//! which makes a key hard to judge.
+
+use std::{collections::HashMap, time::Duration};
+
+use fastrand::Rng;
+use mvm_check_core::{
+    checkers::DataModel,
+    operations::{Function, Kind, Value},
+};
+use mvm_lab_core::topology::{WorkloadKind, WorkloadSection};
+
+/// What an account has at first.
+pub const BALANCE: i64 = 100;
+const ACCOUNTS: usize = 5;
+/// A key with more unknown operations is given up.
+const UNKNOWN_MAX: u32 = 8;
+/// With more elements in a queue, they are only taken out. In the end, one client must empty it soon.
+const QUEUED_MAX: u32 = 50;
+/// So many draws find every operation that a client supports, but for a chance of one in a billion.
+const DRAWS_MAX: usize = 200;
+
+/// An operation to be asked for.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Asked {
+    /// What is asked for.
+    pub function: Function,
+    /// Of which object, if there are several.
+    pub key: Option<Value>,
+    /// What is given.
+    pub value: Value,
+}
+
+impl Asked {
+    fn new(function: Function, key: Option<Value>, value: Value) -> Asked {
+        Asked {
+            function,
+            key,
+            value,
+        }
+    }
+
+    /// The line that a client reads, without its end.
+    pub fn line(&self) -> String {
+        let key = self.key.as_ref().unwrap_or(&Value::Nil);
+        let (function, value) = (self.function, &self.value);
+        format!(r#"{{"f":"{function}","key":{key},"value":{value}}}"#)
+    }
+
+    /// Whether it changes nothing, so that one without an answer was surely not done.
+    pub fn is_read(&self) -> bool {
+        let reads = |part: &Value| {
+            part.as_list()
+                .and_then(<[Value]>::first)
+                .and_then(Value::as_text)
+                == Some("r")
+        };
+        match self.function {
+            Function::Txn => self.value.as_list().unwrap_or_default().iter().all(reads),
+            function => function == Function::Read,
+        }
+    }
+
+    /// Returns the operation that only reads `key`, if this kind has one.
+    pub(crate) fn read(kind: DataModel, key: Value) -> Option<Asked> {
+        Some(match kind {
+            DataModel::Register | DataModel::Set | DataModel::Counter => {
+                Asked::new(Function::Read, Some(key), Value::Nil)
+            }
+            DataModel::Append | DataModel::RwRegister => {
+                let read = Value::list([Value::text("r"), key, Value::Nil]);
+                Asked::new(Function::Txn, None, Value::list([read]))
+            }
+            DataModel::Bank => Asked::new(Function::Read, None, Value::Nil),
+            _ => return None,
+        })
+    }
+}
+
+struct Key {
+    name: Value,
+    calls: u32,
+    unknown: u32,
+    /// What it had when a client saw it last.
+    last: Value,
+}
+
+/// Chooses operations.
+pub struct Generator {
+    kind: DataModel,
+    random: Rng,
+    /// The first is used most.
+    keys: Vec<Key>,
+    given_up: Vec<Value>,
+    names: u64,
+    values: i64,
+    /// The locks that clients hold.
+    held: HashMap<usize, Value>,
+    /// About how many elements are in the queue.
+    queued: u32,
+    unsupported: Vec<Function>,
+}
+
+impl Generator {
+    /// Operations of a kind; the same seed and the same answers make the same operations.
+    pub fn new(kind: WorkloadKind, seed: u64) -> Generator {
+        Generator::of(WorkloadSection::model_of(kind), seed)
+    }
+
+    pub(crate) fn of(kind: DataModel, seed: u64) -> Generator {
+        let mut generator = Generator {
+            kind,
+            random: Rng::with_seed(seed),
+            keys: Vec::new(),
+            given_up: Vec::new(),
+            names: 0,
+            values: 0,
+            held: HashMap::new(),
+            queued: 0,
+            unsupported: Vec::new(),
+        };
+        for _ in 0..generator.keys_at_once() {
+            let key = generator.new_key();
+            generator.keys.push(key);
+        }
+        generator
+    }
+
+    /// The accounts of a bank; none of other kinds.
+    pub fn accounts(kind: WorkloadKind) -> Vec<String> {
+        Generator::accounts_of(WorkloadSection::model_of(kind))
+    }
+
+    pub(crate) fn accounts_of(kind: DataModel) -> Vec<String> {
+        match kind {
+            DataModel::Bank => (1..=ACCOUNTS).map(|number| format!("a{number}")).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the operations that clients get before the final ones.
+    pub(crate) const fn functions(&self) -> &'static [Function] {
+        match self.kind {
+            DataModel::Register => &[Function::Read, Function::Write, Function::Cas],
+            DataModel::Set | DataModel::Counter => &[Function::Read, Function::Add],
+            DataModel::Bank => &[Function::Read, Function::Transfer],
+            DataModel::Queue => &[Function::Enqueue, Function::Dequeue],
+            DataModel::Lock => &[Function::Acquire, Function::Release],
+            _ => &[Function::Txn],
+        }
+    }
+
+    const fn keys_at_once(&self) -> usize {
+        match self.kind {
+            DataModel::Register => 5,
+            DataModel::Append | DataModel::RwRegister => 4,
+            DataModel::Lock => 3,
+            DataModel::Set | DataModel::Counter => 2,
+            _ => 0,
+        }
+    }
+
+    /// After how many operations a key is given up.
+    const fn calls_max(&self) -> u32 {
+        match self.kind {
+            DataModel::Register | DataModel::Counter => 200,
+            DataModel::Append | DataModel::RwRegister => 150,
+            DataModel::Set => 600,
+            _ => u32::MAX,
+        }
+    }
+
+    fn new_key(&mut self) -> Key {
+        self.names += 1;
+        Key {
+            name: Value::text(format!("k{}", self.names)),
+            calls: 0,
+            unknown: 0,
+            last: Value::Nil,
+        }
+    }
+
+    fn new_value(&mut self) -> Value {
+        self.values += 1;
+        Value::Int(self.values)
+    }
+
+    /// A key's place; each is chosen half as often as the one before.
+    fn place(&mut self) -> usize {
+        let last = self.keys.len() - 1;
+        (0..last).find(|_| self.random.bool()).unwrap_or(last)
+    }
+
+    /// What a client asks next.
+    pub fn next(&mut self, client: usize) -> Asked {
+        match self.kind {
+            DataModel::Register => self.register(),
+            DataModel::Set | DataModel::Counter => {
+                let key = Some(self.used());
+                match (self.random.u32(0..10), self.kind) {
+                    (0, _) => Asked::new(Function::Read, key, Value::Nil),
+                    (_, DataModel::Set) => Asked::new(Function::Add, key, self.new_value()),
+                    _ => Asked::new(Function::Add, key, Value::Int(self.random.i64(1..=5))),
+                }
+            }
+            DataModel::Bank => self.bank(),
+            DataModel::Queue => match self.random.u32(0..100) {
+                0..52 if self.queued < QUEUED_MAX => {
+                    Asked::new(Function::Enqueue, None, self.new_value())
+                }
+                _ => Asked::new(Function::Dequeue, None, Value::Nil),
+            },
+            DataModel::Lock => match self.held.remove(&client) {
+                Some(key) => Asked::new(Function::Release, Some(key), Value::Nil),
+                None => Asked::new(Function::Acquire, Some(self.used()), Value::Nil),
+            },
+            _ => {
+                let parts = self.random.usize(1..=4);
+                let parts: Vec<Value> = (0..parts).map(|_| self.part()).collect();
+                Asked::new(Function::Txn, None, Value::list(parts))
+            }
+        }
+    }
+
+    /// Returns the next operation of a client that it supports, if there is one. A read is drawn again up to `redraws` times.
+    pub(crate) fn next_supported(&mut self, client: usize, redraws: usize) -> Option<Asked> {
+        for draw in 0..DRAWS_MAX {
+            let asked = self.next(client);
+            if self.supports(asked.function) && (draw >= redraws || !asked.is_read()) {
+                return Some(asked);
+            }
+        }
+        None
+    }
+
+    /// Returns the next operation of a client that only reads: mostly of keys in use or just given up, and sometimes of settled ones.
+    pub(crate) fn next_read(&mut self) -> Option<Asked> {
+        let (old, recent) = (self.given_up.len(), self.keys.len());
+        let key = match self.random.u32(0..8) {
+            _ if recent == 0 => Value::Nil,
+            0 if old > 0 => self.given_up[self.random.usize(..old)].clone(),
+            1..4 if old > 0 => {
+                self.given_up[self.random.usize(old.saturating_sub(recent)..old)].clone()
+            }
+            _ => {
+                let place = self.place();
+                self.keys[place].name.clone()
+            }
+        };
+        Asked::read(self.kind, key).filter(|read| self.supports(read.function))
+    }
+
+    /// Never asks for this operation again.
+    pub(crate) fn forbid(&mut self, function: Function) {
+        self.unsupported.push(function);
+    }
+
+    pub(crate) fn supports(&self, function: Function) -> bool {
+        !self.unsupported.contains(&function)
+    }
+
+    /// Stops writing to the keys in use. Otherwise the next write would hide that the last ones were lost.
+    pub(crate) fn seal(&mut self) {
+        for place in 0..self.keys.len() {
+            if self.keys[place].calls > 0 && self.calls_max() < u32::MAX {
+                self.give_up(place);
+            }
+        }
+    }
+
+    /// Returns how long a client works under the lock that it has just acquired: mostly briefly, and sometimes longer than a lease.
+    pub(crate) fn hold(&mut self, client: usize) -> Option<Duration> {
+        self.held.get(&client)?;
+        Some(Duration::from_millis(match self.random.u32(0..30) {
+            0 => self.random.u64(1000..6000),
+            _ => self.random.u64(20..300),
+        }))
+    }
+
+    /// Chooses a key and counts its use.
+    fn used(&mut self) -> Value {
+        let place = self.place();
+        let name = self.keys[place].name.clone();
+        self.keys[place].calls += 1;
+        if self.keys[place].calls >= self.calls_max() {
+            self.give_up(place);
+        }
+        name
+    }
+
+    fn give_up(&mut self, place: usize) {
+        let next = self.new_key();
+        let old = std::mem::replace(&mut self.keys[place], next);
+        self.given_up.push(old.name);
+    }
+
+    fn register(&mut self) -> Asked {
+        let place = self.place();
+        let last = self.keys[place].last.clone();
+        let key = Some(self.keys[place].name.clone());
+        self.keys[place].calls += 1;
+        if self.keys[place].calls >= self.calls_max() {
+            self.give_up(place);
+        }
+        match self.random.u32(0..100) {
+            0..50 => Asked::new(Function::Read, key, Value::Nil),
+            50..80 => Asked::new(Function::Write, key, self.new_value()),
+            _ if last == Value::Nil => Asked::new(Function::Write, key, self.new_value()),
+            _ => {
+                let pair = Value::list([last, self.new_value()]);
+                Asked::new(Function::Cas, key, pair)
+            }
+        }
+    }
+
+    fn part(&mut self) -> Value {
+        let key = self.used();
+        let write = if self.kind == DataModel::Append {
+            "append"
+        } else {
+            "w"
+        };
+        match self.random.bool() {
+            true => Value::list([Value::text(write), key, self.new_value()]),
+            false => Value::list([Value::text("r"), key, Value::Nil]),
+        }
+    }
+
+    fn bank(&mut self) -> Asked {
+        if self.random.u32(0..3) == 0 {
+            return Asked::new(Function::Read, None, Value::Nil);
+        }
+        let from = self.random.usize(0..ACCOUNTS);
+        let to = (from + self.random.usize(1..ACCOUNTS)) % ACCOUNTS;
+        let account = |place: usize| Value::text(format!("a{}", place + 1));
+        let transfer = [
+            (Value::text("from"), account(from)),
+            (Value::text("to"), account(to)),
+            (Value::text("amount"), Value::Int(self.random.i64(1..=5))),
+        ];
+        Asked::new(Function::Transfer, None, Value::Map(transfer.into()))
+    }
+
+    /// Hears how an operation ended.
+    pub fn told(&mut self, client: usize, asked: &Asked, end: Kind, answer: &Value) {
+        if self.kind == DataModel::Lock && asked.function == Function::Acquire && end == Kind::Ok {
+            let key = asked.key.clone().unwrap_or_default();
+            self.held.insert(client, key);
+        }
+        match (asked.function, end) {
+            (Function::Enqueue, Kind::Ok | Kind::Info) => self.queued += 1,
+            // It is empty, whatever became of the others.
+            (Function::Dequeue, Kind::Ok) if *answer == Value::Nil => self.queued = 0,
+            (Function::Dequeue, Kind::Ok) => self.queued = self.queued.saturating_sub(1),
+            _ => {}
+        }
+        if end == Kind::Info && !asked.is_read() {
+            self.unknown(asked);
+        }
+        let seen = match (asked.function, end) {
+            (Function::Read, Kind::Ok) => answer.clone(),
+            (Function::Write, Kind::Ok) => asked.value.clone(),
+            (Function::Cas, Kind::Ok) => match asked.value.as_list() {
+                Some([_, new]) => new.clone(),
+                _ => return,
+            },
+            _ => return,
+        };
+        let mut keys = self.keys.iter_mut();
+        if self.kind == DataModel::Register
+            && let Some(key) = keys.find(|key| Some(&key.name) == asked.key.as_ref())
+        {
+            key.last = seen;
+        }
+    }
+
+    fn unknown(&mut self, asked: &Asked) {
+        let parts = asked.value.as_list().unwrap_or_default();
+        let mut names: Vec<Value> = match asked.function {
+            Function::Txn => parts
+                .iter()
+                .filter_map(|part| part.as_list()?.get(1).cloned())
+                .collect(),
+            _ => asked.key.iter().cloned().collect(),
+        };
+        names.dedup();
+        for name in names {
+            let Some(place) = self.keys.iter().position(|key| key.name == name) else {
+                continue;
+            };
+            self.keys[place].unknown += 1;
+            if self.keys[place].unknown >= UNKNOWN_MAX && self.calls_max() < u32::MAX {
+                self.give_up(place);
+            }
+        }
+    }
+
+    /// What is asked when all else is over: what no client reads is not judged.
+    pub fn last(&self) -> Vec<Asked> {
+        let names = self.given_up.iter();
+        let names = names.chain(self.keys.iter().map(|key| &key.name)).cloned();
+        let mut last: Vec<Asked> = match self.kind {
+            DataModel::Bank => Asked::read(self.kind, Value::Nil).into_iter().collect(),
+            // A drain without a response may have taken anything, so little is left to it.
+            DataModel::Queue => {
+                let left = (0..self.queued).map(|_| Function::Dequeue);
+                left.chain([Function::Drain])
+                    .map(|function| Asked::new(function, None, Value::Nil))
+                    .collect()
+            }
+            kind => names.filter_map(|name| Asked::read(kind, name)).collect(),
+        };
+        last.retain(|asked| self.supports(asked.function));
+        last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    const KINDS: [WorkloadKind; 6] = [
+        WorkloadKind::Register,
+        WorkloadKind::Set,
+        WorkloadKind::Append,
+        WorkloadKind::Bank,
+        WorkloadKind::Queue,
+        WorkloadKind::Lock,
+    ];
+
+    #[test]
+    fn a_seed_makes_the_same_operations_again() {
+        for kind in KINDS {
+            let ask = |seed| {
+                let mut generator = Generator::new(kind, seed);
+                let asked = (0..100).map(|number| generator.next(number % 3).line());
+                asked.collect::<Vec<_>>()
+            };
+            assert_eq!(ask(7), ask(7));
+            if kind != WorkloadKind::Lock {
+                assert_ne!(ask(7), ask(8), "{kind:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn values_are_unique_keys_skewed_and_all_read_in_the_end() {
+        let mut generator = Generator::new(WorkloadKind::Register, 1);
+        let (mut written, mut keys) = (HashSet::new(), Vec::new());
+        for _ in 0..5000 {
+            let asked = generator.next(0);
+            if asked.function == Function::Write {
+                assert!(written.insert(asked.value.clone()), "{asked:?}");
+            }
+            keys.push(asked.key.clone().unwrap());
+            generator.told(0, &asked, Kind::Ok, &Value::Nil);
+        }
+        let most = keys.iter().filter(|key| **key == keys[0]).count();
+        assert!(most <= 200, "{most}");
+        let read: HashSet<Value> = generator
+            .last()
+            .into_iter()
+            .filter_map(|one| one.key)
+            .collect();
+        assert!(keys.iter().all(|key| read.contains(key)));
+    }
+
+    #[test]
+    fn a_key_with_unknown_writes_is_given_up() {
+        let mut generator = Generator::new(WorkloadKind::Register, 1);
+        let key = generator.keys[0].name.clone();
+        let write = Asked::new(Function::Write, Some(key.clone()), Value::Int(1));
+        for _ in 0..UNKNOWN_MAX {
+            generator.told(0, &write, Kind::Info, &Value::Nil);
+        }
+        assert_ne!(generator.keys[0].name, key);
+        assert_eq!(generator.given_up, [key]);
+    }
+
+    #[test]
+    fn a_queue_stays_short_and_in_use() {
+        let mut generator = Generator::new(WorkloadKind::Queue, 1);
+        let (mut queue, mut enqueued) = (Vec::new(), 0);
+        for number in 0..100_000 {
+            let asked = generator.next(0);
+            let answer = match asked.function {
+                // Some are never carried out, and nobody knows.
+                Function::Enqueue if number % 10 == 0 => {
+                    generator.told(0, &asked, Kind::Info, &Value::Nil);
+                    continue;
+                }
+                Function::Enqueue => {
+                    enqueued += 1;
+                    queue.push(asked.value.clone());
+                    Value::Nil
+                }
+                _ => queue.pop().unwrap_or_default(),
+            };
+            generator.told(0, &asked, Kind::Ok, &answer);
+            assert!(queue.len() <= 50, "after {number} operations");
+        }
+        assert!(enqueued > 30_000, "{enqueued}");
+    }
+
+    #[test]
+    fn what_is_left_in_a_queue_is_taken_out_one_by_one() {
+        let mut generator = Generator::new(WorkloadKind::Queue, 1);
+        for end in [Kind::Ok, Kind::Info, Kind::Fail] {
+            let enqueue = Asked::new(Function::Enqueue, None, Value::Int(1));
+            generator.told(0, &enqueue, end, &Value::Nil);
+        }
+        let last: Vec<Function> = generator.last().iter().map(|one| one.function).collect();
+        assert_eq!(
+            last,
+            [Function::Dequeue, Function::Dequeue, Function::Drain]
+        );
+    }
+
+    #[test]
+    fn sealed_keys_are_read_and_never_written_again() {
+        let mut generator = Generator::new(WorkloadKind::Set, 1);
+        let keys = |generator: &mut Generator| {
+            HashSet::<_>::from_iter((0..100).map(|_| generator.next(0).key))
+        };
+        let before = keys(&mut generator);
+        generator.seal();
+        assert!(keys(&mut generator).is_disjoint(&before));
+        let read = HashSet::from_iter((0..100).map(|_| generator.next_read().unwrap().key));
+        assert!(read.is_superset(&before) && read.len() == 2 * before.len());
+    }
+
+    #[test]
+    fn a_lock_that_is_held_is_given_back() {
+        let mut generator = Generator::new(WorkloadKind::Lock, 1);
+        let acquire = generator.next(2);
+        generator.told(2, &acquire, Kind::Ok, &Value::Int(5));
+        assert!(generator.hold(2).is_some() && generator.hold(1).is_none());
+        assert_eq!(generator.next(1).function, Function::Acquire);
+        let release = generator.next(2);
+        assert_eq!(
+            (release.function, release.key),
+            (Function::Release, acquire.key)
+        );
+    }
+}

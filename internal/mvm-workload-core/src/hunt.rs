@@ -1,0 +1,112 @@
+//! A hunt: many short runs of one workload, the episodes, that share a planner and add up their coverage.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use mvm_lab_core::fault::NemesisKind;
+
+use crate::{
+    coverage::{Coverage, LeftOut},
+    faults::{Planned, Planner, Shape},
+    nemesis::Failovers,
+};
+
+/// The default duration of an episode's faults: about one stretch of the planner.
+pub const EPISODE: Duration = Duration::from_secs(30);
+
+/// What the episodes of a hunt share.
+#[derive(Debug)]
+pub struct Hunt(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    seed: u64,
+    /// Only the first episode knows the machines' servers, and what its script asks for.
+    planner: Option<Planner>,
+    is_closing: bool,
+    coverage: Coverage,
+    first_leaders: BTreeMap<String, u32>,
+    failovers: Failovers,
+}
+
+impl Hunt {
+    /// `seed` decides the faults of all episodes.
+    pub fn new(seed: u64) -> Hunt {
+        Hunt(Mutex::new(State {
+            seed,
+            ..State::default()
+        }))
+    }
+
+    /// Returns the coverage of all episodes that have ended.
+    pub fn coverage(&self) -> Coverage {
+        self.state().coverage.clone()
+    }
+
+    /// Returns how many episodes began with each leader.
+    pub fn first_leaders(&self) -> BTreeMap<String, u32> {
+        self.state().first_leaders.clone()
+    }
+
+    /// Has further episodes inject only the kinds that have not happened yet, and returns these.
+    pub fn close(&self) -> Vec<NemesisKind> {
+        let mut state = self.state();
+        state.is_closing = true;
+        state.coverage.missing_faults()
+    }
+
+    /// Draws the faults of the next episode.
+    pub(crate) fn episode(
+        &self,
+        shape: Shape,
+        time: Duration,
+        left_out: &[LeftOut],
+    ) -> Vec<Planned> {
+        let state = &mut *self.state();
+        state.coverage.expect_faults(&shape.kinds, left_out);
+        let planner = state
+            .planner
+            .get_or_insert_with(|| Planner::new(state.seed, shape.clone()));
+        planner.reshape(shape);
+        if !state.is_closing {
+            return planner.fill(time);
+        }
+        let mut schedule = Vec::new();
+        planner.cover(&mut schedule, &state.coverage.missing_faults());
+        schedule
+    }
+
+    /// Returns whether an episode should replace this leader first: all start from one checkpoint, and so with one leader.
+    pub(crate) fn has_had_enough_of(&self, leader: &str, machines: usize) -> bool {
+        let state = self.state();
+        let episodes: u32 = state.first_leaders.values().sum();
+        let led = state.first_leaders.get(leader).copied().unwrap_or(0);
+        led as usize * machines > episodes as usize
+    }
+
+    pub(crate) fn begins_with(&self, leader: &str) {
+        *self
+            .state()
+            .first_leaders
+            .entry(leader.to_owned())
+            .or_default() += 1;
+    }
+
+    pub(crate) fn failovers(&self) -> Failovers {
+        self.state().failovers
+    }
+
+    /// Takes what an episode has covered and measured.
+    pub(crate) fn add(&self, coverage: &Coverage, failovers: Failovers) {
+        let mut state = self.state();
+        state.coverage.add(coverage);
+        state.failovers = failovers;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,701 @@
+//! What the clients' history proves: judged while the run goes on, and as a whole in the end; and what the run exercised, since one
+//! in which nothing happened proves nothing.
+//!
+//! Registers are judged key by key, at each answer. All else is judged in rounds: each judges all events so far, apart from clients.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mvm_check_core::{
+    checkers::{
+        Analysis, DataModel, Level, Limits, Model, Online, Options, Settings, Validity, Verdict,
+        analyze,
+    },
+    operations::{
+        Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
+    },
+};
+use mvm_lab_core::topology::{FaultKind, WorkloadPlan};
+use mvm_text::counted;
+use serde::{Deserialize, Serialize};
+
+use crate::lost;
+
+/// How much each moment at which a key is at rest may cost; about a twentieth of a second.
+const WORK_MAX: u64 = 50_000;
+/// How many bytes a history may take until its last reads, which must fit into [`HistoryLimits`], too. Lists reach this first.
+const BYTES_MAX: usize = 768 << 20;
+
+/// How a workload is checked.
+pub fn options(plan: &WorkloadPlan) -> Options {
+    Options {
+        consistency: plan.consistency.into(),
+        at_least_once: plan.at_least_once,
+        ..Options::new(plan.kind.into())
+    }
+}
+
+/// Hears every event.
+pub struct Judge {
+    settings: Settings,
+    /// For kinds that can be judged key by key.
+    online: Option<Online>,
+    /// The events up to the last round, which shares them: clients would wait while a long history is copied.
+    heard: Vec<Arc<Vec<Event>>>,
+    /// The events since.
+    new: Vec<Event>,
+    count: u64,
+    /// About how many bytes all operations take when they are judged.
+    bytes: usize,
+    /// The first conviction.
+    convicted: Option<Judged>,
+}
+
+/// What is known of a history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Judged {
+    /// Whether a correct system may have answered so.
+    pub validity: Validity,
+    /// Why not, in one line.
+    pub reason: String,
+    /// The numbers of the events that show it.
+    pub operations: Vec<u64>,
+    /// All of it, line by line.
+    pub explanation: Vec<String>,
+}
+
+impl Judge {
+    /// A judge that has heard nothing.
+    pub fn new(options: Options) -> Judge {
+        Judge::with(options.into())
+    }
+
+    pub(crate) fn with(settings: Settings) -> Judge {
+        let by_key = match settings.model {
+            DataModel::Register => Some(Model::Register),
+            DataModel::Kv => Some(Model::Kv),
+            _ => None,
+        };
+        Judge {
+            settings,
+            online: by_key.and_then(|model| Online::new(model, WORK_MAX).ok()),
+            heard: Vec::new(),
+            new: Vec::new(),
+            count: 0,
+            bytes: 0,
+            convicted: None,
+        }
+    }
+
+    /// Takes the next event.
+    ///
+    /// # Errors
+    ///
+    /// If a client answered what no such system answers, with its words.
+    pub fn push(&mut self, event: Event) -> Result<(), String> {
+        if let Some(strange) = strange(self.settings.model, &event) {
+            let function = event.function;
+            return Err(format!(
+                "a client returned {strange} from {function}, but only integers were written"
+            ));
+        }
+        if let Some(online) = &mut self.online {
+            online
+                .push(event.clone())
+                .map_err(|error| format!("a client's response cannot be checked: {error}"))?;
+            let analysis = online.analysis_so_far();
+            if self.convicted.is_none() && analysis.validity() == Validity::Invalid {
+                self.convicted = Some(Judged::of(analysis));
+            }
+        }
+        self.bytes += event.value.heap_bytes();
+        if event.kind == Kind::Invoke {
+            self.bytes += size_of::<Operation>();
+        }
+        self.new.push(event);
+        self.count += 1;
+        Ok(())
+    }
+
+    /// How many events there were.
+    pub const fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Whether a much larger history could not be judged.
+    pub const fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
+    /// The events so far.
+    pub fn events(&self) -> impl Iterator<Item = &Event> {
+        let heard = self.heard.iter().flat_map(|events| events.iter());
+        heard.chain(&self.new)
+    }
+
+    /// Whether a broken promise is known already.
+    pub const fn has_convicted(&self) -> bool {
+        self.convicted.is_some()
+    }
+
+    /// Returns the first violation in one line.
+    pub(crate) fn violation(&self) -> Option<&str> {
+        self.convicted.as_ref().map(|judged| judged.reason.as_str())
+    }
+
+    /// Returns whether reads may be stale until the system has converged.
+    pub(crate) fn allows_late_reads(&self) -> bool {
+        allows_late_reads(&self.settings)
+    }
+
+    /// What the next round judges, apart from this judge; nothing if it could find nothing new.
+    pub fn round(&mut self) -> Option<Case> {
+        if self.online.is_some() || self.has_convicted() || self.new.is_empty() {
+            return None;
+        }
+        Some(self.case(false))
+    }
+
+    /// Takes what a round found. Only a conviction counts, since it stands whatever follows.
+    pub fn learn(&mut self, judged: Judged) {
+        if judged.validity == Validity::Invalid {
+            self.convicted.get_or_insert(judged);
+        }
+    }
+
+    /// What to judge when all was read once more, if an element may be missing only because it is late. Nothing if none may be.
+    pub fn late_case(&mut self) -> Option<Case> {
+        if !self.allows_late_reads() || self.has_convicted() {
+            return None;
+        }
+        Some(self.case(true))
+    }
+
+    /// What to judge when the last event is there. This judge keeps no event: a long history takes much memory.
+    pub fn last_case(&mut self) -> Case {
+        let case = self.case(true);
+        self.heard.clear();
+        case
+    }
+
+    /// The same for a run that ended before its last reads: an element that is missing may only be late.
+    pub fn cut_short(&mut self) -> Case {
+        let case = self.case(false);
+        self.heard.clear();
+        case
+    }
+
+    fn case(&mut self, has_ended: bool) -> Case {
+        self.heard.push(Arc::new(std::mem::take(&mut self.new)));
+        let mut settings = self.settings.clone();
+        settings.has_ended = has_ended;
+        Case {
+            settings,
+            events: self.heard.clone(),
+            convicted: self.convicted.clone(),
+        }
+    }
+}
+
+/// What an answer has that cannot be a value of the system, as all that is ever written are whole numbers: a text, for one, from a
+/// client that does not read numbers as such.
+fn strange(model: DataModel, event: &Event) -> Option<&Value> {
+    fn is_strange(value: &&Value) -> bool {
+        !matches!(value, Value::Nil | Value::Int(_))
+    }
+    if event.kind != Kind::Ok {
+        return None;
+    }
+    let value = &event.value;
+    match (model, event.function) {
+        (DataModel::Register | DataModel::Counter, Function::Read)
+        | (DataModel::Queue, Function::Dequeue) => Some(value).filter(is_strange),
+        (DataModel::Set, Function::Read) | (DataModel::Queue, Function::Drain) => {
+            value.as_list()?.iter().find(is_strange)
+        }
+        (DataModel::RwRegister, Function::Txn) => {
+            let parts = value.as_list()?.iter();
+            parts
+                .filter_map(|part| part.as_list()?.get(2))
+                .find(is_strange)
+        }
+        (DataModel::Append, Function::Txn) => {
+            let lists = value.as_list()?.iter();
+            let mut lists = lists.filter_map(|part| part.as_list()?.get(2)?.as_list());
+            lists.find_map(|list| list.iter().find(is_strange))
+        }
+        _ => None,
+    }
+}
+
+/// A history up to some moment.
+pub struct Case {
+    settings: Settings,
+    events: Vec<Arc<Vec<Event>>>,
+    convicted: Option<Judged>,
+}
+
+/// The result of checking a whole history.
+pub(crate) struct Checked {
+    pub(crate) judged: Judged,
+    /// As the report draws them.
+    pub(crate) findings: serde_json::Value,
+    /// Of an invalid history: the number of acknowledged writes that the final reads miss.
+    pub(crate) lost: u64,
+    /// Of a valid history: the checker's remarks.
+    pub(crate) notes: Vec<String>,
+}
+
+impl From<Judged> for Checked {
+    fn from(judged: Judged) -> Checked {
+        let findings = serde_json::Value::Null;
+        Checked {
+            judged,
+            findings,
+            lost: 0,
+            notes: Vec::new(),
+        }
+    }
+}
+
+impl Case {
+    /// Judges it as a whole, within a time limit.
+    pub fn judge(self, allowed: Duration) -> Judged {
+        self.check(allowed, u64::MAX).judged
+    }
+
+    /// The same, with more details. The final reads begin at the event `finals_from`.
+    pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> Checked {
+        let is_marked = self.settings.has_ended && allows_late_reads(&self.settings);
+        let marked_from = if is_marked { finals_from } else { u64::MAX };
+        let begun = Instant::now();
+        let left = || allowed.saturating_sub(begun.elapsed());
+        let history = history(self.events, marked_from).map_err(|error| error.to_string());
+        let analysis = history.as_ref().map_err(String::clone).and_then(|history| {
+            analyze(history, &self.settings, &Limits::new(&left)).map_err(|error| error.to_string())
+        });
+        let mut checked: Checked = match (analysis, self.convicted) {
+            // A violation must be beyond doubt.
+            (Ok(analysis), Some(_)) if analysis.validity() == Validity::Valid => {
+                let why = "the history as a whole is valid, and a part of it is not: this is a bug in mvm-ci";
+                Judged::unknown(why.to_owned()).into()
+            }
+            (Ok(analysis), _) if analysis.validity() == Validity::Invalid => Checked {
+                findings: analysis.to_json()["findings"].take(),
+                ..Judged::of(&analysis).into()
+            },
+            // The history may have grown too large or too hard since.
+            (_, Some(earlier)) => earlier.into(),
+            (Err(error), None) => {
+                Judged::unknown(format!("the history cannot be checked: {error}")).into()
+            }
+            (Ok(analysis), None) => Checked {
+                notes: analysis.notes().to_vec(),
+                ..Judged::of(&analysis).into()
+            },
+        };
+        if let (Ok(history), Validity::Invalid) = (&history, checked.judged.validity) {
+            checked.lost = lost::count(self.settings.model, history.operations(), finals_from);
+        }
+        checked
+    }
+}
+
+fn allows_late_reads(settings: &Settings) -> bool {
+    matches!(settings.model, DataModel::Set | DataModel::Counter)
+        && settings.level != Level::Linearizable
+}
+
+fn history(events: Vec<Arc<Vec<Event>>>, finals_from: u64) -> Result<History, PairError> {
+    let mut builder = Builder::new(HistoryLimits::default());
+    for events in events {
+        // Nobody shares those of the last case, so they are not copied.
+        for event in Arc::unwrap_or_clone(events) {
+            builder.push(event)?;
+        }
+    }
+    builder.mark_final(finals_from);
+    Ok(builder.finish())
+}
+
+impl Judged {
+    /// Nothing is known, for this reason.
+    pub fn unknown(reason: String) -> Judged {
+        Judged {
+            validity: Validity::Unknown,
+            explanation: vec![reason.clone()],
+            reason,
+            operations: Vec::new(),
+        }
+    }
+
+    fn of(analysis: &Analysis) -> Judged {
+        let validity = analysis.validity();
+        Judged {
+            validity,
+            reason: analysis.summary(),
+            operations: analysis.events().into_iter().map(u64::from).collect(),
+            explanation: match validity {
+                Validity::Valid => Vec::new(),
+                Validity::Unknown | Validity::Invalid => analysis.explanation(),
+            },
+        }
+    }
+}
+
+/// A verdict has no event numbers, so [`Judged::operations`] is empty; [`Case::judge`] fills it.
+impl From<&Verdict> for Judged {
+    fn from(verdict: &Verdict) -> Judged {
+        let of = |key: &Option<String>| match key {
+            Some(key) => format!(" of key {key}"),
+            None => String::new(),
+        };
+        let reason = match (verdict.findings.first(), verdict.doubts.first()) {
+            (Some(finding), _) => {
+                let conclusion = finding.sentences.last().map_or("", String::as_str);
+                format!("{}{}: {conclusion}", finding.name, of(&finding.key))
+            }
+            (None, Some(doubt)) => {
+                format!("the check{} is undecided: {}", of(&doubt.key), doubt.reason)
+            }
+            (None, None) => format!(
+                "no anomaly in {}",
+                counted(verdict.operations, "operation", "operations")
+            ),
+        };
+        let explanation = match verdict.validity() {
+            Validity::Valid => Vec::new(),
+            Validity::Unknown | Validity::Invalid => verdict.explanation(),
+        };
+        Judged {
+            validity: verdict.validity(),
+            reason,
+            operations: Vec::new(),
+            explanation,
+        }
+    }
+}
+
+/// A fault that happened, on the clock of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// What.
+    pub kind: FaultKind,
+    /// From when, in nanoseconds.
+    pub from: u64,
+    /// Until when.
+    pub to: u64,
+}
+
+/// What a run exercised.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exercised {
+    /// Operations that were done.
+    pub done: u64,
+    /// Operations of which nobody knows whether they were done.
+    pub unknown: u64,
+    /// Faults that happened.
+    pub faults: u64,
+    /// Operations that were open or asked during a fault.
+    pub during_faults: u64,
+    /// Reads that were answered and overlap a partition.
+    pub reads_in_partitions: u64,
+    /// How often another machine led.
+    pub leader_changes: u64,
+}
+
+impl Exercised {
+    /// Counts what clients did, and what was done to the machines meanwhile.
+    pub fn of<'e>(
+        events: impl IntoIterator<Item = &'e Event>,
+        faults: &[Span],
+        leader_changes: u64,
+    ) -> Exercised {
+        let mut exercised = Exercised {
+            faults: faults.len() as u64,
+            leader_changes,
+            ..Exercised::default()
+        };
+        let mut called = std::collections::HashMap::new();
+        for event in events {
+            if event.kind == Kind::Invoke {
+                called.insert(event.process, event.time);
+                continue;
+            }
+            let from = called.remove(&event.process).unwrap_or(event.time);
+            let overlaps = |fault: &&Span| fault.from <= event.time && from <= fault.to;
+            exercised.done += u64::from(event.kind == Kind::Ok);
+            exercised.unknown += u64::from(event.kind == Kind::Info);
+            exercised.during_faults += u64::from(faults.iter().any(|fault| overlaps(&fault)));
+            let reads = matches!(event.function, Function::Read | Function::Txn);
+            let parted = faults
+                .iter()
+                .filter(overlaps)
+                .any(|fault| fault.kind == FaultKind::Partition);
+            exercised.reads_in_partitions += u64::from(reads && parted && event.kind == Kind::Ok);
+        }
+        exercised
+    }
+
+    /// Why the run proves nothing, if it does not. `asked` tells whether faults were asked for.
+    pub fn lacks(&self, asked: bool) -> Option<&'static str> {
+        if self.done == 0 {
+            return Some("no operation succeeded");
+        }
+        match asked {
+            true if self.faults == 0 => Some("none of the requested faults happened"),
+            true if self.during_faults == 0 => Some("no operation ran during a fault"),
+            _ => None,
+        }
+    }
+
+    /// One line for people.
+    pub fn words(&self) -> String {
+        let changed = match self.leader_changes {
+            1 => "once".to_owned(),
+            changes => format!("{changes} times"),
+        };
+        format!("{}; the leader changed {changed}", self.counts())
+    }
+
+    /// The same for a system without a known leader.
+    pub(crate) fn counts(&self) -> String {
+        let Exercised {
+            done,
+            unknown,
+            faults,
+            during_faults,
+            reads_in_partitions,
+            leader_changes: _,
+        } = self;
+        format!(
+            "{} succeeded, {unknown} unknown; {}, {} during faults, {} during a partition",
+            counted(*done, "operation", "operations"),
+            counted(*faults, "fault", "faults"),
+            counted(*during_faults, "operation", "operations"),
+            counted(*reads_in_partitions, "read", "reads"),
+        )
+    }
+}
+
+/// Whether a change was acknowledged. If the system refused all of them, it had nothing to lose.
+pub fn has_changes<'e>(events: impl IntoIterator<Item = &'e Event>) -> bool {
+    let mut events = events.into_iter();
+    events.any(|event| event.kind == Kind::Ok && is_change(event))
+}
+
+/// Whether an event is about an operation that adds or changes something.
+pub(crate) fn is_change(event: &Event) -> bool {
+    let writes = |part: &Value| {
+        let function = part.as_list().and_then(<[Value]>::first);
+        matches!(function.and_then(Value::as_text), Some("append" | "w"))
+    };
+    match event.function {
+        Function::Read | Function::Get | Function::Dequeue | Function::Drain => false,
+        Function::Txn => {
+            let parts = event.value.as_list().unwrap_or_default();
+            parts.iter().any(writes)
+        }
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(time: u64, process: u64, kind: Kind) -> Event {
+        Event {
+            index: 0,
+            time,
+            process,
+            kind,
+            function: Function::Read,
+            key: None,
+            value: Value::Nil,
+            node: None,
+            error: None,
+        }
+    }
+
+    #[test]
+    fn a_client_that_answers_texts_convicts_nobody() {
+        let text = || Value::text("7");
+        let part = |value| Value::list([Value::text("r"), Value::text("k1"), value]);
+        for (model, function, value, is_known) in [
+            (Model::Register, Function::Read, Value::Int(7), true),
+            (Model::Register, Function::Read, Value::Nil, true),
+            (Model::Register, Function::Read, text(), false),
+            (Model::Set, Function::Read, Value::list([text()]), false),
+            (Model::Queue, Function::Dequeue, text(), false),
+            (
+                Model::Append,
+                Function::Txn,
+                Value::list([part(Value::list([Value::Int(7)]))]),
+                true,
+            ),
+            (
+                Model::Append,
+                Function::Txn,
+                Value::list([part(Value::list([text()]))]),
+                false,
+            ),
+        ] {
+            let mut judge = Judge::new(Options::new(model));
+            let asked = Event {
+                function,
+                ..event(1, 1, Kind::Invoke)
+            };
+            judge.push(asked.clone()).unwrap();
+            let answered = Event {
+                kind: Kind::Ok,
+                value,
+                ..asked
+            };
+            let told = judge.push(answered.clone());
+            assert_eq!(told.is_ok(), is_known, "{answered}: {told:?}");
+        }
+    }
+
+    #[test]
+    fn a_history_of_long_lists_is_full_before_it_is_too_large() {
+        assert!(BYTES_MAX < HistoryLimits::default().bytes);
+        let mut judge = Judge::new(Options::new(Model::Set));
+        judge.bytes = BYTES_MAX - 1000;
+        for (length, expected) in [(1, false), (1000, true)] {
+            let read = Event {
+                value: Value::list((0..length).map(Value::Int)),
+                ..event(1, 1, Kind::Ok)
+            };
+            judge.push(read).unwrap();
+            assert_eq!(judge.is_full(), expected, "{length}");
+        }
+    }
+
+    #[test]
+    fn a_conviction_stands_if_the_whole_history_cannot_be_read() {
+        let convicted = Judged {
+            validity: Validity::Invalid,
+            ..Judged::unknown("an element was lost".to_owned())
+        };
+        for (known, expected) in [
+            (Some(convicted), Validity::Invalid),
+            (None, Validity::Unknown),
+        ] {
+            let case = Case {
+                settings: Settings::new(DataModel::Set),
+                // Nothing was asked.
+                events: vec![Arc::new(vec![event(1, 1, Kind::Ok)])],
+                convicted: known,
+            };
+            assert_eq!(case.judge(Duration::MAX).validity, expected);
+        }
+    }
+
+    #[test]
+    fn a_violation_names_its_events_whatever_its_sentences_contain() {
+        let key = Value::text("(event 77)");
+        for (model, write, answer) in [
+            (Model::Register, Function::Write, Value::Int(8)),
+            (Model::Set, Function::Add, Value::list([])),
+        ] {
+            let mut judge = Judge::new(Options::new(model));
+            for (kind, function, value) in [
+                (Kind::Invoke, write, Value::Int(7)),
+                (Kind::Ok, write, Value::Int(7)),
+                (Kind::Invoke, Function::Read, Value::Nil),
+                (Kind::Ok, Function::Read, answer),
+            ] {
+                let key = Some(key.clone());
+                let event = Event {
+                    function,
+                    key,
+                    value,
+                    ..event(1, 1, kind)
+                };
+                judge.push(event).unwrap();
+            }
+            let early = judge.convicted.clone();
+            assert_eq!(early.is_some(), model == Model::Register);
+            for judged in early
+                .into_iter()
+                .chain([judge.last_case().judge(Duration::MAX)])
+            {
+                assert!(judged.operations.ends_with(&[2, 3]), "{judged:?}");
+                assert!(
+                    judged.explanation[0].contains("key \"(event 77)\""),
+                    "{judged:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn what_overlaps_a_fault_is_counted() {
+        let events = [
+            event(10, 1, Kind::Invoke),
+            event(20, 2, Kind::Invoke),
+            event(30, 1, Kind::Ok),
+            event(90, 2, Kind::Info),
+            event(95, 1, Kind::Invoke),
+            event(99, 1, Kind::Ok),
+        ];
+        let fault = Span {
+            kind: FaultKind::Partition,
+            from: 25,
+            to: 50,
+        };
+        let exercised = Exercised::of(&events, &[fault], 1);
+        let expected = Exercised {
+            done: 2,
+            unknown: 1,
+            faults: 1,
+            during_faults: 2,
+            reads_in_partitions: 1,
+            leader_changes: 1,
+        };
+        assert_eq!(exercised, expected);
+        assert_eq!(exercised.lacks(true), None);
+        let words = "2 operations succeeded, 1 unknown; 1 fault, 2 operations during faults, 1 read during a partition; \
+                     the leader changed once";
+        assert_eq!(exercised.words(), words);
+    }
+
+    #[test]
+    fn only_acknowledged_changes_count_as_such() {
+        let part = |function: &str| Value::list([Value::list([Value::text(function)])]);
+        for (function, value, kind, expected) in [
+            (Function::Dequeue, Value::Nil, Kind::Ok, false),
+            (Function::Drain, Value::list([]), Kind::Ok, false),
+            (Function::Enqueue, Value::Nil, Kind::Fail, false),
+            (Function::Enqueue, Value::Nil, Kind::Ok, true),
+            (Function::Txn, part("r"), Kind::Ok, false),
+            (Function::Txn, part("append"), Kind::Ok, true),
+        ] {
+            let event = Event {
+                function,
+                value,
+                ..event(1, 1, kind)
+            };
+            assert_eq!(has_changes([&event]), expected, "{event}");
+        }
+    }
+
+    #[test]
+    fn a_run_in_which_nothing_happened_proves_nothing() {
+        let events = [event(10, 1, Kind::Invoke), event(30, 1, Kind::Ok)];
+        let nothing = Exercised::of(&[], &[], 0);
+        assert_eq!(nothing.lacks(false), Some("no operation succeeded"));
+        let quiet = Exercised::of(&events, &[], 0);
+        assert_eq!(quiet.lacks(false), None);
+        assert!(quiet.lacks(true).is_some());
+        let late = Span {
+            kind: FaultKind::Crash,
+            from: 40,
+            to: 50,
+        };
+        assert!(Exercised::of(&events, &[late], 0).lacks(true).is_some());
+    }
+}

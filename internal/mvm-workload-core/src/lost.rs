@@ -1,0 +1,241 @@
+//! Counts the acknowledged writes that the final reads miss. The count heads the report of a violation; it never decides a verdict.
+
+use std::collections::{HashMap, HashSet};
+
+use mvm_check_core::{
+    checkers::DataModel,
+    operations::{Function, Operation, Outcome, Value},
+};
+
+/// One value that an operation writes to a key, or reads from it.
+struct Access<'h> {
+    operation: &'h Operation,
+    key: &'h Value,
+    value: &'h Value,
+}
+
+/// Returns the count. Operations from the event `finals_from` on are final reads; keys without one count nothing.
+pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64) -> u64 {
+    let is_final = |operation: &&Operation| {
+        u64::from(operation.called) >= finals_from && operation.outcome == Outcome::Ok
+    };
+    let reads = operations.iter().filter(is_final).flat_map(reads);
+    let finals: HashMap<&Value, &Value> = reads.map(|read| (read.key, read.value)).collect();
+    let writes = Vec::from_iter(operations.iter().flat_map(writes));
+    let acknowledged = writes
+        .iter()
+        .filter(|write| write.operation.outcome == Outcome::Ok);
+    let checked = acknowledged.filter(|write| finals.contains_key(write.key));
+    let lost = match model {
+        DataModel::Set | DataModel::Append => {
+            let elements = finals
+                .iter()
+                .flat_map(|(key, list)| items(list).iter().map(move |element| (*key, element)));
+            let elements: HashSet<(&Value, &Value)> = elements.collect();
+            checked
+                .filter(|write| !elements.contains(&(write.key, write.value)))
+                .count()
+        }
+        // A write is lost if it began after the write of the final value had completed.
+        DataModel::Register | DataModel::RwRegister => {
+            let last = writes
+                .iter()
+                .filter(|write| finals.get(write.key) == Some(&write.value));
+            let last: HashMap<&Value, &Operation> =
+                last.map(|write| (write.key, write.operation)).collect();
+            let is_lost = |write: &&Access<'_>| match last.get(write.key) {
+                Some(last) => last.outcome == Outcome::Ok && last.returned < write.operation.called,
+                None => *finals[write.key] == Value::Nil,
+            };
+            checked.filter(is_lost).count()
+        }
+        DataModel::Counter => lost_adds(checked, &finals),
+        DataModel::Queue => lost_elements(operations),
+        _ => 0,
+    };
+    lost as u64
+}
+
+/// Returns the fewest adds that explain what the counters lack.
+fn lost_adds<'a, 'h: 'a>(
+    adds: impl Iterator<Item = &'a Access<'h>>,
+    finals: &HashMap<&Value, &Value>,
+) -> usize {
+    let number = |value: &Value| {
+        if let Value::Int(number) = value {
+            *number
+        } else {
+            0
+        }
+    };
+    let mut amounts: HashMap<&Value, Vec<i64>> = HashMap::new();
+    for add in adds {
+        amounts.entry(add.key).or_default().push(number(add.value));
+    }
+    let lost = amounts.into_iter().map(|(key, mut amounts)| {
+        amounts.sort_unstable();
+        let sums = amounts.iter().scan(0, |sum, amount| {
+            *sum += amount;
+            Some(*sum)
+        });
+        sums.filter(|sum| *sum > number(finals[key])).count()
+    });
+    lost.sum()
+}
+
+fn lost_elements(operations: &[Operation]) -> usize {
+    let of = |function, outcome| {
+        operations
+            .iter()
+            .filter(move |one| one.function == function && one.outcome == outcome)
+    };
+    if of(Function::Drain, Outcome::Ok).count() == 0
+        || of(Function::Drain, Outcome::Info).count() > 0
+    {
+        return 0;
+    }
+    let drained = of(Function::Drain, Outcome::Ok).flat_map(|drain| items(&drain.answer));
+    let taken: HashSet<&Value> = drained
+        .chain(of(Function::Dequeue, Outcome::Ok).map(|dequeue| &dequeue.answer))
+        .collect();
+    let missing =
+        of(Function::Enqueue, Outcome::Ok).filter(|enqueue| !taken.contains(&enqueue.given));
+    missing
+        .count()
+        .saturating_sub(of(Function::Dequeue, Outcome::Info).count())
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_list().unwrap_or_default()
+}
+
+fn reads(operation: &Operation) -> Vec<Access<'_>> {
+    match operation.function {
+        Function::Read => vec![whole(operation, &operation.answer)],
+        Function::Txn => parts(operation, &operation.answer, true),
+        _ => Vec::new(),
+    }
+}
+
+fn writes(operation: &Operation) -> Vec<Access<'_>> {
+    match (operation.function, items(&operation.given)) {
+        (Function::Write | Function::Add, _) => vec![whole(operation, &operation.given)],
+        (Function::Cas, [_, new]) => vec![whole(operation, new)],
+        (Function::Txn, _) => parts(operation, &operation.given, false),
+        _ => Vec::new(),
+    }
+}
+
+const fn whole<'h>(operation: &'h Operation, value: &'h Value) -> Access<'h> {
+    Access {
+        operation,
+        key: &operation.key,
+        value,
+    }
+}
+
+fn parts<'h>(operation: &'h Operation, transaction: &'h Value, reads: bool) -> Vec<Access<'h>> {
+    let access = |part: &'h Value| match items(part) {
+        [function, key, value] if (function.as_text() == Some("r")) == reads => Some(Access {
+            operation,
+            key,
+            value,
+        }),
+        _ => None,
+    };
+    items(transaction).iter().filter_map(access).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::protocol::value_of;
+
+    /// Counts for operations that follow each other, of which the last is final.
+    #[track_caller]
+    fn check(
+        model: DataModel,
+        operations: &[(Function, Outcome, serde_json::Value)],
+        expected: u64,
+    ) {
+        let numbered = operations
+            .iter()
+            .zip(0..)
+            .map(|((function, outcome, value), place)| Operation {
+                process: 0,
+                function: *function,
+                outcome: *outcome,
+                has_error: false,
+                called: 2 * place,
+                returned: 2 * place + 1,
+                time: 0,
+                key: Value::text("k"),
+                given: value_of(value),
+                answer: value_of(value),
+            });
+        let finals_from = 2 * (operations.len() as u64 - 1);
+        assert_eq!(
+            count(model, &Vec::from_iter(numbered), finals_from),
+            expected
+        );
+    }
+
+    #[test]
+    fn only_acknowledged_writes_that_nothing_may_have_overwritten_are_lost() {
+        use Function::{Add, Cas, Dequeue, Drain, Enqueue, Read, Txn, Write};
+        use Outcome::{Fail, Info, Ok};
+        let writes = [
+            (Write, Ok, json!(1)),
+            (Write, Info, json!(2)),
+            (Cas, Ok, json!([1, 3])),
+            (Write, Ok, json!(4)),
+        ];
+        for (outcome, last, expected) in [
+            (Ok, json!(4), 0),
+            (Ok, json!(1), 2),
+            (Ok, json!(2), 0),
+            (Ok, json!(null), 3),
+            (Fail, json!(null), 0),
+        ] {
+            check(
+                DataModel::Register,
+                &[&writes[..], &[(Read, outcome, last)]].concat(),
+                expected,
+            );
+        }
+        let adds = [
+            (Add, Ok, json!(1)),
+            (Add, Info, json!(2)),
+            (Add, Ok, json!(3)),
+            (Add, Ok, json!(4)),
+        ];
+        check(
+            DataModel::Set,
+            &[&adds[..], &[(Read, Ok, json!([3]))]].concat(),
+            2,
+        );
+        check(
+            DataModel::Counter,
+            &[&adds[..], &[(Read, Ok, json!(4))]].concat(),
+            1,
+        );
+        let appends = json!([["append", "a", 1], ["append", "a", 2], ["append", "b", 3]]);
+        check(
+            DataModel::Append,
+            &[(Txn, Ok, appends), (Txn, Ok, json!([["r", "a", [1]]]))],
+            1,
+        );
+        let enqueues = [1, 2, 3].map(|element| (Enqueue, Ok, json!(element)));
+        check(
+            DataModel::Queue,
+            &[
+                &enqueues[..],
+                &[(Dequeue, Info, json!(null)), (Drain, Ok, json!([1]))],
+            ]
+            .concat(),
+            1,
+        );
+    }
+}

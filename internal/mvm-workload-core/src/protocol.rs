@@ -1,0 +1,232 @@
+//! What the engine and a client say to each other: one JSON object a line, both ways.
+
+use std::collections::BTreeMap;
+
+use mvm_check_core::{checkers::DataModel, operations::Value};
+use mvm_lab_core::topology::{Promise, Reads};
+use mvm_text::quoted;
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde_json::Value as Json;
+
+/// Asked first of every client, with a [`Place`].
+pub(crate) const OPEN: &str = "open";
+/// Asked of one client before all others work: tables, accounts.
+pub(crate) const SETUP: &str = "setup";
+/// Asked of one client at any time: which machine leads.
+pub(crate) const LEADER: &str = "leader";
+/// The error of a client that does not know an operation.
+pub(crate) const UNSUPPORTED: &str = "unsupported";
+
+/// An operation, as a client reads it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Call {
+    pub(crate) f: String,
+    #[serde(default)]
+    pub(crate) key: Json,
+    #[serde(default)]
+    pub(crate) value: Json,
+}
+
+/// How an operation ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum End {
+    Ok,
+    Fail,
+    Info,
+}
+
+/// A client's answer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    #[serde(rename = "type")]
+    pub(crate) end: End,
+    #[serde(default)]
+    pub(crate) value: Json,
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "error"
+    )]
+    pub(crate) error: Option<String>,
+}
+
+/// Accepts any JSON value as an error, since clients pass on the codes and objects of their libraries.
+fn error<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(match Json::deserialize(deserializer)? {
+        Json::Null => None,
+        Json::String(message) => Some(message),
+        other => Some(other.to_string()),
+    })
+}
+
+impl Answer {
+    pub(crate) fn ok(value: Json) -> Answer {
+        Answer {
+            end: End::Ok,
+            value,
+            error: None,
+        }
+    }
+
+    /// It was surely not done, because the system said no: another value was there, or another holder.
+    pub(crate) fn no() -> Answer {
+        Answer {
+            end: End::Fail,
+            value: Json::Null,
+            error: None,
+        }
+    }
+
+    /// It was surely not done, because of trouble.
+    pub(crate) fn fail(why: impl Into<String>) -> Answer {
+        Answer {
+            end: End::Fail,
+            value: Json::Null,
+            error: Some(why.into()),
+        }
+    }
+
+    /// Nobody knows whether it was done.
+    pub(crate) fn info(why: impl Into<String>) -> Answer {
+        Answer {
+            end: End::Info,
+            value: Json::Null,
+            error: Some(why.into()),
+        }
+    }
+
+    /// Whether the system served it, if only by a no.
+    pub(crate) fn is_served(&self) -> bool {
+        match self.end {
+            End::Ok => true,
+            End::Fail => self.error.is_none(),
+            End::Info => false,
+        }
+    }
+
+    pub(crate) fn why(&self) -> String {
+        match (&self.error, self.end) {
+            (Some(error), _) => error.clone(),
+            (None, End::Ok) => "done".to_owned(),
+            (None, _) => "no reason given".to_owned(),
+        }
+    }
+}
+
+/// Where a client is to work, and for what.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Place {
+    /// The client's number.
+    pub(crate) client: usize,
+    /// The machine that it uses, unless it must use another.
+    pub(crate) node: String,
+    /// The machine's port, as it is reached from the host.
+    pub(crate) address: String,
+    /// The same of all machines by name.
+    pub(crate) nodes: BTreeMap<String, String>,
+    /// From the addresses that machines know of each other, with ports, to those that the host reaches.
+    pub(crate) addresses: BTreeMap<String, String>,
+    #[serde(deserialize_with = "kind")]
+    pub(crate) kind: DataModel,
+    pub(crate) consistency: Promise,
+    pub(crate) reads: Reads,
+    /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Of other kinds than a bank there are none.
+    pub(crate) accounts: Vec<String>,
+}
+
+/// Parses the name of a workload kind.
+fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
+    const KINDS: [DataModel; 8] = [
+        DataModel::Register,
+        DataModel::Set,
+        DataModel::Append,
+        DataModel::Bank,
+        DataModel::Queue,
+        DataModel::Lock,
+        DataModel::Counter,
+        DataModel::RwRegister,
+    ];
+    let name = String::deserialize(deserializer)?;
+    let kind = KINDS.into_iter().find(|kind| kind.to_string() == name);
+    kind.ok_or_else(|| D::Error::custom(format!("unknown workload kind {}", quoted(&name))))
+}
+
+#[cfg(test)]
+impl Place {
+    /// The place of a client on `n1`, with machines `n1`, `n2` and so on at these addresses.
+    pub(crate) fn at(kind: DataModel, addresses: &[&str]) -> Place {
+        let names = (1..).map(|number| format!("n{number}"));
+        let accounts = ["a1", "a2"].map(str::to_owned);
+        Place {
+            client: 0,
+            node: "n1".to_owned(),
+            address: addresses[0].to_owned(),
+            nodes: names
+                .zip(addresses.iter().map(|&address| address.to_owned()))
+                .collect(),
+            addresses: BTreeMap::new(),
+            kind,
+            consistency: Promise::Linearizable,
+            reads: Reads::Primary,
+            accounts: accounts
+                .into_iter()
+                .filter(|_| kind == DataModel::Bank)
+                .collect(),
+        }
+    }
+}
+
+/// A value of a history from JSON.
+pub(crate) fn value_of(json: &Json) -> Value {
+    match json {
+        Json::Null => Value::Nil,
+        Json::Bool(value) => Value::Bool(*value),
+        Json::Number(number) => match number.as_i64() {
+            Some(whole) => Value::Int(whole),
+            None => Value::real(number.as_f64().unwrap_or(f64::NAN)),
+        },
+        Json::String(text) => Value::text(text.as_str()),
+        Json::Array(items) => Value::list(items.iter().map(value_of)),
+        Json::Object(fields) => Value::Map(
+            fields
+                .iter()
+                .map(|(name, value)| (Value::text(name.as_str()), value_of(value)))
+                .collect(),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_any_json_value() {
+        for (error, expected) in [
+            (json!("busy"), Some("busy")),
+            (json!(503), Some("503")),
+            (json!({ "code": 14 }), Some(r#"{"code":14}"#)),
+            (json!(null), None),
+        ] {
+            let answer = Answer::deserialize(json!({ "type": "fail", "error": error })).unwrap();
+            assert_eq!(answer.error.as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn the_kinds_of_all_clients_survive_json() {
+        for name in crate::clients::NAMES {
+            for kind in crate::clients::models(name).unwrap() {
+                let place = Place::at(*kind, &["127.0.0.1:1"]);
+                assert_eq!(Place::deserialize(json!(place)).unwrap(), place);
+            }
+            for kind in crate::clients::kinds(name).unwrap() {
+                let models = crate::clients::models(name).unwrap();
+                assert!(models.iter().any(|model| json!(model) == json!(kind)));
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Brings up the cluster of a run: from the checkpoint of an earlier run, or by forming it and taking that checkpoint.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::{TryFutureExt as _, future::join_all};
+use mvm_clock::Instant;
+use mvm_lab_core::{
+    Forward,
+    durations::Durations,
+    scenario::{Failure, Outcome, Run},
+    simulation::ClientMachine,
+};
+use mvm_machine::cache::Cache;
+
+use super::{inputs, not_set_up, ports, unknown, waiting::explained, without_blame};
+use crate::{
+    crew::{Addresses, Launcher},
+    spec::Spec,
+};
+
+/// Whole operating systems start within this time under KVM, and not under emulation.
+const QUICK_START: Duration = Duration::from_secs(12);
+
+/// Machines that listen, with their ports on the host.
+pub(super) struct Cluster<'r> {
+    run: &'r Run,
+    pub(super) addresses: Addresses,
+    /// How long it took to form on this host.
+    pub(super) first_start: Duration,
+    /// Whether a restart of a machine costs as much time as several other faults.
+    pub(super) boots_slowly: bool,
+    /// The inputs of the checkpoint that it was restored from.
+    restored: Option<String>,
+    _forwards: Vec<Forward>,
+}
+
+impl<'r> Cluster<'r> {
+    pub(super) async fn start(run: &'r Run, spec: &Spec) -> Outcome<Cluster<'r>> {
+        let inputs = inputs::of(spec);
+        // Outside of any step: if a script must start again, this future is dropped here.
+        let is_restored = !spec.request.is_prepared && run.restore_formed(&inputs).await?;
+        let started = Cluster::reach(run, spec, inputs, is_restored);
+        run.step("start the cluster", started.map_err(without_blame))
+            .await
+    }
+
+    #[boxed]
+    async fn reach(
+        run: &'r Run,
+        spec: &Spec,
+        inputs: String,
+        is_restored: bool,
+    ) -> Outcome<Cluster<'r>> {
+        let clients = ClientMachine::start(run).await?.map(Arc::new);
+        // Virtual time says nothing about this host.
+        let cache = Cache::for_user().ok().filter(|_| clients.is_none());
+        let starts = || cache.as_ref().map(Durations::of_first_starts);
+        let first_start = if is_restored {
+            // If the test has moved since, its first start is not known, and may have taken all that it was allowed.
+            let known = starts().map(|starts| starts.expected(&spec.request.test));
+            known
+                .filter(|known| *known < Duration::MAX)
+                .unwrap_or(spec.section.setup / 2)
+        } else {
+            let took =
+                ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
+            if let Some(mut starts) = starts() {
+                starts.observe(&spec.request.test, took);
+                starts.save();
+            }
+            if !spec.request.is_prepared {
+                run.keep_formed(&inputs).await?;
+            }
+            took
+        };
+        let (addresses, _forwards) = forward(run, spec, clients.as_ref()).await?;
+        let restored = is_restored.then_some(inputs);
+        Ok(Cluster {
+            run,
+            addresses,
+            first_start,
+            boots_slowly: spec.has_root_disk && first_start > QUICK_START,
+            restored,
+            _forwards,
+        })
+    }
+
+    /// Returns `failure` of a cluster that never served. If it came from a checkpoint, that may be the cause, and is removed.
+    pub(super) fn did_not_serve(&self, failure: Failure) -> Failure {
+        let Some(inputs) = &self.restored else {
+            return failure;
+        };
+        self.run.forget_formed(inputs);
+        let message = failure.message;
+        unknown(format!(
+            "{message}; the cluster came from a checkpoint, and the next run forms it again"
+        ))
+    }
+}
+
+/// Starts the machines that are off, and waits until the system serves. Returns how long that took.
+#[boxed]
+async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> Outcome<Duration> {
+    // A script that has started machines has done a part of it.
+    let is_begun = join_all(run.nodes().map(|node| node.is_on()))
+        .await
+        .contains(&true);
+    let began = if is_begun {
+        run.began().into()
+    } else {
+        Instant::now()
+    };
+    let allowed = spec.section.setup;
+    ports::start_all(run, spec).await?;
+    let (addresses, _forwards) = forward(run, spec, clients).await?;
+    let launcher = Launcher::new(spec, addresses, run.folder.path());
+    let formed = async {
+        drop(launcher.set_up(allowed).await?);
+        launcher.probe(allowed).await
+    };
+    let what = || "the client's setup, and for a read on each machine".to_owned();
+    explained(run, allowed, what, formed)
+        .await
+        .map_err(|setback| not_set_up(spec, setback))?;
+    Ok(began.elapsed())
+}
+
+#[boxed]
+async fn forward(
+    run: &Run,
+    spec: &Spec,
+    clients: Option<&Arc<ClientMachine>>,
+) -> Outcome<(Addresses, Vec<Forward>)> {
+    let (mut addresses, mut forwards) = (Addresses::default(), Vec::new());
+    for node in run.nodes() {
+        for (port, place) in std::iter::once(&spec.section.port)
+            .chain(&spec.section.ports)
+            .zip(0..)
+        {
+            let forward = match clients {
+                Some(clients) => clients.forward(node, *port),
+                None => {
+                    node.forward(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), *port)
+                        .await?
+                }
+            };
+            let address = forward.local_addr().to_string();
+            let known = node.member().cards.iter().map(|card| card.ipv4.to_string());
+            let container = node.member().config.container().unwrap_or_default();
+            for guest in known
+                .chain([node.name().to_owned()])
+                .chain(container.names().cloned())
+            {
+                addresses
+                    .by_guest
+                    .insert(format!("{guest}:{port}"), address.clone());
+            }
+            if place == 0 && spec.machines.iter().any(|server| server == node.name()) {
+                addresses.machines.push((node.name().to_owned(), address));
+            }
+            forwards.push(forward);
+        }
+    }
+    addresses.valid_in = clients.cloned();
+    Ok((addresses, forwards))
+}

@@ -1,0 +1,116 @@
+//! A run from its first client to its verdict: set-up, faults, recovery, final reads, check.
+
+mod cluster;
+mod inputs;
+mod phases;
+mod ports;
+mod recovery;
+mod verdict;
+mod waiting;
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::join;
+use mvm_lab_core::{
+    scenario::{Failure, Outcome, Run},
+    verdict::Verdict,
+};
+use mvm_text::duration::show;
+use serde_json::Value as Json;
+
+use self::{cluster::Cluster, phases::Phases, waiting::Unfinished};
+use crate::{
+    crew::{Crew, Launcher, Setback},
+    nemesis::Machines,
+    saved::Broken,
+    spec::Spec,
+};
+
+/// The end of a run that proved something.
+pub(crate) enum End {
+    /// With what was counted.
+    Passed(Json),
+    Violation(Broken, String),
+}
+
+impl End {
+    pub(crate) fn into_result(self) -> Outcome<Json> {
+        match self {
+            End::Passed(counted) => Ok(counted),
+            End::Violation(_, message) => Err(Failure::broken(message)),
+        }
+    }
+}
+
+/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder.
+#[boxed]
+pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
+    let cluster = Cluster::start(run, spec).await?;
+    let launcher = Launcher::new(spec, cluster.addresses.clone(), run.folder.path());
+    let finding = Machines::new(
+        run,
+        spec.servers(run),
+        spec.section.port,
+        cluster.boots_slowly,
+    );
+    let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;
+    let observer = match observer {
+        Ok(observer) => observer,
+        Err(setback @ Setback::Refused(_)) => {
+            return Err(cluster.did_not_serve(not_set_up(spec, setback)));
+        }
+        Err(setback) => return Err(not_set_up(spec, setback)),
+    };
+    if let Some(why) = machines.wrong_server_at_start() {
+        return Err(cluster.did_not_serve(unknown(why)));
+    }
+    let crew = Crew::new(launcher, run.network().seed().0, run.began().into());
+    let crew = crew.map_err(|error| Failure::trouble(&error))?;
+    let mut phases = Phases::new(run, spec, &cluster, &crew, &machines)?;
+    let mut unfinished = Unfinished {
+        run,
+        spec,
+        crew: Some(&crew),
+    };
+    let ended = tokio::select! {
+        biased;
+        () = crew.until(|state| state.broken.is_some()) => Ok(()),
+        ended = phases.run() => ended,
+        never = crew.run(observer) => match never {},
+    };
+    let healed = machines.heal().await;
+    let ended = ended.and(healed.map_err(Into::into));
+    // The history is then that of two servers, so not even a violation counts.
+    if let Some(why) = machines.wrong_server_now().await {
+        crew.state().broken.get_or_insert(why);
+    }
+    unfinished.crew = None;
+    verdict::conclude(run, spec, &crew, phases.into_nemesis(), ended).await
+}
+
+fn not_set_up(spec: &Spec, setback: Setback) -> Failure {
+    unknown(match setback {
+        Setback::Refused(why) | Setback::Silent(why) => {
+            format!(
+                "the system was not ready within {}: {why}",
+                show(spec.section.setup)
+            )
+        }
+        fatal => fatal.into_message(),
+    })
+}
+
+/// Returns a failure that says nothing about the system.
+pub(crate) fn unknown(message: impl Into<String>) -> Failure {
+    Failure {
+        verdict: Verdict::Unknown,
+        message: message.into(),
+    }
+}
+
+/// A command of ours that fails, as on a slow host, is no violation.
+fn without_blame(failure: Failure) -> Failure {
+    match failure.verdict {
+        Verdict::Failed => unknown(failure.message),
+        _ => failure,
+    }
+}

@@ -1,0 +1,312 @@
+//! The steps of a run between its set-up and its check.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_clock::Instant;
+use mvm_lab_core::{
+    fault::NemesisKind,
+    scenario::{Failure, Outcome, Run},
+};
+use mvm_text::{counted, duration::show};
+
+use super::{
+    cluster::Cluster,
+    ports::failed_service,
+    recovery::{Recovery, Stopped, describe},
+    unknown,
+    waiting::{explained, with_status},
+    without_blame,
+};
+use crate::{
+    coverage::LeftOut,
+    crew::{Crew, State},
+    faults::{Planned, Planner, Shape},
+    nemesis::{Machines, Nemesis, Progress},
+    record::{self, Record},
+    spec::{Source, Spec, SpecError},
+};
+
+/// The kinds that can replace a leader, the quickest and mildest first.
+const DEPOSING: [NemesisKind; 7] = {
+    use NemesisKind::{Crash, Hang, Kill, Partition, Pause, Power, Stop};
+    [Partition, Stop, Hang, Pause, Kill, Crash, Power]
+};
+/// How many times kinds that could not be injected are drawn again.
+const CATCH_UPS: u32 = 3;
+const LEADER_ALLOWED: Duration = Duration::from_secs(10);
+/// After the recovery, for operations that have never succeeded.
+const SUCCESS_ALLOWED: Duration = Duration::from_secs(5);
+/// How long the final reads may go without a success, in a system that has recovered and in one that has not.
+const FINAL_ALLOWED: [Duration; 2] = [Duration::from_secs(180), Duration::from_secs(12)];
+
+pub(super) struct Phases<'a> {
+    run: &'a Run,
+    spec: &'a Spec,
+    cluster: &'a Cluster<'a>,
+    crew: &'a Crew<'a>,
+    recovery: Recovery<'a>,
+    nemesis: Nemesis<'a>,
+    /// The kinds that were asked for and can happen.
+    kinds: Vec<NemesisKind>,
+    left_out: Vec<LeftOut>,
+}
+
+impl<'a> Phases<'a> {
+    pub(super) fn new(
+        run: &'a Run,
+        spec: &'a Spec,
+        cluster: &'a Cluster<'a>,
+        crew: &'a Crew<'a>,
+        machines: &'a Machines<'a>,
+    ) -> Outcome<Phases<'a>> {
+        let (section, mut choice) = (&spec.section, spec.section.faults.clone());
+        let ruled_out = machines.ruled_out(&choice, spec.request.has_script);
+        LeftOut::apply(&ruled_out, &mut choice)
+            .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
+        let record = Record {
+            version: record::VERSION,
+            test: spec.request.test.clone(),
+            selection: spec.request.selection.clone(),
+            digests: BTreeMap::new(),
+            seed: run.network().seed().0,
+            kind: section.kind,
+            clients: spec.clients,
+            time_ms: u64::try_from(section.time.as_millis()).unwrap_or(u64::MAX),
+            keep_going: spec.request.keep_going,
+            leader_change: None,
+            first_leader: None,
+            faults: Vec::new(),
+            exercised: None,
+            coverage: None,
+            broken: None,
+            lost: None,
+        };
+        let mut nemesis = Nemesis::new(run, crew, machines, section.every, record);
+        if let Source::Hunt(hunt) = spec.source() {
+            nemesis.failovers = hunt.failovers();
+        }
+        Ok(Phases {
+            run,
+            spec,
+            cluster,
+            crew,
+            recovery: Recovery::new(
+                run,
+                crew,
+                machines,
+                spec.request.has_script,
+                section.recovery.max(2 * cluster.first_start),
+            ),
+            nemesis,
+            kinds: choice.kinds,
+            left_out: [spec.left_out.clone(), ruled_out].concat(),
+        })
+    }
+
+    pub(super) fn into_nemesis(self) -> Nemesis<'a> {
+        self.nemesis
+    }
+
+    /// Runs all steps. Once faults have begun, the final reads are tried whatever went wrong.
+    #[boxed]
+    pub(super) async fn run(&mut self) -> Result<(), Stopped> {
+        let run = self.run;
+        run.step("start the clients", self.start_clients()).await?;
+        let mut ended = Ok(());
+        let faults = async {
+            let (crew, position) = (self.crew, self.nemesis.position());
+            let text = || {
+                let operations = crew.state().coverage.succeeded();
+                let operations = counted(operations, "operation", "operations");
+                format!("{}; {operations} succeeded", *position.borrow())
+            };
+            ended = with_status(text, self.inject()).await;
+            match (self.crew.state().judge.violation(), &ended) {
+                (Some(violation), _) => Err(Failure::broken(format!(
+                    "the checker found a violation during the faults: {violation}"
+                ))),
+                (None, Err(stopped)) => Err(stopped.failure()),
+                (None, Ok(())) => Ok(()),
+            }
+        };
+        let _ = run.step("inject faults", faults).await;
+        if !matches!(ended, Err(Stopped::NotRecovered(_) | Stopped::Doubtful(_))) {
+            let recovered = self.recover().await;
+            ended = ended.and(recovered);
+        }
+        let read = run.step("final reads", self.read_all(ended.is_ok())).await;
+        ended.and(read.map_err(Stopped::from))
+    }
+
+    async fn start_clients(&mut self) -> Outcome {
+        self.choose_leader().await.map_err(without_blame)?;
+        let (began, allowed) = (Instant::now(), self.spec.section.setup);
+        self.crew.begin();
+        let is_over = |state: &State| {
+            state.serves_all(began, &[]) || state.died.is_some() || state.judge.has_convicted()
+        };
+        let what = || {
+            format!(
+                "all clients; so far, {}",
+                describe(&self.crew.state().unserved(began, &[]))
+            )
+        };
+        let is_ready = explained(self.run, allowed, what, self.crew.within(allowed, is_over)).await;
+        // A change of the leader is a fault, which may end services.
+        if self.nemesis.record.leader_change.is_none()
+            && let Some(failure) = failed_service(self.run, self.spec).await
+        {
+            return Err(self.cluster.did_not_serve(failure));
+        }
+        if is_ready {
+            return self.nemesis.save(self.run.folder.path());
+        }
+        let unserved = describe(&self.crew.state().unserved(began, &[]));
+        let failure = unknown(format!(
+            "the system was not ready within {}: {unserved}",
+            show(allowed)
+        ));
+        Err(self.cluster.did_not_serve(failure))
+    }
+
+    /// Replaces the leader of the checkpoint, if the hunt has had enough of it or the original run did.
+    async fn choose_leader(&mut self) -> Outcome {
+        let Some(mut leader) = self.crew.leader(LEADER_ALLOWED).await else {
+            return Ok(());
+        };
+        let kind = match self.spec.source() {
+            Source::Hunt(hunt) if hunt.has_had_enough_of(&leader, self.spec.machines.len()) => {
+                DEPOSING.into_iter().find(|kind| self.kinds.contains(kind))
+            }
+            Source::Replay { leader_change, .. } => *leader_change,
+            Source::Hunt(_) | Source::Seed => None,
+        };
+        if let Some(kind) = kind {
+            self.nemesis.change_leader(kind, &leader).await?;
+            leader = self.crew.state().leader.clone().unwrap_or(leader);
+        }
+        if let Source::Hunt(hunt) = &self.spec.request.source {
+            hunt.begins_with(&leader);
+        }
+        self.nemesis.record.first_leader = Some(leader);
+        Ok(())
+    }
+
+    /// Injects the schedule, and then the kinds that are still missing.
+    async fn inject(&mut self) -> Result<(), Stopped> {
+        let mut planner = Planner::new(self.nemesis.record.seed, self.shape());
+        let (mut schedule, time) = self.schedule(&mut planner);
+        let kinds = Vec::from_iter(schedule.iter().map(|fault| fault.action.kind()));
+        self.crew
+            .state()
+            .coverage
+            .expect_faults(&kinds, &self.left_out);
+        for _ in 0..=CATCH_UPS {
+            self.nemesis.add(std::mem::take(&mut schedule));
+            let progress = loop {
+                match self.nemesis.work(time).await? {
+                    Progress::Stalled => {
+                        self.recovery.heal_and_wait(self.nemesis.failovers).await?
+                    }
+                    progress => break progress,
+                }
+            };
+            let missing = self.crew.state().coverage.missing_faults();
+            let is_replay = matches!(self.spec.request.source, Source::Replay { .. });
+            if progress == Progress::Stopped || missing.is_empty() || is_replay {
+                break;
+            }
+            planner.cover(&mut schedule, &missing);
+        }
+        if self.crew.state().is_full() {
+            self.run
+                .note("the faults end early, because a longer history could not be checked");
+        }
+        Ok(())
+    }
+
+    fn shape(&self) -> Shape {
+        self.spec.shape(&self.kinds, self.cluster.boots_slowly)
+    }
+
+    /// Returns the faults of this run, and for how long clients work at least.
+    fn schedule(&self, planner: &mut Planner) -> (Vec<Planned>, Duration) {
+        let time = self.spec.section.time;
+        match self.spec.source() {
+            Source::Seed => {
+                let mut schedule = planner.fill(time);
+                planner.cover(&mut schedule, &self.kinds);
+                (schedule, time)
+            }
+            Source::Hunt(hunt) => {
+                let schedule = hunt.episode(self.shape(), time, &self.left_out);
+                let time = if schedule.is_empty() {
+                    time
+                } else {
+                    Duration::ZERO
+                };
+                (schedule, time)
+            }
+            Source::Replay { faults, .. } => (faults.clone(), time),
+        }
+    }
+
+    async fn recover(&mut self) -> Result<(), Stopped> {
+        let mut recovered = Ok(());
+        let step = async {
+            recovered = self.recovery.heal_and_wait(self.nemesis.failovers).await;
+            recovered.as_ref().map_err(Stopped::failure).copied()
+        };
+        let _ = self.run.step("heal and recover", step).await;
+        recovered?;
+        let is_complete =
+            |state: &State| state.coverage.missing_operations().is_empty() || is_decided(state);
+        self.crew.within(SUCCESS_ALLOWED, is_complete).await;
+        Ok(())
+    }
+
+    async fn read_all(&self, has_recovered: bool) -> Outcome {
+        let had_violation = self.crew.state().judge.has_convicted();
+        let is_patient = has_recovered && !is_decided(&self.crew.state());
+        let (healed, allowed) = (
+            self.recovery.healed,
+            FINAL_ALLOWED[usize::from(!is_patient)],
+        );
+        let (crew, late_allowed) = (self.crew, self.recovery.allowed);
+        let read = |allowed| async move {
+            let has_read = match has_recovered {
+                true => {
+                    crew.read_until_converged(healed, allowed, late_allowed)
+                        .await
+                }
+                false => crew.read_all(healed, allowed).await,
+            };
+            (has_read, allowed)
+        };
+        let read = async {
+            tokio::select! {
+                biased;
+                ended = read(allowed) => ended,
+                // A client that ends at a final read would be started again and again.
+                () = crew.until(|state| state.died.is_some()), if is_patient => read(FINAL_ALLOWED[1]).await,
+            }
+        };
+        let text = || format!("waiting up to {} for each final read", show(allowed));
+        let (has_read, allowed) = with_status(text, read).await;
+        let state = self.crew.state();
+        match state.judge.violation() {
+            Some(violation) if !had_violation => Err(Failure::broken(violation)),
+            _ if has_read => Ok(()),
+            _ => Err(unknown(format!(
+                "no final read succeeded for {}",
+                show(allowed)
+            ))),
+        }
+    }
+}
+
+/// Returns whether the run cannot pass any more, so that long waits are of no use.
+pub(super) fn is_decided(state: &State) -> bool {
+    state.judge.has_convicted() || state.died.is_some()
+}

@@ -1,0 +1,210 @@
+//! Waits for the system to serve again after its faults, and decides who is to blame if it does not.
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use mvm_clock::{Instant, sleep};
+use mvm_lab_core::{
+    scenario::{Failure, Run},
+    starvation::Meter,
+};
+use mvm_text::duration::show;
+
+use super::{phases::is_decided, unknown, waiting::explained, without_blame};
+use crate::{
+    crew::{Crew, State},
+    nemesis::{Failovers, Machines},
+};
+
+/// The wait of a run whose verdict is decided, which only prepares the final reads. It is at least twice the longest restart.
+const BRIEF: Duration = Duration::from_secs(10);
+/// Between two attempts to start servers that have ended.
+const SUPERVISE_EVERY: Duration = Duration::from_secs(5);
+/// A machine may be overloaded if it wanted a processor for more than this share of the time. Three such machines on two processors
+/// wait for only a third of it.
+const OVERLOADED: f64 = 0.8;
+
+/// Why the steps of a run ended early.
+pub(super) enum Stopped {
+    NotRecovered(String),
+    /// The system did not recover, and the host or a client may be the cause.
+    Doubtful(String),
+    /// The lab had trouble.
+    Trouble(Failure),
+}
+
+impl Stopped {
+    pub(super) fn failure(&self) -> Failure {
+        match self {
+            Stopped::NotRecovered(why) => Failure::broken(why),
+            Stopped::Doubtful(why) => unknown(why),
+            Stopped::Trouble(Failure { verdict, message }) => Failure {
+                verdict: *verdict,
+                message: message.clone(),
+            },
+        }
+    }
+}
+
+impl From<Failure> for Stopped {
+    fn from(failure: Failure) -> Stopped {
+        Stopped::Trouble(without_blame(failure))
+    }
+}
+
+pub(super) struct Recovery<'a> {
+    run: &'a Run,
+    crew: &'a Crew<'a>,
+    machines: &'a Machines<'a>,
+    has_script: bool,
+    pub(super) allowed: Duration,
+    /// When the faults were last healed.
+    pub(super) healed: Instant,
+}
+
+impl<'a> Recovery<'a> {
+    pub(super) fn new(
+        run: &'a Run,
+        crew: &'a Crew<'a>,
+        machines: &'a Machines<'a>,
+        has_script: bool,
+        allowed: Duration,
+    ) -> Recovery<'a> {
+        let healed = Instant::now();
+        Recovery {
+            run,
+            crew,
+            machines,
+            has_script,
+            allowed,
+            healed,
+        }
+    }
+
+    /// Heals all faults, and waits until each client and one change have succeeded.
+    pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), Stopped> {
+        self.machines.heal().await?;
+        self.crew.set_disturbed(Vec::new());
+        self.healed = Instant::now();
+        let (healed, excused) = (self.healed, self.machines.damaged());
+        let restart = 2 * self.machines.longest_restart();
+        let allowed = self.allowed.max(restart);
+        let is_back =
+            |state: &State| state.serves_all(healed, &excused) && state.makes_progress(healed, &[]);
+        let is_moot = async {
+            self.crew.until(is_decided).await;
+            sleep(BRIEF.max(restart)).await;
+        };
+        let what = || {
+            format!(
+                "the recovery; so far, {}",
+                lacks(&self.crew.state(), healed, &excused)
+            )
+        };
+        let mut meter = Meter::start(&self.run.lab).await;
+        let has_recovered = tokio::select! {
+            biased;
+            has_recovered = explained(self.run, allowed, what, self.crew.within(allowed, is_back)) => has_recovered,
+            () = is_moot => return Ok(()),
+            never = self.supervise() => match never {},
+            never = meter.watch() => match never {},
+        };
+        if has_recovered {
+            return Ok(());
+        }
+        // Machines that serve may well be busy. That is no excuse for one that idles and does not.
+        let (down, works) = {
+            let state = self.crew.state();
+            (
+                state.unserved(healed, &[]),
+                state.makes_progress(healed + allowed * 3 / 4, &[]),
+            )
+        };
+        let load = meter
+            .load(|machine| !works || down.contains_key(machine))
+            .await;
+        let state = self.crew.state();
+        let why = lacks(&state, healed, &excused);
+        let why = format!(
+            "did not recover within {} after the faults: {why}",
+            show(round(allowed))
+        );
+        let is_dispensable =
+            failovers.were_seen() && self.machines.count() > 2 && state.writes_outside(&excused);
+        let doubt = if let Some(starvation) = load.starvation() {
+            format!("{starvation}; use a quieter host, or a longer recovery in [faults]")
+        } else if load.busy > OVERLOADED {
+            format!(
+                "a machine was busy for {:.0} % of that time, so it may only be too slow; unless its server spins, use fewer clients, or a longer recovery in [faults]",
+                load.busy * 100.0
+            )
+        } else if state.lacks_only_silent_clients(healed, &excused) {
+            "these clients hang in open; have them report an error within 10s".to_owned()
+        } else if let Some(machine) = down
+            .keys()
+            .find(|name| excused.contains(name) && !is_dispensable)
+        {
+            format!(
+                "{machine} may stay down after the damage to its data, and the system was not seen to work without it"
+            )
+        } else if let Some(machine) = down
+            .keys()
+            .find(|name| self.has_script && !self.machines.can_start(name))
+        {
+            format!(
+                "the server of {machine} is not a service or unit, so it may never have been started again"
+            )
+        } else {
+            self.run.note(format!(
+                "the unavailable machines were not overloaded: none was busy for more than {:.0} % of the wait",
+                (load.busy * 100.0).ceil()
+            ));
+            return Err(Stopped::NotRecovered(format!("the system {why}")));
+        };
+        Err(Stopped::Doubtful(format!("the system {why}; but {doubt}")))
+    }
+
+    /// A server may end while its peers are away, and rely on being started again.
+    async fn supervise(&self) -> Infallible {
+        loop {
+            sleep(SUPERVISE_EVERY).await;
+            // If it fails, the machine is reported as not serving.
+            let _ = self.machines.start_servers().await;
+        }
+    }
+}
+
+/// Returns what is missing of a recovery.
+fn lacks(state: &State, healed: Instant, excused: &[String]) -> String {
+    match state.unserved(healed, excused) {
+        unserved if unserved.is_empty() => "no change succeeded".to_owned(),
+        unserved => describe(&unserved),
+    }
+}
+
+/// `n1 was unavailable (connection refused), n2 was unavailable (no leader)`
+pub(super) fn describe(unserved: &BTreeMap<String, String>) -> String {
+    let machines = unserved
+        .iter()
+        .map(|(machine, why)| format!("{machine} was unavailable ({why})"));
+    Vec::from_iter(machines).join(", ")
+}
+
+fn round(time: Duration) -> Duration {
+    Duration::from_secs(time.as_secs().max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_lab_core::verdict::Verdict;
+
+    use super::*;
+
+    #[test]
+    fn trouble_of_the_lab_is_no_violation() {
+        let failure = Stopped::from(Failure::broken("no systemd")).failure();
+        assert_eq!(
+            (failure.verdict, failure.message.as_str()),
+            (Verdict::Unknown, "no systemd")
+        );
+    }
+}

@@ -1,0 +1,203 @@
+//! Checks the history of a run, decides its verdict, and writes both down.
+
+use std::time::Duration;
+
+use mvm_check_core::checkers::Validity;
+use mvm_lab_core::{
+    scenario::{Failure, Outcome, Run},
+    topology::Reads,
+};
+use mvm_text::{counted, listed};
+use serde_json::json;
+
+use super::{End, recovery::Stopped, unknown};
+use crate::{
+    crew::{Crew, State},
+    judge::{Checked, Exercised, Judged},
+    nemesis::Nemesis,
+    saved::{self, Broken},
+    spec::{Source, Spec},
+};
+
+/// How long the check of the whole history may take.
+const CHECK_ALLOWED: Duration = Duration::from_secs(120);
+/// A replay of a run that ended early lets clients work for so much longer.
+const AFTERWARDS_MS: u64 = 3000;
+const LINES_SHOWN: usize = 12;
+
+pub(super) async fn conclude(
+    run: &Run,
+    spec: &Spec,
+    crew: &Crew<'_>,
+    mut nemesis: Nemesis<'_>,
+    ended: Result<(), Stopped>,
+) -> Outcome<End> {
+    let (exercised, coverage) = {
+        let state = crew.state();
+        (
+            Exercised::of(state.judge.events(), &nemesis.spans, state.leader_changes),
+            state.coverage.clone(),
+        )
+    };
+    coverage.to_string().lines().for_each(|line| run.note(line));
+    run.note(match crew.state().leader {
+        Some(_) => exercised.words(),
+        None => exercised.counts(),
+    });
+    if let Source::Hunt(hunt) = &spec.request.source {
+        hunt.add(&coverage, nemesis.failovers);
+    }
+    let record = &mut nemesis.record;
+    record.time_ms = record.time_ms.min(nemesis.now_ms + AFTERWARDS_MS);
+    (record.exercised, record.coverage) = (Some(exercised), Some(coverage.clone()));
+    let mut end = Err(unknown("the history was not checked"));
+    let step = async {
+        let mut checked = check(crew, &ended).await;
+        // A replica may be behind without having lost anything.
+        if spec.section.reads == Reads::Local && !crew.state().judge.allows_late_reads() {
+            checked.lost = 0;
+        }
+        for note in &checked.notes {
+            run.note(format!("note: {note}"));
+        }
+        // After a client has ended, the checker's advice to run for longer would mislead.
+        let doubt =
+            (checked.judged.validity == Validity::Unknown).then(|| match crew.state().died {
+                Some(_) => "the history is incomplete, because a client ended".to_owned(),
+                None => checked.judged.reason.clone(),
+            });
+        let decided = decide(&crew.state(), &mut checked, ended, &exercised);
+        record.lost = Some(checked.lost).filter(|lost| *lost > 0 && decided.is_ok());
+        record.broken = decided.as_ref().ok().copied().flatten();
+        let folder = run.folder.path();
+        let written = record
+            .write(folder)
+            .and_then(|()| saved::write_judged(folder, &checked.judged, &checked.findings));
+        let Judged {
+            validity,
+            reason,
+            explanation,
+            ..
+        } = checked.judged;
+        end = decided.and_then(|broken| match broken {
+            Some(broken) => Ok(End::Violation(broken, reason)),
+            None => {
+                written.map_err(|error| Failure::trouble(&error))?;
+                Ok(End::Passed(json!({ "validity": validity.to_string(), "exercised": exercised, "coverage": coverage })))
+            }
+        });
+        match (validity, doubt) {
+            (Validity::Invalid, _) => Err(Failure::broken(excerpt(&explanation))),
+            (_, Some(doubt)) => Err(unknown(doubt)),
+            (_, None) => Ok(()),
+        }
+    };
+    let _ = run.step("check the history", step).await;
+    end
+}
+
+/// Returns the beginning of an explanation, which has the operations of the first finding.
+fn excerpt(explanation: &[String]) -> String {
+    match explanation.split_at_checked(LINES_SHOWN) {
+        Some((first, [_, ..])) => format!("{}\n... report.html has the rest", first.join("\n")),
+        _ => explanation.join("\n"),
+    }
+}
+
+async fn check(crew: &Crew<'_>, ended: &Result<(), Stopped>) -> Checked {
+    let (case, finals_from) = {
+        let mut state = crew.state();
+        // If the lab or the host kept the system from recovering, what the final reads miss may only be late.
+        let is_final =
+            state.has_read_all() && matches!(ended, Ok(()) | Err(Stopped::NotRecovered(_)));
+        if is_final
+            && state.judge.allows_late_reads()
+            && let Err(error) = state.mark_final_reads()
+        {
+            state.broken = Some(format!("could not write the history: {error}"));
+        }
+        let case = if is_final {
+            state.judge.last_case()
+        } else {
+            state.judge.cut_short()
+        };
+        (case, state.finals_from())
+    };
+    let allowed = crate::crew::check_allowed(CHECK_ALLOWED);
+    let checked = mvm_clock::blocking(move || case.check(allowed, finals_from)).await;
+    checked.unwrap_or_else(|error| Judged::unknown(format!("the checker failed: {error}")).into())
+}
+
+/// Returns how the system failed, if it did, or why that is unknown. `checked` gets the words of the verdict.
+fn decide(
+    state: &State,
+    checked: &mut Checked,
+    ended: Result<(), Stopped>,
+    exercised: &Exercised,
+) -> Outcome<Option<Broken>> {
+    let judged = &mut checked.judged;
+    let doubt = if let Some(why) = &state.broken {
+        unknown(why)
+    } else if judged.validity == Validity::Invalid {
+        if checked.lost > 0 {
+            let writes = counted(
+                checked.lost,
+                "acknowledged write was",
+                "acknowledged writes were",
+            );
+            let lost = format!("{writes} lost");
+            judged.reason = format!("{lost}; {}", judged.reason);
+            judged.explanation.insert(0, lost);
+        }
+        if let Err(Stopped::NotRecovered(why)) = ended {
+            judged.reason += &format!("; also, {why}");
+            judged.explanation.push(why);
+        }
+        return Ok(Some(Broken::Safety));
+    } else if let Some(why) = &state.died {
+        unknown(why)
+    } else if let Err(Stopped::NotRecovered(why)) = ended {
+        if !state.has_read_all() {
+            judged.validity = Validity::Unknown;
+            judged
+                .explanation
+                .push("the final reads failed, so data may have been lost".to_owned());
+        }
+        judged.explanation.insert(0, why.clone());
+        judged.reason = why;
+        return Ok(Some(Broken::Liveness));
+    } else if let Err(stopped) = ended {
+        stopped.failure()
+    } else if let Some(why) = lacks(state, exercised) {
+        unknown(format!("the run proves nothing: {why}"))
+    } else if judged.validity == Validity::Unknown {
+        return Err(unknown(&judged.reason));
+    } else {
+        return Ok(None);
+    };
+    *checked = Judged::unknown(doubt.message.clone()).into();
+    Err(doubt)
+}
+
+/// Returns what a run lacks to be a pass.
+fn lacks(state: &State, exercised: &Exercised) -> Option<String> {
+    if let Some(operation) = state.coverage.missing_operations().first() {
+        let error = state
+            .errors
+            .get(*operation)
+            .map(|error| format!(" (last error: {error})"));
+        let error = error.unwrap_or_default();
+        return Some(format!(
+            "no {operation} succeeded{error}; a client that does not support it must fail with the error \"unsupported\""
+        ));
+    }
+    let missing = state.coverage.missing_faults();
+    if !missing.is_empty() {
+        return Some(format!("these faults never happened: {}", listed(missing)));
+    }
+    let lacks = exercised.lacks(exercised.faults > 0);
+    let lacks = lacks.or((!state.has_changed()).then_some("no change was acknowledged"));
+    let lacks =
+        lacks.or((!state.can_read()).then_some("the client supports no operation that reads"));
+    lacks.map(str::to_owned)
+}

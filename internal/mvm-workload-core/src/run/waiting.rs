@@ -1,0 +1,98 @@
+//! Says what a run waits for, and what it had seen if it is interrupted.
+
+use std::time::Duration;
+
+use mvm_check_core::checkers::Settings;
+use mvm_clock::{sleep, timeout};
+use mvm_lab_core::{run_folder::shell_line, scenario::Run};
+use mvm_machine::status::Status;
+use mvm_text::duration::show;
+
+use crate::{crew::Crew, spec::Spec};
+
+/// A shorter wait needs no line in the log.
+const LONG: Duration = Duration::from_secs(20);
+const REFRESH_EVERY: Duration = Duration::from_millis(500);
+
+/// Awaits `wait` with a status that `text` keeps up to date.
+pub(super) async fn with_status<T>(text: impl Fn() -> String, wait: impl Future<Output = T>) -> T {
+    let refresh = async {
+        let status = Status::new(text());
+        loop {
+            sleep(REFRESH_EVERY).await;
+            status.set(text());
+        }
+    };
+    tokio::select! {
+        biased;
+        result = wait => result,
+        never = refresh => never,
+    }
+}
+
+/// Awaits `wait`, which ends after `allowed` at the latest, and says `what` it waits for.
+pub(super) async fn explained<T>(
+    run: &Run,
+    allowed: Duration,
+    what: impl Fn() -> String,
+    wait: impl Future<Output = T>,
+) -> T {
+    let allowed = Duration::from_secs(allowed.as_secs());
+    let text = || format!("waiting up to {} for {}", show(allowed), what());
+    noted(run, text, wait).await
+}
+
+/// Awaits `wait` with a status, which is also noted once if the wait is long.
+pub(super) async fn noted<T>(
+    run: &Run,
+    text: impl Fn() -> String,
+    wait: impl Future<Output = T>,
+) -> T {
+    let mut wait = std::pin::pin!(with_status(&text, wait));
+    if let Ok(result) = timeout(LONG, &mut wait).await {
+        return result;
+    }
+    run.note(text());
+    wait.await
+}
+
+/// Reports on a run that is dropped before its check.
+pub(super) struct Unfinished<'a> {
+    pub(super) run: &'a Run,
+    pub(super) spec: &'a Spec,
+    pub(super) crew: Option<&'a Crew<'a>>,
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        let Some(state) = self.crew.map(Crew::state) else {
+            return;
+        };
+        state
+            .coverage
+            .to_string()
+            .lines()
+            .for_each(|line| self.run.note(line));
+        if let Some(violation) = state.judge.violation() {
+            self.run.note(format!("a violation was found: {violation}"));
+        }
+        let folder = self.run.folder.path().to_string_lossy().into_owned();
+        let check = shell_line(&["mvm-ci".to_owned(), "check".to_owned(), folder]);
+        let check = check + &check_flags(&self.spec.settings());
+        self.run.note(format!(
+            "the workload ended before its check; to check its history so far: {check}"
+        ));
+    }
+}
+
+/// Returns the flags with which `mvm-ci check` demands no more than the run does.
+fn check_flags(settings: &Settings) -> String {
+    let mut flags = format!(" --model {}", settings.model);
+    if settings.level != Settings::new(settings.model).level {
+        flags += &format!(" --consistency {}", settings.level);
+    }
+    if settings.at_least_once {
+        flags += " --at-least-once";
+    }
+    flags
+}

@@ -1,0 +1,264 @@
+//! Schedules of the five fault kinds that were released first. Runs use the wider ones of `faults`, and these convert to and from them.
+
+use std::{fmt, time::Duration};
+
+use mvm_lab_core::{fault::NemesisKind, topology::FaultKind};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    faults::{Action, Planned, Planner, Shape, Victim},
+    spec::machines_needed,
+};
+
+/// Who is hit, in the field's words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Target {
+    /// One machine.
+    One,
+    /// The largest minority.
+    Minority,
+    /// The smallest majority.
+    Majority,
+    /// The leader at that moment.
+    Leader,
+    /// All.
+    All,
+}
+
+impl Target {
+    pub(crate) const ALL: [Target; 5] = [
+        Target::One,
+        Target::Minority,
+        Target::Majority,
+        Target::Leader,
+        Target::All,
+    ];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Target::One => "one",
+            Target::Minority => "minority",
+            Target::Majority => "majority",
+            Target::Leader => "leader",
+            Target::All => "all",
+        }
+    }
+}
+
+/// What is done.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "fault")]
+pub enum Act {
+    /// The machines are cut off from the others. All: each from each.
+    Partition,
+    /// They stand still with their clocks.
+    Pause,
+    /// They stand still while their clocks go on.
+    Hang,
+    /// They are killed, and started again in the end.
+    Crash,
+    /// They lose their power, and have it again in the end.
+    Power,
+    /// Their clocks jump.
+    Jump {
+        /// How far.
+        seconds: f64,
+    },
+    /// Their clocks jump to and fro.
+    Strobe {
+        /// How far.
+        seconds: f64,
+        /// How often, in milliseconds.
+        every_ms: u64,
+    },
+    /// Their clocks have another speed.
+    Drift {
+        /// By how many millionths.
+        ppm: f64,
+    },
+}
+
+impl Act {
+    /// The kind that it is one of.
+    pub const fn kind(&self) -> FaultKind {
+        match self {
+            Act::Partition => FaultKind::Partition,
+            Act::Pause | Act::Hang => FaultKind::Pause,
+            Act::Crash => FaultKind::Crash,
+            Act::Power => FaultKind::Power,
+            Act::Jump { .. } | Act::Strobe { .. } | Act::Drift { .. } => FaultKind::Clock,
+        }
+    }
+}
+
+impl From<&Act> for Action {
+    fn from(act: &Act) -> Action {
+        match *act {
+            Act::Partition => Action::Partition,
+            Act::Pause => Action::Pause,
+            Act::Hang => Action::Hang,
+            Act::Crash => Action::Crash,
+            Act::Power => Action::Power { stall_ms: 0 },
+            Act::Jump { seconds } => Action::Jump { seconds },
+            Act::Strobe { seconds, every_ms } => Action::Strobe { seconds, every_ms },
+            Act::Drift { ppm } => Action::Drift { ppm },
+        }
+    }
+}
+
+/// One fault.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Fault {
+    /// When, in milliseconds since the set-up was complete.
+    pub at_ms: u64,
+    /// For how long.
+    pub lasts_ms: u64,
+    /// What.
+    #[serde(flatten)]
+    pub act: Act,
+    /// Who, as it was drawn.
+    pub target: Target,
+    /// Machines by name. If empty, the machine that leads when the fault begins.
+    pub machines: Vec<String>,
+}
+
+/// The fault and its machines, in the words of [`mvm_lab_core::fault::Fault`]: `n1, n2: pause`.
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = match self.machines.is_empty() {
+            true => "the leader".to_owned(),
+            false => self.machines.join(", "),
+        };
+        let victim = Victim {
+            name: names,
+            ..Victim::default()
+        };
+        let faults = Action::from(&self.act).faults(&[victim], &[]);
+        faults.iter().try_for_each(|fault| fault.fmt(formatter))
+    }
+}
+
+/// From what a schedule is drawn.
+#[derive(Clone, Debug)]
+pub struct Wish<'a> {
+    /// The run's seed.
+    pub seed: u64,
+    /// From which kinds.
+    pub kinds: &'a [FaultKind],
+    /// All machines.
+    pub machines: &'a [String],
+    /// How far faults are apart, on average.
+    pub every: Duration,
+    /// For how long there are faults.
+    pub time: Duration,
+    /// Whether clients know who leads.
+    pub knows_leader: bool,
+}
+
+impl Fault {
+    /// Widens it. `any` is some machine of the topology, which plays the leader if the fault names none.
+    pub(crate) fn widened(&self, any: &str) -> Planned {
+        let machines = match self.machines.is_empty() {
+            true => vec![any.to_owned()],
+            false => self.machines.clone(),
+        };
+        let is_for_leader = self.target == Target::Leader || self.machines.is_empty();
+        Planned {
+            at_ms: self.at_ms,
+            lasts_ms: self.lasts_ms,
+            action: Action::from(&self.act),
+            target: self.target,
+            leader: is_for_leader.then(|| machines[0].clone()),
+            machines,
+            until_failover: false,
+            until_restarted: false,
+            again: Vec::new(),
+        }
+    }
+
+    /// Narrows a fault, if [`Act`] has its action.
+    pub(crate) fn narrowed(fault: &Planned) -> Option<Fault> {
+        let act = match fault.action {
+            Action::Partition => Act::Partition,
+            Action::Pause => Act::Pause,
+            Action::Hang => Act::Hang,
+            Action::Crash => Act::Crash,
+            Action::Power { .. } => Act::Power,
+            Action::Jump { seconds } => Act::Jump { seconds },
+            Action::Strobe { seconds, every_ms } => Act::Strobe { seconds, every_ms },
+            Action::Drift { ppm } => Act::Drift { ppm },
+            _ => return None,
+        };
+        Some(Fault {
+            at_ms: fault.at_ms,
+            lasts_ms: fault.lasts_ms,
+            act,
+            target: fault.target,
+            machines: fault.machines.clone(),
+        })
+    }
+}
+
+/// Draws a schedule that ends within its time.
+pub fn draw(wish: &Wish<'_>) -> Vec<Fault> {
+    let kinds = wish.kinds.iter().map(|kind| NemesisKind::from(*kind));
+    let kinds = Vec::from_iter(kinds.filter(|kind| machines_needed(*kind) <= wish.machines.len()));
+    if kinds.is_empty() {
+        return Vec::new();
+    }
+    let shape = Shape {
+        machines: wish.machines.to_vec(),
+        kinds,
+        every: wish.every,
+        boots_slowly: false,
+    };
+    let time_ms = u64::try_from(wish.time.as_millis()).unwrap_or(u64::MAX);
+    let drawn = Planner::new(wish.seed, shape).fill(wish.time);
+    let mut faults = Vec::from_iter(drawn.iter().filter_map(Fault::narrowed));
+    faults.retain(|fault| fault.at_ms < time_ms);
+    for fault in &mut faults {
+        fault.lasts_ms = fault.lasts_ms.min(time_ms - fault.at_ms);
+        match (fault.target, wish.knows_leader) {
+            (Target::Leader, true) => fault.machines.clear(),
+            (Target::Leader, false) => fault.target = Target::One,
+            _ => {}
+        }
+    }
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn drawn(machines: &[&str], kinds: &[FaultKind], knows_leader: bool) -> Vec<Fault> {
+        draw(&Wish {
+            seed: 1,
+            kinds,
+            machines: &Vec::from_iter(machines.iter().map(|name| (*name).to_owned())),
+            every: Duration::from_secs(5),
+            time: Duration::from_secs(60),
+            knows_leader,
+        })
+    }
+
+    #[test]
+    fn faults_end_in_time_and_hit_the_leader_only_where_it_is_known() {
+        for knows_leader in [true, false] {
+            let faults = drawn(&["a", "b", "c"], FaultKind::ALL, knows_leader);
+            assert!(
+                faults
+                    .iter()
+                    .all(|fault| fault.at_ms + fault.lasts_ms <= 60_000)
+            );
+            assert_eq!(
+                faults.iter().any(|fault| fault.machines.is_empty()),
+                knows_leader
+            );
+        }
+        assert_eq!(drawn(&["a", "b"], &[], true), []);
+        assert_eq!(drawn(&["a"], &[FaultKind::Partition], true), []);
+        assert_eq!(drawn(&[], FaultKind::ALL, true), []);
+    }
+}

@@ -1,0 +1,142 @@
+//! The workload of a topology as its script calls it.
+
+use std::time::Duration;
+
+use mvm_lab_core::{
+    fault::FaultChoice,
+    scenario::{Outcome, Run},
+    script::{Workload, WorkloadFuture},
+    topology::{Topology, WorkloadPlan, WorkloadSection},
+};
+use mvm_text::{duration, listed, quoted};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use crate::{
+    plan::{Order, Plan, PlanError},
+    run::{self, End, unknown},
+    spec::{Request, Spec},
+};
+
+/// The workload of a topology for its script.
+pub struct Scripted {
+    topology: Topology,
+    section: WorkloadSection,
+    request: Request,
+}
+
+/// What a script says instead of the topology.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Arguments {
+    kind: Option<String>,
+    faults: Option<Vec<String>>,
+    seconds: Option<f64>,
+    clients: Option<u16>,
+}
+
+impl Scripted {
+    /// What `order` says wins over what the script says.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be run, whatever the script says.
+    pub fn new(topology: Topology, order: Order) -> Result<Scripted, PlanError> {
+        Plan::new(&topology, &order)?;
+        let workload = topology.workload.as_ref().ok_or(PlanError::NoWorkload)?;
+        let section = WorkloadSection::from_released(workload, &topology.faults);
+        let request = order.request(&topology);
+        Ok(Scripted::with(topology, section, request))
+    }
+
+    /// What `request` says wins over what the script says.
+    #[doc(hidden)]
+    pub const fn with(topology: Topology, section: WorkloadSection, request: Request) -> Scripted {
+        Scripted {
+            topology,
+            section,
+            request,
+        }
+    }
+
+    fn spec(&self, arguments: Json) -> Result<Spec, String> {
+        let given: Arguments =
+            serde_json::from_value(arguments).map_err(|error| error.to_string())?;
+        let time = given.seconds.map(Duration::try_from_secs_f64).transpose();
+        let time = time.map_err(|error| error.to_string())?;
+        let time = time.map(|time| duration::within(time, WorkloadPlan::TIME));
+        let time = time.transpose().map_err(|error| format!("time: {error}"))?;
+        let kind = given.kind.map(|name| {
+            let known = listed(WorkloadSection::KIND_NAMES);
+            let unknown = || format!("{} is not a workload; they are {known}", quoted(&name));
+            WorkloadSection::kind_named(&name).ok_or_else(unknown)
+        });
+        let faults = given
+            .faults
+            .map(|words| FaultChoice::parse(&words))
+            .transpose();
+        let request = Request {
+            kind: self.request.kind.or(kind.transpose()?),
+            faults: self
+                .request
+                .faults
+                .clone()
+                .or(faults.map_err(|error| error.to_string())?),
+            time: self.request.time.or(time),
+            clients: self.request.clients.or(given.clients),
+            has_script: true,
+            ..self.request.clone()
+        };
+        Spec::new(&self.topology, &self.section, request).map_err(|error| error.to_string())
+    }
+
+    async fn run_to_end(&self, on: &Run, arguments: Json) -> Outcome<End> {
+        run::run(on, &self.spec(arguments).map_err(unknown)?).await
+    }
+}
+
+impl Workload for Scripted {
+    fn run<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
+        Box::pin(async move { self.run_to_end(on, arguments).await?.into_result() })
+    }
+
+    fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
+        Box::pin(async move {
+            Ok(match self.run_to_end(on, arguments).await? {
+                End::Passed(counted) => counted,
+                End::Violation(kind, message) => json!({ "violation": kind, "message": message }),
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_takes_the_values_of_the_topology() {
+        let text = "machines.a = {}\nworkload = { kind = 'set', client = 'etcd', port = 1 }";
+        let topology = Topology::parse(text, "t.toml".as_ref()).unwrap();
+        let scripted = Scripted::new(topology, Order::default()).unwrap();
+        assert!(
+            scripted
+                .spec(json!({ "seconds": 86_400, "kind": "counter", "faults": ["hang"] }))
+                .is_ok()
+        );
+        for (arguments, why) in [
+            (
+                json!({ "seconds": 90_000 }),
+                "time: 1d 1h is out of range: it must be 1s to 1d",
+            ),
+            (json!({ "kind": "kv" }), "\"kv\" is not a workload"),
+            (
+                json!({ "faults": ["power"] }),
+                "could not inject the fault power",
+            ),
+        ] {
+            let error = scripted.spec(arguments).unwrap_err();
+            assert!(error.starts_with(why), "{error}");
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! The generator and the judge against simulated registers, lists and a queue, right ones and some with planted bugs.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use mvm_check_core::{
+    checkers::{Model, Options, Validity},
+    operations::{Event, Function, Kind, Value},
+};
+use mvm_lab_core::topology::WorkloadKind;
+use proptest::prelude::*;
+
+use crate::{
+    generator::{Asked, Generator},
+    judge::{Judge, Judged},
+};
+
+const CLIENTS: usize = 5;
+const STEPS: usize = 3000;
+/// How many steps there are between two rounds of the judge.
+const ROUND: usize = 300;
+const ALLOWED: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bug {
+    None,
+    /// Some reads are answered by a copy that is behind.
+    StaleReads,
+    /// Some acknowledged changes are forgotten.
+    LostWrites,
+    /// Some changes that failed were done.
+    DirtyWrites,
+}
+
+/// A system in one piece. What it does with an operation happens at one moment between its call and its answer.
+#[derive(Clone, Default)]
+struct System {
+    values: Vec<(Value, Value)>,
+    old: Vec<(Value, Value)>,
+    queue: Vec<Value>,
+}
+
+fn read(values: &[(Value, Value)], key: &Value) -> Value {
+    let found = values.iter().find(|(known, _)| known == key);
+    found.map_or(Value::Nil, |(_, value)| value.clone())
+}
+
+impl System {
+    fn set(&mut self, key: &Value, value: Value) {
+        self.values.retain(|(known, _)| known != key);
+        self.values.push((key.clone(), value));
+    }
+
+    /// Carries out an operation; returns its end and its answer.
+    fn does(&mut self, asked: &Asked, bug: Bug, random: &mut Rng) -> (Kind, Value) {
+        let key = asked.key.clone().unwrap_or_default();
+        let now_and_then = random.u32(0..20) == 0;
+        if random.u32(0..50) == 0 {
+            self.old.clone_from(&self.values);
+        }
+        let changes = !matches!(asked.function, Function::Read | Function::Drain);
+        if changes && now_and_then {
+            match bug {
+                Bug::LostWrites => {
+                    let before = self.clone();
+                    let answer = self.change(asked, &key);
+                    *self = before;
+                    return answer;
+                }
+                // A failure with a reason: nothing was compared.
+                Bug::DirtyWrites | Bug::None | Bug::StaleReads => {
+                    if bug == Bug::DirtyWrites || random.bool() {
+                        let is_done = bug == Bug::DirtyWrites;
+                        if is_done && asked.function != Function::Dequeue {
+                            self.change(asked, &key);
+                        }
+                        return (Kind::Fail, Value::text("refused"));
+                    }
+                }
+            }
+        }
+        match asked.function {
+            Function::Read if bug == Bug::StaleReads && now_and_then => {
+                (Kind::Ok, read(&self.old, &key))
+            }
+            Function::Read => (Kind::Ok, read(&self.values, &key)),
+            Function::Drain => (Kind::Ok, Value::list(std::mem::take(&mut self.queue))),
+            Function::Dequeue => (Kind::Ok, self.queue.pop().unwrap_or_default()),
+            _ => self.change(asked, &key),
+        }
+    }
+
+    fn change(&mut self, asked: &Asked, key: &Value) -> (Kind, Value) {
+        match (asked.function, asked.value.as_list()) {
+            (Function::Cas, Some([old, new])) => {
+                if read(&self.values, key) != *old {
+                    return (Kind::Fail, Value::Nil);
+                }
+                self.set(key, new.clone());
+            }
+            (Function::Txn, Some(parts)) => return (Kind::Ok, self.transaction(parts)),
+            (Function::Enqueue, _) => self.queue.push(asked.value.clone()),
+            _ => self.set(key, asked.value.clone()),
+        }
+        (Kind::Ok, Value::Nil)
+    }
+
+    /// Appends to lists and reads them.
+    fn transaction(&mut self, parts: &[Value]) -> Value {
+        Value::list(parts.iter().map(|part| {
+            let Some([function, key, element]) = part.as_list() else {
+                panic!("{part}");
+            };
+            let list = read(&self.values, key);
+            let mut list = list.as_list().unwrap_or_default().to_vec();
+            if function.as_text() == Some("r") {
+                return Value::list([function.clone(), key.clone(), Value::list(list)]);
+            }
+            list.push(element.clone());
+            self.set(key, Value::list(list));
+            part.clone()
+        }))
+    }
+}
+
+/// What one client waits for.
+struct Open {
+    asked: Asked,
+    process: u64,
+    answer: Option<(Kind, Value)>,
+    /// Whether it is one of the final operations.
+    is_last: bool,
+}
+
+/// A run that ends at the first conviction. Returns its verdict, and how many events there were.
+fn simulate(kind: WorkloadKind, model: Model, bug: Bug, seed: u64) -> (Judged, u64) {
+    let mut random = Rng::with_seed(seed);
+    let mut generator = Generator::new(kind, seed);
+    let mut judge = Judge::new(Options::new(model));
+    let mut system = System::default();
+    let mut open: Vec<Option<Open>> = (0..CLIENTS).map(|_| None).collect();
+    let mut processes: Vec<u64> = (0..CLIENTS as u64).collect();
+    let mut last: Option<Vec<Asked>> = None;
+    for step in 0.. {
+        if step % ROUND == 0
+            && let Some(case) = judge.round()
+        {
+            judge.learn(case.judge(ALLOWED));
+        }
+        if judge.has_convicted() {
+            break;
+        }
+        let client = random.usize(0..CLIENTS);
+        if step == STEPS {
+            last = Some(generator.last());
+        }
+        let mut note = |kind, one: &Open, value: Value, error| {
+            let event = Event {
+                index: judge.count(),
+                time: step as u64,
+                process: one.process,
+                kind,
+                function: one.asked.function,
+                key: one.asked.key.clone(),
+                value,
+                node: None,
+                error,
+            };
+            judge.push(event).unwrap();
+        };
+        match open[client].take() {
+            None => {
+                let asked = match &mut last {
+                    None => generator.next(client),
+                    Some(_) if open.iter().flatten().any(|one| !one.is_last) => continue,
+                    Some(left) => match left.pop() {
+                        Some(asked) => asked,
+                        None if open.iter().all(Option::is_none) => break,
+                        None => continue,
+                    },
+                };
+                let one = Open {
+                    process: processes[client],
+                    is_last: last.is_some(),
+                    answer: None,
+                    asked,
+                };
+                note(Kind::Invoke, &one, one.asked.value.clone(), None);
+                open[client] = Some(one);
+            }
+            Some(mut one) => match one.answer.take() {
+                None => {
+                    one.answer = Some(system.does(&one.asked, bug, &mut random));
+                    open[client] = Some(one);
+                }
+                // The answer is lost on its way.
+                Some((Kind::Ok, _))
+                    if !one.asked.is_read() && last.is_none() && random.u32(0..40) == 0 =>
+                {
+                    note(Kind::Info, &one, Value::Nil, Some(Value::text("lost")));
+                    generator.told(client, &one.asked, Kind::Info, &Value::Nil);
+                    processes[client] += CLIENTS as u64;
+                }
+                Some((end, value)) => {
+                    let error = (end == Kind::Fail && value != Value::Nil).then(|| value.clone());
+                    note(end, &one, value.clone(), error);
+                    generator.told(client, &one.asked, end, &value);
+                }
+            },
+        }
+    }
+    (judge.last_case().judge(ALLOWED), judge.count())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn a_right_system_is_never_convicted(seed: u64) {
+        for (kind, model) in [
+            (WorkloadKind::Register, Model::Register),
+            (WorkloadKind::Queue, Model::Queue),
+            (WorkloadKind::Append, Model::Append),
+        ] {
+            let (judged, _) = simulate(kind, model, Bug::None, seed);
+            prop_assert_ne!(judged.validity, Validity::Invalid, "{:?}", judged);
+        }
+    }
+}
+
+#[test]
+fn a_run_ends_soon_after_a_broken_promise() {
+    for seed in 0..5 {
+        let run = |bug| simulate(WorkloadKind::Append, Model::Append, bug, seed);
+        let (_, whole) = run(Bug::None);
+        for bug in [Bug::LostWrites, Bug::DirtyWrites] {
+            let (judged, events) = run(bug);
+            assert_eq!(judged.validity, Validity::Invalid, "{bug:?}: {judged:?}");
+            assert!(events < whole / 2, "{bug:?}: {events} of {whole} events");
+        }
+    }
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    for (kind, model, bug) in [
+        (WorkloadKind::Register, Model::Register, Bug::StaleReads),
+        (WorkloadKind::Register, Model::Register, Bug::LostWrites),
+        (WorkloadKind::Register, Model::Register, Bug::DirtyWrites),
+        (WorkloadKind::Queue, Model::Queue, Bug::LostWrites),
+    ] {
+        let found = (0..5).filter(|seed| {
+            let (judged, _) = simulate(kind, model, bug, *seed);
+            judged.validity == Validity::Invalid && !judged.operations.is_empty()
+        });
+        assert!(found.count() >= 3, "{kind:?} {bug:?}");
+    }
+}

@@ -1,0 +1,485 @@
+//! A workload as it is run: the topology's sections, with what a command line, a script or a saved run says instead.
+
+use std::{ffi::OsString, path::PathBuf, sync::Arc, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_check_core::{
+    checkers::{DataModel, Level, Settings},
+    operations::Value,
+};
+use mvm_lab_core::{
+    fault::{FaultChoice, NemesisKind},
+    node::Node,
+    scenario::{Run, Scenario, ScenarioFuture},
+    topology::{ClientPlan, MachineConfig, Promise, Reads, Selection, Topology, WorkloadSection},
+};
+use mvm_text::{counted, listed, quoted};
+
+use crate::{
+    clients,
+    coverage::LeftOut,
+    faults::{Layer, Planned, Shape},
+    hunt::Hunt,
+    run,
+};
+
+/// What overrides the topology.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    /// The test's path, by which a run is repeated.
+    pub test: String,
+    /// What the command line has added to that path.
+    pub selection: Selection,
+    /// The program whose command `client` runs the built-in clients.
+    pub program: PathBuf,
+    pub kind: Option<DataModel>,
+    pub faults: Option<FaultChoice>,
+    pub time: Option<Duration>,
+    pub clients: Option<u16>,
+    /// Whether the run continues after a violation.
+    pub keep_going: bool,
+    pub source: Source,
+    /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.
+    pub is_prepared: bool,
+    /// Whether a script runs first. It may write files for the client, and start servers by hand.
+    pub has_script: bool,
+}
+
+/// Where the faults of a run come from.
+#[derive(Clone, Debug, Default)]
+pub enum Source {
+    /// The run draws them from its seed.
+    #[default]
+    Seed,
+    /// The run is one episode of a hunt.
+    Hunt(Arc<Hunt>),
+    /// The run repeats an earlier one.
+    Replay {
+        faults: Vec<Planned>,
+        /// The fault that replaced the leader before the clients began.
+        leader_change: Option<NemesisKind>,
+    },
+}
+
+/// Why a workload cannot be run.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    #[error(
+        "could not find the client {}: there are {}; a client of your own is a program = [...]",
+        quoted(.0),
+        clients::NAMES.join(", ")
+    )]
+    Client(String),
+    #[error("could not use the client {} for {kind}: it supports {}", quoted(.name), listed(.known.iter()))]
+    Kind {
+        name: String,
+        kind: DataModel,
+        known: &'static [DataModel],
+    },
+    #[error("could not check {kind} for {consistency}: it supports only {}", listed(levels(*.kind)))]
+    Consistency {
+        kind: DataModel,
+        consistency: Promise,
+    },
+    #[error(
+        "could not use reads = \"local\" for {0}: the kind must be register, set, counter or bank"
+    )]
+    Reads(DataModel),
+    #[error("could not use the schedule: it names {}, and the topology has no such machine", quoted(.0))]
+    Machine(String),
+    #[error("could not run a workload of {0} clients: it must be 1 to 100")]
+    Clients(u16),
+    #[error("could not inject the fault {}: {}", .0.kind, .0.reason)]
+    Impossible(LeftOut),
+}
+
+/// A workload that can be run.
+#[derive(Clone, Debug)]
+pub struct Spec {
+    /// With the request applied, and without the fault kinds that the topology rules out.
+    pub(crate) section: WorkloadSection,
+    pub(crate) request: Request,
+    pub(crate) clients: u16,
+    /// The client's program and its arguments.
+    pub(crate) command: Vec<OsString>,
+    pub(crate) level: Level,
+    pub(crate) left_out: Vec<LeftOut>,
+    /// The servers, sorted.
+    pub(crate) machines: Vec<String>,
+    pub(crate) has_root_disk: bool,
+}
+
+impl Spec {
+    /// Applies a request to the workload of a topology.
+    ///
+    /// # Errors
+    ///
+    /// If they ask for what cannot be.
+    pub fn new(
+        topology: &Topology,
+        section: &WorkloadSection,
+        request: Request,
+    ) -> Result<Spec, SpecError> {
+        let mut section = WorkloadSection {
+            kind: request.kind.unwrap_or(section.kind),
+            time: request.time.unwrap_or(section.time),
+            clients: request.clients.or(section.clients),
+            faults: request
+                .faults
+                .clone()
+                .unwrap_or_else(|| section.faults.clone()),
+            ..section.clone()
+        };
+        let mut machines = Vec::from_iter(
+            servers(topology, &section)
+                .iter()
+                .map(|machine| machine.name.clone()),
+        );
+        machines.sort();
+        let (kind, consistency) = (section.kind, section.consistency);
+        let clients = section.clients_among(machines.len());
+        if !(1..=100).contains(&clients) {
+            return Err(SpecError::Clients(clients));
+        }
+        let level = level(kind, consistency).ok_or(SpecError::Consistency { kind, consistency })?;
+        let has_reads = matches!(
+            kind,
+            DataModel::Register | DataModel::Set | DataModel::Counter | DataModel::Bank
+        );
+        if section.reads == Reads::Local && !has_reads {
+            return Err(SpecError::Reads(kind));
+        }
+        let command = command(&mut section, &request)?;
+        let left_out = match &request.source {
+            Source::Seed | Source::Hunt(_) => leave_out(&mut section, topology)?,
+            Source::Replay { faults, .. } => {
+                let mut names = faults.iter().flat_map(|fault| &fault.machines);
+                if let Some(name) = names.find(|name| !machines.contains(name)) {
+                    return Err(SpecError::Machine(name.clone()));
+                }
+                section.faults =
+                    FaultChoice::if_possible(faults.iter().map(|fault| fault.action.kind()));
+                section.faults.named.clone_from(&section.faults.kinds);
+                Vec::new()
+            }
+        };
+        let has_root_disk = servers(topology, &section)
+            .iter()
+            .any(|machine| has_root_disk(machine, topology));
+        Ok(Spec {
+            section,
+            request,
+            clients,
+            command,
+            level,
+            left_out,
+            machines,
+            has_root_disk,
+        })
+    }
+
+    /// Returns the workload as a scenario without a script.
+    pub fn scenario(self, name: String, topology: Topology) -> Scenario {
+        let clients = counted(self.clients, "client", "clients");
+        let about = format!("a workload: {}, {clients}", self.section.kind);
+        let spec = Arc::new(self);
+        Scenario {
+            name: name.into(),
+            about: about.into(),
+            topology,
+            prepare: None,
+            run: Box::new(move |on| -> ScenarioFuture<'_> {
+                let spec = Arc::clone(&spec);
+                Box::pin(async move { run::run(on, &spec).await?.into_result().map(drop) })
+            }),
+        }
+    }
+
+    /// Starts one client without any machine, to see whether it follows the protocol. Returns a warning if it does not start and
+    /// the script may yet provide what it lacks.
+    ///
+    /// # Errors
+    ///
+    /// With the cause and the remedy, if it does not.
+    #[boxed]
+    pub async fn try_client(&self) -> Result<Option<String>, String> {
+        match self.section.client {
+            ClientPlan::BuiltIn(_) => Ok(None),
+            ClientPlan::Program(_) => crate::crew::try_client(self).await,
+        }
+    }
+
+    /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed alone, not on the episodes before it.
+    pub(crate) fn source(&self) -> &Source {
+        match &self.request.source {
+            Source::Hunt(_) if mvm_clock::is_simulated() => &Source::Seed,
+            source => source,
+        }
+    }
+
+    /// Returns the machines that clients use and that faults hit.
+    pub(crate) fn servers<'r>(&self, run: &'r Run) -> Vec<&'r Arc<Node>> {
+        self.machines.iter().map(|name| run.node(name)).collect()
+    }
+
+    /// Returns how the history is checked.
+    pub(crate) fn settings(&self) -> Settings {
+        let mut settings = Settings::new(self.section.kind);
+        settings.level = self.level;
+        settings.at_least_once = self.section.at_least_once;
+        settings.initial = match self.section.kind {
+            DataModel::Register => Some(Value::Nil),
+            DataModel::Counter => Some(Value::Int(0)),
+            _ => None,
+        };
+        settings
+    }
+
+    /// Returns what faults of these kinds are drawn for.
+    pub(crate) fn shape(&self, kinds: &[NemesisKind], boots_slowly: bool) -> Shape {
+        Shape {
+            machines: self.machines.clone(),
+            kinds: kinds.to_vec(),
+            every: self.section.every.min(self.section.time),
+            boots_slowly,
+        }
+    }
+}
+
+fn level(kind: DataModel, consistency: Promise) -> Option<Level> {
+    let level = match (consistency, kind) {
+        (Promise::Linearizable, _) => Level::Linearizable,
+        // A counter has no transactions, so all weaker levels only allow stale reads.
+        (_, DataModel::Counter) => Level::Eventual,
+        (Promise::Serializable, _) => Level::Serializable,
+        (Promise::SnapshotIsolation, _) => Level::SnapshotIsolation,
+        (Promise::ReadCommitted, _) => Level::ReadCommitted,
+    };
+    kind.levels().contains(&level).then_some(level)
+}
+
+fn levels(kind: DataModel) -> impl Iterator<Item = Promise> {
+    let all = [
+        Promise::Linearizable,
+        Promise::Serializable,
+        Promise::SnapshotIsolation,
+        Promise::ReadCommitted,
+    ];
+    all.into_iter()
+        .filter(move |consistency| level(kind, *consistency).is_some())
+}
+
+fn command(section: &mut WorkloadSection, request: &Request) -> Result<Vec<OsString>, SpecError> {
+    let name = match &section.client {
+        ClientPlan::Program(program) => return Ok(program.iter().map(OsString::from).collect()),
+        ClientPlan::BuiltIn(name) => name.clone(),
+    };
+    let known = clients::models(&name).ok_or_else(|| SpecError::Client(name.clone()))?;
+    if !known.contains(&section.kind) {
+        let kind = section.kind;
+        return Err(SpecError::Kind { name, kind, known });
+    }
+    section.at_least_once |= clients::may_deliver_again(&name);
+    Ok(vec![
+        request.program.clone().into(),
+        "client".into(),
+        name.into(),
+    ])
+}
+
+/// Removes the kinds that the topology rules out, and returns them.
+fn leave_out(
+    section: &mut WorkloadSection,
+    topology: &Topology,
+) -> Result<Vec<LeftOut>, SpecError> {
+    let servers = servers(topology, section);
+    let choice = &mut section.faults;
+    let is_all = choice.kinds == NemesisKind::ALL;
+    let ruled_out = |kind: &NemesisKind| {
+        let is_wanted = is_all || choice.named.contains(kind);
+        let reason = why_not(*kind, is_wanted, &servers, topology)?;
+        Some(LeftOut {
+            kind: *kind,
+            reason,
+        })
+    };
+    let left_out = Vec::from_iter(choice.kinds.iter().filter_map(ruled_out));
+    LeftOut::apply(&left_out, choice).map_err(SpecError::Impossible)?;
+    Ok(left_out)
+}
+
+fn why_not(
+    kind: NemesisKind,
+    is_wanted: bool,
+    servers: &[&MachineConfig],
+    topology: &Topology,
+) -> Option<String> {
+    use NemesisKind::{Clock, Cpu, Hang, Kill, Pause, Stop};
+    let needed = machines_needed(kind);
+    if servers.len() < needed {
+        let all = topology
+            .machines
+            .iter()
+            .filter(|machine| !machine.is_nat_router());
+        return Some(match all.count() == servers.len() {
+            true => format!("the topology has fewer than {needed} machines"),
+            false => format!("the workload has fewer than {needed} servers"),
+        });
+    }
+    if needed > 1 {
+        return (!has_links(servers)).then(|| "no two machines share a segment".to_owned());
+    }
+    let diskless = servers.iter().find(|machine| {
+        !has_root_disk(machine, topology) && !machine.data_disk && machine.disks_mib.is_empty()
+    });
+    let lacks = format!("{} has no disk (data_disk = true)", diskless?.name);
+    match kind {
+        Stop | Pause | Hang | Clock | Cpu => None,
+        Kill if is_wanted => None,
+        // Files in memory survive a kill, but a server without a disk may not be meant to keep anything.
+        Kill => Some(format!("{lacks}; name kill to inject it anyway")),
+        _ => Some(lacks),
+    }
+}
+
+/// Returns the fewest machines among which a kind can happen.
+pub(crate) const fn machines_needed(kind: NemesisKind) -> usize {
+    use NemesisKind::{Bridge, Delay, Loss, Ring, SlowLink};
+    match (kind, Layer::of(kind)) {
+        (Bridge | Ring, _) => 3,
+        (Delay | Loss | SlowLink, _) | (_, Layer::Cut) => 2,
+        _ => 1,
+    }
+}
+
+/// Returns the machines that run the system under test.
+fn servers<'t>(topology: &'t Topology, section: &WorkloadSection) -> Vec<&'t MachineConfig> {
+    topology
+        .machines
+        .iter()
+        .filter(|machine| section.is_server(machine))
+        .collect()
+}
+
+fn has_links(servers: &[&MachineConfig]) -> bool {
+    let mut segments = Vec::from_iter(servers.iter().flat_map(|machine| &machine.segments));
+    segments.sort_unstable();
+    segments.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+fn has_root_disk(machine: &MachineConfig, topology: &Topology) -> bool {
+    machine.container().is_some() || machine.image.unwrap_or(topology.image.kind).has_root_disk()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    pub(crate) fn spec_in(folder: &Path, text: &str, request: Request) -> Result<Spec, String> {
+        let (topology, section) =
+            Topology::parse_with_workload(text, &folder.join("topology.toml")).unwrap();
+        Spec::new(&topology, &section.unwrap(), request).map_err(|error| error.to_string())
+    }
+
+    fn spec(machines: &str, workload: &str) -> Result<Spec, String> {
+        let text = format!("{machines}\n[workload]\nport = 1\n{workload}");
+        spec_in(Path::new(""), &text, Request::default())
+    }
+
+    #[test]
+    fn a_kind_that_cannot_happen_is_refused_if_named_and_noted_otherwise() {
+        let of = |machines, kinds: &str| {
+            spec(
+                machines,
+                &format!("kind = 'set'\nclient = 'etcd'\n[faults]\n{kinds}"),
+            )
+        };
+        let alone = of("machines.a = {}", "").unwrap();
+        assert_eq!(
+            listed(&alone.section.faults.kinds),
+            "stop, pause, hang, clock, cpu"
+        );
+        assert_eq!(alone.left_out.len(), FaultChoice::default().kinds.len() - 5);
+        for (kinds, why) in [
+            (
+                "kinds = ['pause', 'power']",
+                "power: a has no disk (data_disk = true)",
+            ),
+            (
+                "kinds = ['partition']",
+                "partition: the topology has fewer than 2 machines",
+            ),
+        ] {
+            assert_eq!(
+                of("machines.a = {}", kinds).unwrap_err(),
+                format!("could not inject the fault {why}")
+            );
+        }
+        assert_eq!(
+            of("machines.a = {}", "kinds = ['kill']").unwrap().left_out,
+            []
+        );
+        let three = "machines = { a.data_disk = true, b.image = 'debian', c.disks_mib = [8] }";
+        assert_eq!(
+            of(three, "kinds = ['all']").unwrap().section.faults.kinds,
+            NemesisKind::ALL
+        );
+    }
+
+    #[test]
+    fn a_nat_router_is_no_server() {
+        let machines =
+            "machines.a = { segments = [2], data_disk = true }\nsegments.2.nat = 'symmetric'";
+        let of = |kind: &str| {
+            let workload = format!("kind = 'set'\nclient = 'etcd'\n[faults]\nkinds = ['{kind}']");
+            spec(machines, &workload)
+        };
+        // A power loss needs a disk in every server, and a router has none.
+        assert_eq!(of("power").unwrap().machines, ["a"]);
+        assert_eq!(
+            of("partition").unwrap_err(),
+            "could not inject the fault partition: the topology has fewer than 2 machines"
+        );
+    }
+
+    #[test]
+    fn each_of_many_machines_gets_two_clients() {
+        let machines =
+            String::from_iter((1..=7).map(|number| format!("machines.n{number} = {{}}\n")));
+        assert_eq!(
+            spec(&machines, "kind = 'counter'\nclient = 'etcd'")
+                .unwrap()
+                .clients,
+            14
+        );
+        assert_eq!(
+            spec(&machines, "kind = 'set'\nclient = 'etcd'\nclients = 3")
+                .unwrap()
+                .clients,
+            3
+        );
+    }
+
+    #[test]
+    fn what_cannot_be_checked_is_refused() {
+        for (workload, why) in [
+            (
+                "kind = 'rw-register'\nclient = 'redis'",
+                "could not use the client \"redis\" for rw-register",
+            ),
+            (
+                "kind = 'lock'\nclient = 'etcd'\nconsistency = 'serializable'",
+                "it supports only linearizable",
+            ),
+            (
+                "kind = 'rw-register'\nclient = 'etcd'\nreads = 'local'",
+                "the kind must be register",
+            ),
+        ] {
+            let error = spec("machines.a = {}", workload).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+    }
+}
