@@ -5,5 +5,4 @@
 
 mod command_line;
 mod documents;
-mod moved;
 mod session;
