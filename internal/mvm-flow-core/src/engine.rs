@@ -13,7 +13,7 @@ use tokio::{sync::watch, task::JoinSet};
 
 use crate::{
     callers::Callers,
-    guest::{CannotRun, Guests},
+    guest::{CannotRun, Guests, HAS_ENGINE},
     http::Http,
     journal::Journal,
     limits::{Limits, Room},
@@ -100,7 +100,8 @@ impl<J: Journal> Engine<J> {
             }),
             described: Mutex::default(),
             describing: tokio::sync::Mutex::default(),
-            slots: settings.slots.max(1),
+            // Without a compiler, each claimed execution would fail. Leave them to other builds.
+            slots: if HAS_ENGINE { settings.slots.max(1) } else { 0 },
             stop_grace: settings.stop_grace,
         })
     }

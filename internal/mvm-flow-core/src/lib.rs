@@ -2,10 +2,8 @@
 
 pub mod abi;
 pub mod api;
-mod aside;
 mod ask;
 pub mod callers;
-mod compiled;
 pub mod engine;
 mod entropy;
 pub mod execution;
@@ -30,5 +28,6 @@ mod tail;
 pub use self::{
     ask::{Denied, Started},
     engine::{Engine, Settings, SetupError},
+    guest::{HAS_ENGINE, NO_ENGINE_MESSAGE},
     sqlite::{OpenError, SqliteJournal},
 };

@@ -10,22 +10,26 @@
 //! Guests are deterministic: NaNs are canonical, there are no threads and no relaxed SIMD, and the limit of computing is counted
 //! in instructions. A guest that computes for long goes on [`aside`].
 
+mod aside;
+mod compiled;
+
 use async_recursion::async_recursion as boxed;
 use std::{future::poll_fn, path::Path, sync::atomic::Ordering, time::Duration};
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::FutureExt;
 use wasmtime::{
     AsContextMut, Cache, CacheConfig, Caller, Config, Engine, Error, InstancePre, Linker, Memory,
     Module, OptLevel, RegallocAlgorithm, ResourceLimiter, Store, Trap, UpdateDeadline,
 };
 
-use crate::{
-    abi::{Answer, Command, SubmitError, TEXT_BYTES_MAX},
+use self::{
     aside::{IsLong, aside},
     compiled::Compiled,
-    execution::Halt,
+};
+use super::{CannotRun, End, Host, Limits, Stopped};
+use crate::{
+    abi::{Answer, Command, SubmitError, TEXT_BYTES_MAX},
     id::ModuleHash,
-    journal::{Refused, Wait},
     module::{ALLOC, MEMORY, SUBMIT, init_of, run_of},
 };
 
@@ -35,70 +39,6 @@ const TICK: Duration = Duration::from_millis(10);
 const TICKS_HERE: u64 = 2;
 /// Elements of all of a guest's tables.
 const TABLE_ELEMENTS_MAX: usize = 100_000;
-
-/// What one guest may have.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Limits {
-    /// Memory.
-    pub memory_bytes: usize,
-    /// Instructions between two commands that are recorded, or before the first and after the last.
-    pub instructions: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            memory_bytes: 256 * 1024 * 1024,
-            // Some ten seconds.
-            instructions: 20_000_000_000,
-        }
-    }
-}
-
-/// What a guest's commands come to.
-pub trait Host: Send + 'static {
-    /// Answers a command, or stops the guest.
-    fn submit(&mut self, command: Command) -> BoxFuture<'_, Result<Answer, Stopped>>;
-}
-
-/// Why the host stopped a guest.
-#[derive(Debug, thiserror::Error)]
-pub enum Stopped {
-    /// The core says so.
-    #[error(transparent)]
-    Halt(#[from] Halt),
-    /// It waits, and need not be in memory meanwhile.
-    #[error("it waits")]
-    Waits(Wait),
-    /// It waits for a secret, and is looked at again.
-    #[error("{0}")]
-    Lacks(String),
-    /// Somebody wants it to be paused.
-    #[error("it is paused")]
-    Paused,
-    /// The store does not take what it does.
-    #[error(transparent)]
-    Refused(#[from] Refused),
-    /// It did what workflows must not do.
-    #[error("{0}")]
-    Misbehaved(String),
-}
-
-/// How a guest ended.
-#[derive(Debug)]
-pub enum End {
-    /// The workflow returned.
-    Returned,
-    /// The host stopped it.
-    Stopped(Stopped),
-    /// It trapped, as a panic does.
-    Trapped {
-        /// What the trap says.
-        trap: String,
-        /// What it did wrong before, which may be the reason.
-        complaint: Option<String>,
-    },
-}
 
 /// Compiles modules, and keeps what it compiled.
 pub struct Guests<H: 'static> {
@@ -110,14 +50,6 @@ impl<H> std::fmt::Debug for Guests<H> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Guests").finish_non_exhaustive()
     }
-}
-
-/// Modules cannot be run here.
-#[derive(Debug, thiserror::Error)]
-#[error("{what}: {why}")]
-pub struct CannotRun {
-    pub(crate) what: &'static str,
-    pub(crate) why: String,
 }
 
 impl CannotRun {
