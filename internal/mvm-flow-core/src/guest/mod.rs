@@ -95,3 +95,15 @@ pub struct CannotRun {
     pub(crate) what: &'static str,
     pub(crate) why: String,
 }
+
+impl<H> std::fmt::Debug for Guests<H> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Guests").finish_non_exhaustive()
+    }
+}
+
+impl<H> std::fmt::Debug for Runnable<H> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Runnable").finish_non_exhaustive()
+    }
+}

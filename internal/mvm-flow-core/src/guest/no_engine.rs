@@ -6,7 +6,6 @@ use super::{CannotRun, End, Host, Limits, NO_ENGINE_MESSAGE};
 use crate::id::ModuleHash;
 
 /// A compiler that rejects every module.
-#[derive(Debug)]
 pub struct Guests<H>(PhantomData<fn(H)>);
 
 impl<H: Host> Guests<H> {
@@ -29,7 +28,6 @@ impl<H: Host> Guests<H> {
 }
 
 /// A compiled module. This build cannot create one.
-#[derive(Debug)]
 pub struct Runnable<H>(Infallible, PhantomData<fn(H)>);
 
 impl<H> Clone for Runnable<H> {

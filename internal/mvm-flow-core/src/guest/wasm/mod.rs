@@ -46,12 +46,6 @@ pub struct Guests<H: 'static> {
     compiled: Compiled<Runnable<H>>,
 }
 
-impl<H> std::fmt::Debug for Guests<H> {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Guests").finish_non_exhaustive()
-    }
-}
-
 impl CannotRun {
     fn new(what: &'static str) -> impl Fn(Error) -> Self {
         move |error| Self {
@@ -144,12 +138,6 @@ pub struct Runnable<H: 'static>(InstancePre<Guest<H>>);
 impl<H> Clone for Runnable<H> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
-    }
-}
-
-impl<H> std::fmt::Debug for Runnable<H> {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Runnable").finish_non_exhaustive()
     }
 }
 
