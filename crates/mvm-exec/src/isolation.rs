@@ -215,12 +215,12 @@ fn ask(program: &Path) -> Result<wire::Probed, ProbeError> {
 
 fn converse(mut stream: &UnixStream) -> io::Result<wire::Probed> {
     stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-    stream.write_all(&Order::Probe.to_frame())?;
+    stream.write_all(&wire::encode(&Order::Probe))?;
     let mut received = Vec::new();
     let mut greeted = false;
     loop {
-        while let Some((tag, body)) = wire::take_frame(&mut received).map_err(io::Error::other)? {
-            match Report::parse(tag, &body).map_err(io::Error::other)? {
+        while let Some(report) = wire::take_message(&mut received).map_err(io::Error::other)? {
+            match report {
                 Report::Hello(word) if word == HELLO => greeted = true,
                 Report::Probed(probed) if greeted => return Ok(probed),
                 other => return Err(io::Error::other(format!("{other:?}"))),

@@ -565,7 +565,7 @@ async fn a_program_that_is_no_supervisor_is_told() {
     let folder = tempfile::tempdir().unwrap();
     let liar = folder.path().join("liar");
     // Too long a frame, an unknown tag, an answer without a greeting.
-    for says in ["garbage", "\\1\\0\\0\\0?", "\\5\\0\\0\\0s\\0\\0\\0\\0"] {
+    for says in ["garbage", "\\1\\0\\0\\0?", "\\3\\0\\0\\0\\2\\0\\0"] {
         support::write_script(&liar, &format!("#!/bin/sh\nprintf '{says}' >&0\n"));
         let error = Isolation::probe_with(&liar).unwrap_err().to_string();
         assert!(error.contains("did not answer as a supervisor"), "{error}");

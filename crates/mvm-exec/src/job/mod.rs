@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use crate::capture::{Output, Stream};
 use crate::isolation::supervisor_command;
 use crate::mask::Secrets;
-use crate::wire::{FRAME_BYTES_MAX, Order, Start};
+use crate::wire::{self, FRAME_BYTES_MAX, Order, Start};
 use crate::{Directory, Isolation, Kind, MemoryControl, Outcome, Spec};
 
 use pump::Pump;
@@ -148,8 +148,10 @@ fn start_frame(isolation: &Isolation, mut spec: Spec) -> Result<Vec<u8>, StartEr
     // The supervisor runs elsewhere.
     let (Directory::Given(path) | Directory::Private { under: path }) = &mut spec.directory;
     *path = std::path::absolute(&path).unwrap_or_else(|_| path.clone());
+    // The largest value means no limit. Setting it would fail under a lower hard limit.
+    spec.memory_limit.take_if(|bytes| *bytes == u64::MAX);
     let control_group = match isolation.memory() {
-        MemoryControl::ControlGroup { parent } => Some(parent.clone()),
+        MemoryControl::ControlGroup { parent } => Some(parent.into()),
         MemoryControl::PerProcess { .. } => None,
     };
     let start = Start {
@@ -157,7 +159,7 @@ fn start_frame(isolation: &Isolation, mut spec: Spec) -> Result<Vec<u8>, StartEr
         control_group,
         spec,
     };
-    let frame = Order::Start(Box::new(start)).to_frame();
+    let frame = wire::encode(&Order::Start(Box::new(start)));
     if frame.len() > FRAME_BYTES_MAX {
         return Err(StartError::TooLarge { bytes: frame.len() });
     }

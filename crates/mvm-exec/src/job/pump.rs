@@ -198,7 +198,7 @@ impl Pump {
         self.expect_end();
         if let Some(control) = &mut self.control {
             // A supervisor that does not listen is about to end, or is stuck; both are seen elsewhere.
-            let _ = control.write_all(&order.to_frame()).await;
+            let _ = control.write_all(&wire::encode(order)).await;
         }
     }
 
@@ -219,13 +219,9 @@ impl Pump {
             _ => self.control = None,
         }
         loop {
-            let report = match wire::take_frame(&mut self.received) {
+            match wire::take_message(&mut self.received) {
                 Ok(None) => return,
-                Ok(Some((tag, body))) => Report::parse(tag, &body),
-                Err(error) => Err(error),
-            };
-            match report {
-                Ok(report) => self.obey(report),
+                Ok(Some(report)) => self.obey(report),
                 Err(error) => {
                     self.fault = Some(format!("it sent {error}"));
                     return self.abandon();

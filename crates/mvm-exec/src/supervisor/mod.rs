@@ -108,7 +108,8 @@ fn run(mut control: Control, start: &Start) -> io::Result<()> {
 }
 
 fn limit_memory(start: &Start) -> Result<Option<Group>, String> {
-    match (&start.control_group, start.spec.memory_limit) {
+    let parent = start.control_group.as_ref().map(Path::new);
+    match (parent, start.spec.memory_limit) {
         (Some(parent), Some(bytes)) => Group::create(parent, bytes).map(Some).map_err(|error| {
             format!(
                 "could not make a control group in {} to limit its memory: {error}",
@@ -254,7 +255,7 @@ impl Control {
     }
 
     fn report(&self, report: &Report) -> io::Result<()> {
-        let frame = report.to_frame();
+        let frame = wire::encode(report);
         let mut rest = frame.as_slice();
         while !rest.is_empty() {
             let flags = rustix::net::SendFlags::NOSIGNAL;
@@ -276,9 +277,7 @@ impl Control {
 
     /// Returns an order that has arrived in whole.
     fn received_order(&mut self) -> io::Result<Option<Order>> {
-        let frame = wire::take_frame(&mut self.received).map_err(io::Error::other)?;
-        let order = frame.map(|(tag, body)| Order::parse(tag, &body));
-        order.transpose().map_err(io::Error::other)
+        wire::take_message(&mut self.received).map_err(io::Error::other)
     }
 
     /// Reads once; an end is an error.
