@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::MemoryControl;
 use crate::supervisor::ARGUMENT;
-use crate::wire::{self, HELLO, Order, Report};
+use crate::wire::{self, HELLO, SupervisorOrder, SupervisorReport};
 
 /// How long a supervisor may take to answer the probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -190,7 +190,7 @@ pub(crate) fn supervisor_command(program: &Path, control: UnixStream) -> Command
     command
 }
 
-fn ask(program: &Path) -> Result<wire::Probed, ProbeError> {
+fn ask(program: &Path) -> Result<wire::ProbeResult, ProbeError> {
     let spawn_error = |source| ProbeError::Spawn {
         program: program.to_owned(),
         source,
@@ -213,16 +213,16 @@ fn ask(program: &Path) -> Result<wire::Probed, ProbeError> {
     })
 }
 
-fn converse(mut stream: &UnixStream) -> io::Result<wire::Probed> {
+fn converse(mut stream: &UnixStream) -> io::Result<wire::ProbeResult> {
     stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-    stream.write_all(&wire::encode(&Order::Probe))?;
+    stream.write_all(&wire::encode(&SupervisorOrder::Probe))?;
     let mut received = Vec::new();
     let mut greeted = false;
     loop {
         while let Some(report) = wire::take_message(&mut received).map_err(io::Error::other)? {
             match report {
-                Report::Hello(word) if word == HELLO => greeted = true,
-                Report::Probed(probed) if greeted => return Ok(probed),
+                SupervisorReport::Hello(word) if word == HELLO => greeted = true,
+                SupervisorReport::ProbeResult(probed) if greeted => return Ok(probed),
                 other => return Err(io::Error::other(format!("{other:?}"))),
             }
         }

@@ -17,63 +17,63 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::spec::{Directory, DiskPriority, Priority, Spec};
 use crate::{Outcome, OutputLimits};
 
-/// The longest frame: more than the kernel takes as arguments and environment of a program.
+/// The maximum frame size. It exceeds the kernel's limit for arguments and environment.
 pub(crate) const FRAME_BYTES_MAX: usize = 8 << 20;
 
-/// The first word of a supervisor, which proves that it is one, of this version.
+/// The handshake that identifies a process as a supervisor of this version.
 pub(crate) const HELLO: &[u8] = b"mvm-exec 2";
 
-/// A frame that is none.
+/// A frame is too long, or does not hold exactly one message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a malformed frame of {bytes} bytes with tag {tag}")]
-pub(crate) struct Malformed {
+pub(crate) struct MalformedFrame {
     tag: u8,
     bytes: usize,
 }
 
-/// Node to supervisor.
+/// A message from the node to the supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Order {
-    /// Try what this host allows and answer [`Report::Probed`].
+pub(crate) enum SupervisorOrder {
+    /// Probe the isolation that this host supports, and send [`SupervisorReport::ProbeResult`].
     Probe,
     /// Run this job.
-    Start(Box<Start>),
-    /// Ask the job to end, then make it.
+    Start(Box<JobSetup>),
+    /// Send SIGTERM to the job, and SIGKILL after the grace period.
     Cancel,
-    /// Make it end.
+    /// Kill the job at once.
     Kill,
 }
 
-/// What a supervisor needs to know of a job.
+/// A job and the isolation to run it in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Start {
+pub(crate) struct JobSetup {
     pub(crate) namespace: bool,
-    /// The control group in which to make the job's own, if its memory is limited that way.
+    /// The parent of the job's control group, if a control group limits its memory.
     pub(crate) control_group: Option<OsString>,
     #[serde(with = "SpecFormat")]
     pub(crate) spec: Spec,
 }
 
-/// Supervisor to node.
+/// A message from the supervisor to the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Report {
+pub(crate) enum SupervisorReport {
     Hello(Vec<u8>),
-    Probed(Probed),
+    ProbeResult(ProbeResult),
     /// The job runs, in this directory.
     Started(#[serde(with = "path_bytes")] PathBuf),
     Ended(#[serde(with = "OutcomeFormat")] Outcome),
 }
 
-/// What a supervisor found it can do.
+/// The isolation that is available to a supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Probed {
-    /// A PID namespace can be made.
+pub(crate) struct ProbeResult {
+    /// A PID namespace can be created.
     pub(crate) namespace: bool,
-    /// It needs a user namespace.
+    /// The PID namespace needs a user namespace.
     pub(crate) user_namespace: bool,
-    /// It has a `/proc` of its own.
+    /// The PID namespace has its own `/proc`.
     pub(crate) own_proc: bool,
-    /// Why not, where not.
+    /// The error, if no PID namespace can be created.
     pub(crate) reason: String,
 }
 
@@ -87,20 +87,20 @@ pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
 /// Removes the first frame from `buffer` and decodes it. Returns `None` while it is incomplete.
 pub(crate) fn take_message<T: DeserializeOwned>(
     buffer: &mut Vec<u8>,
-) -> Result<Option<T>, Malformed> {
+) -> Result<Option<T>, MalformedFrame> {
     let Some((head, rest)) = buffer.split_first_chunk::<4>() else {
         return Ok(None);
     };
     let bytes = u32::from_le_bytes(*head) as usize;
     let tag = rest.first().copied().unwrap_or(0);
     if bytes > FRAME_BYTES_MAX {
-        return Err(Malformed { tag, bytes });
+        return Err(MalformedFrame { tag, bytes });
     }
     let Some(body) = rest.get(..bytes) else {
         return Ok(None);
     };
     let Ok((message, [])) = postcard::take_from_bytes(body) else {
-        return Err(Malformed { tag, bytes });
+        return Err(MalformedFrame { tag, bytes });
     };
     buffer.drain(..4 + bytes);
     Ok(Some(message))
@@ -189,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    fn start() -> Order {
+    fn start() -> SupervisorOrder {
         let mut spec = Spec::script("echo")
             .env("A", OsString::from_vec(vec![0xff, b'=']))
             .time_limit(Duration::from_millis(7))
@@ -199,35 +199,41 @@ mod tests {
                 disk: DiskPriority::Idle,
             });
         spec.directory = Directory::Given(OsString::from_vec(b"/x \xff".to_vec()).into());
-        Order::Start(Box::new(Start {
+        SupervisorOrder::Start(Box::new(JobSetup {
             namespace: true,
             control_group: Some("/sys/fs/cgroup".into()),
             spec,
         }))
     }
 
-    fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<Option<T>, Malformed> {
+    fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<Option<T>, MalformedFrame> {
         let length = u32::try_from(body.len()).unwrap();
         take_message(&mut [&length.to_le_bytes(), body].concat())
     }
 
     #[test]
     fn secrets_are_not_sent_to_the_supervisor() {
-        let Order::Start(mut job) = start() else {
+        let SupervisorOrder::Start(mut job) = start() else {
             unreachable!()
         };
         job.spec.secrets.push(b"password".to_vec());
-        assert_eq!(encode(&Order::Start(job)), encode(&start()));
+        assert_eq!(encode(&SupervisorOrder::Start(job)), encode(&start()));
     }
 
     #[test]
     fn orders_read_back() {
-        let plain = Order::Start(Box::new(Start {
+        let plain = SupervisorOrder::Start(Box::new(JobSetup {
             namespace: false,
             control_group: None,
             spec: Spec::program("true"),
         }));
-        for order in [Order::Probe, start(), plain, Order::Cancel, Order::Kill] {
+        for order in [
+            SupervisorOrder::Probe,
+            start(),
+            plain,
+            SupervisorOrder::Cancel,
+            SupervisorOrder::Kill,
+        ] {
             let mut buffer = encode(&order);
             assert_eq!(take_message(&mut buffer), Ok(Some(order)));
             assert_eq!(buffer, [0; 0]);
@@ -250,18 +256,21 @@ mod tests {
                 reason: reason.clone(),
             },
         ];
-        let probed = Report::Probed(Probed {
+        let probed = SupervisorReport::ProbeResult(ProbeResult {
             namespace: true,
             user_namespace: false,
             own_proc: true,
             reason,
         });
         let others = [
-            Report::Hello(HELLO.to_vec()),
-            Report::Started("/a".into()),
+            SupervisorReport::Hello(HELLO.to_vec()),
+            SupervisorReport::Started("/a".into()),
             probed,
         ];
-        for report in others.into_iter().chain(outcomes.map(Report::Ended)) {
+        for report in others
+            .into_iter()
+            .chain(outcomes.map(SupervisorReport::Ended))
+        {
             let mut buffer = encode(&report);
             assert_eq!(take_message(&mut buffer), Ok(Some(report)));
             assert_eq!(buffer, [0; 0]);
@@ -274,11 +283,15 @@ mod tests {
         let mut buffer = Vec::new();
         for byte in &frame[..frame.len() - 1] {
             buffer.push(*byte);
-            assert_eq!(take_message::<Order>(&mut buffer), Ok(None));
+            assert_eq!(take_message::<SupervisorOrder>(&mut buffer), Ok(None));
         }
         buffer.extend(&frame[frame.len() - 1..]);
         buffer.extend([1, 0]);
-        assert!(take_message::<Order>(&mut buffer).unwrap().is_some());
+        assert!(
+            take_message::<SupervisorOrder>(&mut buffer)
+                .unwrap()
+                .is_some()
+        );
         assert_eq!(buffer, [1, 0]);
     }
 
@@ -286,18 +299,21 @@ mod tests {
     fn what_is_cut_damaged_or_too_long_is_refused() {
         let body = encode(&start()).split_off(4);
         for length in 0..body.len() {
-            assert!(decode::<Order>(&body[..length]).is_err(), "{length}");
+            assert!(
+                decode::<SupervisorOrder>(&body[..length]).is_err(),
+                "{length}"
+            );
         }
         let longer = [body.as_slice(), &[0]].concat();
-        assert!(decode::<Order>(&longer).is_err());
-        assert!(decode::<Order>(b"?").is_err());
-        assert!(decode::<Report>(&[3, 9]).is_err());
+        assert!(decode::<SupervisorOrder>(&longer).is_err());
+        assert!(decode::<SupervisorOrder>(b"?").is_err());
+        assert!(decode::<SupervisorReport>(&[3, 9]).is_err());
         for position in 0..body.len() {
             let mut damaged = body.clone();
             damaged[position] = 0xff;
-            let _ = decode::<Order>(&damaged);
+            let _ = decode::<SupervisorOrder>(&damaged);
         }
-        assert!(take_message::<Order>(&mut vec![0, 0, 0, 0]).is_err());
-        assert!(take_message::<Order>(&mut vec![0xff; 8]).is_err());
+        assert!(take_message::<SupervisorOrder>(&mut vec![0, 0, 0, 0]).is_err());
+        assert!(take_message::<SupervisorOrder>(&mut vec![0xff; 8]).is_err());
     }
 }

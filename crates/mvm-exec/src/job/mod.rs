@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use crate::capture::{Output, Stream};
 use crate::isolation::supervisor_command;
 use crate::mask::Secrets;
-use crate::wire::{self, FRAME_BYTES_MAX, Order, Start};
+use crate::wire::{self, FRAME_BYTES_MAX, JobSetup, SupervisorOrder};
 use crate::{Directory, Isolation, Kind, MemoryControl, Outcome, Spec};
 
 use pump::Pump;
@@ -68,7 +68,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Job {
     queue: Arc<Queue>,
-    orders: mpsc::UnboundedSender<Order>,
+    orders: mpsc::UnboundedSender<SupervisorOrder>,
     supervisor: u32,
 }
 
@@ -120,12 +120,12 @@ impl Job {
     /// at once; how it went is told by the events.
     pub fn cancel(&self) {
         // Nobody listens once the job is over.
-        let _ = self.orders.send(Order::Cancel);
+        let _ = self.orders.send(SupervisorOrder::Cancel);
     }
 
     /// Kills all of the job at once.
     pub fn kill(&self) {
-        let _ = self.orders.send(Order::Kill);
+        let _ = self.orders.send(SupervisorOrder::Kill);
     }
 
     /// Waits for the job's end and drops its output. Cancel safe but for the output dropped.
@@ -154,12 +154,12 @@ fn start_frame(isolation: &Isolation, mut spec: Spec) -> Result<Vec<u8>, StartEr
         MemoryControl::ControlGroup { parent } => Some(parent.into()),
         MemoryControl::PerProcess { .. } => None,
     };
-    let start = Start {
+    let start = JobSetup {
         namespace: matches!(isolation.kind(), Kind::PidNamespace { .. }),
         control_group,
         spec,
     };
-    let frame = wire::encode(&Order::Start(Box::new(start)));
+    let frame = wire::encode(&SupervisorOrder::Start(Box::new(start)));
     if frame.len() > FRAME_BYTES_MAX {
         return Err(StartError::TooLarge { bytes: frame.len() });
     }

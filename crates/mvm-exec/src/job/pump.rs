@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::marked;
 use super::queue::Queue;
 use crate::capture::Stream;
-use crate::wire::{self, HELLO, Order, Report};
+use crate::wire::{self, HELLO, SupervisorOrder, SupervisorReport};
 use crate::{Directory, Outcome, Spec};
 
 /// How long the pipes are read after the supervisor's end. Everybody who could write is dead by then, unless
@@ -66,7 +66,7 @@ pub(super) struct Pump {
 
 /// What woke the task.
 enum Woken {
-    Order(Option<Order>),
+    Order(Option<SupervisorOrder>),
     Control(io::Result<usize>),
     Output(Stream, io::Result<usize>),
     Exited(io::Result<std::process::ExitStatus>),
@@ -99,7 +99,11 @@ impl Pump {
     }
 
     /// Runs until the supervisor has ended and its pipes are read.
-    pub(super) async fn run(mut self, start: Vec<u8>, mut inbox: mpsc::UnboundedReceiver<Order>) {
+    pub(super) async fn run(
+        mut self,
+        start: Vec<u8>,
+        mut inbox: mpsc::UnboundedReceiver<SupervisorOrder>,
+    ) {
         // The supervisor reads all of it before it says anything but hello, or ends, which is an error here.
         if let Some(control) = &mut self.control
             && let Err(error) = control.write_all(&start).await
@@ -125,7 +129,7 @@ impl Pump {
         self.queue.end(outcome);
     }
 
-    async fn until_exit(&mut self, inbox: &mut mpsc::UnboundedReceiver<Order>) -> String {
+    async fn until_exit(&mut self, inbox: &mut mpsc::UnboundedReceiver<SupervisorOrder>) -> String {
         let mut buffers = Buffers::new();
         let mut watched = Some(inbox);
         loop {
@@ -178,7 +182,7 @@ impl Pump {
     async fn woken(
         &mut self,
         buffers: &mut Buffers,
-        inbox: Option<&mut mpsc::UnboundedReceiver<Order>>,
+        inbox: Option<&mut mpsc::UnboundedReceiver<SupervisorOrder>>,
         running: bool,
     ) -> Woken {
         // A quick job writes before its supervisor has said that it began, which is told first.
@@ -194,7 +198,7 @@ impl Pump {
         }
     }
 
-    async fn relay(&mut self, order: &Order) {
+    async fn relay(&mut self, order: &SupervisorOrder) {
         self.expect_end();
         if let Some(control) = &mut self.control {
             // A supervisor that does not listen is about to end, or is stuck; both are seen elsewhere.
@@ -230,16 +234,20 @@ impl Pump {
         }
     }
 
-    fn obey(&mut self, report: Report) {
+    fn obey(&mut self, report: SupervisorReport) {
         match report {
-            Report::Hello(word) => self.greeted |= word == HELLO,
-            Report::Started(directory) if self.directory.is_none() => {
+            SupervisorReport::Hello(word) => self.greeted |= word == HELLO,
+            SupervisorReport::Started(directory) if self.directory.is_none() => {
                 self.directory = Some(directory.clone());
                 self.queue.started(directory);
             }
             // The first end counts.
-            Report::Ended(outcome) if self.outcome.is_none() => self.outcome = Some(outcome),
-            Report::Started(_) | Report::Ended(_) | Report::Probed(_) => {}
+            SupervisorReport::Ended(outcome) if self.outcome.is_none() => {
+                self.outcome = Some(outcome)
+            }
+            SupervisorReport::Started(_)
+            | SupervisorReport::Ended(_)
+            | SupervisorReport::ProbeResult(_) => {}
         }
     }
 
@@ -310,7 +318,9 @@ async fn read<R: AsyncReadExt + Unpin>(
     }
 }
 
-async fn receive(inbox: Option<&mut mpsc::UnboundedReceiver<Order>>) -> Option<Order> {
+async fn receive(
+    inbox: Option<&mut mpsc::UnboundedReceiver<SupervisorOrder>>,
+) -> Option<SupervisorOrder> {
     match inbox {
         Some(inbox) => inbox.recv().await,
         None => std::future::pending().await,

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_pr
 use super::plan::{Ending, Happening, Plan, Step, Verdict};
 use super::{Control, check_directory, descendants, launch, release_outputs};
 use crate::memory::Group;
-use crate::wire::{Order, Report};
+use crate::wire::{SupervisorOrder, SupervisorReport};
 use crate::{Outcome, Spec};
 
 /// How those are killed who outlive the job's own process.
@@ -71,7 +71,9 @@ impl<'a> Keeper<'a> {
         };
         release_outputs();
         // A node that is gone already is seen in the first poll.
-        let _ = self.control.report(&Report::Started(directory.to_owned()));
+        let _ = self
+            .control
+            .report(&SupervisorReport::Started(directory.to_owned()));
         let mut plan = Plan::new(
             Instant::now(),
             spec.time_limit,
@@ -127,9 +129,9 @@ impl<'a> Keeper<'a> {
         }
         loop {
             match self.control.received_order() {
-                Ok(Some(Order::Cancel)) => happenings.push(Happening::Cancel),
-                Ok(Some(Order::Kill)) => happenings.push(Happening::Kill),
-                Ok(Some(Order::Probe | Order::Start(_))) => {}
+                Ok(Some(SupervisorOrder::Cancel)) => happenings.push(Happening::Cancel),
+                Ok(Some(SupervisorOrder::Kill)) => happenings.push(Happening::Kill),
+                Ok(Some(SupervisorOrder::Probe | SupervisorOrder::Start(_))) => {}
                 Ok(None) => break,
                 Err(_) => {
                     self.node_gone = true;

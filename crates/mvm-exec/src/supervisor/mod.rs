@@ -27,7 +27,7 @@ use rustix::process::{
 use crate::Outcome;
 use crate::memory::Group;
 use crate::sys::{self, Forked};
-use crate::wire::{self, HELLO, Order, Probed, Report, Start};
+use crate::wire::{self, HELLO, JobSetup, ProbeResult, SupervisorOrder, SupervisorReport};
 
 use keeper::{Keeper, Survivors};
 use scratch::Scratch;
@@ -52,14 +52,16 @@ pub fn supervise_if_asked() {
 fn supervise() -> io::Result<ExitCode> {
     let control = take_control()?;
     let mut control = Control::new(control);
-    control.report(&Report::Hello(HELLO.to_vec()))?;
+    control.report(&SupervisorReport::Hello(HELLO.to_vec()))?;
     if let Err(error) = sys::require_one_thread() {
         return refuse(&control, error.to_string());
     }
     match control.order()? {
-        Order::Probe => control.report(&Report::Probed(namespace::probe()))?,
-        Order::Start(start) => run(control, &start)?,
-        Order::Cancel | Order::Kill => {}
+        SupervisorOrder::Probe => {
+            control.report(&SupervisorReport::ProbeResult(namespace::probe()))?
+        }
+        SupervisorOrder::Start(start) => run(control, &start)?,
+        SupervisorOrder::Cancel | SupervisorOrder::Kill => {}
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -77,12 +79,12 @@ fn take_control() -> io::Result<OwnedFd> {
 
 /// What is missing here is this host's fault, not the job's.
 fn refuse(control: &Control, reason: String) -> io::Result<ExitCode> {
-    control.report(&Report::Ended(Outcome::Lost { reason }))?;
+    control.report(&SupervisorReport::Ended(Outcome::Lost { reason }))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Makes what the job needs, keeps it, and removes what was made.
-fn run(mut control: Control, start: &Start) -> io::Result<()> {
+fn run(mut control: Control, start: &JobSetup) -> io::Result<()> {
     // Before the first fork, lest the end of a child be missed.
     let signals = sys::block_signals()?;
     let scratch = match Scratch::of(&start.spec.directory) {
@@ -102,12 +104,12 @@ fn run(mut control: Control, start: &Start) -> io::Result<()> {
     drop(group);
     drop(scratch);
     match last {
-        Some(outcome) => control.report(&Report::Ended(outcome)),
+        Some(outcome) => control.report(&SupervisorReport::Ended(outcome)),
         None => Ok(()),
     }
 }
 
-fn limit_memory(start: &Start) -> Result<Option<Group>, String> {
+fn limit_memory(start: &JobSetup) -> Result<Option<Group>, String> {
     let parent = start.control_group.as_ref().map(Path::new);
     match (parent, start.spec.memory_limit) {
         (Some(parent), Some(bytes)) => Group::create(parent, bytes).map(Some).map_err(|error| {
@@ -123,7 +125,7 @@ fn limit_memory(start: &Start) -> Result<Option<Group>, String> {
 fn keep_as_subreaper(
     control: &mut Control,
     signals: OwnedFd,
-    start: &Start,
+    start: &JobSetup,
     directory: &Path,
     group: Option<&Group>,
 ) -> Option<Outcome> {
@@ -143,7 +145,7 @@ fn keep_as_subreaper(
 fn run_in_namespace(
     control: &mut Control,
     signals: OwnedFd,
-    start: &Start,
+    start: &JobSetup,
     directory: &Path,
     group: Option<&Group>,
 ) -> Option<Outcome> {
@@ -173,7 +175,7 @@ fn run_in_namespace(
                     |outcome| outcome,
                     |()| keeper.keep(&start.spec, directory, group),
                 );
-            let told = control.report(&Report::Ended(outcome));
+            let told = control.report(&SupervisorReport::Ended(outcome));
             // Not `return`: the kernel now kills whoever is left in the namespace, and what the parent made
             // is the parent's to remove.
             std::process::exit(if told.is_ok() { 0 } else { 1 })
@@ -254,7 +256,7 @@ impl Control {
         }
     }
 
-    fn report(&self, report: &Report) -> io::Result<()> {
+    fn report(&self, report: &SupervisorReport) -> io::Result<()> {
         let frame = wire::encode(report);
         let mut rest = frame.as_slice();
         while !rest.is_empty() {
@@ -266,7 +268,7 @@ impl Control {
     }
 
     /// Waits for the next order.
-    fn order(&mut self) -> io::Result<Order> {
+    fn order(&mut self) -> io::Result<SupervisorOrder> {
         loop {
             if let Some(order) = self.received_order()? {
                 return Ok(order);
@@ -276,7 +278,7 @@ impl Control {
     }
 
     /// Returns an order that has arrived in whole.
-    fn received_order(&mut self) -> io::Result<Option<Order>> {
+    fn received_order(&mut self) -> io::Result<Option<SupervisorOrder>> {
         wire::take_message(&mut self.received).map_err(io::Error::other)
     }
 

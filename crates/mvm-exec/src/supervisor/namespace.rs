@@ -7,7 +7,7 @@ use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::process::{Signal, WaitOptions, getpid, set_parent_process_death_signal};
 use rustix::thread::UnshareFlags;
 
-use super::Probed;
+use super::ProbeResult;
 use crate::sys::{self, Forked};
 
 /// Has the next child be the first process of a new PID namespace. Returns whether that took a user namespace
@@ -53,15 +53,15 @@ fn mount_proc() -> io::Result<()> {
 }
 
 /// Makes a namespace and looks at it from within.
-pub(super) fn probe() -> Probed {
+pub(super) fn probe() -> ProbeResult {
     match try_out() {
-        Ok((user_namespace, own_proc)) => Probed {
+        Ok((user_namespace, own_proc)) => ProbeResult {
             namespace: true,
             user_namespace,
             own_proc,
             reason: String::new(),
         },
-        Err(error) => Probed {
+        Err(error) => ProbeResult {
             namespace: false,
             user_namespace: false,
             own_proc: false,
