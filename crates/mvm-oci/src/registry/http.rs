@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, RANGE};
 use reqwest::{Client, Response, StatusCode, redirect};
-use tokio_rustls::rustls::crypto::ring;
 use url::{Host, Url};
 
 use super::failure::Failure;
@@ -124,8 +123,7 @@ impl Http {
         let (is_encrypted, is_loopback) = (url.scheme() == "https", is_loopback(url));
         let client =
             self.clients[usize::from(is_encrypted)][usize::from(is_loopback)].get_or_init(|| {
-                // Fails if the process has made its choice, which is as good.
-                let _ = ring::default_provider().install_default();
+                mvm_http::install_crypto_provider();
                 let mut builder = Client::builder()
                     .user_agent(concat!("mvm-ci/", env!("CARGO_PKG_VERSION")))
                     .redirect(redirect::Policy::none());

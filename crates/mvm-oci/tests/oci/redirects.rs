@@ -42,7 +42,7 @@ async fn the_host_of_a_redirect_gets_no_token() {
 async fn the_default_policy_of_reqwest_leaks_the_token() {
     let image = TestImage::with("x");
     let (registry, blobs) = registry_and_blob_host(&image).await;
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    mvm_http::install_crypto_provider();
     let client = reqwest::Client::builder()
         .no_proxy()
         .tls_certs_only([])

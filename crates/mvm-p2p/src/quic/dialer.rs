@@ -16,6 +16,7 @@ use iroh::{
         TransportErrorCode,
     },
 };
+use mvm_http::with_causes;
 use tokio::{
     io::{AsyncRead, ReadBuf},
     runtime::Handle,
@@ -24,7 +25,7 @@ use tokio::{
 };
 
 use super::{
-    endpoint::{Authorities, alpn, builder, with_causes},
+    endpoint::{Authorities, alpn, builder},
     probe::probe,
 };
 use crate::{DialError, Interface, NodeAddress, Stream};

@@ -1,6 +1,6 @@
 //! The settings of iroh's endpoint that clients and nodes share.
 
-use std::{error::Error, io, time::Duration};
+use std::{io, time::Duration};
 
 use iroh::{
     Endpoint, NetReportConfig, RelayMode,
@@ -88,12 +88,4 @@ impl From<&RelayUrl> for iroh::RelayUrl {
     fn from(relay: &RelayUrl) -> Self {
         url::Url::clone(&relay.0).into()
     }
-}
-
-/// Returns an error's text with its causes, which iroh's own text leaves out.
-pub(super) fn with_causes(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |&error| error.source());
-    let mut texts: Vec<String> = chain.map(ToString::to_string).collect();
-    texts.dedup();
-    texts.join(": ")
 }

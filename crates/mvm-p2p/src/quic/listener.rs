@@ -10,10 +10,11 @@ use iroh::{
     Endpoint, SecretKey, Watcher as _,
     endpoint::{BindError, BindOpts, Connection, Incoming},
 };
+use mvm_http::with_causes;
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{
-    endpoint::{Authorities, alpn, builder, with_causes},
+    endpoint::{Authorities, alpn, builder},
     probe::probe,
 };
 use crate::{Interface, ListenOptions, NodeAddress, RelayUrl, Stream, Streams};
