@@ -5,11 +5,12 @@ use std::{
     collections::{BTreeMap, VecDeque},
     future::poll_fn,
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Poll, Waker},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use rand_pcg::{
     Pcg64,
     rand_core::{Rng, SeedableRng},
@@ -40,6 +41,10 @@ pub struct Simulation {
     origin: Instant,
     state: Arc<Mutex<State>>,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Simulation {}
+impl std::panic::RefUnwindSafe for Simulation {}
 
 #[derive(Debug)]
 pub(crate) struct State {
@@ -113,7 +118,7 @@ impl Simulation {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the moment at which it began.

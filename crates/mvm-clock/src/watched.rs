@@ -1,7 +1,6 @@
 //! A value whose changes tasks can wait for.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// A value that wakes its waiters in the order in which they came.
@@ -11,15 +10,19 @@ pub struct Watched<T> {
     changed: Notify,
 }
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl<T> std::panic::UnwindSafe for Watched<T> {}
+impl<T> std::panic::RefUnwindSafe for Watched<T> {}
+
 impl<T: Clone> Watched<T> {
     /// Returns the current value.
     pub fn get(&self) -> T {
-        self.lock().clone()
+        self.value.lock().clone()
     }
 
     /// Changes the value, and wakes all who wait.
     pub fn modify(&self, change: impl FnOnce(&mut T)) {
-        change(&mut self.lock());
+        change(&mut self.value.lock());
         self.changed.notify_waiters();
     }
 
@@ -38,9 +41,5 @@ impl<T: Clone> Watched<T> {
             }
             changed.await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, T> {
-        self.value.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

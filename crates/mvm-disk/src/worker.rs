@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mvm_clock::Instant;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::io::Errno;
@@ -49,8 +49,8 @@ impl Shared {
 
     /// The state, between two turns of the thread. While it is held, no disk gets or gives anything.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        let _first = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let _first = self.queue.lock();
+        self.state.lock()
     }
 
     /// Makes the thread look at all disks.

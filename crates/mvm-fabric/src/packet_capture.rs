@@ -18,11 +18,12 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use mvm_clock::{Instant, unix_time};
+use parking_lot::{Condvar, Mutex};
 
 use self::buffer::Buffer;
 use crate::pcapng::{Section, UnixNanos};
@@ -184,7 +185,7 @@ impl Owner {
     fn finish(&self) -> Result<PacketCaptureSummary, PacketCaptureError> {
         let outcome = self.outcome.get_or_init(|| {
             self.shared.end();
-            let written = self.join().map(|()| self.shared.lock().summary());
+            let written = self.join().map(|()| self.shared.buffer.lock().summary());
             written.map_err(|error| PacketCaptureError {
                 path: self.path.clone(),
                 source: Arc::new(error),
@@ -194,7 +195,7 @@ impl Owner {
     }
 
     fn join(&self) -> io::Result<()> {
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = self.thread.lock();
         let panicked = |_| Err(io::Error::other("its writer thread panicked"));
         thread
             .take()
@@ -273,7 +274,7 @@ impl Shared {
 
     /// The time is to be asked for under the lock, or the file would not be in its order.
     fn update<T>(&self, update: impl FnOnce(&mut Buffer, &WallClock) -> T) -> T {
-        let mut buffer = self.lock();
+        let mut buffer = self.buffer.lock();
         let (was_empty, was_urgent) = (buffer.waiting_bytes() == 0, buffer.is_urgent());
         let answer = update(&mut buffer, &self.clock);
         let news = was_empty && buffer.waiting_bytes() > 0;
@@ -293,16 +294,11 @@ impl Shared {
     /// Waits for blocks and takes them, for memory to put others into; false with the last ones.
     fn take(&self, empty: Vec<u8>) -> (Vec<u8>, bool) {
         let idle = |buffer: &mut Buffer| buffer.waiting_bytes() == 0 && !buffer.is_ended();
-        let buffer = self.ready.wait_while(self.lock(), idle);
-        let buffer = buffer.unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.buffer.lock();
+        self.ready.wait_while(&mut buffer, idle);
         let gathering = |buffer: &mut Buffer| !buffer.is_urgent();
-        let gathered = self.ready.wait_timeout_while(buffer, GATHER, gathering);
-        let (mut buffer, _) = gathered.unwrap_or_else(PoisonError::into_inner);
+        self.ready.wait_while_for(&mut buffer, gathering, GATHER);
         (buffer.take(empty), !buffer.is_ended())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Buffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -314,7 +310,7 @@ fn write(shared: &Shared, mut file: File) -> io::Result<()> {
     while more {
         (blocks, more) = shared.take(blocks);
         if let Err(error) = file.write_all(&blocks) {
-            shared.lock().fail();
+            shared.buffer.lock().fail();
             // Without the beginning of a block. A device cannot be cut, and is no worse for it.
             let _ = file.set_len(written);
             return Err(error);

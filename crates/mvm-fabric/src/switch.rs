@@ -10,10 +10,11 @@ mod tap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::counters::Counters;
@@ -295,7 +296,7 @@ impl Commands {
             }
             Commands::Stepped(worker) => {
                 let worker = worker.upgrade().ok_or(Stopped)?;
-                command(&mut worker.lock().unwrap_or_else(PoisonError::into_inner));
+                command(&mut worker.lock());
             }
         }
         Ok(())

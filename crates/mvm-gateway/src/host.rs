@@ -7,11 +7,12 @@ use std::{
         ErrorKind::{HostUnreachable, NetworkUnreachable},
     },
     net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use dns_lookup::{AddrFamily, AddrInfoHints, LookupErrorKind, SockType};
+use parking_lot::Mutex;
 use rustix::net::sockopt;
 use smoltcp::wire::DnsRcode;
 use tokio::{net::TcpStream, sync::Semaphore, task::spawn_blocking, time::timeout};
@@ -115,7 +116,7 @@ impl Host {
     }
 
     pub(crate) fn warn(&self, text: &str) {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.warnings.lock();
         if warnings.admit(text, Instant::now()) {
             tracing::warn!("machine {}: {text}", self.machine);
         }

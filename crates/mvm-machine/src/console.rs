@@ -6,16 +6,10 @@
 
 mod live;
 
-use std::{
-    collections::VecDeque,
-    fs::File,
-    io::Write,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Instant,
-};
+use std::{collections::VecDeque, fs::File, io::Write, path::PathBuf, sync::Arc, time::Instant};
 
 use async_recursion::async_recursion as boxed;
+use parking_lot::Mutex;
 use tokio::{io::AsyncReadExt, sync::mpsc};
 
 pub use self::live::{Listener, Said};
@@ -80,7 +74,7 @@ impl Console {
 
     /// Returns the last lines, oldest first, at most `lines` of them.
     pub fn tail(&self, lines: usize) -> Vec<String> {
-        let tail = &self.lock().tail;
+        let tail = &self.kept.lock().tail;
         tail.iter()
             .skip(tail.len().saturating_sub(lines))
             .cloned()
@@ -89,7 +83,7 @@ impl Console {
 
     /// Returns what was said since the last line ended, such as the question of a login.
     pub fn begun(&self) -> String {
-        self.lock().begun.clone()
+        self.kept.lock().begun.clone()
     }
 
     /// Begins to listen to the raw bytes that the guest says, across restarts of its machine.
@@ -154,12 +148,6 @@ impl Console {
             record(stream, console, typed, moves)
         }))
     }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Kept> {
-        self.kept
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
 }
 
 /// A console whose file is open.
@@ -172,7 +160,7 @@ pub struct OpenConsole {
 impl OpenConsole {
     fn take(&mut self, splitter: &mut LineSplitter, bytes: &[u8]) {
         self.keep(splitter.push(bytes));
-        self.console.lock().begun = splitter.begun();
+        self.console.kept.lock().begun = splitter.begun();
     }
 
     /// Takes whole lines that came another way than over the serial port.
@@ -193,7 +181,7 @@ impl OpenConsole {
         if let Err(error) = self.file.write_all(text.as_bytes()) {
             self.console.not_recorded(&error);
         }
-        let tail = &mut self.console.lock().tail;
+        let tail = &mut self.console.kept.lock().tail;
         tail.extend(lines);
         let excess = tail.len().saturating_sub(TAIL_LINES);
         tail.drain(..excess);
@@ -234,7 +222,7 @@ async fn record(
         }
     }
     console.keep(splitter.finish().into_iter().collect());
-    console.console.lock().begun.clear();
+    console.console.kept.lock().begun.clear();
 }
 
 /// Cuts bytes into printable lines.

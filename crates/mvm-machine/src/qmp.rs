@@ -14,13 +14,14 @@ use std::{
     os::fd::{AsFd, BorrowedFd, RawFd},
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
+use parking_lot::Mutex;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -155,6 +156,9 @@ pub struct Qmp {
     /// For saving or loading a state.
     migration_allowed: Duration,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Qmp {}
 
 impl Qmp {
     /// Awaits the greeting and negotiates capabilities; `allowed` bounds each step and each later command.
@@ -408,7 +412,8 @@ impl Qmp {
         };
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
-        lock(&self.waiting)
+        self.waiting
+            .lock()
             .as_mut()
             .ok_or_else(closed)?
             .insert(id, reply);
@@ -426,7 +431,7 @@ impl Qmp {
             }),
             Ok(Err(_)) => Err(closed()),
             Err(_) => {
-                if let Some(waiting) = lock(&self.waiting).as_mut() {
+                if let Some(waiting) = self.waiting.lock().as_mut() {
                     waiting.remove(&id);
                 }
                 Err(QmpError::TimedOut {
@@ -492,7 +497,7 @@ async fn read_messages(
             }
         }
     }
-    lock(&waiting).take();
+    waiting.lock().take();
 }
 
 fn deliver(message: Value, waiting: &Waiting, events: &broadcast::Sender<QmpEvent>) {
@@ -504,7 +509,8 @@ fn deliver(message: Value, waiting: &Waiting, events: &broadcast::Sender<QmpEven
     let Some(id) = message.get("id").and_then(Value::as_u64) else {
         return;
     };
-    let Some(reply) = lock(waiting)
+    let Some(reply) = waiting
+        .lock()
         .as_mut()
         .and_then(|waiting| waiting.remove(&id))
     else {
@@ -548,12 +554,6 @@ async fn next_message(reader: &mut BufReader<OwnedReadHalf>) -> Result<Option<Va
 
 fn shorten(text: &str) -> String {
     text.chars().take(120).collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::id::ExecutionId;
@@ -13,6 +14,10 @@ use crate::id::ExecutionId;
 /// All who wait, and whose starter does not any more.
 #[derive(Clone, Debug, Default)]
 pub struct Callers(Arc<Mutex<Known>>);
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Callers {}
+impl std::panic::RefUnwindSafe for Callers {}
 
 #[derive(Debug, Default)]
 struct Known {
@@ -49,17 +54,17 @@ impl Callers {
 
     /// Whether the starter of this one went away.
     pub fn is_gone(&self, id: ExecutionId) -> bool {
-        self.lock().gone.contains(&id)
+        self.0.lock().gone.contains(&id)
     }
 
     /// Forgets an execution that has ended.
     pub fn forget(&self, id: ExecutionId) {
-        self.lock().gone.remove(&id);
+        self.0.lock().gone.remove(&id);
     }
 
     /// Waits for a response that is yet to come.
     pub(crate) fn response(&self, id: ExecutionId) -> Response {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         let sender = known.waiting.entry(id).or_default();
         Response {
             callers: self.clone(),
@@ -70,13 +75,9 @@ impl Callers {
 
     /// Tells those who wait of a response.
     pub(crate) fn respond(&self, id: ExecutionId, text: String) {
-        if let Some(sender) = self.lock().waiting.get(&id) {
+        if let Some(sender) = self.0.lock().waiting.get(&id) {
             sender.send_replace(Some(text.into()));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -90,7 +91,7 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         if !self.answered {
-            self.callers.lock().gone.insert(self.id);
+            self.callers.0.lock().gone.insert(self.id);
         }
     }
 }
@@ -111,7 +112,7 @@ impl Response {
 
 impl Drop for Response {
     fn drop(&mut self) {
-        let mut known = self.callers.lock();
+        let mut known = self.callers.0.lock();
         // This one is still counted.
         let is_last = known
             .waiting

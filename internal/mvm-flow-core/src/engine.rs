@@ -2,13 +2,9 @@
 //! [`crate::ask`].
 
 use async_recursion::async_recursion as boxed;
-use std::{
-    collections::HashMap,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, path::PathBuf, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::watch, task::JoinSet};
 
 use crate::{
@@ -122,9 +118,7 @@ impl<J: Journal> Engine<J> {
     }
 
     pub(crate) fn described(&self) -> MutexGuard<'_, Described> {
-        self.described
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.described.lock()
     }
 
     /// Runs workflows until told to stop; then those that run are given back at their next command, or cut off.

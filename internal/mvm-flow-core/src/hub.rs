@@ -1,10 +1,8 @@
 //! Who watches what in this process, and what running executions are told to do: for stores.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
@@ -19,17 +17,20 @@ pub struct Hub {
     orders: Mutex<HashMap<ExecutionId, Order>>,
 }
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Hub {}
+
 impl Hub {
     /// Watches an execution.
     pub fn watch(&self, id: ExecutionId) -> Watch {
-        let mut watched = lock(&self.watched);
+        let mut watched = self.watched.lock();
         let sender = watched.entry(id).or_insert_with(|| watch::channel(0).0);
         Watch(sender.subscribe())
     }
 
     /// Tells those who watch an execution that it may have changed.
     pub fn touch(&self, id: ExecutionId) {
-        let mut watched = lock(&self.watched);
+        let mut watched = self.watched.lock();
         if let Some(sender) = watched.get(&id) {
             sender.send_modify(|changes| *changes += 1);
             if sender.receiver_count() == 0 {
@@ -40,7 +41,7 @@ impl Hub {
 
     /// Tells all who watch anything.
     pub fn touch_all(&self) {
-        lock(&self.watched).retain(|_, sender| {
+        self.watched.lock().retain(|_, sender| {
             sender.send_modify(|changes| *changes += 1);
             sender.receiver_count() > 0
         });
@@ -48,17 +49,19 @@ impl Hub {
 
     /// Forgets what nobody watches any more.
     pub fn sweep(&self) {
-        lock(&self.watched).retain(|_, sender| sender.receiver_count() > 0);
+        self.watched
+            .lock()
+            .retain(|_, sender| sender.receiver_count() > 0);
     }
 
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.watched).is_empty() && lock(&self.orders).is_empty()
+        self.watched.lock().is_empty() && self.orders.lock().is_empty()
     }
 
     /// Sets what the owner of an execution is told.
     pub fn order(&self, id: ExecutionId, order: Option<Order>) {
-        let mut orders = lock(&self.orders);
+        let mut orders = self.orders.lock();
         match order {
             Some(order) => orders.insert(id, order),
             None => orders.remove(&id),
@@ -67,10 +70,6 @@ impl Hub {
 
     /// What the owner of an execution is told.
     pub fn ordered(&self, id: ExecutionId) -> Order {
-        lock(&self.orders).get(&id).cloned().unwrap_or(Order::GoOn)
+        self.orders.lock().get(&id).cloned().unwrap_or(Order::GoOn)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

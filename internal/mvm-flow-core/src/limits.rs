@@ -15,10 +15,11 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Notify;
 
@@ -194,6 +195,9 @@ pub struct Room {
     freed: Notify,
 }
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Room {}
+
 /// A run of a module. Dropped, it has ended.
 #[derive(Debug)]
 pub(crate) struct Run {
@@ -217,7 +221,7 @@ impl Room {
 
     /// Counts a run.
     pub(crate) fn enter(self: &Arc<Self>, module: &str) -> Run {
-        *self.running().entry(module.to_owned()).or_default() += 1;
+        *self.running.lock().entry(module.to_owned()).or_default() += 1;
         Run {
             room: Arc::clone(self),
             module: module.to_owned(),
@@ -227,13 +231,13 @@ impl Room {
     /// How many more workflows of a module may run; nothing, if there is no limit.
     pub fn left(&self, module: &str) -> Option<u32> {
         let runs = self.limits.of(module).runs?;
-        let running = self.running().get(module).copied().unwrap_or(0);
+        let running = self.running.lock().get(module).copied().unwrap_or(0);
         Some(runs.saturating_sub(running))
     }
 
     /// The modules of which no more may run.
     pub fn full(&self) -> Vec<String> {
-        let modules: Vec<String> = self.running().keys().cloned().collect();
+        let modules: Vec<String> = self.running.lock().keys().cloned().collect();
         let is_full = |module: &String| self.left(module) == Some(0);
         modules.into_iter().filter(is_full).collect()
     }
@@ -242,15 +246,11 @@ impl Room {
     pub async fn freed(&self) {
         self.freed.notified().await;
     }
-
-    fn running(&self) -> MutexGuard<'_, HashMap<String, u32>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let mut running = self.room.running();
+        let mut running = self.room.running.lock();
         if let Some(count) = running.get_mut(&self.module) {
             *count = count.saturating_sub(1);
             if *count == 0 {

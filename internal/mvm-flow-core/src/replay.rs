@@ -1,11 +1,9 @@
 //! Runs an execution again from its journal, with no effects: to see what happened, or what a patched module would have done.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::SystemTime,
-};
+use std::{sync::Arc, time::SystemTime};
 
 use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
 
 use crate::{
     abi::{Answer, Command},
@@ -113,7 +111,7 @@ impl Replay {
             Step::Answer(answer) => return Ok(answer),
             Step::Stop(halt) => return Err(halt.into()),
             Step::Perform(Effect::Print(text)) => {
-                let mut print = self.print.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut print = self.print.lock();
                 print(&text);
                 Performed::Printed
             }

@@ -10,11 +10,9 @@
 //! What a guest was told is durable soon, and a guest waits for the store once per effect that others see. The moment is
 //! for what follows at once: the answer of a request then goes with the next request, and the response with the end.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::{
@@ -181,7 +179,7 @@ impl<J: Journal> Tail<J> {
     /// Adds records, the last of which is the response, if there is one, and says how many bytes they are. Nobody sends them
     /// yet.
     pub(crate) fn push(&self, records: &[Record], response: Option<String>) -> u64 {
-        lock(&self.unsent).push(records, response)
+        self.unsent.lock().push(records, response)
     }
 
     /// Has what there is sent, in a moment. Does not wait.
@@ -190,7 +188,7 @@ impl<J: Journal> Tail<J> {
             sent.unwrap_or_else(|error| Err(broken(&error)))?;
         }
         {
-            let mut unsent = lock(&self.unsent);
+            let mut unsent = self.unsent.lock();
             if unsent.is_awaited || unsent.frames.is_empty() {
                 return Ok(());
             }
@@ -205,7 +203,7 @@ impl<J: Journal> Tail<J> {
             }
             loop {
                 let taken = {
-                    let mut unsent = lock(&unsent);
+                    let mut unsent = unsent.lock();
                     let taken = unsent.take();
                     unsent.is_awaited = taken.is_some();
                     taken
@@ -223,7 +221,7 @@ impl<J: Journal> Tail<J> {
     pub(crate) async fn flush(&mut self) -> Result<(), Refused> {
         self.settle().await?;
         loop {
-            let taken = lock(&self.unsent).take();
+            let taken = self.unsent.lock().take();
             match taken {
                 Some(taken) => self.way.send(taken).await?,
                 None => return Ok(()),
@@ -236,7 +234,7 @@ impl<J: Journal> Tail<J> {
         self.settle().await?;
         loop {
             let (taken, is_last) = {
-                let mut unsent = lock(&self.unsent);
+                let mut unsent = self.unsent.lock();
                 let first = unsent.first;
                 let none = Append {
                     first,
@@ -263,13 +261,9 @@ impl<J: Journal> Tail<J> {
         while let Some(sent) = self.sender.join_next().await {
             sent.unwrap_or_else(|error| Err(broken(&error)))?;
         }
-        lock(&self.unsent).is_awaited = false;
+        self.unsent.lock().is_awaited = false;
         Ok(())
     }
-}
-
-fn lock(unsent: &Mutex<Unsent>) -> MutexGuard<'_, Unsent> {
-    unsent.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn broken(error: &tokio::task::JoinError) -> Refused {

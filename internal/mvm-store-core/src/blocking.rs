@@ -1,11 +1,8 @@
 //! Work that waits for the disk or the database, and may take long.
 
-use std::{
-    fs,
-    future::Future,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{fs, future::Future, sync::Arc};
 
+use parking_lot::Mutex;
 use rustix::thread::{Pid, gettid};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -26,7 +23,7 @@ impl Workers {
 
     /// Whether one of the threads computes or waits for a processor, and so does not wait for a disk.
     pub(crate) fn is_runnable(&self) -> bool {
-        let threads = self.threads().clone();
+        let threads = self.0.lock().clone();
         threads.into_iter().any(|thread| {
             let path = format!("/proc/self/task/{}/stat", thread.as_raw_nonzero());
             let stat = fs::read_to_string(path).unwrap_or_default();
@@ -38,14 +35,10 @@ impl Workers {
 
     fn include_while<T>(&self, work: impl FnOnce() -> T) -> T {
         let thread = gettid();
-        self.threads().push(thread);
+        self.0.lock().push(thread);
         let done = work();
-        self.threads().retain(|other| *other != thread);
+        self.0.lock().retain(|other| *other != thread);
         done
-    }
-
-    fn threads(&self) -> MutexGuard<'_, Vec<Pid>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,9 +12,9 @@ use std::{
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     pin::Pin,
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, StatVfsMountFlags, fallocate, fstatvfs};
 
 use crate::room::free_bytes;
@@ -154,10 +154,7 @@ impl DiskFile for NewFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let end = offset + bytes.len() as u64;
-        let mut unwritten = self
-            .unwritten
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut unwritten = self.unwritten.lock();
         if end > unwritten.start {
             unwritten.start = end.next_multiple_of(ZEROS_AHEAD);
             write_zeros(&self.file, end..unwritten.start.min(unwritten.end))?;

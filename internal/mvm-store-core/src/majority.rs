@@ -4,13 +4,10 @@
 //! grows. Its quorum can then be too small: two of four members, or one of three. In that case the
 //! leader waits for further copies. Otherwise a commit proves the majority, and nothing is added.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use openraft::ServerState;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
@@ -24,15 +21,11 @@ pub(crate) struct Contacts(Mutex<BTreeMap<u64, Instant>>);
 
 impl Contacts {
     pub(crate) fn note(&self, node: u64) {
-        self.times().insert(node, Instant::now());
+        self.0.lock().insert(node, Instant::now());
     }
 
     pub(crate) fn age(&self, node: u64) -> Option<Duration> {
-        self.times().get(&node).map(Instant::elapsed)
-    }
-
-    fn times(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(&node).map(Instant::elapsed)
     }
 }
 

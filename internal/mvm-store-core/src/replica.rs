@@ -5,7 +5,7 @@ use std::{
     fmt, io,
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime},
@@ -16,6 +16,7 @@ use openraft::{
     Config, ServerState, SnapshotPolicy,
     error::{ClientWriteError, RaftError},
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{Mutex as AsyncMutex, watch},
     task::JoinSet,
@@ -251,10 +252,7 @@ impl Replica {
         if has_led {
             tasks.spawn(elect::lead_again(Arc::downgrade(&replica)));
         }
-        *replica
-            ._tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = tasks;
+        *replica._tasks.lock() = tasks;
         Ok(replica)
     }
 
@@ -341,7 +339,7 @@ impl Replica {
 
     /// For how long this node has led in a term. The first call for a term marks its start.
     pub(crate) fn led_for(&self, term: u64) -> Duration {
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut led = self.led.lock();
         if led.0 != term {
             *led = (term, Instant::now());
         }

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Agent;
@@ -28,6 +28,9 @@ pub(super) struct Shared {
     queued: Notify,
     finished: Notify,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Shared {}
 
 /// A message on its way to the guest.
 #[derive(Debug)]
@@ -225,17 +228,17 @@ impl Shared {
     }
 
     pub(super) fn take_queued(&self) -> Vec<Queued> {
-        std::mem::take(&mut self.lock().queue)
+        std::mem::take(&mut self.state.lock().queue)
     }
 
     /// Whether the guest owes somebody an answer.
     pub(super) fn awaits_something(&self) -> bool {
-        self.lock().streams.values().any(|slot| !slot.over)
+        self.state.lock().streams.values().any(|slot| !slot.over)
     }
 
     /// Ends the channel; the first reason counts.
     pub(super) fn end(&self, end: ChannelEnd) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.end.get_or_insert(end);
         state.queue.clear();
         for slot in state.streams.values_mut() {
@@ -252,7 +255,7 @@ impl Shared {
         message: ToHost,
         payload: Vec<u8>,
     ) -> Result<(), ChannelEnd> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let opened = state.opened;
         if matches!(message, ToHost::Done(Reply::Parted)) && state.parting {
             // Whoever asked hears of it from the end of the channel, that is, once the task let go of it.
@@ -268,11 +271,6 @@ impl Shared {
                 "a message on a stream that was not opened",
             )),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing under the lock can leave the state half changed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -304,7 +302,7 @@ impl Stream {
         let message = ToGuest::Open(request);
         protocol::check_size(&message)?;
         let shared = &agent.core.shared;
-        let mut state = shared.lock();
+        let mut state = shared.state.lock();
         if state.end.is_some() {
             return Err(state.closed());
         }
@@ -339,7 +337,7 @@ impl Stream {
     ) -> Poll<Result<Inbound, AgentError>> {
         let Sender { id, agent } = &self.sender;
         let shared = &agent.core.shared;
-        let mut state = shared.lock();
+        let mut state = shared.state.lock();
         let closed = state.end.is_some().then(|| state.closed());
         let Some(slot) = state.streams.get_mut(id) else {
             return Poll::Ready(Err(state.closed()));
@@ -384,7 +382,7 @@ impl Drop for Stream {
     fn drop(&mut self) {
         let Sender { id, agent } = &self.sender;
         let shared = &agent.core.shared;
-        let mut state = shared.lock();
+        let mut state = shared.state.lock();
         if state.streams.remove(id).is_some_and(|slot| !slot.over) && state.end.is_none() {
             state.push(*id, ToGuest::Close, Vec::new());
             shared.queued.notify_one();
@@ -396,7 +394,7 @@ impl Sender {
     /// Queues a message other than data.
     pub(super) fn send(&self, message: ToGuest) -> Result<(), SendError> {
         let shared = &self.agent.core.shared;
-        let mut state = shared.lock();
+        let mut state = shared.state.lock();
         if state.end.is_some() {
             return Err(SendError::Closed(state.closed()));
         }
@@ -418,7 +416,7 @@ impl Sender {
             return Poll::Ready(Ok(0));
         }
         let shared = &self.agent.core.shared;
-        let mut state = shared.lock();
+        let mut state = shared.state.lock();
         if state.end.is_some() {
             return Poll::Ready(Err(SendError::Closed(state.closed())));
         }
@@ -517,7 +515,7 @@ mod tests {
                 .receive(StreamId(1), ToHost::Started, vec![])
                 .is_err()
         );
-        shared.lock().opened = 1;
+        shared.state.lock().opened = 1;
         assert!(shared.receive(StreamId(1), ToHost::Started, vec![]).is_ok());
     }
 }

@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Event;
@@ -21,6 +22,9 @@ pub(super) struct Queue {
     state: Mutex<State>,
     changed: Notify,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Queue {}
 
 #[derive(Debug)]
 struct State {
@@ -52,19 +56,22 @@ impl Queue {
     }
 
     pub(super) fn started(&self, directory: PathBuf) {
-        self.state().events.push_back(Event::Started { directory });
+        self.state
+            .lock()
+            .events
+            .push_back(Event::Started { directory });
         self.changed.notify_one();
     }
 
     /// Takes what was read of a stream.
     pub(super) fn output(&self, stream: Stream, bytes: &[u8]) {
-        self.state().output(stream, bytes);
+        self.state.lock().output(stream, bytes);
         self.changed.notify_one();
     }
 
     /// Hands out what was kept for the end, and the end.
     pub(super) fn end(&self, outcome: Outcome) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.ended.is_none() {
             state.finish(Stream::Stdout);
             state.finish(Stream::Stderr);
@@ -77,15 +84,11 @@ impl Queue {
     /// Cancel safe: an event is taken and returned in one go.
     pub(super) async fn next(&self) -> Event {
         loop {
-            if let Some(event) = self.state().next() {
+            if let Some(event) = self.state.lock().next() {
                 return event;
             }
             self.changed.notified().await;
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -38,6 +38,10 @@ pub struct Tap {
     id: TapId,
 }
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Tap {}
+impl std::panic::RefUnwindSafe for Tap {}
+
 impl Drop for Tap {
     fn drop(&mut self) {
         let id = self.id;

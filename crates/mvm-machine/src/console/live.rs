@@ -1,8 +1,9 @@
 //! A console as it is now: raw bytes to those who listen, and what is typed on it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
     sync::{broadcast, mpsc},
@@ -45,17 +46,13 @@ impl Live {
 
     pub(super) async fn write(&self, bytes: &[u8]) -> bool {
         for piece in bytes.chunks(TYPED_BYTES_MAX) {
-            let machine = self.lock().clone();
+            let machine = self.typed.lock().clone();
             match machine {
                 Some(machine) if machine.send(piece.to_vec()).await.is_ok() => {}
                 Some(_) | None => return false,
             }
         }
         true
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<mpsc::Sender<Vec<u8>>>> {
-        self.typed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -70,7 +67,7 @@ pub(super) struct Typed {
 impl Typed {
     pub(super) fn plug_into(live: &Arc<Live>) -> Typed {
         let (outbox, inbox) = mpsc::channel(PIECES_TYPED_MAX);
-        *live.lock() = Some(outbox);
+        *live.typed.lock() = Some(outbox);
         Typed {
             live: Arc::clone(live),
             inbox,
@@ -97,7 +94,7 @@ impl Typed {
 
 impl Drop for Typed {
     fn drop(&mut self) {
-        let mut typed = self.live.lock();
+        let mut typed = self.live.typed.lock();
         self.inbox.close();
         if typed.as_ref().is_some_and(mpsc::Sender::is_closed) {
             *typed = None;

@@ -32,11 +32,12 @@ use std::{
     fmt, io,
     os::{fd::OwnedFd, unix::net::UnixStream},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use async_recursion::async_recursion as boxed;
+use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use self::{
@@ -132,6 +133,9 @@ struct Shared {
     place: Arc<Place>,
 }
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Shared {}
+
 impl Pool {
     /// Makes an empty pool; must be called within a runtime.
     pub fn new(cache: &Cache, options: PoolOptions) -> Result<Pool, PoolError> {
@@ -160,9 +164,12 @@ impl Pool {
     pub async fn take(&self, spec: &MachineSpec) -> Option<Warm> {
         let kind = self.kind(spec).await?;
         let example = Example::of(spec);
-        self.stock().asked(&kind, &example, Instant::now());
+        self.shared
+            .stock
+            .lock()
+            .asked(&kind, &example, Instant::now());
         let warm = self.take_of(&kind, spec).await;
-        self.stock().taken(Instant::now());
+        self.shared.stock.lock().taken(Instant::now());
         self.shared.changed.notify_one();
         warm
     }
@@ -171,7 +178,10 @@ impl Pool {
     pub async fn expect(&self, spec: &MachineSpec) {
         if let Some(kind) = self.kind(spec).await {
             let example = Example::of(spec);
-            self.stock().asked(&kind, &example, Instant::now());
+            self.shared
+                .stock
+                .lock()
+                .asked(&kind, &example, Instant::now());
             self.shared.changed.notify_one();
         }
     }
@@ -179,7 +189,7 @@ impl Pool {
     /// How many machines like `spec` are ready, as far as is known.
     pub async fn ready(&self, spec: &MachineSpec) -> usize {
         match self.kind(spec).await {
-            Some(kind) => self.stock().ready(&kind),
+            Some(kind) => self.shared.stock.lock().ready(&kind),
             None => 0,
         }
     }
@@ -198,7 +208,7 @@ impl Pool {
 
     async fn take_of(&self, kind: &Kind, spec: &MachineSpec) -> Option<Warm> {
         loop {
-            let mut waiting = self.stock().take(kind)?;
+            let mut waiting = self.shared.stock.lock().take(kind)?;
             if waiting.has_ended() {
                 tracing::warn!("a machine in the pool ended unexpectedly");
                 continue;
@@ -208,7 +218,7 @@ impl Pool {
                 // The next one would fare no better.
                 Err(error) => {
                     tracing::warn!(machine = spec.name, %error, "no machine is taken from the pool");
-                    let unwanted = self.stock().put_back(kind, waiting);
+                    let unwanted = self.shared.stock.lock().put_back(kind, waiting);
                     drop(unwanted);
                     return None;
                 }
@@ -242,17 +252,13 @@ impl Pool {
             own_memory,
         })
     }
-
-    fn stock(&self) -> MutexGuard<'_, Stock<Example, Waiting>> {
-        self.shared.stock()
-    }
 }
 
 impl Drop for Pool {
     fn drop(&mut self) {
         self.tender.abort();
         // Killing them takes a while, during which nobody should have to wait for the lock.
-        let machines = self.stock().close();
+        let machines = self.shared.stock.lock().close();
         drop(machines);
     }
 }
@@ -264,13 +270,6 @@ impl fmt::Debug for Pool {
             .field("options", &self.shared.options)
             .field("folder", &self.folder())
             .finish_non_exhaustive()
-    }
-}
-
-impl Shared {
-    fn stock(&self) -> MutexGuard<'_, Stock<Example, Waiting>> {
-        // Nothing under this lock can be left half changed.
-        self.stock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -297,9 +296,9 @@ fn folder(cache: &Cache) -> Result<PathGuard, PoolError> {
 async fn tend(shared: Arc<Shared>) {
     loop {
         let now = Instant::now();
-        let unused = shared.stock().let_go(now);
+        let unused = shared.stock.lock().let_go(now);
         drop(unused);
-        let next = shared.stock().next(now);
+        let next = shared.stock.lock().next(now);
         match next {
             Next::Make(kind, example) => make(&shared, kind, &example).await,
             Next::Wait(None) => shared.changed.notified().await,
@@ -321,12 +320,12 @@ async fn make(shared: &Shared, kind: Kind, example: &Example) {
     match Waiting::make(&shared.place, example, cable, boot_allowed).await {
         Ok(waiting) => {
             let bytes = waiting.bytes();
-            let refused = shared.stock().put(&kind, waiting, bytes);
+            let refused = shared.stock.lock().put(&kind, waiting, bytes);
             drop(refused);
         }
         Err(error) => {
             tracing::warn!(%error, "could not start a machine for the pool");
-            shared.stock().failed(&kind, Instant::now());
+            shared.stock.lock().failed(&kind, Instant::now());
         }
     }
 }

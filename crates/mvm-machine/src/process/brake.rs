@@ -1,12 +1,8 @@
 //! Stopping a child from outside, as a host does that has no processor for it: nothing of it runs, and time goes on.
 
-use std::{
-    io,
-    os::fd::OwnedFd,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use rustix::{
     io::Errno,
     param::clock_ticks_per_second,
@@ -33,6 +29,9 @@ struct Braked {
     /// How many hold it.
     holders: Mutex<usize>,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Braked {}
 
 /// Keeps a child stopped until it is dropped. A child that is killed ends all the same.
 #[derive(Debug)]
@@ -69,7 +68,7 @@ impl Brake {
     pub fn hold(&self) -> io::Result<Held> {
         match &self.0 {
             Target::Process(process) => {
-                let mut holders = process.holders();
+                let mut holders = process.holders.lock();
                 if *holders == 0 {
                     process.signal(Signal::STOP)?;
                 }
@@ -100,10 +99,6 @@ impl Braked {
     fn signal(&self, signal: Signal) -> io::Result<()> {
         Ok(pidfd_send_signal(&self.pidfd, signal)?)
     }
-
-    fn holders(&self) -> MutexGuard<'_, usize> {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Held {
@@ -112,7 +107,7 @@ impl Drop for Held {
             Target::Process(process) => process,
             Target::Stepped(machine) => return machine.let_go(),
         };
-        let mut holders = process.holders();
+        let mut holders = process.holders.lock();
         *holders -= 1;
         if *holders == 0 {
             // One that has ended needs it no more.

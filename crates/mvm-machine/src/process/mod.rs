@@ -20,9 +20,11 @@ use std::{
     os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::Command,
-    sync::{Mutex, mpsc},
+    sync::mpsc,
     thread,
 };
+
+use parking_lot::Mutex;
 
 pub use brake::{Brake, Held};
 pub use child::{Child, Exit};
@@ -67,13 +69,14 @@ pub struct Keeper {
     watcher: Watcher,
 }
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::RefUnwindSafe for Keeper {}
+
 impl Keeper {
     /// Returns the keeper of this process, starting its thread and its watcher on first use.
     pub fn get() -> Result<&'static Keeper, ProcessError> {
         static KEEPER: Mutex<Option<&'static Keeper>> = Mutex::new(None);
-        let mut slot = KEEPER
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut slot = KEEPER.lock();
         if let Some(keeper) = *slot {
             return Ok(keeper);
         }
@@ -189,7 +192,6 @@ fn spawn_through(
     let gone = || io::Error::other("the thread that manages child processes has ended");
     orders
         .lock()
-        .unwrap_or_else(|poisoned| poisoned.into_inner())
         .send(Order {
             command,
             inherited,

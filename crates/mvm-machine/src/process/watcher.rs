@@ -9,9 +9,9 @@ use std::{
     os::fd::{AsRawFd, OwnedFd},
     path::Path,
     process::{Command, Stdio},
-    sync::Mutex,
 };
 
+use parking_lot::Mutex;
 use rustix::{
     fs::MemfdFlags,
     pipe::{PipeFlags, pipe_with},
@@ -82,10 +82,7 @@ impl Watcher {
     }
 
     fn tell(&self, line: &str) {
-        let mut pipe = self
-            .pipe
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut pipe = self.pipe.lock();
         if let Err(error) = pipe.write_all(line.as_bytes()) {
             tracing::warn!(%error, "the watcher is gone: a killed run may leave files behind");
         }

@@ -23,13 +23,14 @@ use std::{
     collections::BTreeMap,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Agent, AgentError};
 use mvm_disk::Chain;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -133,9 +134,13 @@ pub struct Snapshot {
 #[derive(Debug, Default)]
 pub struct Unfrozen(Arc<Mutex<BTreeMap<ContentKey, String>>>);
 
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Unfrozen {}
+impl std::panic::RefUnwindSafe for Unfrozen {}
+
 impl Unfrozen {
     fn check(&self, key: &ContentKey) -> Result<(), SnapshotError> {
-        let kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let kinds = self.0.lock();
         match kinds.get(key) {
             Some(reason) => Err(SnapshotError::Before {
                 reason: reason.clone(),
@@ -153,7 +158,7 @@ impl Unfrozen {
                 .next()
                 .unwrap_or_default()
                 .to_owned();
-            let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kinds = self.0.lock();
             kinds.insert(key.clone(), reason);
         }
     }

@@ -3,13 +3,14 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant as HostInstant},
 };
 
 use mvm_clock::{Simulation, Watched};
 use mvm_disk::{Server, ServerError};
 use mvm_stepper::protocol::{Order, Report};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     Hurry,
@@ -41,6 +42,10 @@ pub struct Conductor {
     state: Arc<Mutex<State>>,
     is_released: Arc<Watched<bool>>,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Conductor {}
+impl std::panic::RefUnwindSafe for Conductor {}
 
 #[derive(Default)]
 pub(super) struct State {
@@ -159,7 +164,7 @@ impl Conductor {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     async fn conduct(self) {

@@ -4,11 +4,12 @@ use std::{
     collections::VecDeque,
     io::{self, Read},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
 use mvm_clock::Simulation;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A writer waits while the guest has not taken this much.
@@ -22,6 +23,10 @@ pub struct Pipe {
     state: Arc<Mutex<State>>,
     simulation: Simulation,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Pipe {}
+impl std::panic::RefUnwindSafe for Pipe {}
 
 #[derive(Debug, Default)]
 struct State {
@@ -40,7 +45,7 @@ impl Pipe {
 
     /// Takes what the lab has written.
     pub(super) fn take_input(&self) -> VecDeque<u8> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (input, writer) = (std::mem::take(&mut state.to_guest), state.writer.take());
         drop(state);
         writer.into_iter().for_each(Waker::wake);
@@ -48,7 +53,7 @@ impl Pipe {
     }
 
     pub(super) fn give_output(&self, bytes: &[u8]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.from_guest.len() < FROM_GUEST_BYTES_MAX {
             state.from_guest.extend(bytes);
         }
@@ -59,13 +64,9 @@ impl Pipe {
 
     /// Ends the stream after the output that it still has.
     pub(super) fn close(&self) {
-        self.state().is_closed = true;
+        self.state.lock().is_closed = true;
         self.give_output(&[]);
         self.take_input();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -75,7 +76,7 @@ impl AsyncRead for Pipe {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.from_guest.is_empty() && !state.is_closed {
             state.reader = Some(context.waker().clone());
             return Poll::Pending;
@@ -95,7 +96,7 @@ impl AsyncWrite for Pipe {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }

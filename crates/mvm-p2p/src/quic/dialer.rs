@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     fmt, io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -17,6 +17,7 @@ use iroh::{
     },
 };
 use mvm_http::with_causes;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, ReadBuf},
     runtime::Handle,
@@ -44,6 +45,10 @@ pub struct Dialer {
     /// By the node's key.
     states: Mutex<HashMap<[u8; 32], Arc<tokio::sync::Mutex<State>>>>,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for Dialer {}
+impl std::panic::RefUnwindSafe for Dialer {}
 
 #[derive(Default)]
 enum State {
@@ -99,7 +104,7 @@ impl Dialer {
 
     async fn link(&self, node: &NodeAddress) -> Result<Arc<Link>, DialError> {
         let state = {
-            let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut states = self.states.lock();
             Arc::clone(states.entry(node.public_key).or_default())
         };
         let mut state = state.lock().await;

@@ -15,10 +15,11 @@ use async_recursion::async_recursion as boxed;
 use std::{
     fs::{File, TryLockError},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension, params};
 use tokio::sync::{Notify, oneshot};
 
@@ -54,6 +55,10 @@ pub struct SqliteJournal {
     wanted: Arc<Mutex<Option<Wanted>>>,
     _lock: File,
 }
+
+// The released API is unwind safe, and parking_lot's locks do not imply that.
+impl std::panic::UnwindSafe for SqliteJournal {}
+impl std::panic::RefUnwindSafe for SqliteJournal {}
 
 /// An engine that has nothing to do. Whoever starts an execution gives it to the engine in the same transaction, so that
 /// both wait for the disk once.
@@ -148,7 +153,7 @@ impl SqliteJournal {
         read: impl FnOnce(&Connection) -> Result<T, Refused> + Send + 'static,
     ) -> Result<T, Refused> {
         let reader = Arc::clone(&self.reader);
-        let reading = move || read(&lock(&reader));
+        let reading = move || read(&reader.lock());
         let read = tokio::task::spawn_blocking(reading).await;
         read.unwrap_or_else(|error| {
             Err(Refused::Broken {
@@ -162,7 +167,7 @@ impl SqliteJournal {
         &self,
         told: oneshot::Receiver<Vec<Claim>>,
     ) -> Result<Vec<Claim>, oneshot::error::RecvError> {
-        lock(&self.wanted).take();
+        self.wanted.lock().take();
         told.await
     }
 
@@ -187,7 +192,7 @@ impl Wanted {
         at: UnixMillis,
     ) -> Result<Option<(Self, Vec<Claim>)>, Refused> {
         // Held meanwhile: a wish that is withdrawn has either been taken, and its engine is told, or never will be.
-        let mut wanted = lock(wanted);
+        let mut wanted = wanted.lock();
         let Some(wish) = wanted.take_if(|wish| !wish.tell.is_closed()) else {
             return Ok(None);
         };
@@ -200,10 +205,6 @@ impl Wanted {
             }
         }
     }
-}
-
-fn lock<T>(of: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn now() -> UnixMillis {
@@ -494,7 +495,7 @@ impl Journal for SqliteJournal {
             let (tell, mut told) = oneshot::channel();
             let room = Arc::clone(room);
             let freed = Arc::clone(&room);
-            *lock(&self.wanted) = Some(Wanted { slots, room, tell });
+            *self.wanted.lock() = Some(Wanted { slots, room, tell });
             let given = tokio::select! {
                 given = &mut told => given,
                 () = self.ready.notified() => self.given(told).await,
@@ -597,7 +598,7 @@ mod tests {
 
     fn wish(journal: &SqliteJournal) -> oneshot::Receiver<Vec<Claim>> {
         let (tell, told) = oneshot::channel();
-        *lock(&journal.wanted) = Some(Wanted {
+        *journal.wanted.lock() = Some(Wanted {
             slots: 1,
             room: Arc::default(),
             tell,

@@ -6,15 +6,16 @@ use std::{
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rusqlite::{Connection, backup::Backup};
 
-use super::{Check, Health, Position, Size, check, lock};
+use super::{Check, Health, Position, Size, check};
 use crate::{
     blocking::detached,
     planted::{self, Bug},
@@ -75,7 +76,7 @@ impl OwnCopy {
     /// Copies and checks the database if that is not done, on a disk with so many bytes free. Takes as long as reading it twice
     /// and writing it.
     pub(crate) fn make(&self, free_bytes: u64) -> Result<CopyInfo, String> {
-        let mut making = lock(&self.made);
+        let mut making = self.made.lock();
         let interrupted = Making::Ended(Err("the copy was interrupted".into()));
         let made = match std::mem::replace(&mut *making, interrupted) {
             Making::Pinned(pinned) => self.write(pinned, free_bytes),
@@ -123,7 +124,7 @@ pub(super) struct Copies {
 
 impl Copies {
     pub(super) fn synced(&self, upto: Option<LogId>) {
-        *lock(&self.synced) = upto;
+        *self.synced.lock() = upto;
     }
 
     /// One that another node is fetching, if it is new enough, or a new one.
@@ -134,8 +135,8 @@ impl Copies {
         with: Option<LogId>,
         pin: impl FnOnce() -> Result<Connection, rusqlite::Error>,
     ) -> Result<Arc<OwnCopy>, rusqlite::Error> {
-        let mut latest = lock(&self.latest);
-        let synced = *lock(&self.synced);
+        let mut latest = self.latest.lock();
+        let synced = *self.synced.lock();
         if let Some(copy) = latest.upgrade()
             && copy.position.applied >= synced.max(with)
         {
@@ -157,7 +158,7 @@ impl Copies {
 
     /// The newest copy, if it is still in use.
     pub(super) fn latest(&self) -> Option<Arc<OwnCopy>> {
-        lock(&self.latest).upgrade()
+        self.latest.lock().upgrade()
     }
 }
 

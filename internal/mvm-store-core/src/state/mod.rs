@@ -24,12 +24,13 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use mvm_queue_core::sql::Statement;
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, oneshot, watch};
 
@@ -185,13 +186,13 @@ impl State {
 
     /// Keeps the backups that were made so far, since the database is what the others have.
     pub(crate) fn trust_backups(&self) {
-        lock(&self.uncompared).clear();
+        self.uncompared.lock().clear();
     }
 
     /// Renames the backups since the last comparison to `NAME.differs`, since the database differs. They are not deleted: where no
     /// majority agrees, they may be the right ones.
     pub(crate) fn distrust_backups(&self) {
-        let names = std::mem::take(&mut *lock(&self.uncompared));
+        let names = std::mem::take(&mut *self.uncompared.lock());
         let folder = self.backup_folder.clone();
         detached(move || {
             for name in names {
@@ -271,19 +272,19 @@ impl State {
 
     /// Remembers what is to be read once the entry with this number has been applied.
     pub(crate) fn ask(&self, question: u64, statement: Statement) {
-        lock(&self.questions).insert(question, statement);
+        self.questions.lock().insert(question, statement);
     }
 
     /// Takes a question back that was not answered.
     pub(crate) fn forget(&self, question: u64) {
-        lock(&self.questions).remove(&question);
-        lock(&self.backups).remove(&question);
+        self.questions.lock().remove(&question);
+        self.backups.lock().remove(&question);
     }
 
     /// Hears what became of the backup of the entry with this number.
     pub(crate) fn hear_of_backup(&self, question: u64) -> oneshot::Receiver<Result<(), String>> {
         let (tell, told) = oneshot::channel();
-        lock(&self.backups).insert(question, tell);
+        self.backups.lock().insert(question, tell);
         told
     }
 
@@ -368,7 +369,7 @@ impl State {
             return Vec::new();
         };
         let Some(statement) =
-            Work::question(data).and_then(|question| lock(&self.questions).remove(&question))
+            Work::question(data).and_then(|question| self.questions.lock().remove(&question))
         else {
             return Vec::new();
         };
@@ -411,7 +412,7 @@ impl State {
     }
 
     fn back_up(self: &Arc<Self>, question: u64, name: String) {
-        lock(&self.uncompared).push(name.clone());
+        self.uncompared.lock().push(name.clone());
         let (state, pinned) = (Arc::clone(self), self.readers.pin());
         detached(move || {
             let made = pinned
@@ -423,7 +424,7 @@ impl State {
                 Ok(()) => state.backed_up.send_replace(()),
                 Err(detail) => tracing::error!(name, detail, "could not make a backup"),
             }
-            if let Some(tell) = lock(&state.backups).remove(&question) {
+            if let Some(tell) = state.backups.lock().remove(&question) {
                 // The caller may have given up.
                 let _ = tell.send(made);
             }
@@ -519,10 +520,6 @@ fn set_up(connection: Connection) -> Result<Connection, rusqlite::Error> {
     connection.pragma_update(None, "journal_size_limit", WAL_BYTES_KEPT)?;
     connection.set_prepared_statement_cache_capacity(STATEMENTS);
     Ok(connection)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads rows of one text each.

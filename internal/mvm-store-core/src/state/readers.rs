@@ -1,15 +1,13 @@
 //! Connections that only read. They see what was applied when their statement began, and keep nobody waiting.
 
-use std::{
-    path::PathBuf,
-    sync::{Mutex, PoisonError, RwLock},
-};
+use std::path::PathBuf;
 
 use mvm_queue_core::sql::Statement;
+use parking_lot::{Mutex, RwLock};
 use rusqlite::Connection;
 use tokio::sync::Semaphore;
 
-use super::{connect, lock, rows};
+use super::{connect, rows};
 use crate::blocking::blocking;
 
 /// Reads at once. They are short, and a page of jobs is the longest.
@@ -32,16 +30,13 @@ impl Readers {
     }
 
     pub(super) fn path(&self) -> PathBuf {
-        self.path
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.path.read().clone()
     }
 
     /// Reads that begin from now on see another database.
     pub(super) fn move_to(&self, path: PathBuf) {
-        *self.path.write().unwrap_or_else(PoisonError::into_inner) = path;
-        lock(&self.idle).clear();
+        *self.path.write() = path;
+        self.idle.lock().clear();
     }
 
     pub(super) async fn read(&self, statement: &Statement) -> Result<Vec<String>, rusqlite::Error> {
@@ -49,13 +44,13 @@ impl Readers {
         let _turn = self.turns.acquire().await;
         blocking(|| {
             let path = self.path();
-            let connection = match lock(&self.idle).pop() {
+            let connection = match self.idle.lock().pop() {
                 Some((of, connection)) if of == path => connection,
                 Some(_) | None => connect(&path)?,
             };
             let found = rows(&connection, statement);
             if path == self.path() {
-                lock(&self.idle).push((path, connection));
+                self.idle.lock().push((path, connection));
             }
             found
         })

@@ -3,12 +3,10 @@
 //! An entry may ask for a backup, and the log of a quiet cluster holds months of those. The clocks of two nodes are not compared:
 //! the backlog is what the leader had committed when this node heard of it after a start or a long silence.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::types::Types;
@@ -34,7 +32,7 @@ impl Backlog {
     /// Notes a message of a leader, and returns the index at which the backlog ends if the message shows it.
     pub(super) fn end(&self, request: &AppendEntriesRequest<Types>) -> Option<u64> {
         let committed = request.leader_commit?.index;
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.0.lock();
         let (at, wall) = (Instant::now(), SystemTime::now());
         let resumed = heard.and_then(|last| {
             let by_wall = wall.duration_since(last.wall).unwrap_or_default();

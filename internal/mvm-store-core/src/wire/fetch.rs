@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -17,6 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{Envelope, Progress, Request, Response, Wire, link::ask};
@@ -60,7 +61,7 @@ struct Current {
 
 impl Current {
     fn progress(&self) -> Progress {
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = self.ended.lock();
         let under = || Progress::Under(self.bytes.load(Ordering::Relaxed));
         ended.clone().unwrap_or_else(under)
     }
@@ -78,7 +79,7 @@ impl Fetching {
 
     /// Begins to fetch a copy from a leader, or says how far it is.
     pub(crate) fn fetch(&self, raft: &Raft, leader: u64, vote: Vote, copy: CopyInfo) -> Progress {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         let known = current.as_ref().filter(|known| known.number == copy.number);
         if let Some(progress) = known.map(Current::progress) {
             if matches!(progress, Progress::Failed(_)) {
@@ -115,7 +116,7 @@ impl Fetching {
                     Progress::Failed(detail)
                 }
             };
-            *told.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+            *told.lock() = Some(ended);
         });
         *current = Some(Current {
             number,

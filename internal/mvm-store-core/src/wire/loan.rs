@@ -1,10 +1,8 @@
 //! The copy of the database that this node keeps for a node which asked for one, outside Raft.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
@@ -24,7 +22,7 @@ pub(crate) struct Loan(Mutex<Option<(Arc<OwnCopy>, Instant)>>);
 impl Loan {
     /// Notes that a piece of the copy with this number was fetched.
     pub(super) fn extend(&self, number: u64) {
-        if let Some((copy, used)) = &mut *self.lent()
+        if let Some((copy, used)) = &mut *self.0.lock()
             && copy.number == number
         {
             *used = Instant::now();
@@ -32,11 +30,7 @@ impl Loan {
     }
 
     pub(crate) fn end_if_idle(&self) {
-        self.lent().take_if(|(_, used)| used.elapsed() > IDLE_MAX);
-    }
-
-    fn lent(&self) -> MutexGuard<'_, Option<(Arc<OwnCopy>, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().take_if(|(_, used)| used.elapsed() > IDLE_MAX);
     }
 }
 
@@ -49,11 +43,11 @@ impl Replica {
         }
         let copy = self.state().copy(with).await?;
         let free_bytes = self.log().free_bytes().await;
-        *self.loan().lent() = Some((Arc::clone(&copy), Instant::now()));
+        *self.loan().0.lock() = Some((Arc::clone(&copy), Instant::now()));
         let making = Arc::clone(&copy);
         let made = aside(move || making.make(free_bytes)).await;
         // As long as a failed one is kept, no other is made.
-        *self.loan().lent() = made.is_ok().then(|| (copy, Instant::now()));
+        *self.loan().0.lock() = made.is_ok().then(|| (copy, Instant::now()));
         made
     }
 }

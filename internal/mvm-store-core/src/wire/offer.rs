@@ -2,14 +2,10 @@
 //!
 //! The other node's side is in [`super::fetch`].
 
-use std::{
-    collections::HashMap,
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, pin::pin, sync::Arc, time::Duration};
 
 use openraft::raft::AppendEntriesResponse;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{
@@ -36,19 +32,15 @@ pub(crate) struct CopyFailures(Mutex<HashMap<u64, (String, u32)>>);
 impl CopyFailures {
     /// Why the node has not got its copy.
     pub(crate) fn reason(&self, node: u64) -> Option<String> {
-        self.failures().get(&node).map(|(reason, _)| reason.clone())
+        self.0.lock().get(&node).map(|(reason, _)| reason.clone())
     }
 
     /// Notes a failure, and returns the pause before the next try.
     fn add(&self, node: u64, reason: String) -> Duration {
-        let mut failures = self.failures();
+        let mut failures = self.0.lock();
         let before = failures.get(&node).map_or(0, |(_, count)| *count);
         failures.insert(node, (reason, before.saturating_add(1)));
         PAUSE * 2_u32.pow(before.min(DOUBLED_MAX))
-    }
-
-    fn failures(&self) -> MutexGuard<'_, HashMap<u64, (String, u32)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -77,7 +69,7 @@ impl Offer<'_> {
         let failures = &self.links.copy_failures;
         let pause = match self.send(copy).await {
             Ok(vote) => {
-                failures.failures().remove(&self.target);
+                failures.0.lock().remove(&self.target);
                 return Ok(vote);
             }
             Err(Failure::Away) => Duration::ZERO,

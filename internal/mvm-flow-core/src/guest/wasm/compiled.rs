@@ -1,11 +1,9 @@
 //! What was compiled, for whoever asks next. A compilation keeps its result itself: it goes on, and is worth it, when whoever
 //! asked for it has gone away.
 
-use std::{
-    collections::HashMap,
-    future::Future,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, future::Future, sync::Arc};
+
+use parking_lot::Mutex;
 
 use crate::{guest::CannotRun, id::ModuleHash};
 
@@ -48,11 +46,11 @@ impl<T: Clone + Send + 'static> Compiled<T> {
         bytes: impl Future<Output = Result<Vec<u8>, E>>,
         compile: impl FnOnce(&[u8]) -> Result<T, CannotRun> + Send + 'static,
     ) -> Result<T, E> {
-        if let Some(module) = lock(&self.kept).get(hash) {
+        if let Some(module) = self.kept.lock().get(hash) {
             return Ok(module);
         }
         let turn = Arc::clone(&self.compiling).lock_owned().await;
-        if let Some(module) = lock(&self.kept).get(hash) {
+        if let Some(module) = self.kept.lock().get(hash) {
             return Ok(module);
         }
         let bytes = bytes.await?;
@@ -60,7 +58,7 @@ impl<T: Clone + Send + 'static> Compiled<T> {
         let compiling = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let module = compile(&bytes)?;
-            lock(&kept).keep(hash, module.clone());
+            kept.lock().keep(hash, module.clone());
             Ok(module)
         });
         let compiled = compiling.await.unwrap_or_else(|error| {
@@ -92,10 +90,6 @@ impl<T: Clone> Kept<T> {
         self.uses += 1;
         self.modules.insert(hash, (self.uses, module));
     }
-}
-
-fn lock<T>(kept: &Mutex<Kept<T>>) -> MutexGuard<'_, Kept<T>> {
-    kept.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -158,7 +152,7 @@ mod tests {
     #[test]
     fn the_one_that_was_not_used_for_longest_makes_room() {
         let compiled = Compiled::default();
-        let mut kept = lock(&compiled.kept);
+        let mut kept = compiled.kept.lock();
         for number in 0..KEPT_MAX {
             kept.keep(hash(number), number);
         }
