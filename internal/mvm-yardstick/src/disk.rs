@@ -24,7 +24,7 @@ impl Disk {
         let (background, files) = mpsc::sync_channel::<Arc<File>>(1);
         thread::spawn(move || {
             if let Err(error) = files.iter().try_for_each(|file| file.sync_data()) {
-                crate::exit(format_args!("could not sync the journal: {error}"));
+                crate::process::exit(format_args!("could not sync the journal: {error}"));
             }
         });
         Disk {

@@ -10,6 +10,7 @@ mod disk;
 mod frame;
 mod journal;
 mod message;
+mod process;
 mod raft;
 mod register;
 mod server;
@@ -17,7 +18,6 @@ mod server;
 mod tests;
 
 use std::error::Error;
-use std::fmt::Display;
 use std::fs;
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     if let Err(error) = run(&arguments) {
-        exit(error);
+        process::exit(error);
     }
 }
 
@@ -87,15 +87,4 @@ fn topology(bug: Option<Bug>) -> String {
         ),
         None => text,
     }
-}
-
-/// Writes a line to standard error.
-fn log(line: impl Display) {
-    let _ = writeln!(io::stderr(), "{line}");
-}
-
-/// Ends the process, from any thread.
-fn exit(error: impl Display) -> ! {
-    log(error);
-    std::process::exit(1)
 }

@@ -14,11 +14,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::bug::Bug;
 use crate::disk::Disk;
+use crate::frame;
 use crate::journal::{Durable, Journal, Record};
 use crate::message::{Message, NodeId, RequestId};
+use crate::process::{exit, log};
 use crate::raft::{Input, Now, Output, Raft};
 use crate::register::{Operation, Outcome};
-use crate::{exit, frame, log};
 
 /// The resolution of timeouts. Each wake-up is expensive in an emulated guest.
 const TICK: Duration = Duration::from_millis(50);
