@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::Error as _};
 
-use crate::{entropy::entropy, record::Digest};
+use crate::entropy::entropy;
 
 /// Names one run of a workflow, in the whole cluster and for ever.
 ///
@@ -142,6 +142,11 @@ impl UnixMillis {
         Self(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 }
+
+/// Identifies a command with all its parameters: the first 8 bytes of the BLAKE3 hash of its JSON,
+/// in hexadecimal. Secrets are hashed as their names, so a journal can be replayed without them.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Digest(pub String);
 
 #[cfg(test)]
 mod tests {

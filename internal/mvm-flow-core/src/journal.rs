@@ -13,6 +13,7 @@ use std::{future::Future, sync::Arc};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+pub use crate::limits::JOURNAL_BYTES_MAX;
 use crate::{
     id::{Epoch, ExecutionId, ModuleHash, UnixMillis},
     limits::Room,
@@ -27,8 +28,6 @@ pub const MESSAGE_TYPE_BYTES_MAX: usize = 128;
 pub const INBOX_MAX: u64 = 1_000;
 /// The longest reason of a cancellation or a failure.
 pub const REASON_BYTES_MAX: usize = 4 * 1024;
-/// Frames of one execution, in bytes.
-pub const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Keeps modules and executions.
 pub trait Journal: Send + Sync + 'static {

@@ -23,17 +23,37 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Notify;
 
-use crate::{guest, journal::JOURNAL_BYTES_MAX};
+/// The maximum total size of one execution's frames.
+pub const JOURNAL_BYTES_MAX: u64 = 64 * MIB;
 
 const MIB: u64 = 1024 * 1024;
 /// The largest memory of a WebAssembly guest.
 const MEMORY_MIB_MAX: u64 = 4096;
 
+/// What one guest may have.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct GuestLimits {
+    /// Memory.
+    pub memory_bytes: usize,
+    /// Instructions between two commands that are recorded, or before the first and after the last.
+    pub instructions: u64,
+}
+
+impl Default for GuestLimits {
+    fn default() -> Self {
+        Self {
+            memory_bytes: 256 * 1024 * 1024,
+            // Some ten seconds.
+            instructions: 20_000_000_000,
+        }
+    }
+}
+
 /// What one workflow of a module may have.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ModuleLimits {
     /// Memory, and instructions between two commands.
-    pub guest: guest::Limits,
+    pub guest: GuestLimits,
     /// Its journal.
     pub journal_bytes: u64,
     /// From its first step to its end.
@@ -45,7 +65,7 @@ pub struct ModuleLimits {
 impl Default for ModuleLimits {
     fn default() -> Self {
         Self {
-            guest: guest::Limits::default(),
+            guest: GuestLimits::default(),
             journal_bytes: JOURNAL_BYTES_MAX,
             run_time: None,
             runs: None,
@@ -174,7 +194,7 @@ impl Section {
         let runs = within("runs", self.runs, u64::from(u32::MAX))?;
         let bytes = |mib: u64| usize::try_from(mib * MIB).unwrap_or(usize::MAX);
         Ok(ModuleLimits {
-            guest: guest::Limits {
+            guest: GuestLimits {
                 memory_bytes: memory.map_or(otherwise.guest.memory_bytes, bytes),
                 instructions: instructions.unwrap_or(otherwise.guest.instructions),
             },

@@ -13,6 +13,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::id::Digest;
 use crate::{
     abi::{Answer, Command, Line},
     id::{Epoch, ExecutionId, ModuleHash, UnixMillis},
@@ -93,11 +94,6 @@ pub enum Record {
         at: UnixMillis,
     },
 }
-
-/// Names a command with all its parameters: the first 8 bytes of the BLAKE3 hash of its JSON, in hexadecimal. Secrets in it count
-/// as their names, so that who has the journal and not the secrets can replay it.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Digest(pub String);
 
 impl Digest {
     /// The digest of a command of a guest that has these secrets, as names and values.
@@ -340,7 +336,6 @@ pub fn read<F: AsRef<[u8]>>(
 }
 
 /// Does what [`read`] does frame by frame, and holds one record at most.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Reader {
     frames: u64,

@@ -5,9 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::{
     id::UnixMillis,
-    journal::{Append, Claim, Journal, Refused, Wait},
+    journal::{Append, Claim, Journal, Outcome, REASON_BYTES_MAX, Refused, Wait},
     metrics::Ended,
-    run::{cut, fail},
 };
 
 /// How soon a run begins again, and how soon a store that does not even take it back is asked again.
@@ -47,4 +46,25 @@ async fn give_back<J: Journal>(
     };
     journal.park(claim, Append::default(), wait).await?;
     Ok(Ended::Broken)
+}
+
+/// Ends an execution whose journal cannot be added to.
+pub(crate) async fn fail<J: Journal>(
+    journal: &J,
+    claim: &Claim,
+    reason: String,
+) -> Result<Ended, Refused> {
+    tracing::warn!(workflow = %claim.id, reason, "failed");
+    let reason = cut(reason);
+    journal
+        .finish(claim, None, Outcome::Failed { reason })
+        .await?;
+    Ok(Ended::Failed)
+}
+
+/// As much of a reason as stores take.
+pub(crate) fn cut(mut reason: String) -> String {
+    reason = reason.replace('\0', "\u{fffd}");
+    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+    reason
 }

@@ -23,14 +23,11 @@ use crate::{
     guest::{CannotRun, End, Guests, Host, Runnable, Stopped},
     http::Http,
     id::{ExecutionId, UnixMillis},
-    journal::{
-        Claim, INPUT_BYTES_MAX, Journal, Message, Order, Outcome, REASON_BYTES_MAX, Refused, Start,
-        Wait,
-    },
+    journal::{Claim, INPUT_BYTES_MAX, Journal, Message, Order, Outcome, Refused, Start, Wait},
     limits::Room,
     metrics::{Ended, Metrics},
     record::{FORMAT, Record, SecretReference, read},
-    refusal::settle,
+    refusal::{cut, fail, settle},
     secrets::Secrets,
     tail::Tail,
 };
@@ -193,20 +190,6 @@ async fn until(time: UnixMillis) {
     while let Some(left) = left(time) {
         tokio::time::sleep(left.min(WALL_CHECK)).await;
     }
-}
-
-/// Ends an execution whose journal cannot be added to.
-pub(crate) async fn fail<J: Journal>(
-    journal: &J,
-    claim: &Claim,
-    reason: String,
-) -> Result<Ended, Refused> {
-    tracing::warn!(workflow = %claim.id, reason, "failed");
-    let reason = cut(reason);
-    journal
-        .finish(claim, None, Outcome::Failed { reason })
-        .await?;
-    Ok(Ended::Failed)
 }
 
 /// Why a module is not run.
@@ -623,11 +606,4 @@ fn left(until: UnixMillis) -> Option<Duration> {
         .ok()
         .filter(|left| *left > 0)
         .map(Duration::from_millis)
-}
-
-/// As much of a reason as stores take.
-pub(crate) fn cut(mut reason: String) -> String {
-    reason = reason.replace('\0', "\u{fffd}");
-    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-    reason
 }

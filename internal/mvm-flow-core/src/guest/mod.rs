@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 pub use self::no_engine::{Guests, Runnable};
 #[cfg(feature = "engine")]
 pub use self::wasm::{Guests, Runnable};
+pub use crate::limits::GuestLimits as Limits;
 use crate::{
     abi::{Answer, Command},
     execution::Halt,
@@ -23,25 +24,6 @@ pub const HAS_ENGINE: bool = cfg!(feature = "engine");
 
 /// The error message of a build without the feature `engine`.
 pub const NO_ENGINE_MESSAGE: &str = "this build of mvm-ci has no workflow engine; `cargo build -p mvm-ci` builds the complete program";
-
-/// What one guest may have.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Limits {
-    /// Memory.
-    pub memory_bytes: usize,
-    /// Instructions between two commands that are recorded, or before the first and after the last.
-    pub instructions: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            memory_bytes: 256 * 1024 * 1024,
-            // Some ten seconds.
-            instructions: 20_000_000_000,
-        }
-    }
-}
 
 /// What a guest's commands come to.
 pub trait Host: Send + 'static {
