@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf as _, BufMut as _, Bytes, TryGetError};
 use openraft::{CommittedLeaderId, LeaderId};
 
-use crate::types::{Data, Entry, Incarnation, LogId, Membership, Payload, StoredMembership, Vote};
+use crate::types::{Incarnation, LogId, Membership, StoredMembership, Vote};
 
 /// Bytes that nothing of this crate wrote.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -17,10 +17,6 @@ impl From<TryGetError> for Malformed {
         Self
     }
 }
-
-const BLANK: u8 = 0;
-const NORMAL: u8 = 1;
-const MEMBERSHIP: u8 = 2;
 
 /// Nothing of this crate has as many bytes as do not fit.
 pub(crate) fn length(bytes: usize) -> u32 {
@@ -131,42 +127,4 @@ pub(crate) fn get_stored_membership(from: &mut Bytes) -> Result<StoredMembership
         get_log_id(from)?,
         get_membership(from)?,
     ))
-}
-
-/// An entry takes the rest of what it is read from.
-pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
-    put_log_id(out, Some(&entry.log_id));
-    match &entry.payload {
-        Payload::Blank => out.put_u8(BLANK),
-        Payload::Normal(Data(data)) => {
-            out.put_u8(NORMAL);
-            out.put_slice(data);
-        }
-        Payload::Membership(membership) => {
-            out.put_u8(MEMBERSHIP);
-            put_membership(out, membership);
-        }
-    }
-}
-
-pub(crate) fn get_entry(mut from: Bytes) -> Result<Entry, Malformed> {
-    let log_id = get_log_id(&mut from)?.ok_or(Malformed)?;
-    let payload = match from.try_get_u8()? {
-        BLANK => Payload::Blank,
-        NORMAL => Payload::Normal(Data(from)),
-        MEMBERSHIP => Payload::Membership(get_membership(&mut from)?),
-        _ => return Err(Malformed),
-    };
-    Ok(Entry { log_id, payload })
-}
-
-/// What an entry takes when written, about.
-pub(crate) fn entry_bytes(entry: &Entry) -> usize {
-    const REST: usize = 64;
-    const MEMBERSHIP_BYTES: usize = 4096;
-    match &entry.payload {
-        Payload::Blank => REST,
-        Payload::Membership(_) => MEMBERSHIP_BYTES,
-        Payload::Normal(Data(data)) => REST + data.len(),
-    }
 }

@@ -10,22 +10,18 @@
 //!
 //! Not here: what the statements do ([`mvm_queue_core`]), HTTP, when a node may found a cluster or join one.
 
-mod admit;
 mod blocking;
 mod codec;
-mod compact;
-mod compare;
+mod database;
 mod disk;
-mod elect;
+mod entry_codec;
 mod hang;
 mod hiqlite;
-mod lead;
 mod log;
-mod majority;
-mod members;
 mod memory;
-mod open;
+mod options;
 mod planted;
+mod raft_types;
 mod rebuild;
 mod replica;
 mod restore;
@@ -41,17 +37,19 @@ mod wire;
 mod write;
 
 pub use self::{
-    compare::Compared,
     disk::{Disk, DiskFile, Folder},
     hiqlite::{ImportError, is_hiqlite, is_migrated, migrate},
-    lead::Unconfirmed,
+    options::Options,
     rebuild::rebuild,
-    replica::{ENTRY_BYTES_MAX, Ended, OpenError, Options, Replica, View, WriteError},
+    replica::{
+        Compared, ENTRY_BYTES_MAX, Ended, OpenError, Rejected, Replica, Unconfirmed, View,
+        WriteError,
+    },
     restore::restore,
     room::free_bytes,
     salvage::{Loss, Salvaged, reach, salvage},
     set_aside::SetAside,
     tune::tune,
     types::{Answer, Incarnation, Reach},
-    wire::{NoAnswer, Rejected, Sending, Wire},
+    wire::{NoAnswer, Sending, Wire},
 };

@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     blocking::aside,
+    database::{CopyInfo, settle},
     disk::{Disk, Folder},
-    log::Log,
-    replica::{LOG, Options},
-    state::{self, CopyInfo, settle},
+    log::{LOG_FOLDER, Log},
+    options::Options,
+    state,
     types::LogId,
     wire::{Envelope, NoAnswer, Request, Response, Wire, ask, download},
 };
@@ -33,7 +34,7 @@ pub async fn rebuild(
     wire: &Arc<dyn Wire>,
     others: &[u64],
 ) -> Result<(), String> {
-    let folder = options.folder.join(LOG);
+    let folder = options.folder.join(LOG_FOLDER);
     let disk = aside(move || Folder::open(&folder)).await;
     let disk = Arc::new(disk.map_err(|error| error.to_string())?);
     rebuild_on(options, wire, others, disk).await

@@ -11,11 +11,12 @@ use openraft::CommittedLeaderId;
 use rusqlite::Connection;
 
 use crate::{
+    database::Position,
     disk::Folder,
     hiqlite::ImportError,
-    log::Log,
-    replica::{LOG, Options},
-    state::{Position, first_path},
+    log::{LOG_FOLDER, Log},
+    options::Options,
+    state::first_path,
     types::{Incarnation, LogId, Membership, StoredMembership, Vote},
 };
 
@@ -47,7 +48,7 @@ pub fn restore(
     position.write(&connection)?;
     connection.close().map_err(|(_connection, error)| error)?;
     fs::File::open(&path)?.sync_all()?;
-    let mut log = Log::open(Arc::new(Folder::open(&options.folder.join(LOG))?))?;
+    let mut log = Log::open(Arc::new(Folder::open(&options.folder.join(LOG_FOLDER))?))?;
     log.save_vote(Vote::new(1, options.node))?;
     log.purge(first)?;
     fs::File::open(&options.folder)?.sync_all()?;

@@ -8,7 +8,6 @@ const MIB: u64 = 1024 * 1024;
 pub(crate) const SHORT_BYTES: u64 = 64 * MIB;
 
 /// The free space of the file system that holds `path`, or `u64::MAX` if it reports none, as a tmpfs without a limit does.
-#[doc(hidden)]
 pub fn free_bytes(path: &Path) -> u64 {
     match rustix::fs::statvfs(path) {
         Ok(sizes) if sizes.f_blocks > 0 => sizes.f_bavail.saturating_mul(sizes.f_frsize),

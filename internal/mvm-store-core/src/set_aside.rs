@@ -15,7 +15,6 @@ use std::{
 use crate::planted::{self, Bug};
 
 /// The stores that were set aside from one folder.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct SetAside {
     store: PathBuf,

@@ -5,29 +5,13 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::Copy;
-
-openraft::declare_raft_types!(
-    /// The types of the Raft group.
-    pub(crate) Types:
-        D = Data,
-        R = Answer,
-        NodeId = u64,
-        Node = Incarnation,
-        SnapshotData = Copy,
-);
-
-pub(crate) type Entry = openraft::Entry<Types>;
-pub(crate) type Payload = openraft::EntryPayload<Types>;
 pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;
 pub(crate) type Membership = openraft::Membership<u64, Incarnation>;
 pub(crate) type StoredMembership = openraft::StoredMembership<u64, Incarnation>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Incarnation>;
-pub(crate) type Snapshot = openraft::Snapshot<Types>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
-pub(crate) type Raft = openraft::Raft<Types>;
 
 /// Which data directory a member is. One that lost its disk comes back with another, and has no part in what the former
 /// one promised until the log says that it is a member again.
@@ -35,7 +19,6 @@ pub(crate) type Raft = openraft::Raft<Types>;
 pub struct Incarnation(pub u64);
 
 /// The last entry that some data has. Of two nodes, the one with the greater reach has the newer data, as in an election.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Reach {
     term: u64,

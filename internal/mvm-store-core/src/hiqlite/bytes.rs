@@ -11,8 +11,9 @@ use openraft::{CommittedLeaderId, LeaderId};
 
 use crate::{
     codec::Malformed,
-    state::Position,
-    types::{Entry, Incarnation, LogId, Membership, Payload, StoredMembership, Vote},
+    database::Position,
+    raft_types::{Entry, Payload},
+    types::{Incarnation, LogId, Membership, StoredMembership, Vote},
     write::Work,
 };
 

@@ -25,10 +25,11 @@ use rusqlite::{Connection, OptionalExtension as _};
 pub use self::origin::is_migrated;
 use self::{bytes::HiqliteBytes, wal::HiqliteLog};
 use crate::{
+    database::Position,
     disk::Folder,
-    log::Log,
-    replica::{LOG, Options},
-    state::{Position, first_path},
+    log::{LOG_FOLDER, Log},
+    options::Options,
+    state::first_path,
 };
 
 /// Why a directory was not taken over.
@@ -133,7 +134,7 @@ fn copy(from: &Path, to: &Path) -> Result<Position, ImportError> {
 }
 
 fn write_log(folder: &Path, hiqlite: HiqliteLog, position: &Position) -> io::Result<usize> {
-    let mut log = Log::open(Arc::new(Folder::open(&folder.join(LOG))?))?;
+    let mut log = Log::open(Arc::new(Folder::open(&folder.join(LOG_FOLDER))?))?;
     if let Some(vote) = hiqlite.vote {
         log.save_vote(vote)?;
     }

@@ -14,10 +14,11 @@ use super::{
     wal::{self, HiqliteLog},
 };
 use crate::{
-    codec::{put_entry, put_log_id},
-    log::read_intact,
-    replica::LOG,
-    state::{self, Position},
+    codec::put_log_id,
+    database::Position,
+    entry_codec::put_entry,
+    log::{LOG_FOLDER, read_intact},
+    state,
 };
 
 /// In the store's folder: the hash of the log that the store was made from.
@@ -31,7 +32,6 @@ pub(super) fn note(store: &Path, log: &HiqliteLog) -> io::Result<()> {
 }
 
 /// Whether the store in the folder `store` has everything that the first release's files in `data_dir` have.
-#[doc(hidden)]
 pub fn is_migrated(store: &Path, data_dir: &Path) -> Result<bool, ImportError> {
     let log = wal::read(&data_dir.join("logs"))?;
     match fs::read(store.join(FILE)) {
@@ -61,7 +61,7 @@ fn ends_within(log: &HiqliteLog, store: &Path) -> Result<bool, ImportError> {
         return Ok(log.purged.is_none() || log.purged.map(|id| id.index) == taken_over_at(store)?);
     };
     let (mut has_last, mut differs) = (false, false);
-    read_intact(&store.join(LOG), |entry| {
+    read_intact(&store.join(LOG_FOLDER), |entry| {
         let place = entry.log_id.index.checked_sub(first.log_id.index);
         let old = place.and_then(|place| log.entries.get(usize::try_from(place).ok()?));
         differs |= old.is_some_and(|old| *old != entry);

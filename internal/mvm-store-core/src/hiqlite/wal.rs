@@ -8,7 +8,8 @@ use bytes::{Buf as _, Bytes};
 use super::{ImportError, bytes::HiqliteBytes};
 use crate::{
     codec::Malformed,
-    types::{Entry, LogId, Vote},
+    raft_types::Entry,
+    types::{LogId, Vote},
 };
 
 const HEAD_BYTES: usize = 32;

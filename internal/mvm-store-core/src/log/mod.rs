@@ -22,11 +22,15 @@ use self::{
 };
 pub(crate) use self::{segment::read_intact, storage::LogStore};
 use crate::{
-    codec::entry_bytes,
     disk::{Disk, DiskFile},
+    entry_codec::entry_bytes,
     planted::{self, Bug},
-    types::{Entry, LogId, Vote},
+    raft_types::Entry,
+    types::{LogId, Vote},
 };
+
+/// The name of the log's folder within the store's folder.
+pub(crate) const LOG_FOLDER: &str = "log";
 
 /// The last entries stay in memory, so that followers and the database need not read them again.
 const RECENT_BYTES: usize = 16 * 1024 * 1024;

@@ -17,10 +17,12 @@ use std::{
 use bytes::{Buf as _, BufMut as _, Bytes};
 
 use crate::{
-    codec::{Malformed, get_entry, length, put_entry},
+    codec::{Malformed, length},
     disk::{Disk, DiskFile},
+    entry_codec::{get_entry, put_entry},
     planted::{self, Bug},
-    types::{Entry, LogId},
+    raft_types::Entry,
+    types::LogId,
 };
 
 /// Larger ones are made for entries that need it.

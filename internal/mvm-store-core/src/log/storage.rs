@@ -24,7 +24,8 @@ use crate::{
     blocking::aside,
     disk::Disk,
     hang::{Hang, LOG_PATIENCE},
-    types::{Entry, LogId, StorageError, StorageIoError, Types, Vote},
+    raft_types::{Entry, Types},
+    types::{LogId, StorageError, StorageIoError, Vote},
 };
 
 /// What a follower is sent at once, at most; a larger entry goes alone.

@@ -13,8 +13,9 @@ use super::{Log, LogStore};
 use crate::{
     Disk as _,
     planted::{self, Bug},
+    raft_types::{Entry, Payload},
     tests::SimulatedDisk,
-    types::{Data, Entry, LogId, Payload, Vote},
+    types::{Data, LogId, Vote},
 };
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {

@@ -13,16 +13,16 @@ use std::{
 use rusqlite::{Connection, OpenFlags};
 
 use crate::{
+    database::{self, Check, Position, check},
     hiqlite::ImportError,
-    log::read_intact,
-    replica::LOG,
-    state::{self, Check, Position, Writer, check},
-    types::{Entry, LogId, Reach},
+    log::{LOG_FOLDER, read_intact},
+    raft_types::Entry,
+    state::{self, Writer},
+    types::{LogId, Reach},
 };
 
 /// How far [`salvage`] would get with the store in this folder without losing rows. Takes as long as checking the database. The
 /// folder must be writable, for the files that SQLite keeps beside a database.
-#[doc(hidden)]
 pub fn reach(store: &Path) -> Option<Reach> {
     let applied = state::newest(store).and_then(|(_, path)| {
         let connection =
@@ -36,7 +36,6 @@ pub fn reach(store: &Path) -> Option<Reach> {
 }
 
 /// The outcome of [`salvage`].
-#[doc(hidden)]
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Salvaged {
     /// The file has all that the store shows any trace of, which ends with this entry.
@@ -53,7 +52,6 @@ pub enum Salvaged {
 }
 
 /// What could not be salvaged.
-#[doc(hidden)]
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Loss {
     /// The log has a gap after this entry, and the entries after the gap cannot be applied.
@@ -70,7 +68,6 @@ pub enum Loss {
 /// Writes a backup of the closed store in this folder to the file `to`. Only reads the store.
 ///
 /// If the database is damaged, the log takes its place, provided that it still has all entries from the first.
-#[doc(hidden)]
 pub fn salvage(store: &Path, to: &Path) -> Result<Salvaged, ImportError> {
     copy_database(store, to)?;
     let connection = Connection::open(to)?;
@@ -79,7 +76,7 @@ pub fn salvage(store: &Path, to: &Path) -> Result<Salvaged, ImportError> {
         .ok()
         .and_then(|position| position.applied);
     drop(connection);
-    let had = applied.max(read_intact(&store.join(LOG), drop));
+    let had = applied.max(read_intact(&store.join(LOG_FOLDER), drop));
     let partial = |loss: Loss| Salvaged::Partial {
         had: had.map(Reach::from),
         loss,
@@ -103,7 +100,7 @@ pub fn salvage(store: &Path, to: &Path) -> Result<Salvaged, ImportError> {
 fn damage(store: &Path, connection: &Connection) -> Result<Option<String>, rusqlite::Error> {
     match check(connection, Check::Everything) {
         Ok(()) => Ok(state::noted_damage(store)),
-        Err(error) if state::is_broken(&error) => Ok(Some(error.to_string())),
+        Err(error) if database::is_broken(&error) => Ok(Some(error.to_string())),
         Err(error) => Err(error),
     }
 }
@@ -112,7 +109,7 @@ fn damage(store: &Path, connection: &Connection) -> Result<Option<String>, rusql
 fn copy_database(store: &Path, to: &Path) -> io::Result<()> {
     remove_database(to)?;
     // A folder that cannot be listed would count as one without a database or a log.
-    for folder in [store, &store.join(LOG)] {
+    for folder in [store, &store.join(LOG_FOLDER)] {
         unless_missing(fs::read_dir(folder).map(drop))?;
     }
     let Some((_, from)) = state::newest(store) else {
@@ -171,7 +168,7 @@ fn beside(database: &Path, ending: &str) -> std::path::PathBuf {
 
 /// Passes the entries of the log that follow `last` without a gap to `each`, and returns the last of them, or `last`.
 fn follow(store: &Path, mut last: Option<LogId>, mut each: impl FnMut(Entry)) -> Option<LogId> {
-    read_intact(&store.join(LOG), |entry| {
+    read_intact(&store.join(LOG_FOLDER), |entry| {
         let next = last.map_or(0, |last| last.index + 1);
         // An entry of an earlier term is left over from before the database came from another node.
         if entry.log_id.index == next && Some(entry.log_id) > last {

@@ -10,13 +10,15 @@ use openraft::{
 };
 
 use super::{
-    Copy, Source, State,
+    State,
     writer::{self, BYTES_OPEN_MAX, ENTRIES_OPEN_MAX},
 };
 use crate::{
+    database::{Copy, Source},
     hang::DATABASE_PATIENCE,
     log::LogStore,
-    types::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types},
+    raft_types::{Entry, Snapshot, Types},
+    types::{Answer, LogId, SnapshotMeta, StorageError, StoredMembership},
 };
 
 /// The database of a Raft that runs.

@@ -6,14 +6,10 @@
 //! What may wait for the disk, above all a commit, has a thread of its own, and the writer; others who want the writer meanwhile
 //! keep no thread.
 
-mod copy;
 mod digest;
 mod files;
-mod health;
 mod machine;
-mod position;
 mod readers;
-mod reclaim;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -34,25 +30,20 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, oneshot, watch};
 
+use self::readers::Readers;
 pub(crate) use self::{
-    copy::{Copy, CopyInfo, OwnCopy, Source, hashed, settle},
     digest::Digest,
     files::{exists, first_path, newest, note_damage, noted_damage, place, tidy},
-    health::{Check, Stuck, check, is_broken},
     machine::Machine,
-    position::Position,
     writer::Writer,
-};
-use self::{
-    health::Health,
-    readers::Readers,
-    reclaim::{Size, Step},
 };
 use crate::{
     blocking::{aside, blocking, detached},
+    database::{Health, OwnCopy, Position, Step, Stuck, copy, reclaim},
     planted::{self, Bug},
+    raft_types::{Entry, Payload},
     room,
-    types::{Answer, Entry, LogId, Payload, SnapshotMeta},
+    types::{Answer, LogId, SnapshotMeta},
     write::Work,
 };
 

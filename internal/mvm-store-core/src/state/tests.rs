@@ -8,7 +8,8 @@ use openraft::CommittedLeaderId;
 
 use super::State;
 use crate::{
-    types::{Answer, Entry, LogId, Payload},
+    raft_types::{Entry, Payload},
+    types::{Answer, LogId},
     write::Work,
 };
 

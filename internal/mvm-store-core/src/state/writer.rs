@@ -8,10 +8,12 @@ use std::path::Path;
 use mvm_queue_core::sql::{Statement, Value};
 use rusqlite::{Connection, ErrorCode, Statement as Prepared};
 
-use super::{Position, rows, set_up};
+use super::{rows, set_up};
 use crate::{
+    database::Position,
     planted::{self, Bug},
-    types::{Entry, Payload, StoredMembership},
+    raft_types::{Entry, Payload},
+    types::StoredMembership,
     write::Work,
 };
 

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use tokio::time::timeout;
 
 use super::harness::{Cluster, statement, wait_until};
-use crate::{Ended, Loss, OpenError, Replica, Salvaged, replica::LOG, state};
+use crate::{Ended, Loss, OpenError, Replica, Salvaged, database, log::LOG_FOLDER, state};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -122,7 +122,9 @@ async fn a_copy_that_is_still_lent_is_not_given_to_a_node_that_needs_a_newer_one
     cluster.insert(2).await;
     cluster.wait_count(1, 2).await;
     cluster.wait_count(2, 2).await;
-    crate::compact::shorten(&two, u64::MAX).await.unwrap();
+    crate::replica::compact::shorten(&two, u64::MAX)
+        .await
+        .unwrap();
     wait_until("the log is shortened", || {
         two.raft().metrics().borrow().purged.is_some()
     })
@@ -138,7 +140,7 @@ async fn a_damaged_copy_is_not_installed() {
     cluster.kill(1).await;
     zero_old_page(&cluster.store(1));
     let (_, path) = state::newest(&cluster.store(1)).unwrap();
-    assert!(state::is_broken(&state::settle(&path).unwrap_err()));
+    assert!(database::is_broken(&database::settle(&path).unwrap_err()));
 }
 
 /// Two nodes have no majority to decide, and the leader's database would otherwise replace the intact one.
@@ -184,7 +186,7 @@ async fn a_store_is_salvaged_from_its_database_and_the_rest_of_its_log() {
     replica.state().kill();
     let (store, backup) = (cluster.store(1), cluster.folder.path().join("backup"));
     let salvage = || {
-        cluster.disks[&1].export(&store.join(LOG));
+        cluster.disks[&1].export(&store.join(LOG_FOLDER));
         let salvaged = crate::salvage(&store, &backup).unwrap();
         let backup = Connection::open(&backup).unwrap();
         let count = |sql| backup.query_row(sql, (), |row| row.get::<_, u32>(0));
@@ -221,7 +223,7 @@ async fn a_log_with_a_gap_is_not_taken_for_all_that_there_was() {
     for offset in 200..300 {
         cluster.disks[&1].damage("00000000000000000000.log", offset);
     }
-    cluster.disks[&1].export(&store.join(LOG));
+    cluster.disks[&1].export(&store.join(LOG_FOLDER));
     let loss = || match crate::salvage(&store, &backup).unwrap() {
         Salvaged::Partial { had: known, loss } if known == had => loss,
         other => panic!("{other:?}"),
@@ -264,7 +266,7 @@ async fn a_database_that_differed_from_the_others_is_not_salvaged() {
     cluster.network.replica(1).unwrap().renew(1);
     cluster.kill(1).await;
     let (store, backup) = (cluster.store(1), cluster.folder.path().join("backup"));
-    cluster.disks[&1].export(&store.join(LOG));
+    cluster.disks[&1].export(&store.join(LOG_FOLDER));
     crate::salvage(&store, &backup).unwrap();
     let backup = Connection::open(&backup).unwrap();
     let rows = backup.query_row("SELECT count(*) FROM t", (), |row| row.get(0));

@@ -14,7 +14,8 @@ use super::disk::SimulatedDisk;
 use crate::{
     Incarnation, Sending, Wire,
     log::{Log, LogStore},
-    types::{Entry, LogId, Payload, Vote},
+    raft_types::{Entry, Payload},
+    types::{LogId, Vote},
     wire::{Envelope, Links, Request, Response},
 };
 

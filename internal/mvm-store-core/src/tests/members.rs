@@ -173,7 +173,9 @@ async fn a_follower_whose_disk_went_back_catches_up_by_the_log_or_by_a_copy() {
         cluster.wait_count(node, 20).await;
         if is_log_shortened {
             let last = leader.view().applied_index;
-            crate::compact::shorten(&leader, last).await.unwrap();
+            crate::replica::compact::shorten(&leader, last)
+                .await
+                .unwrap();
         }
 
         cluster.kill(node).await;

@@ -92,7 +92,9 @@ async fn a_leader_without_room_makes_no_copy_and_the_joining_node_learns_why() {
     let node = 1 + leader.node() % 3;
     write_large(&leader, 0, 7).await;
     let last = leader.view().applied_index;
-    crate::compact::shorten(&leader, last).await.unwrap();
+    crate::replica::compact::shorten(&leader, last)
+        .await
+        .unwrap();
     cluster.disks[&leader.node()].report_free(3 * MIB);
     cluster.kill(node).await;
     let replica = cluster.start_empty(node).await;

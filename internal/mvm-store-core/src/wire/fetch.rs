@@ -23,12 +23,14 @@ use tokio::{task::JoinSet, time::Instant};
 use super::{Envelope, Progress, Request, Response, Wire, link::ask};
 use crate::{
     blocking::aside,
+    database::{Copy, CopyInfo, Source, hashed, settle},
+    raft_types::{Raft, Snapshot},
     room,
-    state::{Copy, CopyInfo, Source, hashed, settle},
-    types::{Raft, Snapshot, SnapshotMeta, Vote},
+    types::{SnapshotMeta, Vote},
 };
 
-const PIECE_BYTES: u64 = 256 * 1024;
+/// The size of each piece of a copy, except the last.
+pub(crate) const PIECE_BYTES: u64 = 256 * 1024;
 /// Pieces that are asked for at once, so that a long way is not a slow one.
 const PIECES: usize = 8;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -34,12 +34,13 @@ use super::{
     offer::{CopyFailures, Offer},
 };
 use crate::{
-    codec::entry_bytes,
+    database::{Copy, Source},
+    entry_codec::entry_bytes,
     log::LogStore,
-    majority::Contacts,
     planted::{self, Bug},
-    state::{Copy, Source},
-    types::{Incarnation, LogId, Snapshot, Types, Vote},
+    raft_types::{Snapshot, Types},
+    types::{Incarnation, LogId, Vote},
+    wire::Contacts,
 };
 
 /// How long entries may be under way: this, and a second for so many bytes. After that they are sent again, since their

@@ -5,11 +5,14 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 
 use crate::{
     codec::{
-        Malformed, get_bytes, get_entry, get_log_id, get_text, get_vote, length, put_bytes,
-        put_entry, put_log_id, put_vote,
+        Malformed, get_bytes, get_log_id, get_text, get_vote, length, put_bytes, put_log_id,
+        put_vote,
     },
-    state::{CopyInfo, Digest},
-    types::{Incarnation, LogId, Types, Vote},
+    database::CopyInfo,
+    entry_codec::{get_entry, put_entry},
+    raft_types::Types,
+    state::Digest,
+    types::{Incarnation, LogId, Vote},
 };
 
 /// A message with its sender, and the data directory that it is for.
@@ -371,5 +374,15 @@ impl Response {
             })),
             _ => Err(Malformed),
         }
+    }
+}
+
+/// What tells a node that its leader lives, and nothing else.
+pub(crate) const fn sign_of_life(vote: Vote) -> AppendEntriesRequest<Types> {
+    AppendEntriesRequest {
+        vote,
+        prev_log_id: None::<LogId>,
+        entries: Vec::new(),
+        leader_commit: None,
     }
 }

@@ -10,26 +10,21 @@
 //!    Piece                                     ◀─────────────
 //! ```
 
-mod backlog;
+mod contacts;
 mod fetch;
 mod link;
-mod loan;
 mod message;
 mod offer;
-mod serve;
 
 use std::{fmt, future::Future, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 
-pub use self::serve::Rejected;
 pub(crate) use self::{
-    backlog::Backlog,
-    fetch::{Fetching, download},
+    contacts::Contacts,
+    fetch::{Fetching, PIECE_BYTES, download},
     link::{Links, ask},
-    loan::Loan,
-    message::{Envelope, Progress, Request, Response},
-    serve::sign_of_life,
+    message::{Envelope, Progress, Request, Response, sign_of_life},
 };
 
 /// Why there is no answer.
@@ -52,7 +47,6 @@ pub trait Wire: fmt::Debug + Send + Sync + 'static {
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending;
 
     /// The number of configured members, this node included; 0 if it is not known.
-    #[doc(hidden)]
     fn cluster_size(&self) -> usize {
         0
     }

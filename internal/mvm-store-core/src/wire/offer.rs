@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     blocking::aside,
-    state::OwnCopy,
+    database::OwnCopy,
     types::{Incarnation, Vote},
 };
 

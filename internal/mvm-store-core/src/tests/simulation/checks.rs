@@ -14,8 +14,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::nodes::Cluster;
 use crate::{
     Incarnation, NoAnswer, Replica, Sending, SetAside, Wire,
+    raft_types::Payload,
     tests::network::Network,
-    types::{LogId, Payload},
+    types::LogId,
     wire::{Envelope, Request},
 };
 

@@ -13,7 +13,8 @@ use rusqlite::Connection;
 
 use crate::{
     Incarnation,
-    state::{self, Position},
+    database::Position,
+    state,
     types::{LogId, Membership, StoredMembership},
 };
 

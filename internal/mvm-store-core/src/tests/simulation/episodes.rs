@@ -14,7 +14,7 @@ use super::{
     database::{COUNT_ENTRY, Files, statement},
     nodes::{Cluster, Directory, Phase},
 };
-use crate::{Salvaged, SetAside, replica::LOG, tests::disk::SimulatedDisk};
+use crate::{Salvaged, SetAside, log::LOG_FOLDER, tests::disk::SimulatedDisk};
 
 /// Several elections fit into it.
 const PROGRESS: Duration = Duration::from_secs(15);
@@ -138,7 +138,7 @@ impl Cluster {
         let mut stores = Vec::new();
         for node in self.nodes() {
             self.stop(node).await;
-            self.disk(node).export(&self.store(node).join(LOG));
+            self.disk(node).export(&self.store(node).join(LOG_FOLDER));
             stores.push(self.store(node));
             stores.extend(SetAside::of(&self.store(node)).stores());
         }
@@ -156,7 +156,7 @@ impl Cluster {
         }
         crate::restore(&self.options(1), &backup, &members).unwrap();
         fs::remove_file(backup).unwrap();
-        let disk = SimulatedDisk::import(&self.store(1).join(LOG));
+        let disk = SimulatedDisk::import(&self.store(1).join(LOG_FOLDER));
         self.change_directory(1, |directory| directory.disk = disk);
         self.findings.forget_entries();
         self.nodes().for_each(|node| self.start(node));

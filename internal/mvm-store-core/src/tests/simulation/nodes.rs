@@ -23,9 +23,8 @@ use super::{
 };
 use crate::{
     Ended, Incarnation, OpenError, Options, Replica, SetAside, Wire,
-    log::Log,
+    log::{LOG_FOLDER, Log},
     rebuild::rebuild_on,
-    replica::LOG,
     state::first_path,
     tests::{disk::SimulatedDisk, network::Network},
 };
@@ -306,7 +305,7 @@ impl Cluster {
         if !self.directory(node).is_unusable {
             self.findings.add(format!("node {node}: {detail}"));
         }
-        self.disk(node).export(&self.store(node).join(LOG));
+        self.disk(node).export(&self.store(node).join(LOG_FOLDER));
         SetAside::of(&self.store(node)).add().unwrap();
         self.replace_directory(node, Phase::New);
     }

@@ -19,7 +19,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Rewrites a database that cannot give pages back, as some of the first release cannot. Without room for that it stays as it is,
 /// until it is next opened.
-pub(super) fn make_shrinkable(connection: &Connection, free_bytes: u64) -> Result<(), String> {
+pub(crate) fn make_shrinkable(connection: &Connection, free_bytes: u64) -> Result<(), String> {
     let failed = |error: rusqlite::Error| error.to_string();
     if is_shrinkable(connection) {
         return Ok(());
@@ -46,7 +46,7 @@ fn is_shrinkable(connection: &Connection) -> bool {
 }
 
 /// Whether there is enough to give back to begin.
-pub(super) fn is_due(connection: &Connection, is_short_of_room: bool) -> bool {
+pub(crate) fn is_due(connection: &Connection, is_short_of_room: bool) -> bool {
     let Ok(size) = Size::of(connection) else {
         return false;
     };
@@ -62,14 +62,14 @@ pub(super) fn is_due(connection: &Connection, is_short_of_room: bool) -> bool {
 
 /// The size of a database.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Size {
+pub(crate) struct Size {
     page_bytes: u64,
     pages: u64,
     free_pages: u64,
 }
 
 impl Size {
-    pub(super) fn of(connection: &Connection) -> Result<Self, rusqlite::Error> {
+    pub(crate) fn of(connection: &Connection) -> Result<Self, rusqlite::Error> {
         let number = |pragma: &str| {
             let mut statement = connection.prepare_cached(pragma)?;
             statement.query_row((), |row| row.get::<_, u32>(0).map(u64::from))
@@ -81,14 +81,14 @@ impl Size {
         })
     }
 
-    pub(super) const fn bytes(self) -> u64 {
+    pub(crate) const fn bytes(self) -> u64 {
         self.pages * self.page_bytes
     }
 }
 
 /// What a step has found.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// It freed pages, and another step must follow.
     Freed,
     /// A reader still needs the write-ahead log, which would grow by all that is moved.
@@ -98,7 +98,7 @@ pub(super) enum Step {
 }
 
 /// Shortens the file by what the last step freed, and frees some more. No transaction may be open.
-pub(super) fn step(connection: &Connection) -> Result<Step, rusqlite::Error> {
+pub(crate) fn step(connection: &Connection) -> Result<Step, rusqlite::Error> {
     // This kind of checkpoint also empties the write-ahead log. It would wait for readers, and all writes with it.
     connection.busy_timeout(Duration::ZERO)?;
     let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", (), |row| row.get(0));

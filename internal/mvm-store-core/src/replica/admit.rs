@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::ChangeMembers;
 
 use crate::{
-    members::{ADMIT_TIMEOUT, within},
     planted::{self, Bug},
-    replica::Replica,
+    replica::{
+        Replica,
+        members::{ADMIT_TIMEOUT, within},
+    },
     types::{Incarnation, Membership},
     wire::{Envelope, Request, ask},
 };

@@ -43,7 +43,7 @@ pub(crate) struct OwnCopy {
     pub(crate) number: u64,
     pub(crate) position: Position,
     /// The size of the database.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     path: PathBuf,
     health: Health,
     /// The database as it was, until it is copied.
@@ -116,19 +116,19 @@ impl Drop for OwnCopy {
 
 /// The copies that somebody fetches.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(crate) struct Copies {
     latest: Mutex<Weak<OwnCopy>>,
     /// Entries up to here may have been given up, so that an older copy leads nowhere.
     synced: Mutex<Option<LogId>>,
 }
 
 impl Copies {
-    pub(super) fn synced(&self, upto: Option<LogId>) {
+    pub(crate) fn synced(&self, upto: Option<LogId>) {
         *self.synced.lock() = upto;
     }
 
     /// One that another node is fetching, if it is new enough, or a new one.
-    pub(super) fn current(
+    pub(crate) fn current(
         &self,
         folder: &Path,
         health: &Health,
@@ -157,13 +157,13 @@ impl Copies {
     }
 
     /// The newest copy, if it is still in use.
-    pub(super) fn latest(&self) -> Option<Arc<OwnCopy>> {
+    pub(crate) fn latest(&self) -> Option<Arc<OwnCopy>> {
         self.latest.lock().upgrade()
     }
 }
 
 /// Removes the copies that a process had when it was killed.
-pub(super) fn remove_all(folder: &Path) {
+pub(crate) fn remove_all(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("copy-") {
             // Another try comes with the next start.
@@ -231,7 +231,7 @@ pub(crate) fn hashed(path: &Path) -> io::Result<([u8; 32], u64)> {
 }
 
 /// Writes a backup under its final name only when it is whole and checked.
-pub(super) fn back_up(
+pub(crate) fn back_up(
     pinned: Connection,
     health: &Health,
     folder: &Path,

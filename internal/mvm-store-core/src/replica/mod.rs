@@ -1,14 +1,26 @@
 //! A node's part in the store, from opening its files until it stops or fails.
 
+mod admit;
+mod backlog;
+pub(crate) mod compact;
+mod compare;
+mod elect;
+mod error;
+mod lead;
+mod loan;
+mod majority;
+mod members;
+mod open;
+mod serve;
+
 use async_recursion::async_recursion as boxed;
 use std::{
-    fmt, io,
-    path::PathBuf,
+    fmt,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use mvm_queue_core::sql::Statement;
@@ -23,21 +35,29 @@ use tokio::{
     time::Instant,
 };
 
+use self::{
+    backlog::Backlog,
+    elect::Silence,
+    loan::Loan,
+    open::{Opened, open_files},
+};
+pub use self::{
+    compare::Compared,
+    error::{Ended, OpenError, WriteError},
+    lead::Unconfirmed,
+    serve::Rejected,
+};
 use crate::{
     blocking::aside,
     disk::{Disk, Folder},
-    elect::{self, Silence},
-    log::LogStore,
-    majority::Contacts,
-    open::{Opened, open_files},
+    log::{LOG_FOLDER, LogStore},
+    options::Options,
+    raft_types::Raft,
     state::{self, Machine, State},
-    types::{Answer, Incarnation, Raft, Reach},
-    wire::{Backlog, Fetching, Links, Loan, Wire},
+    types::{Answer, Incarnation, Reach},
+    wire::{Contacts, Fetching, Links, Wire},
     write::Work,
 };
-
-/// The folder of the log, in the store's.
-pub(crate) const LOG: &str = "log";
 
 /// What one entry may take. Far more than a batch of commands has.
 pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -47,72 +67,6 @@ const VOTE_MS: u64 = 10_000;
 
 /// Entries sent in a row before the follower's answer is looked at; how many bytes is seen to elsewhere.
 const ENTRIES_MAX: u64 = 512;
-
-/// What a node is told about itself and its times.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Its number.
-    pub node: u64,
-    /// Which data directory it has.
-    pub incarnation: Incarnation,
-    /// Where its files are.
-    pub folder: PathBuf,
-    /// Where backups go.
-    pub backups: PathBuf,
-    /// How often a leader says that it lives.
-    pub heartbeat: Duration,
-    /// A follower that hears nothing for at least this long wants to lead ...
-    pub election_min: Duration,
-    /// ... and at most this long.
-    pub election_max: Duration,
-}
-
-/// Why a node cannot take part.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The host refuses, for now.
-    #[error("could not open the store: {0}")]
-    Host(String),
-    /// The log lacks entries that it had promised to keep. The node must come back as one that lost its disk.
-    #[error("{0}; the data must be fetched from the other nodes")]
-    LogDamaged(String),
-    /// The database is missing, broken, or behind what the log still has. It must come from another node.
-    #[error("the database is damaged or out of date ({0}); it must be fetched from another node")]
-    DatabaseDamaged(String),
-}
-
-impl From<io::Error> for OpenError {
-    fn from(error: io::Error) -> Self {
-        match error.kind() {
-            io::ErrorKind::InvalidData => Self::LogDamaged(error.to_string()),
-            _ => Self::Host(error.to_string()),
-        }
-    }
-}
-
-/// Why a replica stopped by itself.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Ended {
-    /// It was told to stop.
-    Stopped,
-    /// The host failed it: its disk, most often. Opened again, it goes on where it was.
-    Failed(String),
-    /// Its disk has given no answer since then, and no error either. Opened again, it goes on where it was once there is one.
-    Hangs(SystemTime),
-    /// Its database is of no use, or not what the others have. It must come from another node.
-    Damaged(String),
-}
-
-/// What became of a write that has no answer.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum WriteError {
-    /// It is larger than an entry may be, and was not tried.
-    #[error("it has {0} bytes; at most {ENTRY_BYTES_MAX} are allowed")]
-    TooLarge(usize),
-    /// It may be applied, or not.
-    #[error("{0}")]
-    Unknown(String),
-}
 
 /// What the group looks like from here, at one moment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -174,7 +128,7 @@ impl fmt::Debug for Replica {
 impl Replica {
     /// Opens the files of a node and takes part.
     pub async fn open(options: Options, wire: Arc<dyn Wire>) -> Result<Arc<Self>, OpenError> {
-        let folder = options.folder.join(LOG);
+        let folder = options.folder.join(LOG_FOLDER);
         let disk = aside(move || Folder::open(&folder)).await?;
         Self::open_on(options, wire, Arc::new(disk)).await
     }
@@ -244,9 +198,9 @@ impl Replica {
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(replica.log.clone().keep_synced());
-        tasks.spawn(crate::compact::keep_small(Arc::downgrade(&replica)));
-        tasks.spawn(crate::members::finish_changes(Arc::downgrade(&replica)));
-        tasks.spawn(crate::compare::on_suspicion(Arc::downgrade(&replica)));
+        tasks.spawn(compact::keep_small(Arc::downgrade(&replica)));
+        tasks.spawn(members::finish_changes(Arc::downgrade(&replica)));
+        tasks.spawn(compare::on_suspicion(Arc::downgrade(&replica)));
         tasks.spawn(elect::stand_when_silent(Arc::downgrade(&replica)));
         tasks.spawn(Self::tell_of_leaders(Arc::downgrade(&replica)));
         if has_led {
@@ -293,22 +247,20 @@ impl Replica {
         &self.fetching
     }
 
-    pub(crate) const fn loan(&self) -> &Loan {
+    const fn loan(&self) -> &Loan {
         &self.loan
     }
 
-    pub(crate) const fn backlog(&self) -> &Backlog {
+    const fn backlog(&self) -> &Backlog {
         &self.backlog
     }
 
     /// The last entry that this node has on its disk.
-    #[doc(hidden)]
     pub fn reach(&self) -> Option<Reach> {
         self.log.synced().map(Reach::from)
     }
 
     /// Changes each time that this node has written a backup.
-    #[doc(hidden)]
     pub fn backed_up(&self) -> watch::Receiver<()> {
         self.state.backed_up()
     }
@@ -536,7 +488,6 @@ impl Replica {
     }
 
     /// Why the database is of no use any more, if it is not. The replica then ends as [`Ended::Damaged`].
-    #[doc(hidden)]
     pub fn damage(&self) -> Option<String> {
         let stuck = self.state.stuck().borrow().clone();
         let broken = stuck.filter(|stuck| stuck.is_broken);

@@ -97,7 +97,6 @@ impl Replica {
     }
 
     /// The voters of that membership with their data directories: one set, or two while it is joint.
-    #[doc(hidden)]
     pub fn electorates(&self) -> Vec<Vec<(u64, Incarnation)>> {
         let members = self.members();
         let members = members.membership();
@@ -108,7 +107,6 @@ impl Replica {
     }
 
     /// Whether this replica's own files list its node with another data directory, or not at all.
-    #[doc(hidden)]
     #[boxed]
     pub async fn is_foreign(&self) -> bool {
         let (node, own) = (self.node(), self.incarnation());
@@ -151,7 +149,6 @@ impl Replica {
 
     /// Asks the other nodes to make this one a voter until it [is one](Self::is_voter), which may be never. `waiting` gets their
     /// reasons after each round in vain.
-    #[doc(hidden)]
     #[boxed]
     pub async fn join(&self, others: &[u64], waiting: &(dyn Fn(String) + Sync)) {
         while !self.is_voter() {
@@ -176,7 +173,6 @@ impl Replica {
     /// Keeps this node a voter. Returns only if another data directory has taken its place, with the leader that says so.
     ///
     /// That happens when a node has run without its volume for a while. No leader sends anything to its earlier directory.
-    #[doc(hidden)]
     #[boxed]
     pub async fn stay_member(&self, others: &[u64]) -> u64 {
         loop {

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use crate::{
     blocking::aside,
+    database::{CopyInfo, OwnCopy},
     replica::Replica,
-    state::{CopyInfo, OwnCopy},
     types::LogId,
 };
 

@@ -3,11 +3,13 @@
 use std::{io, sync::Arc};
 
 use crate::{
+    database::{self, Position},
     disk::Disk,
     log::Log,
+    options::Options,
     planted,
-    replica::{OpenError, Options},
-    state::{self, Position, State},
+    replica::OpenError,
+    state::{self, State},
     types::Vote,
 };
 
@@ -58,7 +60,7 @@ fn open_state(options: &Options, log: &Log) -> Result<(Arc<State>, Position), Op
         return Err(OpenError::DatabaseDamaged("it is missing".into()));
     }
     let opened = State::open(folder, &options.backups);
-    let (state, position) = opened.map_err(|error| match state::is_broken(&error) {
+    let (state, position) = opened.map_err(|error| match database::is_broken(&error) {
         true => OpenError::DatabaseDamaged(error.to_string()),
         false => OpenError::Host(error.to_string()),
     })?;

@@ -9,7 +9,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::types::Types;
+use crate::raft_types::Types;
 
 /// Longer than an election, and much shorter than the time between two backups.
 const SILENCE: Duration = Duration::from_secs(10);

@@ -70,7 +70,6 @@ pub(crate) async fn on_suspicion(replica: Weak<Replica>) {
 impl Replica {
     /// Has the databases compared soon, because a read here has failed or returned nonsense. SQLite notices damage to the structure
     /// of a page, and not to the values in it.
-    #[doc(hidden)]
     pub fn suspect_damage(&self) {
         self.suspect.send_replace(Some(self.node()));
     }

@@ -4,17 +4,13 @@ use std::io;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesResponse;
 
-use super::{Envelope, Progress, Request, Response};
 use crate::{
     blocking::aside,
     replica::Replica,
-    types::{LogId, Types, Vote},
+    wire::{Envelope, PIECE_BYTES, Progress, Request, Response, sign_of_life},
 };
-
-/// What a piece of a copy has, at most; see [`super::fetch`].
-const PIECE_BYTES: usize = 256 * 1024;
 
 /// Why a message is turned away unread.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -125,7 +121,7 @@ impl Replica {
         self.loan().extend(copy);
         // Allocated on the thread that frees it. mimalloc takes back what another thread has freed only after many further
         // allocations, which the threads for blocking work do not make: they kept most of the copy in memory.
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = vec![0; PIECE_BYTES as usize];
         let reading = aside(move || {
             kept.read(offset, &mut piece)?;
             if has.is_some_and(|has| blake3::hash(&piece) == has) {
@@ -134,15 +130,5 @@ impl Replica {
             Ok(Bytes::from(piece))
         });
         reading.await.map_err(|error: io::Error| error.to_string())
-    }
-}
-
-/// What tells a node that its leader lives, and nothing else.
-pub(crate) const fn sign_of_life(vote: Vote) -> AppendEntriesRequest<Types> {
-    AppendEntriesRequest {
-        vote,
-        prev_log_id: None::<LogId>,
-        entries: Vec::new(),
-        leader_commit: None,
     }
 }

@@ -16,14 +16,14 @@ pub(crate) struct Stuck {
 
 impl Stuck {
     /// The writer could not get to entry `index`.
-    pub(super) fn at(index: u64, error: &rusqlite::Error) -> Self {
+    pub(crate) fn at(index: u64, error: &rusqlite::Error) -> Self {
         Self {
             detail: format!("could not bring the database up to entry {index}: {error}"),
             is_broken: is_broken(error),
         }
     }
 
-    pub(super) fn closed() -> Self {
+    pub(crate) fn closed() -> Self {
         Self {
             detail: "the database is closed".into(),
             is_broken: false,
@@ -33,19 +33,19 @@ impl Stuck {
 
 /// The first failure of a database. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Health(watch::Sender<Option<Stuck>>);
+pub(crate) struct Health(watch::Sender<Option<Stuck>>);
 
 impl Health {
-    pub(super) fn subscribe(&self) -> watch::Receiver<Option<Stuck>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Stuck>> {
         self.0.subscribe()
     }
 
-    pub(super) fn failure(&self) -> Option<Stuck> {
+    pub(crate) fn failure(&self) -> Option<Stuck> {
         self.0.borrow().clone()
     }
 
     /// Records a failure, and returns the first one: later ones follow from it.
-    pub(super) fn fail(&self, stuck: Stuck) -> Stuck {
+    pub(crate) fn fail(&self, stuck: Stuck) -> Stuck {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             first.get_or_insert_with(|| stuck.clone());
@@ -57,7 +57,7 @@ impl Health {
     /// Records the error of a read as damage if SQLite says that it is, and returns its message.
     ///
     /// Other errors may follow from the statement, and would then end every replica in turn.
-    pub(super) fn examine(&self, error: &rusqlite::Error) -> String {
+    pub(crate) fn examine(&self, error: &rusqlite::Error) -> String {
         let detail = error.to_string();
         if is_corrupt(error) {
             self.fail(Stuck {

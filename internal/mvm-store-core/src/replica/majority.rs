@@ -4,30 +4,14 @@
 //! grows. Its quorum can then be too small: two of four members, or one of three. In that case the
 //! leader waits for further copies. Otherwise a commit proves the majority, and nothing is added.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use openraft::ServerState;
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::{
     replica::{Replica, WriteError},
     types::{LogId, Membership, StoredMembership},
 };
-
-/// The time of the last contact with each node.
-#[derive(Debug, Default)]
-pub(crate) struct Contacts(Mutex<BTreeMap<u64, Instant>>);
-
-impl Contacts {
-    pub(crate) fn note(&self, node: u64) {
-        self.0.lock().insert(node, Instant::now());
-    }
-
-    pub(crate) fn age(&self, node: u64) -> Option<Duration> {
-        self.0.lock().get(&node).map(Instant::elapsed)
-    }
-}
 
 impl Replica {
     /// The smallest majority of the configured members.
@@ -78,7 +62,6 @@ impl Replica {
 
     /// On a leader whose Raft quorum is too small: for how long no majority of the configured
     /// members has answered it as voters, if that is more than `allowed`.
-    #[doc(hidden)]
     pub fn lacks_majority(&self, allowed: Duration) -> Option<Duration> {
         let members = self.members();
         if self.has_full_quorum(members.membership()) {

@@ -11,8 +11,9 @@ use openraft::{
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
+    raft_types::Types,
     replica::Replica,
-    types::{Incarnation, LogId, Membership, Types, Vote},
+    types::{Incarnation, LogId, Membership, Vote},
     wire::{Envelope, Request, Response, ask, sign_of_life},
 };
 

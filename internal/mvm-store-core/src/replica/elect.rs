@@ -23,9 +23,9 @@ use openraft::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    lead::promise,
+    options::Options,
     planted::{self, Bug},
-    replica::{Options, Replica},
+    replica::{Replica, lead::promise},
     types::{Incarnation, LogId, Membership, Vote},
     wire::{Request, Response},
 };
@@ -195,7 +195,6 @@ impl Replica {
     }
 
     /// Whether this node has neither led nor heard a leader for as long as an election may take.
-    #[doc(hidden)]
     pub fn misses_leader(&self) -> bool {
         self.silence().ticks() >= Times::new(self.options()).max
     }
