@@ -1,6 +1,5 @@
 //! What can be typed: every command and flag. What they do is in [`crate::commands`].
 
-mod added;
 mod check;
 mod cluster;
 mod container;
@@ -25,42 +24,39 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum, builder::ArgPredicate};
-pub use mvm_check_core::checkers::{
-    ConsistencyLevel as ConsistencyArg, Model as ModelArg, WorkloadKind as WorkloadArg,
-};
-use mvm_lab_core::verdict::EXIT_CODES;
+use clap::{Args, Parser, Subcommand, ValueEnum, builder::ArgPredicate};
+use mvm_lab_core::{container::images::Source, verdict::EXIT_CODES};
 use mvm_node_core::{
     auth::Scope,
     config::{AuthMode, Member},
 };
 use tracing_subscriber::EnvFilter;
 
-pub(crate) use self::{
-    added::Added,
-    check::CheckFlags,
-    container::{ComposeFlags, OneShotArgs, PullArgs},
-    groups::with_grouped_help,
-    init::{InitArgs, Template},
-    job::ArtifactsArgs,
-    machine_job::{MachineFlags, NetworkArg},
-    worker::WorkerArgs,
-    workload::{FaultsConflict, LATEST, WorkloadFlags},
-};
 pub use self::{
     check::CheckArgs,
     cluster::{BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, OneNodeArgs},
+    container::{ComposeArgs, OneShotArgs, PullArgs, RunCommandArgs},
     flow::{
         CancelFlowArgs, DeployArgs, EngineArgs, FlowArgs, FlowCommand, FlowUpArgs, ListFlowArgs,
         ModuleRef, OneFlowArgs, ReplayArgs, RetryFlowArgs, SendArgs, StartArgs, StartWhat,
     },
     generate::{GenerateArgs, Generated},
-    job::{JobArgs, JobCommand, ListArgs, LogsArgs, OneJobArgs, SubmitArgs, WaitArgs, WorkArgs},
+    init::{InitArgs, Template},
+    job::{
+        ArtifactsArgs, JobArgs, JobCommand, ListArgs, LogsArgs, OneJobArgs, SubmitArgs, WaitArgs,
+        WorkArgs,
+    },
     lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},
+    machine_job::{MachineArgs, NetworkArg},
     node::NodeArgs,
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
     value::When,
-    workload::{ClientArgs, FaultArg, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
+    worker::WorkerArgs,
+    workload::{ClientArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
+};
+pub(crate) use self::{
+    groups::with_grouped_help,
+    workload::{FaultsConflict, LATEST},
 };
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this
@@ -76,8 +72,6 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 /// mvm-ci boots clusters of real virtual machines, injects faults and checks the results.
 #[derive(Debug, Parser)]
 #[command(name = "mvm-ci", version = VERSION.as_str(), after_help = exit_codes())]
-// `Command` is released, and cannot get another variant.
-#[command(subcommands = [InitArgs::command(), OneShotArgs::command(), WorkerArgs::command()])]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -100,12 +94,10 @@ pub enum Command {
     /// Boots three machines, breaks their cluster in several ways, and prints a verdict
     Demo(DemoArgs),
     /// Runs tests in real virtual machines
-    #[command(arg = added::deterministic(), args = ComposeFlags::arguments())]
     Test(TestArgs),
     /// Regenerates the HTML report of a run
     Report(ReportArgs),
     /// Repeats a deterministic run exactly, or a workload run with the same faults
-    #[command(arg = added::until())]
     Replay(ReplayRunArgs),
     /// Searches for a smaller fault schedule with which a workload run still fails
     Shrink(ShrinkArgs),
@@ -115,10 +107,8 @@ pub enum Command {
     /// Checks recorded histories for linearizability, isolation and lost data
     Check(CheckArgs),
     /// Opens a Python prompt on a cluster, with the functions of test scripts
-    #[command(args = ComposeFlags::arguments())]
     Repl(ReplArgs),
     /// Starts machines and keeps them running until Ctrl-C
-    #[command(args = ComposeFlags::arguments())]
     Up(UpArgs),
     /// Opens a terminal in a machine of a running lab
     Ssh(SshArgs),
@@ -135,6 +125,18 @@ pub enum Command {
     Token(TokenCommand),
     /// Checks this host for the programs and features that mvm-ci needs
     Doctor(DoctorArgs),
+    /// Writes a test that passes as it is, to start from
+    ///
+    /// It overwrites nothing: if the folder already has a test or one of the files, no file is written.
+    Init(InitArgs),
+    /// Runs one command in a fresh machine from a container image
+    ///
+    /// The machine gets a copy of the current folder at /workspace, and the command starts there. Changes are not copied back.
+    Run(RunCommandArgs),
+    /// Runs jobs of a cluster on this host, which needs no open port
+    ///
+    /// It keeps trying while no node answers, and stops a job whose lease it cannot renew.
+    Worker(WorkerArgs),
 }
 
 /// Flags of `mvm-ci serve`. All but `restore` are also configuration keys and environment variables; flags override
@@ -181,7 +183,6 @@ pub struct ServeArgs {
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Creates a token and prints it once; nodes store only its hash
-    #[command(arg = added::label())]
     New(NewTokenArgs),
 }
 
@@ -199,6 +200,9 @@ pub struct NewTokenArgs {
     /// Appends the token's hash to this token file, which nodes reload; if omitted, the entry is printed
     #[arg(long, value_name = "PATH")]
     pub file: Option<PathBuf>,
+    /// Limits a worker's token to jobs that need no other labels than these [default: any job]
+    #[arg(long, value_delimiter = ',')]
+    pub label: Option<Vec<String>>,
 }
 
 /// The log of what runs until it is asked to stop.
@@ -293,10 +297,16 @@ pub struct TestArgs {
     /// How they are run
     #[command(flatten)]
     pub run: RunArgs,
-    // Last, because help lists what follows below their heading.
     /// What clients do
     #[command(flatten)]
     pub workload: WorkloadArgs,
+    /// Runs on virtual time, so that the same seed gives the same run on a quiet or a busy host; always emulated
+    // The heading of `workload` would otherwise apply to the fields after it.
+    #[arg(long, help_heading = None)]
+    pub deterministic: bool,
+    /// Selection of compose files.
+    #[command(flatten)]
+    pub compose: ComposeArgs,
 }
 
 /// Flags of `mvm-ci report`.
@@ -320,6 +330,9 @@ pub struct ReplArgs {
     /// How the lab is run
     #[command(flatten)]
     pub run: RunArgs,
+    /// Selection of compose files.
+    #[command(flatten)]
+    pub compose: ComposeArgs,
 }
 
 /// Commands for the cache of images, snapshots and checkpoints.
@@ -327,18 +340,17 @@ pub struct ReplArgs {
 #[command(
     after_help = "The cache holds at most MVM_CI_CACHE_GIB GiB [default: 8]; the least recently used entries are removed first. \
 Kernels and the roots of Debian and container images do not count, because they cannot be rebuilt without a network. Roots are removed after 60 \
-days without use.",
-    subcommands = [PullArgs::command()]
+days without use."
 )]
 pub enum ImageCommand {
     /// Builds the images of a topology's machines, so that a test need not wait for them
-    #[command(args = ComposeFlags::arguments())]
     Build(ImageBuildArgs),
     /// Lists the cache, the least recently used entries first
     List(ImageListArgs),
     /// Removes the least recently used entries, except those in use
-    #[command(arg = container::containers())]
     Prune(ImagePruneArgs),
+    /// Pulls container images, or looks their tags up again
+    Pull(PullArgs),
 }
 
 /// Flags of `mvm-ci image build`.
@@ -351,6 +363,9 @@ pub struct ImageBuildArgs {
         default_value_if("files", ArgPredicate::IsPresent, ".")
     )]
     pub topology: PathBuf,
+    /// Selection of compose files.
+    #[command(flatten)]
+    pub compose: ComposeArgs,
 }
 
 /// Flags of `mvm-ci image list`.
@@ -367,6 +382,9 @@ pub struct ImagePruneArgs {
     /// Size to keep, in GiB, instead of the cache's limit; 0 removes everything
     #[arg(long, value_name = "GIB")]
     pub keep: Option<u32>,
+    /// Removes these container images instead, or all of them if none is named
+    #[arg(long, value_name = "IMAGE", num_args = 0.., conflicts_with = "keep")]
+    pub containers: Option<Vec<Source>>,
 }
 
 /// Flags of `mvm-ci doctor`.
@@ -415,8 +433,30 @@ fn codes(table: &[(u8, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
+    use mvm_lab_core::topology::{Definition, Selection, WorkloadSection};
 
     use super::*;
+
+    /// Reads a topology whose workload section ends with `lines`.
+    pub(super) fn read_workload(lines: &str) -> Result<WorkloadSection, String> {
+        let folder = tempfile::tempdir().unwrap();
+        let text = format!("[machines.a]\n[workload]\nport = 1\nclient = 'etcd'\n{lines}");
+        std::fs::write(folder.path().join("topology.toml"), text).unwrap();
+        let test = Definition::read(folder.path(), &Selection::default());
+        Ok(test.map_err(|error| error.to_string())?.workload.unwrap())
+    }
+
+    #[test]
+    fn run_takes_either_an_image_or_a_job() {
+        let parse = |line: &str| match Cli::try_parse_from(line.split(' ')).ok()?.command {
+            Command::Run(run) => Some((run.one_shot.is_some(), run.job.is_some())),
+            _ => None,
+        };
+        assert_eq!(parse("mvm-ci run --image a"), Some((true, false)));
+        assert_eq!(parse("mvm-ci run --job a"), Some((false, true)));
+        assert_eq!(parse("mvm-ci run --job a --image a"), None);
+        assert_eq!(parse("mvm-ci run"), None);
+    }
 
     #[test]
     fn help_lists_only_flags_of_workloads_as_such() {

@@ -9,7 +9,7 @@ use crate::exit_codes::NODE_EXIT_CODES;
 
 /// Clusters, at any node.
 #[derive(Debug, Args)]
-#[command(after_help = super::codes(NODE_EXIT_CODES), subcommands = [super::added::ticket()])]
+#[command(after_help = super::codes(NODE_EXIT_CODES))]
 pub struct ClusterArgs {
     /// How to reach the cluster.
     #[command(flatten)]
@@ -31,6 +31,8 @@ pub enum ClusterCommand {
     /// Backs up the queue
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Prints the ticket with which clients and workers reach the nodes peer to peer
+    Ticket,
 }
 
 /// Names one node.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, Args, Command, Parser};
+use clap::Args;
 use mvm_gateway::Allowed;
 use mvm_lab_core::{
     container::images::Source,
@@ -15,27 +15,19 @@ use crate::exit_codes::RUN_EXIT_CODES;
 /// Chooses compose files, as Docker Compose does.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Compose files")]
-pub(crate) struct ComposeFlags {
+pub struct ComposeArgs {
     /// Compose file; each one overrides those before it
     #[arg(short = 'f', long = "file", value_name = "FILE")]
-    pub(crate) files: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
     /// Profile to enable [default: COMPOSE_PROFILES]
     #[arg(long = "profile", value_name = "NAME")]
-    pub(crate) profiles: Vec<String>,
+    pub profiles: Vec<String>,
     /// File with variables for interpolation [default: .env beside the first compose file]
     #[arg(long = "env-file", value_name = "FILE")]
-    pub(crate) env_files: Vec<PathBuf>,
+    pub env_files: Vec<PathBuf>,
 }
 
-impl ComposeFlags {
-    /// Returns the flags, for the released types, which cannot hold them.
-    pub(super) fn arguments() -> Vec<Arg> {
-        Self::augment_args(Command::new(""))
-            .get_arguments()
-            .cloned()
-            .collect()
-    }
-
+impl ComposeArgs {
     pub(crate) fn selection(&self) -> Selection {
         Selection {
             files: self.files.clone(),
@@ -64,76 +56,63 @@ impl ComposeFlags {
     }
 }
 
-/// Runs one command in a fresh machine from a container image
-///
-/// The machine gets a copy of the current folder at /workspace, and the command starts there. Changes are not copied back.
-#[derive(Debug, Parser)]
-#[command(name = "run", arg = job(), after_help = super::codes(RUN_EXIT_CODES))]
-pub(crate) struct OneShotArgs {
+/// Flags of `mvm-ci run`. The parser sets exactly one of the fields.
+#[derive(Debug, Args)]
+#[command(after_help = super::codes(RUN_EXIT_CODES))]
+pub struct RunCommandArgs {
+    /// A user's command.
+    #[command(flatten)]
+    pub one_shot: Option<OneShotArgs>,
+    /// Folder with the order of a worker
+    #[arg(long, hide = true, exclusive = true, value_name = None)]
+    pub job: Option<PathBuf>,
+}
+
+/// A command, and the machine to run it in.
+#[derive(Debug, Args)]
+pub struct OneShotArgs {
     /// Container image: a name such as debian:12, oci:DIR or archive:FILE
     #[arg(long, value_name = "IMAGE")]
-    pub(crate) image: Source,
+    pub image: Source,
     /// Replaces the image's entrypoint; "" removes it
     #[arg(long, value_name = "PROGRAM")]
-    pub(crate) entrypoint: Option<String>,
+    pub entrypoint: Option<String>,
     /// Sets a variable; without a value, passes on this host's
     #[arg(short = 'e', long = "env", value_name = "NAME[=VALUE]")]
-    pub(crate) variables: Vec<String>,
+    pub variables: Vec<String>,
     /// Runs as USER or USER:GROUP, by name or number [default: the image's]
     #[arg(long)]
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// Memory in MiB
     #[arg(long, value_name = "MIB", default_value_t = Container::MEMORY_MIB)]
-    pub(crate) memory_mib: u32,
+    pub memory_mib: u32,
     /// Number of CPUs
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
-    pub(crate) cpus: u8,
+    pub cpus: u8,
     /// Size of the disk for the workspace and all changes, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 4096)]
-    pub(crate) data_disk_mib: u32,
+    pub data_disk_mib: u32,
     /// Lets the machine reach this host and its networks [default: no network]
     #[arg(long)]
-    pub(crate) gateway: bool,
+    pub gateway: bool,
     /// Network of the machine; public reaches only the internet [default: none]
     #[arg(long, value_enum, conflicts_with = "gateway")]
-    pub(crate) network: Option<NetworkArg>,
+    pub network: Option<NetworkArg>,
     /// Address or range that the public network reaches too
     #[arg(long, value_name = "ADDRESS", requires = "network")]
-    pub(crate) network_allow: Vec<Allowed>,
+    pub network_allow: Vec<Allowed>,
     /// QEMU accelerator for the machine
     #[arg(long, value_enum, default_value_t)]
-    pub(crate) accelerator: AcceleratorArg,
+    pub accelerator: AcceleratorArg,
     /// Command and arguments, which follow the image's entrypoint [default: the image's command]
     #[arg(trailing_var_arg = true)]
-    pub(crate) command: Vec<String>,
+    pub command: Vec<String>,
 }
 
-/// Returns the flag with which a worker starts the runner of a job.
-fn job() -> Arg {
-    Arg::new("job")
-        .long("job")
-        .hide(true)
-        .exclusive(true)
-        .value_parser(clap::value_parser!(PathBuf))
-        .help("Folder with the order of a worker")
-}
-
-/// Pulls container images, or looks their tags up again
-#[derive(Debug, Parser)]
-#[command(name = "pull")]
-pub(crate) struct PullArgs {
+/// Flags of `mvm-ci image pull`.
+#[derive(Debug, Args)]
+pub struct PullArgs {
     /// A name such as postgres:17, oci:DIR or archive:FILE
     #[arg(required = true, value_name = "IMAGE")]
-    pub(crate) images: Vec<Source>,
-}
-
-/// Returns the flag `--containers` of `mvm-ci image prune`.
-pub(super) fn containers() -> Arg {
-    Arg::new("containers")
-        .long("containers")
-        .value_name("IMAGE")
-        .num_args(0..)
-        .value_parser(clap::value_parser!(Source))
-        .conflicts_with("keep")
-        .help("Removes these container images instead, or all of them if none is named")
+    pub images: Vec<Source>,
 }

@@ -2,24 +2,22 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 
-/// Writes a test that passes as it is, to start from
-///
-/// It overwrites nothing: if the folder already has a test or one of the files, no file is written.
-#[derive(Debug, Parser)]
-#[command(name = "init")]
-pub(crate) struct InitArgs {
+/// Flags of `mvm-ci init`.
+#[derive(Debug, Args)]
+pub struct InitArgs {
     /// Test to write
     #[arg(value_enum, default_value = "script")]
-    pub(crate) template: Template,
+    pub template: Template,
     /// Folder for the files; it is created if it is missing
     #[arg(default_value = ".")]
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
 }
 
+/// A test that `mvm-ci init` can write.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Template {
+pub enum Template {
     /// Two machines and a Python script
     Script,
     /// A small replicated register and a workload client, both in Python

@@ -2,10 +2,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{ArgGroup, Args, CommandFactory as _, Parser, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use mvm_queue_core::{Concurrency, JobId, JobState};
 
 use super::{
+    machine_job::MachineArgs,
     node::NodeArgs,
     value::{self, When},
 };
@@ -25,17 +26,14 @@ pub struct JobArgs {
 
 /// What can be done with jobs.
 #[derive(Debug, Subcommand)]
-#[command(subcommands = [ArtifactsArgs::command()])]
 pub enum JobCommand {
     /// Submits a job, and prints its id
-    #[command(args = super::MachineFlags::arguments())]
     Submit(Box<SubmitArgs>),
     /// Lists jobs, the newest first
     List(ListArgs),
     /// Shows a job and its attempts
     Show(OneJobArgs),
     /// Prints a job's stdout and stderr
-    #[command(arg = super::added::full())]
     Logs(LogsArgs),
     /// Cancels a job; if it is running, its worker stops it
     Cancel(OneJobArgs),
@@ -43,6 +41,8 @@ pub enum JobCommand {
     Retry(OneJobArgs),
     /// Waits until jobs have ended
     Wait(WaitArgs),
+    /// Lists or downloads the files that a job has kept
+    Artifacts(ArtifactsArgs),
 }
 
 /// Names one job.
@@ -129,6 +129,9 @@ pub struct SubmitArgs {
     /// Streams the job's output until it has ended; the exit code shows the result
     #[arg(long, conflicts_with = "wait")]
     pub follow: bool,
+    /// The machine to run it in, if any.
+    #[command(flatten)]
+    pub machine: MachineArgs,
 }
 
 /// Flags of `mvm-ci job list`.
@@ -172,23 +175,25 @@ pub struct LogsArgs {
     /// Attempt to print, or with --follow to start from [default: the latest]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
     pub attempt: Option<i64>,
+    /// Prints output that is longer than the log from the disk of the node that ran the job, one stream after the other
+    #[arg(long, conflicts_with = "follow")]
+    pub full: bool,
 }
 
-/// Lists or downloads the files that a job has kept
-#[derive(Debug, Parser)]
-#[command(name = "artifacts")]
-pub(crate) struct ArtifactsArgs {
+/// Flags of `mvm-ci job artifacts`.
+#[derive(Debug, Args)]
+pub struct ArtifactsArgs {
     /// Job ID
     #[arg(value_name = "ID", value_parser = job_id)]
-    pub(crate) id: JobId,
+    pub id: JobId,
     /// Only this file or folder
-    pub(crate) path: Option<PathBuf>,
+    pub path: Option<PathBuf>,
     /// Downloads the files into this folder, and replaces those of the same names
     #[arg(short, long, value_name = "DIR")]
-    pub(crate) output: Option<PathBuf>,
+    pub output: Option<PathBuf>,
     /// Attempt that kept them [default: the latest]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
-    pub(crate) attempt: Option<i64>,
+    pub attempt: Option<i64>,
 }
 
 /// Flags of `mvm-ci job wait`.

@@ -8,6 +8,7 @@ use clap::{
 };
 use mvm_text::path::expand_home;
 
+use super::ComposeArgs;
 use crate::exit_codes::DETACHED;
 
 /// How a lab is run.
@@ -85,6 +86,9 @@ pub struct UpArgs {
     /// How the lab is run
     #[command(flatten)]
     pub run: RunArgs,
+    /// Selection of compose files.
+    #[command(flatten)]
+    pub compose: ComposeArgs,
 }
 
 /// Flags of `mvm-ci ssh`.

@@ -5,6 +5,7 @@ use mvm_queue_core::Missed;
 
 use super::{
     job::{VALUES_HELP, WorkArgs},
+    machine_job::MachineArgs,
     node::NodeArgs,
     value,
 };
@@ -26,7 +27,6 @@ pub struct ScheduleArgs {
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
     /// Adds or replaces a schedule, and prints its next run time
-    #[command(args = super::MachineFlags::arguments())]
     Add(Box<AddScheduleArgs>),
     /// Lists the schedules
     List,
@@ -64,4 +64,7 @@ pub struct AddScheduleArgs {
     /// What it submits.
     #[command(flatten)]
     pub work: WorkArgs,
+    /// The machine to run it in, if any.
+    #[command(flatten)]
+    pub machine: MachineArgs,
 }

@@ -2,19 +2,17 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Parser, value_parser};
+use clap::{Args, value_parser};
 use mvm_client::ServerUrl;
 use mvm_queue_core::SLOTS_MAX;
 
 use super::LogArgs;
 use crate::exit_codes::WORKER_EXIT_CODES;
 
-/// Runs jobs of a cluster on this host, which needs no open port
-///
-/// It keeps trying while no node answers, and stops a job whose lease it cannot renew.
-#[derive(Debug, Parser)]
-#[command(name = "worker", after_help = super::codes(WORKER_EXIT_CODES))]
-pub(crate) struct WorkerArgs {
+/// Flags of `mvm-ci worker`.
+#[derive(Debug, Args)]
+#[command(after_help = super::codes(WORKER_EXIT_CODES))]
+pub struct WorkerArgs {
     /// URL of a node, or a ticket; with several nodes, fails over to the next one
     #[arg(
         long = "server",
@@ -24,31 +22,32 @@ pub(crate) struct WorkerArgs {
         value_delimiter = ',',
         default_value = "http://127.0.0.1:3020"
     )]
-    pub(crate) servers: Vec<ServerUrl>,
+    pub servers: Vec<ServerUrl>,
     /// File with a token of the scope worker [default: the variable MVM_CI_TOKEN, if set]
     #[arg(long, value_name = "FILE")]
-    pub(crate) token_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     /// Additional CA certificates (PEM) to trust for https and for a ticket's relay
     #[arg(long, value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Maximum number of jobs that run at once
     #[arg(long, value_name = "JOBS", default_value_t = 1, value_parser = value_parser!(u32).range(1..=i64::from(SLOTS_MAX)))]
-    pub(crate) slots: u32,
+    pub slots: u32,
     /// Label to offer; the worker gets jobs whose labels it all offers, and jobs without labels
     #[arg(long = "label", value_name = "LABEL", value_delimiter = ',')]
-    pub(crate) labels: Vec<String>,
+    pub labels: Vec<String>,
     /// Name in `cluster status` and in the attempts of jobs [default: the host's name]
     #[arg(long)]
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// File with the table [machines], which makes the worker take jobs that run in a machine
     #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// Directory for long output, caches and artifacts [default: ~/.local/state/mvm-ci-worker]
     #[arg(long, value_name = "PATH")]
-    pub(crate) data_dir: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
     /// Time that jobs may continue after Ctrl-C or SIGTERM, before they are given back; a second signal ends it
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = mvm_text::duration::parse)]
-    pub(crate) stop_grace: Duration,
+    pub stop_grace: Duration,
+    /// Log settings.
     #[command(flatten)]
-    pub(crate) log: LogArgs,
+    pub log: LogArgs,
 }

@@ -3,14 +3,13 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{
-    ArgMatches, Args, Command, FromArgMatches, ValueEnum,
+    Args, ValueEnum,
     builder::{PossibleValue, PossibleValuesParser},
-    error::ErrorKind,
 };
 use mvm_check_core::checkers::DataModel;
 use mvm_lab_core::{
     fault::{FaultChoice, NemesisKind},
-    topology::{FaultKind, WorkloadKind, WorkloadPlan, WorkloadSection},
+    topology::{WorkloadPlan, WorkloadSection},
 };
 use mvm_text::{
     duration::{self, DurationError},
@@ -26,49 +25,34 @@ const NO_FAULTS: &str = "none";
 /// Overrides the sections `workload` and `faults` of a topology.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Workloads")]
-pub(crate) struct WorkloadFlags {
+pub struct WorkloadArgs {
     /// Workload to run; overrides the topology
     #[arg(long, value_parser = kinds(), value_name = "KIND")]
-    pub(crate) workload: Option<DataModel>,
+    pub workload: Option<DataModel>,
     /// Built-in client of the workload: etcd, redis, postgres or queue
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(clients::NAMES), hide_possible_values = true)]
-    pub(crate) client: Option<String>,
+    pub client: Option<String>,
     /// Port that clients use [default: the usual one of the client's system]
     #[arg(long)]
-    pub(crate) port: Option<u16>,
+    pub port: Option<u16>,
     /// Machines or services that clients use and faults hit, separated by commas [default: all but one-shot services]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    pub(crate) servers: Vec<String>,
+    pub servers: Vec<String>,
     /// Fault kinds to inject, separated by commas; each occurs in the run
     #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1)]
-    pub(crate) faults: Vec<String>,
+    pub faults: Vec<String>,
     /// Duration of the fault phase, 1s to 1d; waiting for the system does not count
     #[arg(long, value_name = "DURATION", value_parser = time)]
-    pub(crate) time: Option<Duration>,
+    pub time: Option<Duration>,
     /// Runs short episodes with different seeds for this long, or until one fails
     #[arg(long = "for", value_name = "DURATION", value_parser = super::lifetime)]
-    pub(crate) hunt: Option<Duration>,
+    pub hunt: Option<Duration>,
     /// Continues injecting faults after the first violation
     #[arg(long)]
-    pub(crate) keep_going: bool,
-    /// `--deterministic`, which scripts may have, too.
-    #[arg(skip)]
-    pub(crate) deterministic: bool,
+    pub keep_going: bool,
 }
 
-impl WorkloadFlags {
-    /// Parses the flags, and removes those from `matches` that [`WorkloadArgs`] may be unable to hold.
-    pub(crate) fn take(matches: &mut ArgMatches) -> Result<WorkloadFlags, clap::Error> {
-        let flags = WorkloadFlags::from_arg_matches(matches)?;
-        matches.remove_one::<DataModel>("workload");
-        matches.remove_one::<String>("client");
-        matches.remove_one::<u16>("port");
-        matches.remove_many::<String>("servers");
-        matches.remove_many::<String>("faults");
-        matches.remove_one::<Duration>("hunt");
-        Ok(flags)
-    }
-
+impl WorkloadArgs {
     /// Returns whether any flag was given.
     pub(crate) fn is_used(&self) -> bool {
         !self.words().is_empty() || self.hunt.is_some()
@@ -86,7 +70,7 @@ impl WorkloadFlags {
     }
 
     /// Returns the flags again, for a command that repeats one run.
-    pub(crate) fn words(&self) -> Vec<String> {
+    pub fn words(&self) -> Vec<String> {
         let mut words = Vec::new();
         if let Some(kind) = self.workload {
             words.extend(["--workload".to_owned(), kind.to_string()]);
@@ -110,27 +94,6 @@ impl WorkloadFlags {
             words.push("--keep-going".to_owned());
         }
         words
-    }
-
-    fn released(self) -> Option<WorkloadArgs> {
-        let workload = match self.workload {
-            Some(model) => Some(WorkloadSection::released_kind(model)?),
-            None => None,
-        };
-        let faults = self
-            .faults
-            .iter()
-            .map(|word| FaultArg::from_str(word, false).ok());
-        let is_released = self.hunt.is_none()
-            && self.client.is_none()
-            && self.port.is_none()
-            && self.servers.is_empty();
-        is_released.then_some(WorkloadArgs {
-            workload,
-            faults: faults.collect::<Option<_>>()?,
-            time: self.time,
-            keep_going: self.keep_going,
-        })
     }
 }
 
@@ -184,114 +147,6 @@ fn faults() -> Choice<String> {
 #[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
 pub(crate) struct FaultsConflict(String);
 
-/// The flags of workloads that release a8cd51e had. Parsing fails if the command line has others.
-#[derive(Clone, Debug, Default)]
-pub struct WorkloadArgs {
-    /// Workload to run; overrides the topology
-    pub workload: Option<WorkloadKind>,
-    /// Fault kinds to inject
-    pub faults: Vec<FaultArg>,
-    /// Duration of the fault phase
-    pub time: Option<Duration>,
-    /// Continues after the first violation
-    pub keep_going: bool,
-}
-
-/// A value of [`WorkloadArgs::faults`]: a [`FaultKind`], or `none`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum FaultArg {
-    /// Machines are cut off
-    Partition,
-    /// Machines are paused
-    Pause,
-    /// Machines lose their power
-    Power,
-    /// Clocks are wrong
-    Clock,
-    /// Machines are killed
-    Crash,
-    /// No faults
-    None,
-}
-
-impl FaultArg {
-    const fn of(kind: FaultKind) -> FaultArg {
-        match kind {
-            FaultKind::Partition => FaultArg::Partition,
-            FaultKind::Pause => FaultArg::Pause,
-            FaultKind::Power => FaultArg::Power,
-            FaultKind::Clock => FaultArg::Clock,
-            FaultKind::Crash => FaultArg::Crash,
-        }
-    }
-
-    fn kind(self) -> Option<FaultKind> {
-        let mut kinds = FaultKind::ALL.iter().copied();
-        kinds.find(|kind| FaultArg::of(*kind) == self)
-    }
-
-    fn name(self) -> &'static str {
-        self.kind().map_or(NO_FAULTS, FaultKind::name)
-    }
-}
-
-impl WorkloadArgs {
-    /// The kind that was asked for.
-    pub fn kind(&self) -> Option<WorkloadKind> {
-        self.workload
-    }
-
-    /// The faults that were asked for; nothing if none were named, not even `none`.
-    pub fn fault_kinds(&self) -> Option<Vec<FaultKind>> {
-        let kinds = self.faults.iter().filter_map(|fault| fault.kind());
-        (!self.faults.is_empty()).then(|| kinds.collect())
-    }
-
-    /// The flags again, for a command that repeats the run.
-    pub fn words(&self) -> Vec<String> {
-        WorkloadFlags::from(self).words()
-    }
-}
-
-impl From<&WorkloadArgs> for WorkloadFlags {
-    fn from(arguments: &WorkloadArgs) -> WorkloadFlags {
-        WorkloadFlags {
-            workload: arguments.workload.map(WorkloadSection::model_of),
-            faults: arguments
-                .faults
-                .iter()
-                .map(|fault| fault.name().to_owned())
-                .collect(),
-            time: arguments.time,
-            keep_going: arguments.keep_going,
-            ..WorkloadFlags::default()
-        }
-    }
-}
-
-impl Args for WorkloadArgs {
-    fn augment_args(command: Command) -> Command {
-        WorkloadFlags::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        WorkloadFlags::augment_args_for_update(command)
-    }
-}
-
-impl FromArgMatches for WorkloadArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<WorkloadArgs, clap::Error> {
-        let message = "WorkloadArgs cannot hold these arguments; use mvm_ci::commands::main";
-        let released = WorkloadFlags::from_arg_matches(matches)?.released();
-        released.ok_or_else(|| clap::Error::raw(ErrorKind::InvalidValue, message))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = WorkloadArgs::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
 fn time(text: &str) -> Result<Duration, DurationError> {
     duration::within(duration::parse(text)?, WorkloadPlan::TIME)
 }
@@ -314,6 +169,9 @@ pub struct ReplayRunArgs {
     /// How the lab is run
     #[command(flatten)]
     pub run: RunArgs,
+    /// Stops a deterministic run at this virtual time, such as 41.2s, and keeps its machines for `mvm-ci ssh`
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    pub until: Option<Duration>,
 }
 
 /// Flags of `mvm-ci shrink`.
@@ -346,21 +204,12 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::cli::tests::read_workload;
 
     #[derive(Debug, Parser)]
     struct Line {
         #[command(flatten)]
         workload: WorkloadArgs,
-    }
-
-    /// Parses a topology with one more line in its workload.
-    fn key(line: &str) -> Result<WorkloadPlan, String> {
-        let text = format!("[machines.a]\n[workload]\nport = 1\nclient = 'etcd'\n{line}");
-        let topology = mvm_lab_core::topology::Topology::parse(&text, "t.toml".as_ref());
-        Ok(topology
-            .map_err(|error| error.to_string())?
-            .workload
-            .unwrap())
     }
 
     #[test]
@@ -375,25 +224,27 @@ mod tests {
             let expected = seconds.map(Duration::from_secs);
             let flag = Line::try_parse_from(["x", "--time", text]).ok();
             assert_eq!(flag.and_then(|line| line.workload.time), expected, "{text}");
-            let key = key(&format!("kind = 'set'\ntime = '{text}'")).ok();
+            let key = read_workload(&format!("kind = 'set'\ntime = '{text}'")).ok();
             assert_eq!(key.map(|plan| plan.time), expected, "{text}");
         }
     }
 
     #[test]
     fn the_flag_and_the_key_take_the_same_workloads() {
-        for kind in WorkloadKind::value_variants() {
-            let flag = Line::parse_from(["x", "--workload", &kind.to_string()]);
-            assert_eq!(flag.workload.kind(), Some(*kind));
-            assert_eq!(key(&format!("kind = '{kind}'")).unwrap().kind, *kind);
+        for name in WorkloadSection::KIND_NAMES {
+            let kind = DataModel::from_str(name, false).unwrap();
+            let flag = Line::parse_from(["x", "--workload", name]);
+            assert_eq!(flag.workload.workload, Some(kind));
+            assert_eq!(
+                read_workload(&format!("kind = '{kind}'")).unwrap().kind,
+                kind
+            );
         }
     }
 
     #[test]
     fn a_list_of_faults_may_have_spaces_but_none_stands_alone() {
-        let of = |list| {
-            WorkloadFlags::from(&Line::parse_from(["x", "--faults", list]).workload).choice()
-        };
+        let of = |list| Line::parse_from(["x", "--faults", list]).workload.choice();
         assert_eq!(
             listed(of("power, partition ").unwrap().unwrap().named),
             "partition, power"
@@ -408,33 +259,5 @@ mod tests {
         let Choice { values, parse } = faults();
         assert_eq!(values.len(), FaultChoice::WORDS.len() + 1);
         assert!(values.iter().all(|value| parse(value.get_name()).is_ok()));
-    }
-
-    #[test]
-    fn the_released_type_refuses_what_it_cannot_hold() {
-        for flag in ["--faults=kill", "--workload=counter", "--for=1m"] {
-            let error = Line::try_parse_from(["x", flag]).unwrap_err().to_string();
-            assert!(error.contains("cannot hold"), "{error}");
-        }
-    }
-
-    #[test]
-    fn flags_are_told_as_they_were_read() {
-        let words = [
-            "--workload",
-            "bank",
-            "--faults",
-            "crash,pause",
-            "--time",
-            "1m 30s",
-        ];
-        let line = Line::parse_from(["x"].into_iter().chain(words));
-        assert_eq!(line.workload.words(), words);
-        assert_eq!(line.workload.kind(), Some(WorkloadKind::Bank));
-        let kinds = line.workload.fault_kinds().unwrap();
-        assert_eq!(kinds, [FaultKind::Crash, FaultKind::Pause]);
-        let none = Line::parse_from(["x", "--faults", "none"]).workload;
-        assert_eq!(none.fault_kinds(), Some(Vec::new()));
-        assert_eq!(Line::parse_from(["x"]).workload.fault_kinds(), None);
     }
 }

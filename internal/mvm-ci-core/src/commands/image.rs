@@ -10,7 +10,7 @@ use mvm_lab_core::{
     container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
     storage,
-    topology::{Container, ImageKind, Selection},
+    topology::{Container, ImageKind},
 };
 use mvm_machine::cache::{Cache, Entry, Freed};
 use mvm_text::counted;
@@ -24,19 +24,17 @@ use crate::cli::{ImageBuildArgs, ImageCommand, ImageListArgs, ImagePruneArgs, Pu
 #[error("could not find the image {0} in the cache; `mvm-ci image list` shows what it has")]
 pub(super) struct UnknownImage(Source);
 
-pub(super) async fn image(command: &ImageCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn image(command: ImageCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ImageCommand::Build(arguments) => build(arguments, &Selection::default()).await,
-        ImageCommand::List(arguments) => list(&Cache::for_user()?, arguments),
-        ImageCommand::Prune(arguments) => prune(&Cache::for_user()?, arguments),
+        ImageCommand::Build(arguments) => build(&arguments).await,
+        ImageCommand::Pull(arguments) => pull(arguments).await,
+        ImageCommand::List(arguments) => list(&Cache::for_user()?, &arguments),
+        ImageCommand::Prune(arguments) => prune(&Cache::for_user()?, &arguments),
     }
 }
 
-pub(super) async fn build(
-    arguments: &ImageBuildArgs,
-    selection: &Selection,
-) -> anyhow::Result<ExitCode> {
-    let topology = workload::read(&arguments.topology, selection)?.topology;
+async fn build(arguments: &ImageBuildArgs) -> anyhow::Result<ExitCode> {
+    let topology = workload::read(&arguments.topology, &arguments.compose.selection())?.topology;
     let images = build_images(&topology).await?;
     let mut output = std::io::stdout().lock();
     for image in &images {
@@ -100,13 +98,16 @@ fn list(cache: &Cache, arguments: &ImageListArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> anyhow::Result<ExitCode> {
+    if let Some(named) = &arguments.containers {
+        return prune_containers(cache, named);
+    }
     let bytes_max = arguments
         .keep
         .map_or_else(storage::bytes_max, |gib| u64::from(gib) << 30);
     print_freed(storage::shrink(cache, bytes_max))
 }
 
-pub(super) async fn pull(arguments: PullArgs) -> anyhow::Result<ExitCode> {
+async fn pull(arguments: PullArgs) -> anyhow::Result<ExitCode> {
     for source in arguments.images {
         let (cache, container) = (
             Cache::for_user()?,
@@ -121,11 +122,10 @@ pub(super) async fn pull(arguments: PullArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn prune_containers(named: &[Source]) -> anyhow::Result<ExitCode> {
-    let cache = Cache::for_user()?;
+fn prune_containers(cache: &Cache, named: &[Source]) -> anyhow::Result<ExitCode> {
     let (named, known) = (
         named.iter().map(from_here).collect::<Result<Vec<_>, _>>()?,
-        images::list(&cache)?,
+        images::list(cache)?,
     );
     if let Some(unknown) = named
         .iter()
@@ -133,7 +133,7 @@ pub(super) fn prune_containers(named: &[Source]) -> anyhow::Result<ExitCode> {
     {
         return Err(UnknownImage(unknown.clone()).into());
     }
-    print_freed(images::remove(&cache, &named)?)
+    print_freed(images::remove(cache, &named)?)
 }
 
 /// Makes the path of an image on the command line absolute.

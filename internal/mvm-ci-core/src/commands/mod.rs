@@ -40,7 +40,9 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context as _;
 use clap::{CommandFactory, FromArgMatches};
+use futures_util::future::LocalBoxFuture;
 use mvm_client::{ClientError, OptionsError};
 use mvm_lab_core::{
     container::images::ImageError,
@@ -73,172 +75,116 @@ use self::{
     workload::BadClient,
 };
 use crate::{
-    cli::{
-        Added, CheckFlags, Cli, Command, ComposeFlags, DemoArgs, FaultsConflict, FlowArgs,
-        FlowCommand, InitArgs, LogArgs, LogFormat, MachineFlags, ReplayRunArgs, TestArgs,
-        WorkloadFlags, with_grouped_help,
-    },
+    cli::{Cli, Command, FaultsConflict, FlowCommand, LogArgs, LogFormat, with_grouped_help},
     exit_codes::{self, USAGE},
 };
 
 /// After a verdict nothing may hold the program up: work on other threads is given this long.
 const SHUTDOWN_ALLOWED: Duration = Duration::from_millis(500);
 
-/// Parses the program's arguments, and does what they say.
+/// Parses the program's arguments and runs the command.
 pub fn main() -> ExitCode {
     let mut program = with_grouped_help(Cli::command());
-    let matches = program.get_matches_mut();
-    let done = match matches.subcommand() {
-        // `Command::Check` cannot hold all of its flags.
-        Some(("check", flags)) => CheckFlags::from_arg_matches(flags).map(|flags| {
-            tell_unknown_variables(false);
-            check::check(&flags).unwrap_or_else(|error| failed(&error))
-        }),
-        Some(("init", flags)) => InitArgs::from_arg_matches(flags)
-            .map(|arguments| init::init(&arguments).unwrap_or_else(|error| failed(&error))),
-        // `Command::Test` cannot hold all of its flags either.
-        Some(("test", flags)) => {
-            let mut flags = flags.clone();
-            WorkloadFlags::take(&mut flags).and_then(|mut workload| {
-                workload.deterministic = flags.get_flag("deterministic");
-                let command = Command::Test(TestArgs::from_arg_matches(&flags)?);
-                Ok(run_with(
-                    Cli { command },
-                    Some(workload),
-                    &ComposeFlags::from_arg_matches(&flags)?,
-                ))
-            })
-        }
-        _ => Added::find(&matches).and_then(|added| match added {
-            Some(added) => Ok(run_added(added)),
-            None => Cli::from_arg_matches(&matches).map(run),
-        }),
-    };
-    done.unwrap_or_else(|error| error.format(&mut program).exit())
+    match Cli::from_arg_matches(&program.get_matches_mut()) {
+        Ok(cli) => run(cli),
+        Err(error) => error.format(&mut program).exit(),
+    }
 }
 
-/// Does what the command line says; errors are printed with their causes.
+/// Runs a command. If it fails, prints the error with its causes.
 pub fn run(cli: Cli) -> ExitCode {
-    run_with(cli, None, &ComposeFlags::default())
+    dispatch(cli.command).unwrap_or_else(|error| failed(&error))
 }
 
-fn run_with(cli: Cli, workload: Option<WorkloadFlags>, compose: &ComposeFlags) -> ExitCode {
-    match &cli.command {
-        Command::Serve(arguments) => serve_log(&arguments.log),
-        Command::Flow(FlowArgs {
-            command: FlowCommand::Up(arguments),
-        }) => serve_log(&arguments.log),
-        Command::Job(_) | Command::Schedule(_) | Command::Cluster(_) | Command::Flow(_) => {
-            client_log()
+fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
+    use CommandKind::{Client, Plain, Progress};
+    let server = |log: &LogArgs| CommandKind::Server(log.log.clone(), log.log_format);
+    let plain_if = |is_plain| if is_plain { Plain } else { Progress };
+    match command {
+        Command::Init(arguments) => init::init(&arguments),
+        Command::Check(arguments) => {
+            tell_unknown_variables(false);
+            check::check(&arguments)
         }
-        Command::Demo(DemoArgs { json: false, .. })
-        | Command::Test(TestArgs { json: false, .. })
-        | Command::Replay(ReplayRunArgs { json: false, .. })
-        | Command::Shrink(_)
-        | Command::Image(_) => progress::log(Spinners::Allowed),
-        Command::Demo(_)
-        | Command::Test(_)
-        | Command::Report(_)
-        | Command::Replay(_)
-        | Command::Client(_)
-        | Command::Check(_)
-        | Command::Repl(_)
-        | Command::Up(_)
-        | Command::Ssh(_)
-        | Command::Console(_)
-        | Command::Generate(_)
-        | Command::Token(_)
-        | Command::Doctor(_) => progress::log(Spinners::Forbidden),
+        Command::Serve(arguments) => server(&arguments.log).run(serve::serve(arguments)),
+        Command::Worker(arguments) => server(&arguments.log).run(worker::worker(arguments)),
+        Command::Job(arguments) => Client.run(job::job(arguments)),
+        Command::Schedule(arguments) => Client.run(schedule::schedule(arguments)),
+        Command::Cluster(arguments) => Client.run(cluster::cluster(arguments)),
+        Command::Flow(arguments) => match &arguments.command {
+            FlowCommand::Up(up) => server(&up.log).run(flow::flow(arguments)),
+            _ => Client.run(flow::flow(arguments)),
+        },
+        Command::Demo(arguments) => plain_if(arguments.json).run(demo::demo(arguments)),
+        Command::Test(arguments) => plain_if(arguments.json).run(test::test(&arguments)),
+        Command::Replay(arguments) => {
+            plain_if(arguments.json || arguments.until.is_some()).run(replay::replay(arguments))
+        }
+        Command::Shrink(arguments) => Progress.run(shrink::shrink(arguments)),
+        Command::Image(command) => Progress.run(image::image(command)),
+        Command::Run(arguments) => match (arguments.job, arguments.one_shot) {
+            (Some(folder), _) => Plain.run(job_runner::run(&folder)),
+            (None, Some(arguments)) => Progress.run(one_shot::run(arguments)),
+            (None, None) => unreachable!("the parser requires --image or --job"),
+        },
+        Command::Client(arguments) => Plain.run(workload::client(arguments)),
+        Command::Repl(arguments) => Plain.run(repl::repl(arguments)),
+        Command::Up(arguments) => Plain.run(up::up(arguments)),
+        Command::Ssh(arguments) => Plain.run(attach::ssh(arguments)),
+        Command::Console(arguments) => Plain.run(attach::console(arguments)),
+        Command::Doctor(arguments) => Plain.run(doctor::doctor(arguments)),
+        Command::Report(arguments) => Plain.run(async { report::report(&arguments) }),
+        Command::Generate(arguments) => Plain.run(async { generate::generate(&arguments) }),
+        Command::Token(command) => Plain.run(async { token::token(command) }),
     }
-    execute(is_server(&cli.command), async {
-        match cli.command {
-            Command::Serve(arguments) => serve::serve(arguments).await,
-            Command::Job(arguments) => job::job(arguments, &MachineFlags::default()).await,
-            Command::Schedule(arguments) => {
-                schedule::schedule(arguments, &MachineFlags::default()).await
-            }
-            Command::Cluster(arguments) => cluster::cluster(arguments).await,
-            Command::Flow(arguments) => flow::flow(arguments).await,
-            Command::Demo(arguments) => demo::demo(arguments).await,
-            Command::Test(arguments) => {
-                let workload = workload.unwrap_or_else(|| (&arguments.workload).into());
-                test::test(&arguments, &workload, compose).await
-            }
-            Command::Report(arguments) => report::report(&arguments),
-            Command::Replay(arguments) => replay::replay(arguments, None).await,
-            Command::Shrink(arguments) => shrink::shrink(arguments).await,
-            Command::Client(arguments) => workload::client(arguments).await,
-            Command::Check(arguments) => check::check(&arguments.into()),
-            Command::Repl(arguments) => repl::repl(arguments, compose).await,
-            Command::Up(arguments) => up::up(arguments, compose).await,
-            Command::Ssh(arguments) => attach::ssh(arguments).await,
-            Command::Console(arguments) => attach::console(arguments).await,
-            Command::Generate(arguments) => generate::generate(&arguments),
-            Command::Image(command) => image::image(&command).await,
-            Command::Token(command) => token::token(command),
-            Command::Doctor(arguments) => doctor::doctor(arguments).await,
-        }
-    })
 }
 
-fn run_added(added: Added) -> ExitCode {
-    match &added {
-        Added::Worker(arguments) => serve_log(&arguments.log),
-        Added::Run(_) | Added::Build(..) | Added::Pull(_) | Added::PruneContainers(_) => {
-            progress::log(Spinners::Allowed)
-        }
-        Added::RunJob(_) | Added::Up(..) | Added::Repl(..) | Added::ReplayUntil(..) => {
-            progress::log(Spinners::Forbidden)
-        }
-        Added::Artifacts(..)
-        | Added::Submit(..)
-        | Added::Schedule(..)
-        | Added::Ticket(_)
-        | Added::FullOutput(..)
-        | Added::LimitedToken(..) => client_log(),
-    }
-    execute(matches!(added, Added::Worker(_)), async {
-        match added {
-            Added::Worker(arguments) => worker::worker(*arguments).await,
-            Added::Run(arguments) => one_shot::run(arguments).await,
-            Added::RunJob(folder) => job_runner::run(&folder).await,
-            Added::Submit(arguments, machine) => job::job(arguments, &machine).await,
-            Added::Schedule(arguments, machine) => schedule::schedule(arguments, &machine).await,
-            Added::Up(arguments, compose) => up::up(arguments, &compose).await,
-            Added::Repl(arguments, compose) => repl::repl(arguments, &compose).await,
-            Added::Build(arguments, compose) => {
-                image::build(&arguments, &compose.selection()).await
-            }
-            Added::ReplayUntil(arguments, until) => replay::replay(arguments, Some(until)).await,
-            Added::Pull(arguments) => image::pull(arguments).await,
-            Added::PruneContainers(images) => image::prune_containers(&images),
-            Added::Ticket(node) => cluster::ticket(&node).await,
-            Added::Artifacts(node, arguments) => job::artifacts(&node, &arguments).await,
-            Added::FullOutput(node, arguments) => job::full_output(&node, &arguments).await,
-            Added::LimitedToken(arguments, labels) => token::new(arguments, Some(&labels)),
-        }
-    })
+/// Selects the logging and the runtime of a command.
+enum CommandKind {
+    /// A node, a worker or a workflow engine, with its log filter and format.
+    Server(String, LogFormat),
+    /// A client of nodes or of an engine.
+    Client,
+    /// A local command that may draw spinners.
+    Progress,
+    /// A local command that must not, for example because it prints JSON or has a prompt.
+    Plain,
 }
 
-/// Runs a command to its end, and prints its error.
-fn execute(is_server: bool, command: impl Future<Output = anyhow::Result<ExitCode>>) -> ExitCode {
-    tell_unknown_variables(is_server);
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if is_server {
-        runtime.worker_threads(server_threads());
+impl CommandKind {
+    /// Initializes logging and runs `command` to completion.
+    fn run(
+        self,
+        command: impl Future<Output = anyhow::Result<ExitCode>>,
+    ) -> anyhow::Result<ExitCode> {
+        // Boxing compiles the runtime's generic code once for all commands.
+        self.run_boxed(Box::pin(command))
     }
-    let runtime = match runtime.enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            return failed(
-                &anyhow::Error::new(error).context("could not start the asynchronous runtime"),
-            );
+
+    fn run_boxed(
+        self,
+        command: LocalBoxFuture<'_, anyhow::Result<ExitCode>>,
+    ) -> anyhow::Result<ExitCode> {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        match &self {
+            Self::Server(filter, format) => {
+                serve_log(filter, *format);
+                runtime.worker_threads(server_threads());
+            }
+            Self::Client => client_log(),
+            Self::Progress => progress::log(Spinners::Allowed),
+            Self::Plain => progress::log(Spinners::Forbidden),
         }
-    };
-    let done = runtime.block_on(command);
-    live::close();
-    runtime.shutdown_timeout(SHUTDOWN_ALLOWED);
-    done.unwrap_or_else(|error| failed(&error))
+        tell_unknown_variables(matches!(self, Self::Server(..)));
+        let runtime = runtime
+            .enable_all()
+            .build()
+            .context("could not start the asynchronous runtime")?;
+        let result = runtime.block_on(command);
+        live::close();
+        runtime.shutdown_timeout(SHUTDOWN_ALLOWED);
+        result
+    }
 }
 
 /// Warns of variables that are named as ours are and mean nothing.
@@ -253,17 +199,6 @@ fn tell_unknown_variables(in_log: bool) {
     }
 }
 
-/// Whether it is a node, or an engine alone.
-const fn is_server(command: &Command) -> bool {
-    let engine = matches!(
-        command,
-        Command::Flow(FlowArgs {
-            command: FlowCommand::Up(_)
-        })
-    );
-    engine || matches!(command, Command::Serve(_))
-}
-
 /// How many threads a server has: half as many as there are processors. The other half is for its log, its database, its jobs and
 /// for workflows that compute. What it does are many small steps, each on the heels of the one before; a thread that has to
 /// be woken for one takes longer than the step.
@@ -273,9 +208,9 @@ fn server_threads() -> usize {
 }
 
 /// Logs what the flags of a server say.
-fn serve_log(arguments: &LogArgs) {
-    let directives = format!("{QUIET_LOG},rustls_platform_verifier=off,{}", arguments.log);
-    log(EnvFilter::new(directives), arguments.log_format);
+fn serve_log(filter: &str, format: LogFormat) {
+    let directives = format!("{QUIET_LOG},rustls_platform_verifier=off,{filter}");
+    log(EnvFilter::new(directives), format);
 }
 
 /// Logs the warnings of a command that speaks to nodes. The libraries log what its error says in any case.

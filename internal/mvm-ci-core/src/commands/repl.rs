@@ -9,9 +9,10 @@ use mvm_lab_core::{
 };
 
 use super::{output, run, workload};
-use crate::cli::{ComposeFlags, ReplArgs};
+use crate::cli::ReplArgs;
 
-pub(super) async fn repl(arguments: ReplArgs, compose: &ComposeFlags) -> anyhow::Result<ExitCode> {
+pub(super) async fn repl(arguments: ReplArgs) -> anyhow::Result<ExitCode> {
+    let compose = &arguments.compose;
     let prompt = Prompt::of(workload::read(&arguments.topology, &compose.selection())?)?;
     let (lines, shown) = Sent::new();
     let listener = report::terminal(lines, run::colours(), None);

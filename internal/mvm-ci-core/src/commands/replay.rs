@@ -35,10 +35,7 @@ pub(super) struct NoTest {
     path: PathBuf,
 }
 
-pub(super) async fn replay(
-    mut arguments: ReplayRunArgs,
-    until: Option<Duration>,
-) -> anyhow::Result<ExitCode> {
+pub(super) async fn replay(mut arguments: ReplayRunArgs) -> anyhow::Result<ExitCode> {
     arguments.folder =
         latest::run_folder(&arguments.folder, &arguments.run, arguments.json, |_| true)?;
     let (folder, path) = (&arguments.folder, arguments.test.as_deref());
@@ -52,10 +49,10 @@ pub(super) async fn replay(
     }
     let options = run::options(&arguments.run, command, listener);
     let report = if let Some(original) = Original::read(folder)? {
-        exactly(original, folder, path, options, until).await?
+        exactly(original, folder, path, options, arguments.until).await?
     } else {
         anyhow::ensure!(
-            until.is_none() || !folder.is_dir(),
+            arguments.until.is_none() || !folder.is_dir(),
             Refusal::NotDeterministic
         );
         let record = read(folder, path)?;

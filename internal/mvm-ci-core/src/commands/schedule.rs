@@ -14,7 +14,7 @@ use super::{
     output::{self, Cell},
     work,
 };
-use crate::cli::{AddScheduleArgs, MachineFlags, ScheduleArgs, ScheduleCommand};
+use crate::cli::{AddScheduleArgs, ScheduleArgs, ScheduleCommand};
 
 /// There is none of that name.
 #[derive(Debug, thiserror::Error)]
@@ -23,14 +23,11 @@ pub(super) struct UnknownSchedule {
     name: String,
 }
 
-pub(super) async fn schedule(
-    arguments: ScheduleArgs,
-    machine: &MachineFlags,
-) -> anyhow::Result<ExitCode> {
+pub(super) async fn schedule(arguments: ScheduleArgs) -> anyhow::Result<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {
-        ScheduleCommand::Add(arguments) => add(&client, *arguments, machine, json).await?,
+        ScheduleCommand::Add(arguments) => add(&client, *arguments, json).await?,
         ScheduleCommand::List => list(&client, json).await?,
         ScheduleCommand::Show(arguments) => show(&client, arguments.name, json).await?,
         ScheduleCommand::Remove(arguments) => client.remove_schedule(&arguments.name).await?,
@@ -38,20 +35,16 @@ pub(super) async fn schedule(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn add(
-    client: &Client,
-    arguments: AddScheduleArgs,
-    machine: &MachineFlags,
-    json: bool,
-) -> anyhow::Result<()> {
+async fn add(client: &Client, arguments: AddScheduleArgs, json: bool) -> anyhow::Result<()> {
     let AddScheduleArgs {
         name,
         cron,
         missed,
         work,
+        machine,
     } = arguments;
     let set = client
-        .set_schedule(&name, &cron, missed, &work::spec(work, machine)?)
+        .set_schedule(&name, &cron, missed, &work::spec(work, &machine)?)
         .await?;
     let mut output = io::stdout().lock();
     match json {

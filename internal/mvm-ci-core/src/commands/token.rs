@@ -15,16 +15,13 @@ use crate::cli::{NewTokenArgs, TokenCommand};
 
 pub(super) fn token(command: TokenCommand) -> anyhow::Result<ExitCode> {
     match command {
-        TokenCommand::New(arguments) => new(arguments, None),
+        TokenCommand::New(arguments) => new(arguments),
     }
 }
 
-/// Makes a token. With `labels`, its worker may offer no others.
-pub(super) fn new(
-    arguments: NewTokenArgs,
-    labels: Option<&BTreeSet<String>>,
-) -> anyhow::Result<ExitCode> {
-    if let Some(labels) = labels {
+fn new(arguments: NewTokenArgs) -> anyhow::Result<ExitCode> {
+    let labels = arguments.label.map(BTreeSet::from_iter);
+    if let Some(labels) = &labels {
         check_labels(&arguments.scope, labels).map_err(|why| InputError::Flags { why })?;
     }
     let token = Token::generate().context("could not create a token")?;
@@ -44,7 +41,7 @@ pub(super) fn new(
         created_at,
         expires_at,
     };
-    let entry = grant.entry_with_labels(labels);
+    let entry = grant.entry_with_labels(labels.as_ref());
     if let Some(file) = &arguments.file {
         append_entry(file, &entry)?;
     }

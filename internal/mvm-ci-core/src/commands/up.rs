@@ -12,9 +12,10 @@ use mvm_lab_core::{
 };
 
 use super::{run, workload};
-use crate::cli::{ComposeFlags, UpArgs};
+use crate::cli::UpArgs;
 
-pub(super) async fn up(arguments: UpArgs, compose: &ComposeFlags) -> anyhow::Result<ExitCode> {
+pub(super) async fn up(arguments: UpArgs) -> anyhow::Result<ExitCode> {
+    let compose = &arguments.compose;
     let topology = workload::read(&arguments.topology, &compose.selection())?.topology;
     let scenario = Scenario {
         name: "up".into(),

@@ -9,13 +9,13 @@ use super::{
     connect::{self, InputError, value},
     output,
 };
-use crate::cli::{MachineFlags, NetworkArg, WorkArgs};
+use crate::cli::{MachineArgs, NetworkArg, WorkArgs};
 
 /// The kind of job that nodes run themselves.
 const PROCESS_KIND: &str = "process";
 
 /// A job that waits for nothing. Whether it is accepted is the node's to say.
-pub(super) fn spec(arguments: WorkArgs, machine: &MachineFlags) -> Result<JobSpec, InputError> {
+pub(super) fn spec(arguments: WorkArgs, machine: &MachineArgs) -> Result<JobSpec, InputError> {
     let mut spec = match (&arguments.kind, &machine.image) {
         (Some(kind), _) => JobSpec::new(kind, connect::json("the payload", &arguments.payload)?),
         (None, Some(image)) => machine_job(image, &arguments, machine)?.spec(),
@@ -37,7 +37,7 @@ pub(super) fn spec(arguments: WorkArgs, machine: &MachineFlags) -> Result<JobSpe
 fn machine_job(
     image: &Source,
     arguments: &WorkArgs,
-    flags: &MachineFlags,
+    flags: &MachineArgs,
 ) -> Result<MachineJob, InputError> {
     let secret = |(name, file): &(String, String)| match mvm_job::read_secret(file.as_ref()) {
         Ok(secret) => Ok((name.clone(), secret)),

@@ -26,7 +26,7 @@ use tokio::sync::OnceCell;
 
 use super::deterministic::Recipe;
 use crate::{
-    cli::{ClientArgs, ComposeFlags, WorkloadFlags},
+    cli::{ClientArgs, ComposeArgs, WorkloadArgs},
     scenarios::bring_program,
 };
 
@@ -211,7 +211,7 @@ pub(super) fn read(path: &Path, selection: &Selection) -> anyhow::Result<Definit
 }
 
 /// Returns what the flags of `mvm-ci test` ask for.
-pub(super) fn request(flags: &WorkloadFlags, compose: &ComposeFlags) -> anyhow::Result<Request> {
+pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> anyhow::Result<Request> {
     Ok(Request {
         selection: Selection {
             kind: flags.workload,

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{connect::InputError, output};
 use crate::{
-    cli::CheckFlags,
+    cli::CheckArgs,
     exit_codes::{FAILED, UNKNOWN, USAGE},
 };
 
@@ -55,7 +55,7 @@ enum End {
     Invalid,
 }
 
-pub(super) fn check(flags: &CheckFlags) -> anyhow::Result<ExitCode> {
+pub(super) fn check(flags: &CheckArgs) -> anyhow::Result<ExitCode> {
     let files = input::files(&flags.histories)?;
     if let Some(path) = &flags.html {
         input::guard(path, &files).map_err(|error| PageError {
@@ -105,7 +105,7 @@ pub(super) fn check(flags: &CheckFlags) -> anyhow::Result<ExitCode> {
     }))
 }
 
-fn check_file(path: &Path, flags: &CheckFlags) -> Result<(Analysis, Option<CutOff>), Refusal> {
+fn check_file(path: &Path, flags: &CheckArgs) -> Result<(Analysis, Option<CutOff>), Refusal> {
     let mut options = ReadOptions::default();
     (options.keys, options.failed_cas) = (flags.keys, flags.failed_cas);
     let (history, cut_off) = input::load(path, options)?;
@@ -132,7 +132,7 @@ fn check_file(path: &Path, flags: &CheckFlags) -> Result<(Analysis, Option<CutOf
     Ok((analysis, cut_off))
 }
 
-fn settings(flags: &CheckFlags, history: &History) -> Result<Settings, AnalysisError> {
+fn settings(flags: &CheckArgs, history: &History) -> Result<Settings, AnalysisError> {
     let mut settings = match &flags.model {
         Some(named) => named.clone(),
         None => Settings::detect(history)?,
@@ -153,7 +153,7 @@ fn settings(flags: &CheckFlags, history: &History) -> Result<Settings, AnalysisE
 }
 
 /// A flag that would have no effect on this model, and the models that take it.
-fn misplaced(flags: &CheckFlags, model: DataModel) -> Option<(&'static str, &'static [DataModel])> {
+fn misplaced(flags: &CheckArgs, model: DataModel) -> Option<(&'static str, &'static [DataModel])> {
     use DataModel::{Bank, Counter, Kv, Register, RwRegister};
     let uses: [(bool, &str, &[DataModel]); 4] = [
         (

@@ -8,7 +8,6 @@ mod workers;
 
 use std::process::ExitCode;
 
-pub(super) use self::ticket::ticket;
 use super::connect;
 use crate::cli::{ClusterArgs, ClusterCommand};
 
@@ -20,5 +19,6 @@ pub(super) async fn cluster(arguments: ClusterArgs) -> anyhow::Result<ExitCode> 
         ClusterCommand::Drain(arguments) => drain::drain(&client, &arguments, json).await,
         ClusterCommand::Resume(arguments) => drain::resume(&client, arguments.node, json).await,
         ClusterCommand::Backup(command) => backup::backup(&client, command, json).await,
+        ClusterCommand::Ticket => ticket::ticket(&client, json).await,
     }
 }

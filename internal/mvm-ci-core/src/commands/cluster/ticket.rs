@@ -5,19 +5,18 @@ use std::{
     process::ExitCode,
 };
 
+use mvm_client::Client;
 use mvm_p2p::Ticket;
 use serde_json::json;
 
 use crate::{
-    cli::NodeArgs,
-    commands::{connect, members, output},
+    commands::{members, output},
     exit_codes,
 };
 
-pub(in crate::commands) async fn ticket(arguments: &NodeArgs) -> anyhow::Result<ExitCode> {
-    let client = connect::client(arguments)?;
+pub(super) async fn ticket(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
     let (mut nodes, mut code) = (Vec::new(), ExitCode::SUCCESS);
-    for (id, answer) in members::ask_each(&client, async |node| node.ticket().await).await? {
+    for (id, answer) in members::ask_each(client, async |node| node.ticket().await).await? {
         let why = match answer {
             Ok(Some(ticket)) if ticket.nodes().iter().all(|node| node.node == id) => {
                 nodes.extend_from_slice(ticket.nodes());
@@ -39,7 +38,7 @@ pub(in crate::commands) async fn ticket(arguments: &NodeArgs) -> anyhow::Result<
         return Ok(ExitCode::from(exit_codes::FAILED));
     };
     let mut output = io::stdout().lock();
-    match arguments.json {
+    match json {
         true => output::json_line(
             &mut output,
             &json!({ "ticket": ticket.to_string(), "nodes": described(&ticket) }),

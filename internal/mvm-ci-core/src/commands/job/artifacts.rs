@@ -8,24 +8,25 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use mvm_client::{Artifact, Consistency, Download};
+use mvm_client::{Artifact, Client, Consistency, Download};
 use mvm_queue_core::FencingToken;
 use mvm_text::quoted;
 
 use super::full::copy;
 use crate::{
-    cli::{ArtifactsArgs, NodeArgs},
+    cli::ArtifactsArgs,
     commands::{
-        connect::{self, InputError},
+        connect::InputError,
         output::{self, Cell},
     },
 };
 
-pub(in crate::commands) async fn artifacts(
-    node: &NodeArgs,
+pub(super) async fn artifacts(
+    client: &Client,
     arguments: &ArtifactsArgs,
+    json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let (client, id) = (connect::client(node)?, &arguments.id);
+    let id = &arguments.id;
     let attempt = match arguments.attempt {
         Some(number) => FencingToken(number),
         None => FencingToken(
@@ -66,7 +67,7 @@ pub(in crate::commands) async fn artifacts(
                 .with_context(|| format!("could not save {}", quoted(path)))?;
         }
     }
-    print(&artifacts, node.json)?;
+    print(&artifacts, json)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -10,23 +10,20 @@ use mvm_queue_core::{Attempt, JobId, Stream};
 
 use super::logs;
 use crate::{
-    cli::{LogsArgs, NodeArgs},
-    commands::{
-        connect::{self, InputError},
-        members, output,
-    },
+    cli::LogsArgs,
+    commands::{connect::InputError, members, output},
 };
 
-pub(in crate::commands) async fn full_output(
-    node: &NodeArgs,
+pub(super) async fn full_output(
+    client: &Client,
     arguments: &LogsArgs,
+    json: bool,
 ) -> anyhow::Result<ExitCode> {
-    if node.json {
+    if json {
         let why = "--full prints bytes as the job wrote them, so it cannot be used with --json"
             .to_owned();
         return Err(InputError::Flags { why }.into());
     }
-    let client = connect::client(node)?;
     let attempts = client.attempts(&arguments.id).await?;
     let is_wanted = |attempt: &&Attempt| {
         arguments
@@ -34,12 +31,12 @@ pub(in crate::commands) async fn full_output(
             .is_none_or(|wanted| attempt.token.0 == wanted)
     };
     if let Some(attempt) = attempts.iter().rfind(is_wanted)
-        && from_disk(&client, &arguments.id, attempt).await?
+        && from_disk(client, &arguments.id, attempt).await?
     {
         return Ok(ExitCode::SUCCESS);
     }
     // The log has all of it, or says where the rest is.
-    logs::logs(&client, arguments, false).await
+    logs::logs(client, arguments, false).await
 }
 
 /// Prints both streams, and returns whether the node has them.

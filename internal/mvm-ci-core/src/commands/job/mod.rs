@@ -12,17 +12,20 @@ mod waits;
 
 use std::process::ExitCode;
 
-pub(super) use self::{artifacts::artifacts, full::full_output};
 use super::connect;
-use crate::cli::{JobArgs, JobCommand, MachineFlags};
+use crate::cli::{JobArgs, JobCommand};
 
-pub(super) async fn job(arguments: JobArgs, machine: &MachineFlags) -> anyhow::Result<ExitCode> {
+pub(super) async fn job(arguments: JobArgs) -> anyhow::Result<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {
-        JobCommand::Submit(arguments) => submit::submit(&client, *arguments, machine, json).await,
+        JobCommand::Submit(arguments) => submit::submit(&client, *arguments, json).await,
         JobCommand::List(arguments) => list::list(&client, arguments, json).await,
         JobCommand::Show(arguments) => show::show(&client, &arguments.id, json).await,
+        JobCommand::Artifacts(arguments) => artifacts::artifacts(&client, &arguments, json).await,
+        JobCommand::Logs(arguments) if arguments.full => {
+            full::full_output(&client, &arguments, json).await
+        }
         JobCommand::Logs(arguments) => logs::logs(&client, &arguments, json).await,
         JobCommand::Cancel(arguments) => change::cancel(&client, &arguments.id, json).await,
         JobCommand::Retry(arguments) => change::retry(&client, &arguments.id, json).await,

@@ -12,18 +12,17 @@ use serde_json::json;
 
 use super::{end, logs};
 use crate::{
-    cli::{MachineFlags, SubmitArgs, When},
+    cli::{SubmitArgs, When},
     commands::{connect::InputError, output, work},
 };
 
 pub(super) async fn submit(
     client: &Client,
     arguments: SubmitArgs,
-    machine: &MachineFlags,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let (wait, follow) = (arguments.wait, arguments.follow);
-    let submitted = client.submit(&spec(arguments, machine)?).await?;
+    let submitted = client.submit(&spec(arguments)?).await?;
     let interrupt = end::catch_interrupt()?;
     tell(&submitted, json, follow)?;
     if follow {
@@ -51,8 +50,8 @@ fn tell(submitted: &Submitted, json: bool, follow: bool) -> io::Result<()> {
 }
 
 /// The job that the flags describe. Whether it is accepted is the node's to say.
-fn spec(arguments: SubmitArgs, machine: &MachineFlags) -> Result<JobSpec, InputError> {
-    let mut spec = work::spec(arguments.work, machine)?;
+fn spec(arguments: SubmitArgs) -> Result<JobSpec, InputError> {
+    let mut spec = work::spec(arguments.work, &arguments.machine)?;
     spec.run_after_ms = arguments.run_after.map(later).transpose()?;
     spec.dependencies = arguments.after;
     spec.idempotency_key = arguments.idempotency_key;

@@ -28,7 +28,7 @@ use super::{
     workload::{self, Test},
 };
 use crate::{
-    cli::{ComposeFlags, TestArgs, WorkloadFlags},
+    cli::TestArgs,
     scenarios,
     shipped::{self, Shipped},
 };
@@ -52,17 +52,14 @@ pub(super) struct NothingLeft {
     filter: String,
 }
 
-pub(super) async fn test(
-    arguments: &TestArgs,
-    flags: &WorkloadFlags,
-    compose: &ComposeFlags,
-) -> anyhow::Result<ExitCode> {
+pub(super) async fn test(arguments: &TestArgs) -> anyhow::Result<ExitCode> {
     if arguments.list {
-        let is_all =
-            arguments.scenarios.is_empty() && arguments.filter.is_none() && !flags.is_used();
+        let is_all = arguments.scenarios.is_empty()
+            && arguments.filter.is_none()
+            && !arguments.workload.is_used();
         return match is_all {
             true => list::scenarios(),
-            false => list::tests(&chosen(arguments, flags, compose)?),
+            false => list::tests(&chosen(arguments)?),
         };
     }
     if arguments.scenarios.is_empty() {
@@ -75,7 +72,7 @@ pub(super) async fn test(
         .map(JunitFile::create)
         .transpose()?;
     let junit = file.as_ref().map(|_| Junit::default());
-    let ran = run_all(arguments, flags, compose, junit.clone()).await;
+    let ran = run_all(arguments, junit.clone()).await;
     if let (Some(file), Some(junit)) = (file, junit) {
         if let Err(error) = &ran {
             junit.add_unbegun(junit_file::COMMAND, &with_causes(error));
@@ -99,14 +96,9 @@ pub(super) async fn test(
 }
 
 /// Returns the runs that are over, and how many were planned.
-async fn run_all(
-    arguments: &TestArgs,
-    flags: &WorkloadFlags,
-    compose: &ComposeFlags,
-    junit: Option<Junit>,
-) -> anyhow::Result<(Vec<Done>, usize)> {
+async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(Vec<Done>, usize)> {
     let interrupts = Interrupts::listen().context("could not listen for signals")?;
-    let chosen = chosen(arguments, flags, compose)?;
+    let chosen = chosen(arguments)?;
     let planned = chosen.len() * arguments.repeat.get();
     let pool = match arguments.warm {
         0 => None,
@@ -114,8 +106,6 @@ async fn run_all(
     };
     let suite = Suite {
         arguments,
-        flags,
-        compose,
         pool: pool.clone(),
         junit,
     };
@@ -148,22 +138,18 @@ impl From<Scenario> for Runnable {
 }
 
 /// What the command line names; the regression scenarios where it names none. One that cannot be read hides no other.
-fn chosen(
-    arguments: &TestArgs,
-    flags: &WorkloadFlags,
-    compose: &ComposeFlags,
-) -> anyhow::Result<Vec<Chosen>> {
+fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
     let program = &std::env::current_exe().context("could not find this program's own file")?;
-    flags.choice()?;
+    arguments.workload.choice()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {
-        match choose(program, name, arguments, flags, compose) {
+        match choose(program, name, arguments) {
             Err(error) if error.is::<UnknownScenario>() => return Err(error),
             scenario => chosen.push((name.clone(), scenario.map_err(Arc::new))),
         }
     }
     if chosen.is_empty() {
-        anyhow::ensure!(!flags.is_used(), PlanError::NoWorkload);
+        anyhow::ensure!(!arguments.workload.is_used(), PlanError::NoWorkload);
         let all = scenarios::all(program).into_iter();
         chosen = all
             .map(|scenario| (scenario.name.to_string(), Ok(scenario.into())))
@@ -180,20 +166,14 @@ fn chosen(
 }
 
 /// Finds a scenario by its name, or a test by its path. A folder with a test comes first: `*` means those that are there.
-fn choose(
-    program: &Path,
-    name: &str,
-    arguments: &TestArgs,
-    flags: &WorkloadFlags,
-    compose: &ComposeFlags,
-) -> anyhow::Result<Runnable> {
+fn choose(program: &Path, name: &str, arguments: &TestArgs) -> anyhow::Result<Runnable> {
     let path = Path::new(name);
     let mut known = scenarios::all(program);
     if let Some(position) = known.iter().position(|scenario| scenario.name == name)
         && !(path.is_dir() && script::topology_file(path).is_file())
     {
         // Built-in scenarios have no workload, and flags for one must not pass unnoticed.
-        anyhow::ensure!(!flags.is_used(), PlanError::NoWorkload);
+        anyhow::ensure!(!arguments.workload.is_used(), PlanError::NoWorkload);
         return Ok(known.swap_remove(position).into());
     }
     // A user's folder that lacks its topology must be refused, not replaced by an example that passes.
@@ -216,9 +196,9 @@ fn choose(
     };
     let path = unpacked.as_deref().unwrap_or(path);
     if path.exists() || path.with_extension("toml").is_file() {
-        let mut request = workload::request(flags, compose)?;
+        let mut request = workload::request(&arguments.workload, &arguments.compose)?;
         let mut hunt = None;
-        if flags.hunt.is_some() {
+        if arguments.workload.hunt.is_some() {
             let seed = arguments
                 .seed
                 .map_or_else(Seed::of_environment, |seed| Ok(Seed(seed)));
@@ -226,7 +206,12 @@ fn choose(
             let shared = Arc::new(Hunt::new(seed.0));
             (request.source, hunt) = (Source::Hunt(Arc::clone(&shared)), Some((shared, seed)));
         }
-        let test = Test::load(path, request, flags.is_used(), &BTreeMap::new())?;
+        let test = Test::load(
+            path,
+            request,
+            arguments.workload.is_used(),
+            &BTreeMap::new(),
+        )?;
         return Ok(Runnable { test, hunt });
     }
     let known = known.iter().map(|scenario| scenario.name.to_string());

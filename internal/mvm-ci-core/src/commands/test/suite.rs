@@ -27,7 +27,7 @@ use super::{
     Chosen, Runnable, Unbegun,
     hunt::Episodes,
 };
-use crate::cli::{ComposeFlags, TestArgs, WorkloadFlags};
+use crate::cli::TestArgs;
 
 /// A cluster keeps about two processors busy.
 const PROCESSORS_PER_RUN: usize = 2;
@@ -35,8 +35,6 @@ const PROCESSORS_PER_RUN: usize = 2;
 /// What the runs of one command share.
 pub(super) struct Suite<'a> {
     pub(super) arguments: &'a TestArgs,
-    pub(super) flags: &'a WorkloadFlags,
-    pub(super) compose: &'a ComposeFlags,
     pub(super) pool: Option<Arc<Pool>>,
     pub(super) junit: Option<Junit>,
 }
@@ -69,7 +67,7 @@ impl Suite<'_> {
     pub(super) async fn run(&self, chosen: Vec<Chosen>, mut interrupts: Interrupts) -> Vec<Done> {
         let repeat = self.arguments.repeat.get();
         // Hunts follow each other, and each runs its episodes side by side.
-        let most = if self.flags.hunt.is_some() {
+        let most = if self.arguments.workload.hunt.is_some() {
             1
         } else {
             chosen.len() * repeat
@@ -101,7 +99,7 @@ impl Suite<'_> {
             };
             if let Some(durations) = durations
                 .as_mut()
-                .filter(|_| ended.report.is_ok() && self.flags.hunt.is_none())
+                .filter(|_| ended.report.is_ok() && self.arguments.workload.hunt.is_none())
             {
                 durations.observe(&ended.name, ended.took);
             }
@@ -157,7 +155,7 @@ impl Suite<'_> {
         jobs: usize,
     ) -> anyhow::Result<Report> {
         test.try_client().await?;
-        if let (Some((hunt, seed)), Some(allowed)) = (hunt, self.flags.hunt) {
+        if let (Some((hunt, seed)), Some(allowed)) = (hunt, self.arguments.workload.hunt) {
             let episodes = Episodes {
                 suite: self,
                 name: told_as,
@@ -171,11 +169,11 @@ impl Suite<'_> {
         if self.arguments.warm > 0 {
             command.extend(["--warm".to_owned(), self.arguments.warm.to_string()]);
         }
-        if self.flags.deterministic {
+        if self.arguments.deterministic {
             command.push("--deterministic".to_owned());
         }
-        command.extend(self.compose.words());
-        command.extend(self.flags.words());
+        command.extend(self.arguments.compose.words());
+        command.extend(self.arguments.workload.words());
         let options = self.options(command, told_as, self.listener(told_as, jobs));
         let report = self.run_test(test, options).await?;
         run::tell_folder(self.arguments.json, &report)?;
@@ -188,7 +186,7 @@ impl Suite<'_> {
         test: &Test,
         options: RunOptions,
     ) -> anyhow::Result<Report> {
-        match self.flags.deterministic {
+        match self.arguments.deterministic {
             true => deterministic::run(test, options, None, None).await,
             false => Ok(runner::run(&test.scenario, options).await?),
         }
@@ -258,9 +256,7 @@ mod tests {
             panic!("this is no test");
         };
         let suite = Suite {
-            compose: &ComposeFlags::default(),
             arguments: &arguments,
-            flags: &WorkloadFlags::default(),
             pool: None,
             junit: None,
         };
