@@ -18,7 +18,7 @@ pub mod commands {
 
 /// One HTTP request and its response, over an open connection.
 pub mod exchange {
-    pub use mvm_ci_core::exchange::{Call, Content, exchange};
+    pub use mvm_selftest::exchange::{Call, Content, exchange};
 }
 
 /// Exit codes of the commands that have no verdict.
@@ -37,16 +37,16 @@ pub mod scenarios {
 
     /// Installs `program` on the machines that ask for `mvm-ci`.
     pub fn bring_program(topology: &mut Topology, program: &Path) {
-        mvm_ci_core::scenarios::bring_program(topology, program);
+        mvm_selftest::bring_program(topology, program);
     }
 
     /// Returns the scenario that `mvm-ci demo` shows.
     pub fn demo(program: &Path) -> Scenario {
-        mvm_ci_core::scenarios::demo(program)
+        mvm_selftest::demo(program)
     }
 
     /// Returns every scenario. `program` is the mvm-ci that runs in the machines.
     pub fn all(program: &Path) -> Vec<Scenario> {
-        mvm_ci_core::scenarios::all(program)
+        mvm_selftest::all(program)
     }
 }

@@ -1,6 +1,6 @@
 //! Tests whose files are inside the program: the scenarios of the manual, and the templates of `mvm-ci init`.
 //!
-//! The scenarios that are written in Rust are in [`crate::scenarios`].
+//! The scenarios that are written in Rust are in [`mvm_selftest`].
 
 use std::{
     fs, io,

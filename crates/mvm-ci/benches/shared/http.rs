@@ -2,23 +2,14 @@
 
 use std::net::Ipv4Addr;
 
-use http_body_util::{BodyExt, Full};
-use hyper::{
-    Method, Request, StatusCode,
-    body::Bytes,
-    client::conn::http1::{SendRequest, handshake},
-    header::CONTENT_TYPE,
-    http::request::Builder,
-};
-use hyper_util::rt::TokioIo;
+use axum::http::{Method, StatusCode, header::CONTENT_TYPE, request::Builder};
+use mvm_http::{Bytes, Connection, Full, Request};
 use serde_json::Value;
-use tokio::{net::TcpStream, task::JoinSet};
+use tokio::net::TcpStream;
 
 /// A connection.
 pub(crate) struct Http {
-    sender: SendRequest<Full<Bytes>>,
-    /// Drops, and so ends, the connection's task with this.
-    _driver: JoinSet<()>,
+    connection: Connection,
 }
 
 impl Http {
@@ -26,16 +17,8 @@ impl Http {
     pub(crate) async fn connect(port: u16) -> Option<Self> {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.ok()?;
         stream.set_nodelay(true).unwrap();
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.unwrap();
-        let mut driver = JoinSet::new();
-        driver.spawn(async move {
-            // Ends with the node, too; whoever waits for an answer then fails.
-            let _ = connection.await;
-        });
-        Some(Self {
-            sender,
-            _driver: driver,
-        })
+        let connection = Connection::open(stream).await.unwrap();
+        Some(Self { connection })
     }
 
     pub(crate) async fn get(&mut self, path: &str) -> (StatusCode, Bytes) {
@@ -92,10 +75,7 @@ impl Http {
 
     async fn send(&mut self, request: Builder, body: Bytes) -> (StatusCode, Bytes) {
         let request = request.body(Full::new(body)).unwrap();
-        self.sender.ready().await.unwrap();
-        let response = self.sender.send_request(request).await.unwrap();
-        let status = response.status();
-        let body = response.into_body().collect().await.unwrap().to_bytes();
-        (status, body)
+        let response = self.connection.send(request, usize::MAX).await.unwrap();
+        (response.status(), response.into_body())
     }
 }

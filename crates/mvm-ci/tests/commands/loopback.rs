@@ -9,8 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_ci_core::exchange::{Call, exchange};
 use mvm_queue_check::{Ask, At, History, NodeId, Target, Told, http};
+use mvm_selftest::exchange::{Call, exchange};
 use serde_json::Value;
 use tokio::net::TcpStream;
 

@@ -5,7 +5,6 @@
 
 use std::{io::Write, path::Path};
 
-use mvm_ci_core::scenarios;
 use mvm_lab_core::{
     lab::StartBy,
     report::{self, Colours},
@@ -17,7 +16,7 @@ use mvm_lab_core::{
 /// runs the scenario once more.
 #[track_caller]
 pub(crate) fn check(name: &str, start: StartBy) {
-    let known = scenarios::all(Path::new(env!("CARGO_BIN_EXE_mvm-ci")));
+    let known = mvm_selftest::all(Path::new(env!("CARGO_BIN_EXE_mvm-ci")));
     let scenario = known.iter().find(|scenario| scenario.name == name).unwrap();
     let options = || RunOptions {
         start,

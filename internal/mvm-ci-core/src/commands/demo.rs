@@ -8,7 +8,7 @@ use mvm_lab_core::{
 use mvm_machine::host::{HostView, Installer, survey};
 
 use super::{doctor, run};
-use crate::{cli::DemoArgs, scenarios};
+use crate::cli::DemoArgs;
 
 pub(super) async fn demo(arguments: DemoArgs) -> anyhow::Result<ExitCode> {
     let (_, view) = doctor::this_host()?;
@@ -31,7 +31,7 @@ pub(super) async fn demo(arguments: DemoArgs) -> anyhow::Result<ExitCode> {
             "three machines form a cluster, lose one, split and heal; this takes {duration}\n"
         ),
     )?;
-    let scenario = scenarios::demo(&std::env::current_exe()?);
+    let scenario = mvm_selftest::demo(&std::env::current_exe()?);
     let listener = match arguments.json {
         true => report::json_lines(std::io::stdout()),
         false => report::terminal(std::io::stdout(), run::colours(), run::live()),

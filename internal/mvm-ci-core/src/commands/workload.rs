@@ -15,6 +15,7 @@ use mvm_lab_core::{
     topology::{Definition, Selection},
     verdict::Verdict,
 };
+use mvm_selftest::bring_program;
 use mvm_text::listed;
 use mvm_workload_core::{
     PlanError, Scripted, clients,
@@ -25,10 +26,7 @@ use mvm_workload_core::{
 use tokio::sync::OnceCell;
 
 use super::deterministic::Recipe;
-use crate::{
-    cli::{ClientArgs, ComposeArgs, WorkloadArgs},
-    scenarios::bring_program,
-};
+use crate::cli::{ClientArgs, ComposeArgs, WorkloadArgs};
 
 /// The client of a workload does not follow the protocol.
 #[derive(Debug, thiserror::Error)]

@@ -16,7 +16,7 @@ fn the_interface_takes_and_answers_what_it_did() {
     let node = Node::start();
     let url = format!("{}/api/openapi.json", node.url);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let client = mvm_flow_core::http::client(reqwest::Client::builder).unwrap();
+    let client = mvm_http::build_client(reqwest::Client::builder).unwrap();
     let now = async { client.get(url).send().await.unwrap().text().await.unwrap() };
     let now = runtime.block_on(now);
     let now: Value = serde_json::from_str(&now).unwrap();

@@ -6,13 +6,13 @@ use super::{
     super::{code, with_causes},
     Chosen, Runnable,
 };
-use crate::{scenarios, shipped};
+use crate::shipped;
 
 /// Lists all scenarios. The titles of their groups go to standard error, so that each line of standard output is a scenario.
 pub(super) fn scenarios() -> anyhow::Result<ExitCode> {
     let examples = shipped::SCENARIOS.map(|scenario| (scenario.name.into(), scenario.about.into()));
     // Nothing runs, so the program's path does not matter.
-    let own = scenarios::all(Path::new("mvm-ci")).into_iter();
+    let own = mvm_selftest::all(Path::new("mvm-ci")).into_iter();
     let own = own.map(|scenario| (scenario.name, scenario.about));
     let groups = [
         ("Examples:", Vec::from(examples)),

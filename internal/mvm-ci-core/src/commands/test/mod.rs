@@ -29,7 +29,6 @@ use super::{
 };
 use crate::{
     cli::TestArgs,
-    scenarios,
     shipped::{self, Shipped},
 };
 
@@ -150,7 +149,7 @@ fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
     }
     if chosen.is_empty() {
         anyhow::ensure!(!arguments.workload.is_used(), PlanError::NoWorkload);
-        let all = scenarios::all(program).into_iter();
+        let all = mvm_selftest::all(program).into_iter();
         chosen = all
             .map(|scenario| (scenario.name.to_string(), Ok(scenario.into())))
             .collect();
@@ -168,7 +167,7 @@ fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
 /// Finds a scenario by its name, or a test by its path. A folder with a test comes first: `*` means those that are there.
 fn choose(program: &Path, name: &str, arguments: &TestArgs) -> anyhow::Result<Runnable> {
     let path = Path::new(name);
-    let mut known = scenarios::all(program);
+    let mut known = mvm_selftest::all(program);
     if let Some(position) = known.iter().position(|scenario| scenario.name == name)
         && !(path.is_dir() && script::topology_file(path).is_file())
     {

@@ -9,6 +9,7 @@ mod cluster_nodes;
 mod concurrent;
 mod deadline;
 mod elections;
+pub mod exchange;
 mod firewall;
 mod flap;
 mod full_disks;

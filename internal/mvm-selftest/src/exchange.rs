@@ -1,8 +1,6 @@
 //! One HTTP exchange over a connection that is open, as scenarios and tests have it with nodes.
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, body::Bytes};
-use hyper_util::rt::TokioIo;
+use mvm_http::{Bytes, Connection, Full, Request};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -62,9 +60,6 @@ pub async fn exchange<S>(stream: S, call: Call<'_>) -> Result<(u16, Value), Stri
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| error.to_string())?;
     let mut request = Request::builder()
         .method(call.method)
         .uri(call.path)
@@ -80,24 +75,14 @@ where
     let request = request
         .body(Full::new(body))
         .map_err(|error| error.to_string())?;
-    let exchange = async {
-        let response = sender
-            .send_request(request)
-            .await
-            .map_err(|error| error.to_string())?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), BODY_BYTES_MAX)
-            .collect()
-            .await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        // Pages for people are not JSON; the status is all that is wanted of them.
-        Ok((status, serde_json::from_slice(&body).unwrap_or(Value::Null)))
-    };
-    tokio::select! {
-        answer = exchange => answer,
-        ended = connection => Err(match ended {
-            Ok(()) => "the connection was closed".to_owned(),
-            Err(error) => error.to_string(),
-        }),
-    }
+    let mut connection = Connection::open(stream)
+        .await
+        .map_err(|error| error.to_string())?;
+    let response = connection
+        .send(request, BODY_BYTES_MAX)
+        .await
+        .map_err(|error| error.to_string())?;
+    // Callers need only the status of an HTML page.
+    let body = serde_json::from_slice(response.body()).unwrap_or(Value::Null);
+    Ok((response.status().as_u16(), body))
 }
