@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -17,6 +16,7 @@ use mvm_lab_core::{
     wait::{self, Seen},
 };
 use mvm_text::listed;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::{
@@ -346,7 +346,7 @@ impl<'a> Cluster<'a> {
                 answer.status, answer.body
             )));
         };
-        self.ledger().record(url.to_owned(), submitted.clone());
+        self.ledger.lock().record(url.to_owned(), submitted.clone());
         Ok((submitted, answer))
     }
 
@@ -386,12 +386,12 @@ impl<'a> Cluster<'a> {
                 Failure::broken(format!("a {read} read on {name} is wrong: {differences}"))
             };
             let listed = self.read_jobs(name).await?;
-            let checked = self.ledger().check(&listed);
+            let checked = self.ledger.lock().check(&listed);
             checked.map_err(|differences| wrong("linearizable", differences))?;
             let condition = format!("{name} lists exactly the jobs that were accepted (local)");
             let checked = self.until(&condition, AGREE_ALLOWED, || async {
                 match self.listed(name, "local").await {
-                    Ok(listed) => self.ledger().check_replica(&listed),
+                    Ok(listed) => self.ledger.lock().check_replica(&listed),
                     Err(refusal) => Seen::NotYet(refusal),
                 }
             });
@@ -402,12 +402,8 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn told(&self, kind: &Submitted) -> usize {
-        self.ledger().count(kind)
+        self.ledger.lock().count(kind)
     }
 
     /// Returns the URLs of all jobs by a linearizable read, which is repeated if it is refused.

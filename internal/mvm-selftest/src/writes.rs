@@ -2,10 +2,7 @@
 
 use std::{
     fmt,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
@@ -14,6 +11,7 @@ use mvm_lab_core::{
     node::Node,
     scenario::{Failure, Outcome},
 };
+use parking_lot::Mutex;
 
 use super::{api::Submitted, cluster_nodes::Cluster, deadline::timed};
 
@@ -93,15 +91,14 @@ pub(super) async fn during<T>(
     let began = Instant::now();
     let done = AtomicBool::new(false);
     let going = || !done.load(Ordering::Relaxed);
-    let writes = Mutex::new(Writes::default());
-    let lock = || writes.lock().unwrap_or_else(PoisonError::into_inner);
+    let writes = &Mutex::new(Writes::default());
     let clients = cluster.names().into_iter().map(|name| async move {
         let mut number = 0;
         while going() {
             number += 1;
             let url = format!("https://example.org/{prefix}/{name}/{number}");
             let (submitted, _) = cluster.submit(name, &url).await?;
-            lock().count(began.elapsed().as_secs(), &submitted);
+            writes.lock().count(began.elapsed().as_secs(), &submitted);
             tokio::time::sleep(PACE).await;
         }
         Ok::<_, Failure>(())
@@ -109,7 +106,7 @@ pub(super) async fn during<T>(
     let pulses = cluster.names().into_iter().map(|name| async move {
         while going() {
             let silence = pulse(cluster.node(name)).await?;
-            let mut writes = lock();
+            let mut writes = writes.lock();
             writes.longest_silence = writes.longest_silence.max(silence);
         }
         Ok::<_, Failure>(())
@@ -124,7 +121,7 @@ pub(super) async fn during<T>(
     let worked = worked?;
     clients?;
     pulses?;
-    let writes = std::mem::take(&mut *lock());
+    let writes = std::mem::take(&mut *writes.lock());
     Ok((worked, writes))
 }
 

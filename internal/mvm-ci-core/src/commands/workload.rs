@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use anyhow::Context;
@@ -23,6 +23,7 @@ use mvm_workload_core::{
     saved::HISTORY,
     spec::{Request, Source, Spec},
 };
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::deterministic::Recipe;
@@ -194,10 +195,7 @@ pub(super) fn read(path: &Path, selection: &Selection) -> anyhow::Result<Definit
     let mut test = Definition::read(path, selection)?;
     for warning in &test.warnings {
         // A shrink reads the files for each of its runs.
-        if PRINTED
-            .lock()
-            .is_ok_and(|mut printed| printed.insert(warning.clone()))
-        {
+        if PRINTED.lock().insert(warning.clone()) {
             tracing::warn!("{warning}");
         }
     }

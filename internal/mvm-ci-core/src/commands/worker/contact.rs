@@ -1,15 +1,13 @@
 //! A remote worker's contact with its cluster: says that it lives, logs when nodes come and go, and decides when to give up.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use mvm_client::{Cause, Client, ClientError, Offer, Prospect, ServerCause};
 use mvm_node_core::worker::Worker;
+use parking_lot::Mutex;
 
 use crate::commands::output::printable;
 
@@ -91,14 +89,7 @@ impl Contact {
             .filter(|server| server.ticket().is_none());
         let named =
             servers.filter_map(|server| Some(format!("{}:0", server.at(&[], &[]).host_str()?)));
-        named
-            .chain(
-                self.members
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .clone(),
-            )
-            .collect()
+        named.chain(self.members.lock().clone()).collect()
     }
 
     /// Returns whether a job may be claimed: the network of a machine job must exclude the members.
@@ -110,7 +101,7 @@ impl Contact {
             tokio::time::sleep(RETRY).await;
             return false;
         };
-        *self.members.lock().unwrap_or_else(PoisonError::into_inner) = cluster
+        *self.members.lock() = cluster
             .members
             .into_iter()
             .map(|member| member.http)
