@@ -3,4 +3,5 @@
 pub mod cli;
 pub mod commands;
 pub mod exit_codes;
+mod log_filter;
 mod shipped;

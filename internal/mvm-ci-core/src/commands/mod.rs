@@ -16,6 +16,7 @@ mod job_runner;
 mod journal;
 mod latest;
 mod live;
+mod logging;
 mod members;
 mod one_shot;
 mod output;
@@ -34,11 +35,7 @@ mod work;
 mod worker;
 mod workload;
 
-use std::{
-    io::{IsTerminal, Write as _},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{io::Write as _, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::{CommandFactory, FromArgMatches};
@@ -55,16 +52,13 @@ use mvm_lab_core::{
 };
 use mvm_machine::cache::CacheError;
 use mvm_node_core::{ServeError, config::ConfigError};
-use mvm_p2p::QUIET_LOG;
 use mvm_report::ReportError;
 use mvm_workload_core::{PlanError, saved::SavedError, spec::SpecError};
-use tracing_subscriber::EnvFilter;
 
 use self::{
     attach::AttachError,
     connect::InputError,
     init::InitError,
-    journal::Prefixed,
     latest::NoRun,
     progress::Spinners,
     replay::NoTest,
@@ -168,10 +162,10 @@ impl CommandKind {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         match &self {
             Self::Server(filter, format) => {
-                serve_log(filter, *format);
+                logging::init_server(filter, *format);
                 runtime.worker_threads(server_threads());
             }
-            Self::Client => client_log(),
+            Self::Client => logging::init_client(),
             Self::Progress => progress::log(Spinners::Allowed),
             Self::Plain => progress::log(Spinners::Forbidden),
         }
@@ -205,44 +199,6 @@ fn tell_unknown_variables(in_log: bool) {
 fn server_threads() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     (processors / 2).max(1)
-}
-
-/// Logs what the flags of a server say.
-fn serve_log(filter: &str, format: LogFormat) {
-    let directives = format!("{QUIET_LOG},rustls_platform_verifier=off,{filter}");
-    log(EnvFilter::new(directives), format);
-}
-
-/// Logs the warnings of a command that speaks to nodes. The libraries log what its error says in any case.
-fn client_log() {
-    let default = format!("warn,{QUIET_LOG},rustls_platform_verifier=off");
-    log(filter(&default), LogFormat::Text);
-}
-
-/// What the environment says is to be logged, else the default.
-fn filter(default: &str) -> EnvFilter {
-    EnvFilter::try_from_env("MVM_CI_LOG").unwrap_or_else(|_| EnvFilter::new(default))
-}
-
-/// Begins to write what this program tells about itself to standard error.
-fn log(filter: EnvFilter, format: LogFormat) {
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal() && !no_colour())
-        // Otherwise a line that cannot be written, as on a full disk, panics in what logged it.
-        .log_internal_errors(false);
-    match (format, journal::is_stderr()) {
-        (LogFormat::Text, false) => lines.init(),
-        (LogFormat::Json, false) => lines.json().init(),
-        // The journal has the time and the level.
-        (LogFormat::Text, true) => lines
-            .without_time()
-            .with_level(false)
-            .map_event_format(Prefixed)
-            .init(),
-        (LogFormat::Json, true) => lines.json().map_event_format(Prefixed).init(),
-    }
 }
 
 fn failed(error: &anyhow::Error) -> ExitCode {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    env, fmt, io,
+    fmt, io,
     sync::mpsc::{self, Receiver, Sender},
     thread,
     time::Duration,
@@ -28,6 +28,7 @@ use tracing_subscriber::{
 };
 
 use super::live::{self, Above};
+use crate::log_filter;
 
 const TICK: Duration = Duration::from_millis(120);
 const LINES: &str = "warn,mvm_machine::debian=info,mvm_lab_core::container=info";
@@ -49,7 +50,7 @@ pub(super) fn log(spinners: Spinners) {
         .with_ansi(false)
         // Otherwise a line that cannot be written, as on a full disk, panics in what logged it.
         .log_internal_errors(false);
-    let filter = env::var("MVM_CI_LOG").ok();
+    let filter = log_filter::from_environment();
     let lines = match filter.and_then(|filter| EnvFilter::try_new(filter).ok()) {
         Some(filter) => lines.with_filter(filter).boxed(),
         None => {
