@@ -5,3 +5,10 @@ pub mod commands;
 pub mod exit_codes;
 mod log_filter;
 mod shipped;
+
+/// Runs the program. Must be called before any thread is started.
+pub fn main() -> std::process::ExitCode {
+    // Workers start this program again as the supervisor of each job.
+    mvm_exec::supervise_if_asked();
+    commands::main()
+}

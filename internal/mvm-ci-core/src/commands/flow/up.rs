@@ -40,6 +40,9 @@ const PRUNE_PERIOD: Duration = Duration::from_secs(60);
 /// An engine cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UpError {
+    /// The build lacks the feature `workflows`.
+    #[error("{}", mvm_flow_core::NO_ENGINE_MESSAGE)]
+    NoEngine,
     /// Everybody could come in.
     #[error(
         "other hosts can reach {bind}, but access is not configured: give --token-file FILE, or --no-token to allow all clients"
@@ -54,12 +57,15 @@ impl UpError {
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             Self::Open { .. } => USAGE,
-            Self::Listen { .. } => Verdict::Unfit.exit_code(),
+            Self::NoEngine | Self::Listen { .. } => Verdict::Unfit.exit_code(),
         }
     }
 }
 
 pub(super) async fn up(arguments: FlowUpArgs) -> anyhow::Result<ExitCode> {
+    if !mvm_flow_core::HAS_ENGINE {
+        return Err(UpError::NoEngine.into());
+    }
     let token = token(&arguments)?;
     let secrets = arguments.secrets.as_deref().map(Secrets::read);
     let secrets = secrets.transpose()?.unwrap_or_default();
