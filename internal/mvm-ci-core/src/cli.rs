@@ -54,10 +54,7 @@ pub use self::{
     worker::WorkerArgs,
     workload::{ClientArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
-pub(crate) use self::{
-    groups::with_grouped_help,
-    workload::{FaultsConflict, LATEST},
-};
+pub(crate) use self::{groups::with_grouped_help, workload::LATEST};
 
 /// What `--version` tells. Packagers name a commit and its date in the variable. Developers do not: a change of it compiles this
 /// crate again.

@@ -11,6 +11,8 @@ pub const USAGE: u8 = 2;
 pub const UNKNOWN: u8 = 3;
 /// No node accepted the request.
 pub const UNREACHABLE: u8 = 4;
+/// This host lacks something that the command needs.
+pub(crate) const UNFIT: u8 = 4;
 /// A node rejected the request.
 pub const REFUSED: u8 = 5;
 /// Stopped by Ctrl-C.

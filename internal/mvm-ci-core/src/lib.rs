@@ -1,6 +1,7 @@
 //! The command line of mvm-ci: the one place where lab and node meet.
 
 pub mod cli;
+mod command_error;
 pub mod commands;
 pub mod exit_codes;
 mod log_filter;

@@ -18,7 +18,7 @@ use mvm_text::{
 use mvm_workload_core::clients;
 
 use super::{RunArgs, value::Choice};
-use crate::exit_codes::SHRINK_EXIT_CODES;
+use crate::{command_error::exit_code, exit_codes::SHRINK_EXIT_CODES};
 
 const NO_FAULTS: &str = "none";
 
@@ -146,6 +146,8 @@ fn faults() -> Choice<String> {
 #[derive(Debug, thiserror::Error)]
 #[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
 pub(crate) struct FaultsConflict(String);
+
+exit_code!(USAGE for FaultsConflict);
 
 fn time(text: &str) -> Result<Duration, DurationError> {
     duration::within(duration::parse(text)?, WorkloadPlan::TIME)

@@ -11,7 +11,10 @@ use mvm_text::{listed, quoted};
 use serde_json::Value;
 
 use super::output;
-use crate::cli::NodeArgs;
+use crate::{
+    cli::NodeArgs,
+    command_error::{CommandResult, exit_code},
+};
 
 /// The token, if no file is named.
 const TOKEN_VARIABLE: &str = "MVM_CI_TOKEN";
@@ -58,8 +61,10 @@ pub(super) enum InputError {
     Time,
 }
 
+exit_code!(USAGE for InputError);
+
 /// The client that the flags ask for.
-pub(super) fn client(arguments: &NodeArgs) -> anyhow::Result<Client> {
+pub(super) fn client(arguments: &NodeArgs) -> CommandResult<Client> {
     let (token_file, ca) = (arguments.token_file.as_deref(), arguments.ca.as_deref());
     let mut options = options(arguments.servers.clone(), token_file, ca)?;
     options.deadline = arguments.timeout;
@@ -72,7 +77,7 @@ pub(super) fn options(
     servers: Vec<ServerUrl>,
     token_file: Option<&Path>,
     ca: Option<&Path>,
-) -> anyhow::Result<Options> {
+) -> CommandResult<Options> {
     let mut options = Options::new(servers);
     let secret = secret(token_file, TOKEN_VARIABLE)?;
     options.token = secret.as_deref().map(Token::new).transpose()?;

@@ -8,9 +8,9 @@ use mvm_lab_core::{
 use mvm_machine::host::{HostView, Installer, survey};
 
 use super::{doctor, run};
-use crate::cli::DemoArgs;
+use crate::{cli::DemoArgs, command_error::CommandResult};
 
-pub(super) async fn demo(arguments: DemoArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn demo(arguments: DemoArgs) -> CommandResult<ExitCode> {
     let (_, view) = doctor::this_host()?;
     let view = HostView {
         given_kernel: arguments.run.kernel.clone(),

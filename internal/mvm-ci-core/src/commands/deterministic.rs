@@ -12,7 +12,7 @@ use mvm_lab_core::{
     fault::{FaultChoice, NemesisKind},
     lab::StartBy,
     runner::{Report, RunOptions},
-    simulation::{self, Original, Plan, RECORD, SimulationError},
+    simulation::{self, Original, Plan, RECORD},
     topology::{Selection, WorkloadSection},
 };
 use mvm_text::{duration::show, quoted};
@@ -23,6 +23,7 @@ use mvm_workload_core::{
 use serde::{Deserialize, Serialize};
 
 use super::{replay, workload::Test};
+use crate::command_error::{CommandResult, exit_code};
 
 /// The command line asks for what a deterministic run cannot do, or for what only such a run can.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,8 @@ pub(super) enum Refusal {
         source: serde_json::Error,
     },
 }
+
+exit_code!(USAGE for Refusal);
 
 /// All that decides a run beside its seed and its inputs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -99,7 +102,7 @@ impl Recipe {
     }
 
     /// Loads the test of the run in `folder`. It may be at another path on this host.
-    pub(super) fn load(&self, folder: &Path, path: Option<&Path>) -> anyhow::Result<Test> {
+    pub(super) fn load(&self, folder: &Path, path: Option<&Path>) -> CommandResult<Test> {
         let kind = self
             .workload
             .as_deref()
@@ -150,7 +153,7 @@ pub(super) async fn run(
     options: RunOptions,
     original: Option<Original>,
     until: Option<Duration>,
-) -> anyhow::Result<Report> {
+) -> CommandResult<Report> {
     let recipe = test.recipe.clone();
     let recipe = Recipe {
         cold: options.start == StartBy::ColdBoot,
@@ -168,11 +171,7 @@ pub(super) async fn run(
         original,
         until,
     };
-    let ran = simulation::run(Arc::clone(&test.scenario), options, plan).await;
-    ran.map_err(|error| match error {
-        SimulationError::Run(error) => error.into(),
-        error => error.into(),
-    })
+    Ok(simulation::run(Arc::clone(&test.scenario), options, plan).await?)
 }
 
 fn absolute(path: &Path) -> PathBuf {

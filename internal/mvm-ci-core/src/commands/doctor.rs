@@ -16,7 +16,7 @@ use mvm_machine::{
 use serde::Serialize;
 
 use super::output;
-use crate::cli::DoctorArgs;
+use crate::{cli::DoctorArgs, command_error::CommandResult};
 
 /// What `mvm-ci doctor --json` writes.
 #[derive(Serialize)]
@@ -29,7 +29,7 @@ struct Report<'a> {
     deterministic: Option<&'a Probed>,
 }
 
-pub(super) async fn doctor(arguments: DoctorArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn doctor(arguments: DoctorArgs) -> CommandResult<ExitCode> {
     let (cache, view) = this_host()?;
     let mut found = survey(&view);
     // Each goes above what was added before.
@@ -96,7 +96,7 @@ pub(super) fn this_host() -> Result<(Option<Cache>, HostView), CacheError> {
 }
 
 /// Asks as a node does when it starts: with this program as supervisor.
-async fn isolation() -> anyhow::Result<Finding> {
+async fn isolation() -> CommandResult<Finding> {
     let probed = tokio::task::spawn_blocking(Isolation::probe).await?;
     Ok(match probed {
         Ok(isolation) => {
@@ -115,7 +115,7 @@ fn freezing(
     cache: &Cache,
     view: &HostView,
     choice: Option<&accelerator::Choice>,
-) -> anyhow::Result<Option<Finding>> {
+) -> CommandResult<Option<Finding>> {
     let Ok(qemu) = host::find_qemu(view) else {
         return Ok(None);
     };

@@ -2,7 +2,6 @@
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::ExitCode};
 
-use anyhow::{Context, ensure};
 use clap::CommandFactory;
 use clap_complete::Shell;
 use mvm_machine::{
@@ -11,16 +10,19 @@ use mvm_machine::{
     kernel::{Kernel, KernelSource, Origin},
 };
 
-use crate::cli::{Cli, GenerateArgs, Generated};
+use crate::{
+    cli::{Cli, GenerateArgs, Generated},
+    command_error::{CommandError, CommandResult, ErrorContext as _},
+};
 
-pub(super) fn generate(arguments: &GenerateArgs) -> anyhow::Result<ExitCode> {
+pub(super) fn generate(arguments: &GenerateArgs) -> CommandResult<ExitCode> {
     let folder = &arguments.folder;
     write(arguments.what, folder)
         .with_context(|| format!("could not write to {}", folder.display()))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn write(what: Generated, folder: &Path) -> anyhow::Result<()> {
+fn write(what: Generated, folder: &Path) -> CommandResult<()> {
     fs::create_dir_all(folder)?;
     match what {
         Generated::Man => clap_mangen::generate_to(Cli::command(), folder)?,
@@ -30,7 +32,7 @@ fn write(what: Generated, folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn completions(folder: &Path) -> anyhow::Result<()> {
+fn completions(folder: &Path) -> CommandResult<()> {
     for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
         clap_complete::generate_to(shell, &mut Cli::command(), "mvm-ci", folder)?;
     }
@@ -38,17 +40,18 @@ fn completions(folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Only links: an archive that follows them is a whole kit.
-fn kit(cache: &Cache, folder: &Path) -> anyhow::Result<()> {
+fn kit(cache: &Cache, folder: &Path) -> CommandResult<()> {
     let kernel = Kernel::obtain(cache, &KernelSource::Distribution)?;
     // This host may have a kit of its own, or boot its own kernel.
-    ensure!(
-        matches!(kernel.origin(), Origin::Packages(_)),
-        "a kit needs the distribution's kernel package, and this is {}",
-        kernel.origin()
-    );
+    if !matches!(kernel.origin(), Origin::Packages(_)) {
+        return Err(CommandError::failed(format!(
+            "a kit needs the distribution's kernel package, and this is {}",
+            kernel.origin()
+        )));
+    }
     let modules = kernel
         .modules_directory()
-        .context("could not find the kernel's modules")?;
+        .ok_or_else(|| CommandError::failed("could not find the kernel's modules"))?;
     fs::create_dir_all(folder.join(guests::MODULES))?;
     symlink(modules, folder.join(guests::MODULES).join(kernel.release()))?;
     for (name, file) in [

@@ -17,14 +17,19 @@ use mvm_text::counted;
 use serde_json::json;
 
 use super::workload;
-use crate::cli::{ImageBuildArgs, ImageCommand, ImageListArgs, ImagePruneArgs, PullArgs};
+use crate::{
+    cli::{ImageBuildArgs, ImageCommand, ImageListArgs, ImagePruneArgs, PullArgs},
+    command_error::{CommandResult, exit_code},
+};
 
 /// An image to remove is not in the cache.
 #[derive(Debug, thiserror::Error)]
 #[error("could not find the image {0} in the cache; `mvm-ci image list` shows what it has")]
-pub(super) struct UnknownImage(Source);
+struct UnknownImage(Source);
 
-pub(super) async fn image(command: ImageCommand) -> anyhow::Result<ExitCode> {
+exit_code!(USAGE for UnknownImage);
+
+pub(super) async fn image(command: ImageCommand) -> CommandResult<ExitCode> {
     match command {
         ImageCommand::Build(arguments) => build(&arguments).await,
         ImageCommand::Pull(arguments) => pull(arguments).await,
@@ -33,7 +38,7 @@ pub(super) async fn image(command: ImageCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn build(arguments: &ImageBuildArgs) -> anyhow::Result<ExitCode> {
+async fn build(arguments: &ImageBuildArgs) -> CommandResult<ExitCode> {
     let topology = workload::read(&arguments.topology, &arguments.compose.selection())?.topology;
     let images = build_images(&topology).await?;
     let mut output = std::io::stdout().lock();
@@ -58,7 +63,7 @@ fn ready(image: &ReadyImage) -> String {
     format!("{state:<9}  {}  {kind}, for {machines}", image.key.short())
 }
 
-fn list(cache: &Cache, arguments: &ImageListArgs) -> anyhow::Result<ExitCode> {
+fn list(cache: &Cache, arguments: &ImageListArgs) -> CommandResult<ExitCode> {
     let mut output = std::io::stdout().lock();
     let entries = storage::entries(cache);
     let containers = images::list(cache)?;
@@ -97,7 +102,7 @@ fn list(cache: &Cache, arguments: &ImageListArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> anyhow::Result<ExitCode> {
+fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> CommandResult<ExitCode> {
     if let Some(named) = &arguments.containers {
         return prune_containers(cache, named);
     }
@@ -107,7 +112,7 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> anyhow::Result<ExitCode> 
     print_freed(storage::shrink(cache, bytes_max))
 }
 
-async fn pull(arguments: PullArgs) -> anyhow::Result<ExitCode> {
+async fn pull(arguments: PullArgs) -> CommandResult<ExitCode> {
     for source in arguments.images {
         let (cache, container) = (
             Cache::for_user()?,
@@ -122,7 +127,7 @@ async fn pull(arguments: PullArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn prune_containers(cache: &Cache, named: &[Source]) -> anyhow::Result<ExitCode> {
+fn prune_containers(cache: &Cache, named: &[Source]) -> CommandResult<ExitCode> {
     let (named, known) = (
         named.iter().map(from_here).collect::<Result<Vec<_>, _>>()?,
         images::list(cache)?,
@@ -141,7 +146,7 @@ pub(super) fn from_here(source: &Source) -> std::io::Result<Source> {
     Ok(source.relative_to(&std::env::current_dir()?))
 }
 
-fn print_freed(freed: Freed) -> anyhow::Result<ExitCode> {
+fn print_freed(freed: Freed) -> CommandResult<ExitCode> {
     writeln!(
         std::io::stdout(),
         "removed {}, {:.1} MiB",

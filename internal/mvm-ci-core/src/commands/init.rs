@@ -16,19 +16,22 @@ use mvm_text::{listed, quoted};
 use super::run;
 use crate::{
     cli::{InitArgs, Template},
+    command_error::{CommandResult, exit_code},
     shipped::{self, Shipped},
 };
 
 /// The template was not written.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum InitError {
+enum InitError {
     #[error("{} already exists, so nothing was written; name another folder", quoted(.0.display()))]
     Exists(PathBuf),
     #[error("could not create {}", quoted(.0.display()))]
     Write(PathBuf, #[source] io::Error),
 }
 
-pub(super) fn init(arguments: &InitArgs) -> anyhow::Result<ExitCode> {
+exit_code!(USAGE for InitError);
+
+pub(super) fn init(arguments: &InitArgs) -> CommandResult<ExitCode> {
     let template = match arguments.template {
         Template::Script => shipped::SCRIPT,
         Template::Workload => shipped::WORKLOAD,

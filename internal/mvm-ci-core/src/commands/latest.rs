@@ -12,7 +12,10 @@ use mvm_workload_core::saved::SAVED;
 use serde_json::Value;
 
 use super::run;
-use crate::cli::{LATEST, RunArgs};
+use crate::{
+    cli::{LATEST, RunArgs},
+    command_error::{CommandResult, exit_code},
+};
 
 /// An empty file in the runs of `shrink`, except its result. They may have failed by chance, or in another way.
 pub(super) const CANDIDATE: &str = "shrink-candidate";
@@ -20,7 +23,9 @@ pub(super) const CANDIDATE: &str = "shrink-candidate";
 /// No failed run was found.
 #[derive(Debug, thiserror::Error)]
 #[error("could not find a failed run of a workload in {}; name a run folder", quoted(.0.display()))]
-pub(super) struct NoRun(PathBuf);
+struct NoRun(PathBuf);
+
+exit_code!(USAGE for NoRun);
 
 /// Returns `named`, unless that is [`LATEST`] or a folder of runs. Then it prints and returns the latest failed run there that `fits`.
 pub(super) fn run_folder(
@@ -28,7 +33,7 @@ pub(super) fn run_folder(
     arguments: &RunArgs,
     json: bool,
     fits: fn(&Path) -> bool,
-) -> anyhow::Result<PathBuf> {
+) -> CommandResult<PathBuf> {
     let runs = match named {
         _ if can_be_replayed(named) => return Ok(named.to_owned()),
         _ if named == LATEST => &arguments.runs.runs,

@@ -37,40 +37,13 @@ mod workload;
 
 use std::{io::Write as _, process::ExitCode, time::Duration};
 
-use anyhow::Context as _;
 use clap::{CommandFactory, FromArgMatches};
 use futures_util::future::LocalBoxFuture;
-use mvm_client::{ClientError, OptionsError};
-use mvm_lab_core::{
-    container::images::ImageError,
-    environment::UnfitError,
-    runner::RunError,
-    script::{PythonError, ScriptError},
-    simulation::{OriginalError, SimulationError},
-    topology::{FileError as TopologyFileError, TopologyError},
-    verdict::Verdict,
-};
-use mvm_machine::cache::CacheError;
-use mvm_node_core::{ServeError, config::ConfigError};
-use mvm_report::ReportError;
-use mvm_workload_core::{PlanError, saved::SavedError, spec::SpecError};
 
-use self::{
-    attach::AttachError,
-    connect::InputError,
-    init::InitError,
-    latest::NoRun,
-    progress::Spinners,
-    replay::NoTest,
-    schedule::UnknownSchedule,
-    shrink::NotFailed,
-    test::{JunitError, NothingLeft, UnknownScenario},
-    worker::Hopeless,
-    workload::BadClient,
-};
+use self::progress::Spinners;
 use crate::{
-    cli::{Cli, Command, FaultsConflict, FlowCommand, LogArgs, LogFormat, with_grouped_help},
-    exit_codes::{self, USAGE},
+    cli::{Cli, Command, FlowCommand, LogArgs, LogFormat, with_grouped_help},
+    command_error::{CommandError, CommandResult, ErrorContext as _},
 };
 
 /// After a verdict nothing may hold the program up: work on other threads is given this long.
@@ -87,10 +60,10 @@ pub fn main() -> ExitCode {
 
 /// Runs a command. If it fails, prints the error with its causes.
 pub fn run(cli: Cli) -> ExitCode {
-    dispatch(cli.command).unwrap_or_else(|error| failed(&error))
+    dispatch(cli.command).unwrap_or_else(|error| print_error(&error))
 }
 
-fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
+fn dispatch(command: Command) -> CommandResult<ExitCode> {
     use CommandKind::{Client, Plain, Progress};
     let server = |log: &LogArgs| CommandKind::Server(log.log.clone(), log.log_format);
     let plain_if = |is_plain| if is_plain { Plain } else { Progress };
@@ -149,16 +122,16 @@ impl CommandKind {
     /// Initializes logging and runs `command` to completion.
     fn run(
         self,
-        command: impl Future<Output = anyhow::Result<ExitCode>>,
-    ) -> anyhow::Result<ExitCode> {
+        command: impl Future<Output = CommandResult<ExitCode>>,
+    ) -> CommandResult<ExitCode> {
         // Boxing compiles the runtime's generic code once for all commands.
         self.run_boxed(Box::pin(command))
     }
 
     fn run_boxed(
         self,
-        command: LocalBoxFuture<'_, anyhow::Result<ExitCode>>,
-    ) -> anyhow::Result<ExitCode> {
+        command: LocalBoxFuture<'_, CommandResult<ExitCode>>,
+    ) -> CommandResult<ExitCode> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         match &self {
             Self::Server(filter, format) => {
@@ -201,174 +174,25 @@ fn server_threads() -> usize {
     (processors / 2).max(1)
 }
 
-fn failed(error: &anyhow::Error) -> ExitCode {
-    if is_broken_pipe(error) {
-        // Who read our output has seen enough.
+/// Prints an error with its causes and its hint, and returns its exit code.
+fn print_error(error: &CommandError) -> ExitCode {
+    if error.is_broken_pipe() {
+        // The reader, such as `head`, needs no more output.
         return ExitCode::SUCCESS;
     }
     let prefix = journal::error_prefix();
-    // To the journal, each line is an entry of its own.
-    let told = with_causes(error).replace('\n', &format!("\n{prefix}"));
-    let mut text = format!("{prefix}mvm-ci: {told}\n");
-    if let Some(hint) = hint(error) {
+    // The journal stores each line as an entry of its own.
+    let message = error.to_string().replace('\n', &format!("\n{prefix}"));
+    let mut text = format!("{prefix}mvm-ci: {message}\n");
+    if let Some(hint) = error.hint() {
         text += &format!("{prefix}hint: {hint}\n");
     }
-    // Where nobody can read it, the exit code still tells.
+    // Standard error may be closed.
     let _ = std::io::stderr().write_all(text.as_bytes());
-    ExitCode::from(code(error))
-}
-
-/// An error and its causes, less those that it tells of itself.
-fn with_causes(error: &anyhow::Error) -> String {
-    let mut told = error.to_string();
-    for cause in error.chain().skip(1).map(ToString::to_string) {
-        if !told.contains(&cause) {
-            told = format!("{told}: {cause}");
-        }
-    }
-    told
-}
-
-/// What would help, as a node says or as we know.
-fn hint(error: &anyhow::Error) -> Option<&str> {
-    if let Some(RunError::Folder(_)) = error.downcast_ref() {
-        return Some("--runs PATH creates run folders elsewhere");
-    }
-    if let Some(PlanError::NoWorkload) = error.downcast_ref() {
-        return Some(
-            "--workload KIND --client NAME adds one, such as --workload register --client etcd",
-        );
-    }
-    if error.is::<NoTest>() {
-        return Some("--test DIR sets the path of the test on this host");
-    }
-    match error.downcast_ref()? {
-        ClientError::Refused { problem, .. } => problem.hint.as_deref(),
-        ClientError::Unreachable { .. }
-        | ClientError::OutcomeUnknown { .. }
-        | ClientError::Violation { .. } => None,
-    }
-}
-
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error
-        .downcast_ref::<std::io::Error>()
-        .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
-}
-
-/// The tables of [`mvm_lab_core::verdict::EXIT_CODES`] and [`exit_codes`] for commands that come to no verdict.
-fn code(error: &anyhow::Error) -> u8 {
-    if error.is::<ConfigError>()
-        || error.is::<UnknownScenario>()
-        || error.is::<NothingLeft>()
-        || error.is::<JunitError>()
-        || error.is::<FaultsConflict>()
-        || error.is::<OptionsError>()
-        || error.is::<InputError>()
-        || error.is::<check::PageError>()
-        || error.is::<PlanError>()
-        || error.is::<SpecError>()
-        || error.is::<SavedError>()
-        || error.is::<NotFailed>()
-        || error.is::<InitError>()
-        || error.is::<NoTest>()
-        || error.is::<NoRun>()
-        || error.is::<OriginalError>()
-        || error.is::<deterministic::Refusal>()
-        || error.is::<image::UnknownImage>()
-        || error.is::<TopologyFileError>()
-        || error.is::<TopologyError>()
-        || matches!(error.downcast_ref(), Some(ReportError::Read { .. }))
-    {
-        return USAGE;
-    }
-    if let Some(error) = error.downcast_ref::<ScriptError>() {
-        return match error {
-            ScriptError::Python(PythonError::Missing { .. } | PythonError::Old { .. }) => {
-                Verdict::Unfit.exit_code()
-            }
-            _ => USAGE,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<RunError>() {
-        return match error {
-            RunError::Seed(_) => USAGE,
-            _ => Verdict::Unknown.exit_code(),
-        };
-    }
-    if let Some(error) = error.downcast_ref::<SimulationError>() {
-        return match error {
-            SimulationError::Refused(_) => USAGE,
-            SimulationError::Qemu { .. } | SimulationError::Unfit(_) => Verdict::Unfit.exit_code(),
-            SimulationError::Interrupted(_) => Verdict::Interrupted.exit_code(),
-            _ => Verdict::Unknown.exit_code(),
-        };
-    }
-    if error.is::<BadClient>() {
-        return Verdict::Unknown.exit_code();
-    }
-    if error.is::<one_shot::NotRun>() {
-        return exit_codes::NOT_RUN;
-    }
-    if error.is::<UnfitError>() || error.is::<ImageError>() || error.is::<CacheError>() {
-        return Verdict::Unfit.exit_code();
-    }
-    if error.is::<UnknownSchedule>() || error.is::<Hopeless>() {
-        return exit_codes::REFUSED;
-    }
-    if error.is::<AttachError>() {
-        return exit_codes::DETACHED;
-    }
-    if let Some(error) = error.downcast_ref::<ClientError>() {
-        return exit_codes::of_error(error);
-    }
-    if let Some(code) = flow::code(error) {
-        return code;
-    }
-    match error.downcast_ref() {
-        Some(
-            ServeError::DataDirectory { .. }
-            | ServeError::DataDirectoryInUse { .. }
-            | ServeError::DataDirectoryName { .. }
-            | ServeError::Directory(_)
-            | ServeError::Restore(_)
-            | ServeError::EarlierRelease { .. }
-            | ServeError::Tokens(_)
-            | ServeError::Tls(_)
-            | ServeError::Listen { .. }
-            | ServeError::Worker { .. }
-            | ServeError::Flow(_),
-        ) => Verdict::Unfit.exit_code(),
-        Some(ServeError::Store { .. } | ServeError::Http { .. }) | None => {
-            Verdict::Failed.exit_code()
-        }
-    }
+    ExitCode::from(error.exit_code())
 }
 
 /// See <https://no-color.org>.
 fn no_colour() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use anyhow::anyhow;
-
-    use super::*;
-
-    #[test]
-    fn a_report_of_no_run_is_a_mistake_of_its_user() {
-        let error = mvm_report::write(Path::new("no-such-run")).unwrap_err();
-        assert_eq!(code(&error.into()), USAGE);
-    }
-
-    #[test]
-    fn a_cause_is_told_once() {
-        let error = anyhow!("no such file").context("could not read x: no such file");
-        assert_eq!(with_causes(&error), "could not read x: no such file");
-        let error = anyhow!("no such file").context("could not read x");
-        assert_eq!(with_causes(&error), "could not read x: no such file");
-    }
 }

@@ -20,6 +20,7 @@ use mvm_lab_core::{
 use super::{attach, image::from_here, live, run::accelerator};
 use crate::{
     cli::{NetworkArg, OneShotArgs},
+    command_error::{CommandResult, exit_code},
     exit_codes::INTERRUPTED,
 };
 
@@ -29,9 +30,11 @@ const WORKSPACE: &str = "/workspace";
 /// The command did not run to its end.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct NotRun(String);
+struct NotRun(String);
 
-pub(super) async fn run(arguments: OneShotArgs) -> anyhow::Result<ExitCode> {
+exit_code!(NOT_RUN for NotRun);
+
+pub(super) async fn run(arguments: OneShotArgs) -> CommandResult<ExitCode> {
     let topology =
         Topology::new(vec![machine(&arguments).map_err(|error| {
             NotRun(format!("could not use the current folder: {error}"))

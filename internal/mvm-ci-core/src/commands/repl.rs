@@ -9,9 +9,9 @@ use mvm_lab_core::{
 };
 
 use super::{output, run, workload};
-use crate::cli::ReplArgs;
+use crate::{cli::ReplArgs, command_error::CommandResult};
 
-pub(super) async fn repl(arguments: ReplArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn repl(arguments: ReplArgs) -> CommandResult<ExitCode> {
     let compose = &arguments.compose;
     let prompt = Prompt::of(workload::read(&arguments.topology, &compose.selection())?)?;
     let (lines, shown) = Sent::new();

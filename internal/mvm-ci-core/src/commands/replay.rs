@@ -26,7 +26,11 @@ use super::{
     latest, run,
     workload::Test,
 };
-use crate::cli::ReplayRunArgs;
+use crate::{
+    cli::ReplayRunArgs,
+    command_error::{CommandError, CommandResult},
+    exit_codes::USAGE,
+};
 
 /// A run cannot be repeated without its test.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +39,13 @@ pub(super) struct NoTest {
     path: PathBuf,
 }
 
-pub(super) async fn replay(mut arguments: ReplayRunArgs) -> anyhow::Result<ExitCode> {
+impl From<NoTest> for CommandError {
+    fn from(error: NoTest) -> Self {
+        Self::new(USAGE, error).with_hint("--test DIR sets the path of the test on this host")
+    }
+}
+
+pub(super) async fn replay(mut arguments: ReplayRunArgs) -> CommandResult<ExitCode> {
     arguments.folder =
         latest::run_folder(&arguments.folder, &arguments.run, arguments.json, |_| true)?;
     let (folder, path) = (&arguments.folder, arguments.test.as_deref());
@@ -51,10 +61,9 @@ pub(super) async fn replay(mut arguments: ReplayRunArgs) -> anyhow::Result<ExitC
     let report = if let Some(original) = Original::read(folder)? {
         exactly(original, folder, path, options, arguments.until).await?
     } else {
-        anyhow::ensure!(
-            arguments.until.is_none() || !folder.is_dir(),
-            Refusal::NotDeterministic
-        );
+        if arguments.until.is_some() && folder.is_dir() {
+            return Err(Refusal::NotDeterministic.into());
+        }
         let record = read(folder, path)?;
         load(&record)?.try_client().await?;
         again(&record, options, None).await?
@@ -73,7 +82,7 @@ pub(super) fn read(folder: &Path, test: Option<&Path>) -> Result<Record, SavedEr
 }
 
 /// Loads the test of a run, with the faults and clients of that run.
-pub(super) fn load(record: &Record) -> anyhow::Result<Test> {
+pub(super) fn load(record: &Record) -> CommandResult<Test> {
     let path = PathBuf::from(&record.test);
     check_test(&path, &record.selection)?;
     let request = Request {
@@ -111,7 +120,7 @@ pub(super) async fn exactly(
     path: Option<&Path>,
     mut options: RunOptions,
     until: Option<Duration>,
-) -> anyhow::Result<Report> {
+) -> CommandResult<Report> {
     let recipe = Recipe::read(&original, folder)?;
     let test = recipe.load(folder, path)?;
     test.try_client().await?;
@@ -125,7 +134,7 @@ pub(super) async fn again(
     record: &Record,
     mut options: RunOptions,
     recipe: Option<&Recipe>,
-) -> anyhow::Result<Report> {
+) -> CommandResult<Report> {
     options.seed = Some(Seed(record.seed));
     let test = load(record)?;
     let Some(recipe) = recipe else {

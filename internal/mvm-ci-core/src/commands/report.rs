@@ -5,9 +5,9 @@ use std::{
     process::ExitCode,
 };
 
-use crate::cli::ReportArgs;
+use crate::{cli::ReportArgs, command_error::CommandResult};
 
-pub(super) fn report(arguments: &ReportArgs) -> anyhow::Result<ExitCode> {
+pub(super) fn report(arguments: &ReportArgs) -> CommandResult<ExitCode> {
     let path = mvm_report::write(&arguments.run_folder)?;
     writeln!(io::stdout(), "{}", path.display())?;
     Ok(ExitCode::SUCCESS)

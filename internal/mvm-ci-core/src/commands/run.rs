@@ -15,7 +15,10 @@ use rustix::io::Errno;
 
 pub(super) use super::live::live;
 use super::{live::Above, no_colour};
-use crate::cli::{AcceleratorArg, RunArgs};
+use crate::{
+    cli::{AcceleratorArg, RunArgs},
+    command_error::CommandResult,
+};
 
 /// The options of a run; `command` is what was asked of this program, less what `arguments` has.
 pub(super) fn options(arguments: &RunArgs, command: Vec<String>, listener: Listener) -> RunOptions {
@@ -89,13 +92,13 @@ pub(super) fn colours() -> Colours {
 }
 
 /// Every run ends with where its files are.
-pub(super) fn tell_folder(json: bool, report: &Report) -> anyhow::Result<()> {
+pub(super) fn tell_folder(json: bool, report: &Report) -> CommandResult<()> {
     let folder = shell_line(&[report.folder.to_string_lossy().into_owned()]);
     tell(json, &format!("run folder: {folder}\n"))
 }
 
 /// Says something to people after or before a run's own lines; beside JSON that is talk, for standard error.
-pub(super) fn tell(json: bool, text: &str) -> anyhow::Result<()> {
+pub(super) fn tell(json: bool, text: &str) -> CommandResult<()> {
     let written = match json {
         true => Above(std::io::stderr()).write_all(text.as_bytes()),
         false => Above(std::io::stdout()).write_all(text.as_bytes()),

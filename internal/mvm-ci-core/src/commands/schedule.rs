@@ -14,16 +14,21 @@ use super::{
     output::{self, Cell},
     work,
 };
-use crate::cli::{AddScheduleArgs, ScheduleArgs, ScheduleCommand};
+use crate::{
+    cli::{AddScheduleArgs, ScheduleArgs, ScheduleCommand},
+    command_error::{CommandResult, exit_code},
+};
 
 /// There is none of that name.
 #[derive(Debug, thiserror::Error)]
 #[error("there is no schedule {}; `mvm-ci schedule list` lists the schedules", quoted(.name))]
-pub(super) struct UnknownSchedule {
+struct UnknownSchedule {
     name: String,
 }
 
-pub(super) async fn schedule(arguments: ScheduleArgs) -> anyhow::Result<ExitCode> {
+exit_code!(REFUSED for UnknownSchedule);
+
+pub(super) async fn schedule(arguments: ScheduleArgs) -> CommandResult<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {
@@ -35,7 +40,7 @@ pub(super) async fn schedule(arguments: ScheduleArgs) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-async fn add(client: &Client, arguments: AddScheduleArgs, json: bool) -> anyhow::Result<()> {
+async fn add(client: &Client, arguments: AddScheduleArgs, json: bool) -> CommandResult<()> {
     let AddScheduleArgs {
         name,
         cron,
@@ -54,7 +59,7 @@ async fn add(client: &Client, arguments: AddScheduleArgs, json: bool) -> anyhow:
     Ok(())
 }
 
-async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
+async fn list(client: &Client, json: bool) -> CommandResult<()> {
     let schedules = client.schedules().await?;
     let mut output = io::stdout().lock();
     if json {
@@ -81,7 +86,7 @@ async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn show(client: &Client, name: String, json: bool) -> anyhow::Result<()> {
+async fn show(client: &Client, name: String, json: bool) -> CommandResult<()> {
     let mut schedules = client.schedules().await?.into_iter();
     let Some(schedule) = schedules.find(|schedule| schedule.name == name) else {
         return Err(UnknownSchedule { name }.into());

@@ -8,9 +8,9 @@ use mvm_node_core::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::ServeArgs;
+use crate::{cli::ServeArgs, command_error::CommandResult};
 
-pub(super) async fn serve(arguments: ServeArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn serve(arguments: ServeArgs) -> CommandResult<ExitCode> {
     let sources = Sources {
         file: arguments.config,
         environment: std::env::vars_os().collect(),

@@ -25,7 +25,10 @@ use mvm_workload_core::{
 };
 
 use super::{deterministic::Recipe, latest, replay, run};
-use crate::cli::ShrinkArgs;
+use crate::{
+    cli::ShrinkArgs,
+    command_error::{CommandResult, exit_code},
+};
 
 type Case = shrink::Case<Planned>;
 
@@ -37,7 +40,9 @@ const AFTERWARDS_MS: u64 = 2000;
 /// There is nothing to make smaller.
 #[derive(Debug, thiserror::Error)]
 #[error("could not shrink the run: it did not fail, so there is nothing to look for")]
-pub(super) struct NotFailed;
+struct NotFailed;
+
+exit_code!(USAGE for NotFailed);
 
 /// Why no more cases were tried.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +64,7 @@ struct Shrinker<'a> {
     smallest: PathBuf,
 }
 
-pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode> {
     // A script may fail although its workload has passed.
     let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.broken.is_some());
     arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
@@ -106,7 +111,7 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> anyhow::Result<ExitCode
 }
 
 impl Shrinker<'_> {
-    async fn search(&mut self) -> anyhow::Result<()> {
+    async fn search(&mut self) -> CommandResult<()> {
         let (began, allowed) = (Instant::now(), self.arguments.time);
         // Each run ends by itself at a signal; this is for the time between two.
         let mut interrupts = Interrupts::listen()?;
@@ -173,7 +178,7 @@ impl Shrinker<'_> {
     }
 
     /// Explains why a candidate that has failed is not the result.
-    fn drop_candidate(&self) -> anyhow::Result<()> {
+    fn drop_candidate(&self) -> CommandResult<()> {
         let is_smaller = self.search.next() != Some(self.search.best().0);
         if is_smaller && self.search.tally().failed > 0 {
             run::tell(false, "    not accepted: not enough time to confirm it\n")?;
@@ -182,7 +187,7 @@ impl Shrinker<'_> {
     }
 
     /// Runs a case, and returns whether it failed in the same way, unless it came to no verdict.
-    async fn run(&self, case: &Case) -> anyhow::Result<(Report, Option<bool>)> {
+    async fn run(&self, case: &Case) -> CommandResult<(Report, Option<bool>)> {
         let last_end_ms = case.faults.iter().map(Planned::end_ms).max();
         let record = Record {
             faults: case.faults.clone(),

@@ -6,20 +6,22 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::Context as _;
 use jiff::Timestamp;
 use mvm_node_core::auth::{NewGrant, Token, append_entry, check_labels};
 
 use super::connect::InputError;
-use crate::cli::{NewTokenArgs, TokenCommand};
+use crate::{
+    cli::{NewTokenArgs, TokenCommand},
+    command_error::{CommandResult, ErrorContext as _},
+};
 
-pub(super) fn token(command: TokenCommand) -> anyhow::Result<ExitCode> {
+pub(super) fn token(command: TokenCommand) -> CommandResult<ExitCode> {
     match command {
         TokenCommand::New(arguments) => new(arguments),
     }
 }
 
-fn new(arguments: NewTokenArgs) -> anyhow::Result<ExitCode> {
+fn new(arguments: NewTokenArgs) -> CommandResult<ExitCode> {
     let labels = arguments.label.map(BTreeSet::from_iter);
     if let Some(labels) = &labels {
         check_labels(&arguments.scope, labels).map_err(|why| InputError::Flags { why })?;

@@ -12,9 +12,9 @@ use mvm_lab_core::{
 };
 
 use super::{run, workload};
-use crate::cli::UpArgs;
+use crate::{cli::UpArgs, command_error::CommandResult};
 
-pub(super) async fn up(arguments: UpArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn up(arguments: UpArgs) -> CommandResult<ExitCode> {
     let compose = &arguments.compose;
     let topology = workload::read(&arguments.topology, &compose.selection())?.topology;
     let scenario = Scenario {

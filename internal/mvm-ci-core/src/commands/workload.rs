@@ -7,7 +7,6 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::Context;
 use mvm_lab_core::{
     container,
     scenario::{Failure, Scenario},
@@ -18,7 +17,7 @@ use mvm_lab_core::{
 use mvm_selftest::bring_program;
 use mvm_text::listed;
 use mvm_workload_core::{
-    PlanError, Scripted, clients,
+    Scripted, clients,
     hunt::EPISODE,
     saved::HISTORY,
     spec::{Request, Source, Spec},
@@ -27,12 +26,33 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::deterministic::Recipe;
-use crate::cli::{ClientArgs, ComposeArgs, WorkloadArgs};
+use crate::{
+    cli::{ClientArgs, ComposeArgs, WorkloadArgs},
+    command_error::{CommandError, CommandResult, ErrorContext as _, exit_code},
+    exit_codes::USAGE,
+};
 
 /// The client of a workload does not follow the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct BadClient(String);
+
+exit_code!(UNKNOWN for BadClient);
+
+/// Flags ask for a workload, but the test has none.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "could not find a workload: the topology needs a section [workload], with kind, client and port"
+)]
+pub(super) struct NoWorkload;
+
+impl From<NoWorkload> for CommandError {
+    fn from(error: NoWorkload) -> Self {
+        Self::new(USAGE, error).with_hint(
+            "--workload KIND --client NAME adds one, such as --workload register --client etcd",
+        )
+    }
+}
 
 /// Keeps a script from passing without the workload that flags ask for.
 fn requiring_workload(mut scenario: Scenario) -> Scenario {
@@ -89,7 +109,7 @@ impl Test {
         mut request: Request,
         needs_workload: bool,
         digests: &BTreeMap<String, String>,
-    ) -> anyhow::Result<Test> {
+    ) -> CommandResult<Test> {
         let program = std::env::current_exe().context("could not find this program's own file")?;
         let mut test = read(path, &request.selection)?;
         test.topology.pin_images(digests);
@@ -126,7 +146,9 @@ impl Test {
                 .cloned(),
         );
         let Some(section) = test.workload.clone() else {
-            anyhow::ensure!(!needs_workload, PlanError::NoWorkload);
+            if needs_workload {
+                return Err(NoWorkload.into());
+            }
             let mut machines = topology.machines.iter();
             let are_containers =
                 machines.all(|machine| machine.container().is_some() || machine.is_nat_router());
@@ -190,7 +212,7 @@ impl Test {
 }
 
 /// Reads the files of a test, prints their warnings, and gives its machines this program if they ask for it.
-pub(super) fn read(path: &Path, selection: &Selection) -> anyhow::Result<Definition> {
+pub(super) fn read(path: &Path, selection: &Selection) -> CommandResult<Definition> {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut test = Definition::read(path, selection)?;
     for warning in &test.warnings {
@@ -207,7 +229,7 @@ pub(super) fn read(path: &Path, selection: &Selection) -> anyhow::Result<Definit
 }
 
 /// Returns what the flags of `mvm-ci test` ask for.
-pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> anyhow::Result<Request> {
+pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> CommandResult<Request> {
     Ok(Request {
         selection: Selection {
             kind: flags.workload,
@@ -225,7 +247,7 @@ pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> anyhow::Re
 }
 
 /// Runs a built-in client.
-pub(super) async fn client(arguments: ClientArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn client(arguments: ClientArgs) -> CommandResult<ExitCode> {
     clients::serve(&arguments.name).await?;
     Ok(ExitCode::SUCCESS)
 }

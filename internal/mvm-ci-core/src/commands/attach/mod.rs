@@ -12,7 +12,10 @@ use mvm_lab_core::control::{
 };
 
 use self::{raw_mode::window_size, relay::Stream};
-use crate::cli::{ConsoleArgs, LabArgs, SshArgs};
+use crate::{
+    cli::{ConsoleArgs, LabArgs, SshArgs},
+    command_error::{CommandResult, exit_code},
+};
 
 /// What `TERM` is where nobody said.
 const TERM_DEFAULT: &str = "vt100";
@@ -34,7 +37,9 @@ pub(super) enum AttachError {
     Terminal(#[source] std::io::Error),
 }
 
-pub(super) async fn ssh(arguments: SshArgs) -> anyhow::Result<ExitCode> {
+exit_code!(DETACHED for AttachError);
+
+pub(super) async fn ssh(arguments: SshArgs) -> CommandResult<ExitCode> {
     let client = connect(&arguments.lab).await?;
     let command = (!arguments.command.is_empty()).then(|| arguments.command.join(" "));
     Ok(shell(client, arguments.machine, command).await?)
@@ -59,7 +64,7 @@ pub(super) async fn shell(
     relay::relay(client.attach(&request).await?, stream).await
 }
 
-pub(super) async fn console(arguments: ConsoleArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn console(arguments: ConsoleArgs) -> CommandResult<ExitCode> {
     let client = connect(&arguments.lab).await?;
     let request = Request::Console {
         machine: arguments.machine,

@@ -19,16 +19,19 @@ use serde_json::{Value, json};
 use super::{connect::InputError, output};
 use crate::{
     cli::CheckArgs,
+    command_error::{CommandResult, exit_code},
     exit_codes::{FAILED, UNKNOWN, USAGE},
 };
 
 /// The page of `--html` cannot be written.
 #[derive(Debug, thiserror::Error)]
 #[error("could not write the page to {}: {error}", quoted(path.display()))]
-pub(super) struct PageError {
+struct PageError {
     path: PathBuf,
     error: io::Error,
 }
+
+exit_code!(USAGE for PageError);
 
 /// Why one history was not checked.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +58,7 @@ enum End {
     Invalid,
 }
 
-pub(super) fn check(flags: &CheckArgs) -> anyhow::Result<ExitCode> {
+pub(super) fn check(flags: &CheckArgs) -> CommandResult<ExitCode> {
     let files = input::files(&flags.histories)?;
     if let Some(path) = &flags.html {
         input::guard(path, &files).map_err(|error| PageError {

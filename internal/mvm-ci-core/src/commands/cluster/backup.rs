@@ -7,12 +7,12 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::Context as _;
 use mvm_client::{BackupView, Client};
 use serde_json::json;
 
 use crate::{
     cli::{BackupCommand, FetchArgs},
+    command_error::{CommandResult, ErrorContext as _},
     commands::{
         connect::InputError,
         output::{self, Cell},
@@ -23,7 +23,7 @@ pub(super) async fn backup(
     client: &Client,
     command: BackupCommand,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     match command {
         BackupCommand::List => list(client, json).await?,
         BackupCommand::Now => now(client, json).await?,
@@ -32,7 +32,7 @@ pub(super) async fn backup(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
+async fn list(client: &Client, json: bool) -> CommandResult<()> {
     let found = client.backups().await?;
     let mut output = io::stdout().lock();
     if json {
@@ -53,7 +53,7 @@ fn row(backup: &BackupView) -> Vec<Cell> {
         .into()
 }
 
-async fn now(client: &Client, json: bool) -> anyhow::Result<()> {
+async fn now(client: &Client, json: bool) -> CommandResult<()> {
     let made = client.back_up().await?;
     let mut output = io::stdout().lock();
     match json {
@@ -63,7 +63,7 @@ async fn now(client: &Client, json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn fetch(client: &Client, arguments: FetchArgs, json: bool) -> anyhow::Result<()> {
+async fn fetch(client: &Client, arguments: FetchArgs, json: bool) -> CommandResult<()> {
     let name = match arguments.name {
         Some(name) => name,
         None => {
@@ -113,7 +113,7 @@ fn plain(name: &str) -> Result<&str, InputError> {
 }
 
 /// Writes a backup to a file, to the disk; answers with its length.
-async fn write(client: &Client, name: &str, path: &Path) -> anyhow::Result<u64> {
+async fn write(client: &Client, name: &str, path: &Path) -> CommandResult<u64> {
     let failed = || format!("could not write {}", path.display());
     let mut download = client.fetch_backup(name).await?;
     let mut file = File::create(path).with_context(failed)?;

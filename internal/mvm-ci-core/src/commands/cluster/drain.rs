@@ -10,6 +10,7 @@ use mvm_client::{Client, ClientError, WorkerView};
 
 use crate::{
     cli::DrainArgs,
+    command_error::CommandResult,
     commands::{connect::InputError, members, output},
 };
 
@@ -20,7 +21,7 @@ pub(super) async fn drain(
     client: &Client,
     arguments: &DrainArgs,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let node = find(client, arguments.node.node).await?;
     let mut worker = node.set(true).await?;
     while arguments.wait && worker.busy + worker.workflows > 0 {
@@ -31,7 +32,7 @@ pub(super) async fn drain(
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn resume(client: &Client, node: u64, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn resume(client: &Client, node: u64, json: bool) -> CommandResult<ExitCode> {
     let worker = find(client, node).await?.set(false).await?;
     tell(&worker, json)?;
     Ok(ExitCode::SUCCESS)
@@ -44,7 +45,7 @@ struct Node {
 }
 
 /// A node by its number, where it answered, or else at the address that the cluster knows.
-async fn find(client: &Client, id: u64) -> anyhow::Result<Node> {
+async fn find(client: &Client, id: u64) -> CommandResult<Node> {
     let cluster = client.cluster().await?;
     let Some(member) = cluster.members.iter().find(|member| member.id == id) else {
         let known = cluster.members.iter().map(|member| member.id).collect();

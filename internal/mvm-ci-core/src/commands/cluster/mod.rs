@@ -9,9 +9,12 @@ mod workers;
 use std::process::ExitCode;
 
 use super::connect;
-use crate::cli::{ClusterArgs, ClusterCommand};
+use crate::{
+    cli::{ClusterArgs, ClusterCommand},
+    command_error::CommandResult,
+};
 
-pub(super) async fn cluster(arguments: ClusterArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn cluster(arguments: ClusterArgs) -> CommandResult<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::workers;
 use crate::{
+    command_error::CommandResult,
     commands::{
         members::{self, PATIENCE},
         output::{self, Cell, Meaning},
@@ -19,7 +20,7 @@ use crate::{
     exit_codes,
 };
 
-pub(super) async fn status(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn status(client: &Client, json: bool) -> CommandResult<ExitCode> {
     let report = Report::of(ask(client).await?);
     let mut output = io::stdout().lock();
     let written = match json {

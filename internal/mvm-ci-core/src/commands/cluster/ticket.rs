@@ -10,11 +10,12 @@ use mvm_p2p::Ticket;
 use serde_json::json;
 
 use crate::{
+    command_error::CommandResult,
     commands::{members, output},
     exit_codes,
 };
 
-pub(super) async fn ticket(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn ticket(client: &Client, json: bool) -> CommandResult<ExitCode> {
     let (mut nodes, mut code) = (Vec::new(), ExitCode::SUCCESS);
     for (id, answer) in members::ask_each(client, async |node| node.ticket().await).await? {
         let why = match answer {

@@ -7,10 +7,11 @@ use mvm_flow_core::journal::Shown;
 use super::client::Client;
 use crate::{
     cli::{CancelFlowArgs, EngineArgs, OneFlowArgs, RetryFlowArgs},
+    command_error::CommandResult,
     commands::output,
 };
 
-pub(super) async fn cancel(arguments: CancelFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn cancel(arguments: CancelFlowArgs) -> CommandResult<()> {
     let CancelFlowArgs { id, reason, engine } = arguments;
     let shown = Client::new(&engine)?.cancel(id, reason).await?;
     tell(&shown, &engine)?;
@@ -20,17 +21,17 @@ pub(super) async fn cancel(arguments: CancelFlowArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) async fn pause(arguments: &OneFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn pause(arguments: &OneFlowArgs) -> CommandResult<()> {
     let shown = Client::new(&arguments.engine)?.pause(arguments.id).await?;
     Ok(tell(&shown, &arguments.engine)?)
 }
 
-pub(super) async fn resume(arguments: &OneFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn resume(arguments: &OneFlowArgs) -> CommandResult<()> {
     let shown = Client::new(&arguments.engine)?.resume(arguments.id).await?;
     Ok(tell(&shown, &arguments.engine)?)
 }
 
-pub(super) async fn retry(arguments: &RetryFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn retry(arguments: &RetryFlowArgs) -> CommandResult<()> {
     let client = Client::new(&arguments.engine)?;
     let shown = client.retry(arguments.id, arguments.from).await?;
     Ok(tell(&shown, &arguments.engine)?)

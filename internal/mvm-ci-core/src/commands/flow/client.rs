@@ -20,6 +20,7 @@ use serde_json::Value;
 use super::TOKEN_VARIABLE;
 use crate::{
     cli::EngineArgs,
+    command_error::{CommandError, CommandResult},
     commands::{connect, output::printable},
     exit_codes::{FAILED, REFUSED, UNKNOWN, UNREACHABLE},
 };
@@ -58,14 +59,17 @@ pub(crate) enum FlowError {
     Violation { server: ServerUrl, detail: String },
 }
 
-impl FlowError {
-    pub(super) const fn exit_code(&self) -> u8 {
-        match self {
-            Self::Unreachable { .. } | Self::Lost { .. } | Self::Unavailable { .. } => UNREACHABLE,
-            Self::Unknown { .. } | Self::Violation { .. } => UNKNOWN,
-            Self::Refused { .. } => REFUSED,
-            Self::Ended { .. } => FAILED,
-        }
+impl From<FlowError> for CommandError {
+    fn from(error: FlowError) -> Self {
+        let exit_code = match error {
+            FlowError::Unreachable { .. }
+            | FlowError::Lost { .. }
+            | FlowError::Unavailable { .. } => UNREACHABLE,
+            FlowError::Unknown { .. } | FlowError::Violation { .. } => UNKNOWN,
+            FlowError::Refused { .. } => REFUSED,
+            FlowError::Ended { .. } => FAILED,
+        };
+        Self::new(exit_code, error)
     }
 }
 
@@ -88,7 +92,7 @@ struct Call<'a> {
 }
 
 impl Client {
-    pub(super) fn new(arguments: &EngineArgs) -> anyhow::Result<Self> {
+    pub(super) fn new(arguments: &EngineArgs) -> CommandResult<Self> {
         let secret = connect::secret(arguments.token_file.as_deref(), TOKEN_VARIABLE)?;
         let ca = arguments.ca.as_deref();
         let mut options = Options::new(vec![arguments.server.clone()]);

@@ -13,13 +13,14 @@ use mvm_flow_core::{
 use super::client::Client;
 use crate::{
     cli::OneFlowArgs,
+    command_error::CommandResult,
     commands::output::{self, Cell, Meaning, printable},
 };
 
 /// Longer texts are cut.
 const TEXT_CHARS_MAX: usize = 120;
 
-pub(super) async fn journal(arguments: &OneFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn journal(arguments: &OneFlowArgs) -> CommandResult<()> {
     let entries = Client::new(&arguments.engine)?
         .journal(arguments.id)
         .await?;
@@ -36,7 +37,7 @@ pub(super) async fn journal(arguments: &OneFlowArgs) -> anyhow::Result<()> {
     Ok(output::table(&mut output, &rows)?)
 }
 
-pub(super) async fn logs(arguments: &OneFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn logs(arguments: &OneFlowArgs) -> CommandResult<()> {
     let lines = Client::new(&arguments.engine)?.logs(arguments.id).await?;
     let mut output = io::stdout().lock();
     for line in &lines {

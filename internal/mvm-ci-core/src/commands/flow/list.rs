@@ -11,10 +11,11 @@ use super::{
 };
 use crate::{
     cli::{EngineArgs, ListFlowArgs},
+    command_error::CommandResult,
     commands::output::{self, Cell},
 };
 
-pub(super) async fn modules(arguments: &EngineArgs) -> anyhow::Result<()> {
+pub(super) async fn modules(arguments: &EngineArgs) -> CommandResult<()> {
     let modules = Client::new(arguments)?.modules().await?;
     let mut output = io::stdout().lock();
     if arguments.json {
@@ -37,7 +38,7 @@ pub(super) async fn modules(arguments: &EngineArgs) -> anyhow::Result<()> {
     Ok(output::table(&mut output, &rows)?)
 }
 
-pub(super) async fn workflows(arguments: ListFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn workflows(arguments: ListFlowArgs) -> CommandResult<()> {
     let wanted = match arguments.all {
         true => usize::MAX,
         false => arguments.limit,

@@ -14,29 +14,22 @@ use std::{
     process::ExitCode,
 };
 
-use mvm_flow_core::{
-    OpenError, SetupError, id::UnixMillis, journal::State, limits::BadLimits, secrets::BadSecrets,
-};
-use mvm_lab_core::verdict::Verdict;
+use mvm_flow_core::{id::UnixMillis, journal::State};
 
-use self::{
-    client::{Client, FlowError},
-    replay::CannotReplay,
-    up::UpError,
-};
+use self::client::Client;
 use super::{
     connect,
     output::{self, Cell, Meaning},
 };
 use crate::{
     cli::{DeployArgs, FlowArgs, FlowCommand, SendArgs},
-    exit_codes::USAGE,
+    command_error::CommandResult,
 };
 
 /// An engine's token, if no file is named.
 const TOKEN_VARIABLE: &str = "MVM_CI_FLOW_TOKEN";
 
-pub(super) async fn flow(arguments: FlowArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn flow(arguments: FlowArgs) -> CommandResult<ExitCode> {
     match arguments.command {
         FlowCommand::Up(arguments) => return up::up(*arguments).await,
         FlowCommand::Deploy(arguments) => deploy(&arguments).await?,
@@ -60,21 +53,7 @@ pub(super) async fn flow(arguments: FlowArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The exit code of an error of these commands, by [`crate::exit_codes::FLOW_EXIT_CODES`].
-pub(super) fn code(error: &anyhow::Error) -> Option<u8> {
-    if let Some(error) = error.downcast_ref::<FlowError>() {
-        return Some(error.exit_code());
-    }
-    if let Some(error) = error.downcast_ref::<UpError>() {
-        return Some(error.exit_code());
-    }
-    if error.is::<BadSecrets>() || error.is::<BadLimits>() || error.is::<CannotReplay>() {
-        return Some(USAGE);
-    }
-    (error.is::<OpenError>() || error.is::<SetupError>()).then(|| Verdict::Unfit.exit_code())
-}
-
-async fn deploy(arguments: &DeployArgs) -> anyhow::Result<()> {
+async fn deploy(arguments: &DeployArgs) -> CommandResult<()> {
     let module = connect::file("the module", &arguments.module)?;
     let deployed = Client::new(&arguments.engine)?.deploy(&module).await?;
     let mut output = io::stdout().lock();
@@ -85,7 +64,7 @@ async fn deploy(arguments: &DeployArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn send(arguments: SendArgs) -> anyhow::Result<()> {
+async fn send(arguments: SendArgs) -> CommandResult<()> {
     let data = connect::json("the message", &arguments.data)?;
     let client = Client::new(&arguments.engine)?;
     Ok(client.send(arguments.id, arguments.kind, &data).await?)

@@ -19,6 +19,7 @@ use serde_json::json;
 use super::client::Client;
 use crate::{
     cli::ReplayArgs,
+    command_error::{CommandResult, exit_code},
     commands::{
         connect,
         output::{self, printable},
@@ -28,14 +29,16 @@ use crate::{
 
 /// The patched module cannot stand in for the one that ran.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CannotReplay {
+enum CannotReplay {
     #[error("could not use {}: {error}", path.display())]
     Module { path: PathBuf, error: NotAModule },
     #[error("could not use {}: it has no workflow {}", path.display(), quoted(.workflow))]
     Workflow { path: PathBuf, workflow: String },
 }
 
-pub(super) async fn replay(arguments: ReplayArgs) -> anyhow::Result<ExitCode> {
+exit_code!(USAGE for CannotReplay);
+
+pub(super) async fn replay(arguments: ReplayArgs) -> CommandResult<ExitCode> {
     let secrets = arguments.secrets.as_deref().map(Secrets::read);
     let secrets = secrets.transpose()?.unwrap_or_default();
     let patched = arguments.patch_module.as_deref();

@@ -8,10 +8,11 @@ use mvm_text::counted;
 use super::{at, client::Client, state};
 use crate::{
     cli::OneFlowArgs,
+    command_error::CommandResult,
     commands::output::{self, Cell},
 };
 
-pub(super) async fn show(arguments: &OneFlowArgs) -> anyhow::Result<()> {
+pub(super) async fn show(arguments: &OneFlowArgs) -> CommandResult<()> {
     let shown = Client::new(&arguments.engine)?.show(arguments.id).await?;
     let mut output = io::stdout().lock();
     match arguments.engine.json {

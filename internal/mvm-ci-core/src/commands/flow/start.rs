@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::client::{Client, FlowError};
 use crate::{
     cli::{OneFlowArgs, StartWhat},
+    command_error::CommandResult,
     commands::{
         connect,
         output::{self, printable},
@@ -28,7 +29,7 @@ const AWAY_MAX: Duration = Duration::from_secs(30);
 /// The pause before it is asked again.
 const PAUSE: Duration = Duration::from_millis(300);
 
-pub(super) async fn start(what: &StartWhat, wait: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn start(what: &StartWhat, wait: bool) -> CommandResult<ExitCode> {
     let request = StartRequest {
         module: what.module.name.clone(),
         version: what.module.version.clone(),
@@ -48,20 +49,20 @@ pub(super) async fn start(what: &StartWhat, wait: bool) -> anyhow::Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn response(arguments: &OneFlowArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn response(arguments: &OneFlowArgs) -> CommandResult<ExitCode> {
     let client = Client::new(&arguments.engine)?;
     let id = arguments.id;
     unless_interrupted(id, answer(&client, id, arguments.engine.json)).await
 }
 
 /// Waits for the response, and prints it.
-async fn answer(client: &Client, id: ExecutionId, json: bool) -> anyhow::Result<()> {
+async fn answer(client: &Client, id: ExecutionId, json: bool) -> CommandResult<()> {
     let response = patiently(async || client.response(id).await).await?;
     Ok(tell(id, response, json)?)
 }
 
 /// Tells the id, and waits for the response, or for the end where none is declared.
-async fn run(client: &Client, id: ExecutionId, json: bool) -> anyhow::Result<()> {
+async fn run(client: &Client, id: ExecutionId, json: bool) -> CommandResult<()> {
     output::say(&format!("workflow {id}"))?;
     let response = patiently(async || client.response(id).await).await?;
     if response.is_null() {
@@ -94,8 +95,8 @@ async fn ended(client: &Client, id: ExecutionId) -> Result<(), FlowError> {
 /// Waits, at most until Ctrl-C, which does nothing to the workflow.
 async fn unless_interrupted(
     id: ExecutionId,
-    waiting: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<ExitCode> {
+    waiting: impl Future<Output = CommandResult<()>>,
+) -> CommandResult<ExitCode> {
     tokio::select! {
         // Ctrl-C is heard before the id is told.
         biased;

@@ -9,14 +9,12 @@ use std::{
     time::Duration,
 };
 
-use anyhow::bail;
 use mvm_client::Token;
 use mvm_flow_core::{
     Engine, Settings, SqliteJournal, api, guest,
     limits::{Limits, ModuleLimits},
     secrets::Secrets,
 };
-use mvm_lab_core::verdict::Verdict;
 use mvm_node_core::http::{self, HEAD_TIMEOUT, Names};
 use tokio::{
     net::TcpListener,
@@ -26,7 +24,12 @@ use tokio::{
 };
 
 use super::TOKEN_VARIABLE;
-use crate::{cli::FlowUpArgs, commands::connect, exit_codes::USAGE};
+use crate::{
+    cli::FlowUpArgs,
+    command_error::{CommandError, CommandResult},
+    commands::connect,
+    exit_codes::{UNFIT, USAGE},
+};
 
 /// As many as a node takes unless told otherwise. Whoever waits for a response holds one.
 const CONNECTIONS_MAX: usize = 512;
@@ -39,7 +42,7 @@ const PRUNE_PERIOD: Duration = Duration::from_secs(60);
 
 /// An engine cannot be started.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UpError {
+enum UpError {
     /// The build lacks the feature `workflows`.
     #[error("{}", mvm_flow_core::NO_ENGINE_MESSAGE)]
     NoEngine,
@@ -53,16 +56,17 @@ pub(crate) enum UpError {
     Listen { bind: SocketAddr, error: io::Error },
 }
 
-impl UpError {
-    pub(super) fn exit_code(&self) -> u8 {
-        match self {
-            Self::Open { .. } => USAGE,
-            Self::NoEngine | Self::Listen { .. } => Verdict::Unfit.exit_code(),
-        }
+impl From<UpError> for CommandError {
+    fn from(error: UpError) -> Self {
+        let exit_code = match error {
+            UpError::Open { .. } => USAGE,
+            UpError::NoEngine | UpError::Listen { .. } => UNFIT,
+        };
+        Self::new(exit_code, error)
     }
 }
 
-pub(super) async fn up(arguments: FlowUpArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn up(arguments: FlowUpArgs) -> CommandResult<ExitCode> {
     if !mvm_flow_core::HAS_ENGINE {
         return Err(UpError::NoEngine.into());
     }
@@ -139,8 +143,12 @@ pub(super) async fn up(arguments: FlowUpArgs) -> anyhow::Result<ExitCode> {
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
-        _ = running.join_next() => bail!("the engine stopped unexpectedly"),
-        _ = serving.join_next() => bail!("the HTTP interface stopped unexpectedly"),
+        _ = running.join_next() => {
+            return Err(CommandError::failed("the engine stopped unexpectedly"));
+        }
+        _ = serving.join_next() => {
+            return Err(CommandError::failed("the HTTP interface stopped unexpectedly"));
+        }
     }
     tracing::info!("stopping");
     stop.send_replace(true);
@@ -165,7 +173,7 @@ async fn prune(journal: &SqliteJournal, retain: u64) {
 }
 
 /// What clients must show. Where others than this host reach the engine, somebody has to say that they may.
-fn token(arguments: &FlowUpArgs) -> anyhow::Result<Option<api::Token>> {
+fn token(arguments: &FlowUpArgs) -> CommandResult<Option<api::Token>> {
     let bind = arguments.bind;
     if arguments.no_token {
         return Ok(None);

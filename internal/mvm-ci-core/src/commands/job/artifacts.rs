@@ -7,7 +7,6 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context as _, ensure};
 use mvm_client::{Artifact, Client, Consistency, Download};
 use mvm_queue_core::FencingToken;
 use mvm_text::quoted;
@@ -15,6 +14,7 @@ use mvm_text::quoted;
 use super::full::copy;
 use crate::{
     cli::ArtifactsArgs,
+    command_error::{CommandError, CommandResult, ErrorContext as _},
     commands::{
         connect::InputError,
         output::{self, Cell},
@@ -25,7 +25,7 @@ pub(super) async fn artifacts(
     client: &Client,
     arguments: &ArtifactsArgs,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let id = &arguments.id;
     let attempt = match arguments.attempt {
         Some(number) => FencingToken(number),
@@ -72,12 +72,13 @@ pub(super) async fn artifacts(
 }
 
 /// The file gets its name only when it is whole.
-async fn save(download: Download, folder: &Path, path: &Path) -> anyhow::Result<()> {
-    ensure!(
-        path.components()
-            .all(|part| matches!(part, Component::Normal(_))),
-        "the path leaves the folder"
-    );
+async fn save(download: Download, folder: &Path, path: &Path) -> CommandResult<()> {
+    if !path
+        .components()
+        .all(|part| matches!(part, Component::Normal(_)))
+    {
+        return Err(CommandError::failed("the path leaves the folder"));
+    }
     let target = folder.join(path);
     fs::create_dir_all(target.with_file_name(""))?;
     let partial = target.with_file_name(format!(".mvm-ci-{}.part", std::process::id()));

@@ -8,9 +8,9 @@ use std::{
 use mvm_client::{Changed, Client};
 use mvm_queue_core::JobId;
 
-use crate::commands::output;
+use crate::{command_error::CommandResult, commands::output};
 
-pub(super) async fn cancel(client: &Client, id: &JobId, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn cancel(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
     let changed = client.cancel(id).await?;
     tell(&changed, json)?;
     if !changed.state.is_finished() {
@@ -19,7 +19,7 @@ pub(super) async fn cancel(client: &Client, id: &JobId, json: bool) -> anyhow::R
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn retry(client: &Client, id: &JobId, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn retry(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
     tell(&client.retry(id).await?, json)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -12,6 +12,7 @@ use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
+    command_error::CommandResult,
     commands::output::{self, Cell},
     exit_codes,
 };
@@ -32,7 +33,7 @@ pub(super) async fn wait(
     ids: &[JobId],
     mut interrupt: Signal,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let mut worst = 0;
     for id in ids {
         let job = tokio::select! {
@@ -71,7 +72,7 @@ async fn until_end(mut events: FollowJob) -> Result<(), ClientError> {
 }
 
 /// Says, beside a job's own output, how it ended.
-pub(super) fn tell(job: &JobView, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) fn tell(job: &JobView, json: bool) -> CommandResult<ExitCode> {
     match json {
         true => tell_end(job, json)?,
         false => output::say(&sentence(job))?,
@@ -100,7 +101,7 @@ fn sentence(job: &JobView) -> String {
 }
 
 /// Nobody waits any more.
-pub(super) fn interrupted(id: &JobId) -> anyhow::Result<ExitCode> {
+pub(super) fn interrupted(id: &JobId) -> CommandResult<ExitCode> {
     output::say(&format!(
         "job {id} continues; `mvm-ci job logs --follow {id}` shows its output, `mvm-ci job cancel {id}` stops it"
     ))?;

@@ -11,6 +11,7 @@ use mvm_queue_core::{Attempt, JobId, Stream};
 use super::logs;
 use crate::{
     cli::LogsArgs,
+    command_error::CommandResult,
     commands::{connect::InputError, members, output},
 };
 
@@ -18,7 +19,7 @@ pub(super) async fn full_output(
     client: &Client,
     arguments: &LogsArgs,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     if json {
         let why = "--full prints bytes as the job wrote them, so it cannot be used with --json"
             .to_owned();
@@ -40,7 +41,7 @@ pub(super) async fn full_output(
 }
 
 /// Prints both streams, and returns whether the node has them.
-async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> anyhow::Result<bool> {
+async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> CommandResult<bool> {
     // A remote worker's attempt has the node through which it claimed, which may be down.
     if attempt.worker != format!("node{}", attempt.node) {
         let worker = output::printable(&attempt.worker);
@@ -68,7 +69,7 @@ async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> anyhow::R
     Ok(true)
 }
 
-pub(super) async fn copy(mut download: Download, mut to: impl Write) -> anyhow::Result<()> {
+pub(super) async fn copy(mut download: Download, mut to: impl Write) -> CommandResult<()> {
     while let Some(piece) = download.next().await? {
         to.write_all(&piece)?;
     }

@@ -9,6 +9,7 @@ use mvm_queue_core::{Filter, Order, PAGE_MAX, UnixMillis, WaitsFor};
 
 use crate::{
     cli::{ListArgs, When},
+    command_error::CommandResult,
     commands::{
         connect::InputError,
         output::{self, Cell},
@@ -19,7 +20,7 @@ pub(super) async fn list(
     client: &Client,
     arguments: ListArgs,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let wanted = match arguments.all {
         true => None,
         false => Some(arguments.limit),

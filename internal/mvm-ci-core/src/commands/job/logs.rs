@@ -15,6 +15,7 @@ use tokio::signal::unix::Signal;
 use super::{end, waits};
 use crate::{
     cli::LogsArgs,
+    command_error::CommandResult,
     commands::output::{self, json_line},
 };
 
@@ -22,7 +23,7 @@ pub(super) async fn logs(
     client: &Client,
     arguments: &LogsArgs,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let id = &arguments.id;
     // Asked in any case: of a job that does not exist there would only be silence.
     let latest = client.job(id, Consistency::Linearizable).await?.attempts;
@@ -59,7 +60,7 @@ pub(super) async fn follow(
     from: LogPlace,
     mut interrupt: Signal,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let mut waits = pin!(waits::tell(client, id));
     let mut follow = client.follow_log(id, from);
     let mut latest = from.attempt;
@@ -110,7 +111,7 @@ fn write(attempt: FencingToken, chunk: &Chunk, json: bool) -> io::Result<()> {
     }
 }
 
-async fn tell_dropped(client: &Client, id: &JobId, attempt: FencingToken) -> anyhow::Result<()> {
+async fn tell_dropped(client: &Client, id: &JobId, attempt: FencingToken) -> CommandResult<()> {
     let attempts = client.attempts(id).await?;
     let found = attempts.iter().find(|found| found.token == attempt);
     let dropped = found.map_or(0, |attempt| attempt.log_dropped_bytes);

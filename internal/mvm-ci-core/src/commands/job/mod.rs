@@ -13,9 +13,12 @@ mod waits;
 use std::process::ExitCode;
 
 use super::connect;
-use crate::cli::{JobArgs, JobCommand};
+use crate::{
+    cli::{JobArgs, JobCommand},
+    command_error::CommandResult,
+};
 
-pub(super) async fn job(arguments: JobArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn job(arguments: JobArgs) -> CommandResult<ExitCode> {
     let client = connect::client(&arguments.node)?;
     let json = arguments.node.json;
     match arguments.command {

@@ -9,12 +9,15 @@ use mvm_client::{Client, Consistency, JobView};
 use mvm_queue_core::{Attempt, AttemptOutcome, JobId, WaitsFor};
 use serde_json::json;
 
-use crate::commands::{
-    output::{self, Cell, Meaning},
-    work,
+use crate::{
+    command_error::CommandResult,
+    commands::{
+        output::{self, Cell, Meaning},
+        work,
+    },
 };
 
-pub(super) async fn show(client: &Client, id: &JobId, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn show(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
     let job = client.job(id, Consistency::Linearizable).await?;
     let attempts = client.attempts(id).await?;
     let mut output = io::stdout().lock();

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::{end, logs};
 use crate::{
     cli::{SubmitArgs, When},
+    command_error::CommandResult,
     commands::{connect::InputError, output, work},
 };
 
@@ -20,7 +21,7 @@ pub(super) async fn submit(
     client: &Client,
     arguments: SubmitArgs,
     json: bool,
-) -> anyhow::Result<ExitCode> {
+) -> CommandResult<ExitCode> {
     let (wait, follow) = (arguments.wait, arguments.follow);
     let submitted = client.submit(&spec(arguments)?).await?;
     let interrupt = end::catch_interrupt()?;

@@ -7,7 +7,6 @@ mod watchdog;
 
 use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, process::ExitCode, time::Duration};
 
-use anyhow::Context as _;
 use futures_util::{TryFutureExt as _, future::join_all};
 use mvm_gateway::Policy;
 use mvm_job::{
@@ -30,6 +29,7 @@ use tokio::{
 
 use self::{checkout::Checkout, watchdog::watched};
 use super::output;
+use crate::command_error::{CommandResult, ErrorContext as _};
 
 const LOGS: &str = "logs";
 const SOURCE: &str = "source";
@@ -40,7 +40,7 @@ const SAVING_GRACE: Duration = Duration::from_secs(7);
 /// The status of a process after `SIGKILL`.
 const KILLED: i32 = 137;
 
-pub(super) async fn run(folder: &Path) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(folder: &Path) -> CommandResult<ExitCode> {
     let file = folder.join(ORDER_FILE);
     let order: Order =
         serde_json::from_slice(&fs::read(&file).context("could not read the order")?)?;

@@ -24,6 +24,7 @@ use super::{
     gravity,
     suite::Suite,
 };
+use crate::command_error::CommandResult;
 
 /// After so many unknown verdicts in a row, the cause will not go away.
 const UNKNOWN_MAX: usize = 3;
@@ -41,7 +42,7 @@ pub(super) struct Episodes<'a> {
 
 impl Episodes<'_> {
     /// Returns the report of the worst episode, with the verdict of the whole hunt. Episodes that have begun run to their end.
-    pub(super) async fn run(&self, allowed: Duration) -> anyhow::Result<Report> {
+    pub(super) async fn run(&self, allowed: Duration) -> CommandResult<Report> {
         let mut interrupts = Interrupts::listen()?;
         let began = Instant::now();
         let _status = Status::new(format_args!("running episodes for {}", show(allowed)));
@@ -83,7 +84,7 @@ impl Episodes<'_> {
         )
     }
 
-    async fn episode(&self, number: u64) -> anyhow::Result<Report> {
+    async fn episode(&self, number: u64) -> CommandResult<Report> {
         let (began, json) = (Instant::now(), self.suite.arguments.json);
         let label = format!("{} episode {number}", self.name);
         let listener = match json {
@@ -112,7 +113,7 @@ impl Episodes<'_> {
         reports: Vec<Report>,
         took: Duration,
         is_interrupted: bool,
-    ) -> anyhow::Result<Report> {
+    ) -> CommandResult<Report> {
         let passed = reports
             .iter()
             .filter(|report| report.verdict == Verdict::Passed)

@@ -10,16 +10,20 @@ use std::{
 use mvm_lab_core::report::Junit;
 use mvm_text::quoted;
 
+use crate::command_error::exit_code;
+
 /// The name of the suite that stands for the command as a whole.
 pub(super) const COMMAND: &str = "mvm-ci test";
 
 /// The report could not be written.
 #[derive(Debug, thiserror::Error)]
 #[error("could not write the JUnit report {}: {source}", quoted(.path.display()))]
-pub(in crate::commands) struct JunitError {
+pub(super) struct JunitError {
     path: PathBuf,
     source: io::Error,
 }
+
+exit_code!(USAGE for JunitError);
 
 /// The open file. It is written in place, because it may be a link, a pipe or `/dev/stdout`.
 pub(super) struct JunitFile {

@@ -2,14 +2,11 @@
 
 use std::{io::Write as _, path::Path, process::ExitCode};
 
-use super::{
-    super::{code, with_causes},
-    Chosen, Runnable,
-};
-use crate::shipped;
+use super::{Chosen, Runnable};
+use crate::{command_error::CommandResult, shipped};
 
 /// Lists all scenarios. The titles of their groups go to standard error, so that each line of standard output is a scenario.
-pub(super) fn scenarios() -> anyhow::Result<ExitCode> {
+pub(super) fn scenarios() -> CommandResult<ExitCode> {
     let examples = shipped::SCENARIOS.map(|scenario| (scenario.name.into(), scenario.about.into()));
     // Nothing runs, so the program's path does not matter.
     let own = mvm_selftest::all(Path::new("mvm-ci")).into_iter();
@@ -34,7 +31,7 @@ pub(super) fn scenarios() -> anyhow::Result<ExitCode> {
 }
 
 /// Lists the tests that the command line names.
-pub(super) fn tests(chosen: &[Chosen]) -> anyhow::Result<ExitCode> {
+pub(super) fn tests(chosen: &[Chosen]) -> CommandResult<ExitCode> {
     let mut output = std::io::stdout().lock();
     let mut exit_code = 0;
     let width = chosen.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
@@ -44,12 +41,8 @@ pub(super) fn tests(chosen: &[Chosen]) -> anyhow::Result<ExitCode> {
                 writeln!(output, "{name:<width$} {}", test.scenario.about)?
             }
             Err(error) => {
-                exit_code = code(error);
-                writeln!(
-                    output,
-                    "{name:<width$} cannot be run: {}",
-                    with_causes(error)
-                )?;
+                exit_code = error.exit_code();
+                writeln!(output, "{name:<width$} cannot be run: {error}")?;
             }
         }
     }

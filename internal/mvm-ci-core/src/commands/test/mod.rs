@@ -10,25 +10,24 @@ mod unnamed;
 
 use std::{collections::BTreeMap, path::Path, process::ExitCode, sync::Arc};
 
-use anyhow::Context;
 use mvm_lab_core::{
     interrupts::Interrupts, report::Junit, runner::RunError, scenario::Scenario, script,
     seed::Seed, verdict::Verdict, warm,
 };
 use mvm_text::quoted;
-use mvm_workload_core::{PlanError, hunt::Hunt, spec::Source};
+use mvm_workload_core::{hunt::Hunt, spec::Source};
 
-pub(super) use self::junit_file::JunitError;
 use self::{
     junit_file::JunitFile,
     suite::{Done, Suite},
 };
 use super::{
-    failed, output, run, with_causes,
-    workload::{self, Test},
+    output, print_error, run,
+    workload::{self, NoWorkload, Test},
 };
 use crate::{
     cli::TestArgs,
+    command_error::{CommandError, CommandResult, ErrorContext as _, exit_code},
     shipped::{self, Shipped},
 };
 
@@ -39,19 +38,23 @@ use crate::{
     quoted(.name),
     known.join(", ")
 )]
-pub(super) struct UnknownScenario {
+struct UnknownScenario {
     name: String,
     known: Vec<String>,
 }
 
+exit_code!(USAGE for UnknownScenario);
+
 /// Nothing is left to be run.
 #[derive(Debug, thiserror::Error)]
 #[error("could not find a test whose name contains {}", quoted(.filter))]
-pub(super) struct NothingLeft {
+struct NothingLeft {
     filter: String,
 }
 
-pub(super) async fn test(arguments: &TestArgs) -> anyhow::Result<ExitCode> {
+exit_code!(USAGE for NothingLeft);
+
+pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
     if arguments.list {
         let is_all = arguments.scenarios.is_empty()
             && arguments.filter.is_none()
@@ -74,7 +77,7 @@ pub(super) async fn test(arguments: &TestArgs) -> anyhow::Result<ExitCode> {
     let ran = run_all(arguments, junit.clone()).await;
     if let (Some(file), Some(junit)) = (file, junit) {
         if let Err(error) = &ran {
-            junit.add_unbegun(junit_file::COMMAND, &with_causes(error));
+            junit.add_unbegun(junit_file::COMMAND, &error.to_string());
         }
         file.write(&junit)?;
     }
@@ -84,7 +87,7 @@ pub(super) async fn test(arguments: &TestArgs) -> anyhow::Result<ExitCode> {
     } else if let [Done { report, .. }] = &done[..]
         && let Err(error) = report
     {
-        return Ok(failed(error));
+        return Ok(print_error(error));
     }
     if done.len() < planned {
         // Only a signal keeps runs from being started.
@@ -95,7 +98,7 @@ pub(super) async fn test(arguments: &TestArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns the runs that are over, and how many were planned.
-async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(Vec<Done>, usize)> {
+async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> CommandResult<(Vec<Done>, usize)> {
     let interrupts = Interrupts::listen().context("could not listen for signals")?;
     let chosen = chosen(arguments)?;
     let planned = chosen.len() * arguments.repeat.get();
@@ -118,7 +121,7 @@ async fn run_all(arguments: &TestArgs, junit: Option<Junit>) -> anyhow::Result<(
 }
 
 /// Why something could not be run; each time it was to be, where it was to be run several times.
-type Unbegun = Arc<anyhow::Error>;
+type Unbegun = Arc<CommandError>;
 
 /// What is to be run, by the name it has on the command line; or why it cannot be.
 type Chosen = (String, Result<Runnable, Unbegun>);
@@ -137,18 +140,20 @@ impl From<Scenario> for Runnable {
 }
 
 /// What the command line names; the regression scenarios where it names none. One that cannot be read hides no other.
-fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
+fn chosen(arguments: &TestArgs) -> CommandResult<Vec<Chosen>> {
     let program = &std::env::current_exe().context("could not find this program's own file")?;
     arguments.workload.choice()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {
-        match choose(program, name, arguments) {
-            Err(error) if error.is::<UnknownScenario>() => return Err(error),
-            scenario => chosen.push((name.clone(), scenario.map_err(Arc::new))),
-        }
+        let Some(runnable) = choose(program, name, arguments).transpose() else {
+            return Err(unknown_scenario(program, name).into());
+        };
+        chosen.push((name.clone(), runnable.map_err(Arc::new)));
     }
     if chosen.is_empty() {
-        anyhow::ensure!(!arguments.workload.is_used(), PlanError::NoWorkload);
+        if arguments.workload.is_used() {
+            return Err(NoWorkload.into());
+        }
         let all = mvm_selftest::all(program).into_iter();
         chosen = all
             .map(|scenario| (scenario.name.to_string(), Ok(scenario.into())))
@@ -165,15 +170,17 @@ fn chosen(arguments: &TestArgs) -> anyhow::Result<Vec<Chosen>> {
 }
 
 /// Finds a scenario by its name, or a test by its path. A folder with a test comes first: `*` means those that are there.
-fn choose(program: &Path, name: &str, arguments: &TestArgs) -> anyhow::Result<Runnable> {
+fn choose(program: &Path, name: &str, arguments: &TestArgs) -> CommandResult<Option<Runnable>> {
     let path = Path::new(name);
     let mut known = mvm_selftest::all(program);
     if let Some(position) = known.iter().position(|scenario| scenario.name == name)
         && !(path.is_dir() && script::topology_file(path).is_file())
     {
         // Built-in scenarios have no workload, and flags for one must not pass unnoticed.
-        anyhow::ensure!(!arguments.workload.is_used(), PlanError::NoWorkload);
-        return Ok(known.swap_remove(position).into());
+        if arguments.workload.is_used() {
+            return Err(NoWorkload.into());
+        }
+        return Ok(Some(known.swap_remove(position).into()));
     }
     // A user's folder that lacks its topology must be refused, not replaced by an example that passes.
     let unpacked = match Shipped::scenario(name) {
@@ -211,25 +218,29 @@ fn choose(program: &Path, name: &str, arguments: &TestArgs) -> anyhow::Result<Ru
             arguments.workload.is_used(),
             &BTreeMap::new(),
         )?;
-        return Ok(Runnable { test, hunt });
+        return Ok(Some(Runnable { test, hunt }));
     }
+    Ok(None)
+}
+
+fn unknown_scenario(program: &Path, name: &str) -> UnknownScenario {
+    let known = mvm_selftest::all(program);
     let known = known.iter().map(|scenario| scenario.name.to_string());
     let shipped = shipped::SCENARIOS.map(|scenario| scenario.name.to_owned());
-    Err(UnknownScenario {
+    UnknownScenario {
         name: name.to_owned(),
         known: shipped.into_iter().chain(known).collect(),
     }
-    .into())
 }
 
 /// One line per run, those that did not pass last.
-fn summarize(arguments: &TestArgs, done: &[Done], planned: usize) -> anyhow::Result<()> {
+fn summarize(arguments: &TestArgs, done: &[Done], planned: usize) -> CommandResult<()> {
     let mut lines = String::from("\n");
     let mut sorted: Vec<&Done> = done.iter().collect();
     sorted.sort_by_key(|done| gravity(done.verdict()));
     for done in sorted {
         let tail = match &done.report {
-            Err(error) => format!("  {}", with_causes(error)),
+            Err(error) => format!("  {error}"),
             Ok(report) if report.verdict == Verdict::Passed => String::new(),
             Ok(report) => format!("  {}", report.folder.display()),
         };

@@ -23,11 +23,11 @@ use mvm_lab_core::{
 use mvm_machine::{cache::Cache, pool::Pool};
 
 use super::{
-    super::{code, deterministic, run, with_causes, workload::Test},
+    super::{deterministic, run, workload::Test},
     Chosen, Runnable, Unbegun,
     hunt::Episodes,
 };
-use crate::cli::TestArgs;
+use crate::{cli::TestArgs, command_error::CommandResult};
 
 /// A cluster keeps about two processors busy.
 const PROCESSORS_PER_RUN: usize = 2;
@@ -56,7 +56,7 @@ impl Done {
     pub(super) fn exit_code(&self) -> u8 {
         match &self.report {
             Ok(report) => report.verdict.exit_code(),
-            Err(error) => code(error),
+            Err(error) => error.exit_code(),
         }
     }
 }
@@ -138,7 +138,7 @@ impl Suite<'_> {
             Err(error) => Err(Unbegun::clone(error)),
         };
         if let (Err(error), Some(junit)) = (&report, &self.junit) {
-            junit.add_unbegun(name, &with_causes(error));
+            junit.add_unbegun(name, &error.to_string());
         }
         Done {
             name: name.to_owned(),
@@ -153,7 +153,7 @@ impl Suite<'_> {
         Runnable { test, hunt }: &Runnable,
         told_as: &str,
         jobs: usize,
-    ) -> anyhow::Result<Report> {
+    ) -> CommandResult<Report> {
         test.try_client().await?;
         if let (Some((hunt, seed)), Some(allowed)) = (hunt, self.arguments.workload.hunt) {
             let episodes = Episodes {
@@ -181,11 +181,7 @@ impl Suite<'_> {
     }
 
     /// Runs a test on the clock that was asked for.
-    pub(super) async fn run_test(
-        &self,
-        test: &Test,
-        options: RunOptions,
-    ) -> anyhow::Result<Report> {
+    pub(super) async fn run_test(&self, test: &Test, options: RunOptions) -> CommandResult<Report> {
         match self.arguments.deterministic {
             true => deterministic::run(test, options, None, None).await,
             false => Ok(runner::run(&test.scenario, options).await?),
@@ -242,13 +238,15 @@ fn told_as<'n>(chosen: &'n [Chosen], name: &'n str, scenario: &'n Scenario) -> &
 
 #[cfg(test)]
 mod tests {
-    use anyhow::anyhow;
     use clap::Parser;
     use rustix::process::{self, getpid, kill_process};
     use tokio::signal::unix::{SignalKind, signal};
 
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::{
+        cli::{Cli, Command},
+        command_error::CommandError,
+    };
 
     #[tokio::test]
     async fn a_signal_that_no_run_heeds_keeps_others_from_being_started() {
@@ -264,7 +262,10 @@ mod tests {
         let mut heard = signal(SignalKind::interrupt()).unwrap();
         kill_process(getpid(), process::Signal::INT).unwrap();
         heard.recv().await;
-        let chosen = vec![("a".to_owned(), Err(Unbegun::new(anyhow!("no such test"))))];
+        let chosen = vec![(
+            "a".to_owned(),
+            Err(Unbegun::new(CommandError::failed("no such test"))),
+        )];
         assert!(suite.run(chosen, interrupts).await.is_empty());
     }
 }

@@ -9,7 +9,7 @@ use mvm_client::{Cause, Client, ClientError, Offer, Prospect, ServerCause};
 use mvm_node_core::worker::Worker;
 use parking_lot::Mutex;
 
-use crate::commands::output::printable;
+use crate::{command_error::exit_code, commands::output::printable};
 
 /// Between two contacts. These also find the next node when one fails, so that a renewal need not.
 const PERIOD: Duration = Duration::from_secs(3);
@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Why no retry can help.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::commands) enum Hopeless {
+pub(super) enum Hopeless {
     #[error(
         "{server} has no routes for remote workers and their output: it runs an older release; upgrade the nodes first"
     )]
@@ -32,6 +32,8 @@ pub(in crate::commands) enum Hopeless {
     #[error(transparent)]
     Other(ClientError),
 }
+
+exit_code!(REFUSED for Hopeless);
 
 /// A worker as it presents itself to the nodes.
 pub(super) struct Contact {

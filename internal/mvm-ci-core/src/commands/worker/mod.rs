@@ -14,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context as _;
 use mvm_client::{Client, Offer};
 use mvm_exec::Isolation;
 use mvm_job::Machines;
@@ -24,12 +23,14 @@ use mvm_node_core::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-pub(super) use self::contact::Hopeless;
 use self::{contact::Contact, queue::RemoteQueue};
 use super::connect::{self, InputError};
-use crate::cli::WorkerArgs;
+use crate::{
+    cli::WorkerArgs,
+    command_error::{CommandResult, ErrorContext as _},
+};
 
-pub(super) async fn worker(arguments: WorkerArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn worker(arguments: WorkerArgs) -> CommandResult<ExitCode> {
     let mut signals = Signals::new()?;
     let machines = arguments
         .config
@@ -100,7 +101,7 @@ fn offer(arguments: &WorkerArgs, machines: Option<&Machines>) -> Result<Offer, I
     }
 }
 
-fn client(arguments: &WorkerArgs) -> anyhow::Result<Client> {
+fn client(arguments: &WorkerArgs) -> CommandResult<Client> {
     let (token_file, ca) = (arguments.token_file.as_deref(), arguments.ca.as_deref());
     let mut options = connect::options(arguments.servers.clone(), token_file, ca)?;
     // A call that gets around to several silent nodes takes a while.
@@ -112,7 +113,7 @@ fn client(arguments: &WorkerArgs) -> anyhow::Result<Client> {
 }
 
 /// Keeps other workers from the directory. They would delete this one's output, and most likely have its name too.
-fn lock(data_dir: &Path) -> anyhow::Result<File> {
+fn lock(data_dir: &Path) -> CommandResult<File> {
     let directory = File::open(data_dir)?;
     match directory.try_lock() {
         Ok(()) => Ok(directory),
