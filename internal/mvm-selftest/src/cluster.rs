@@ -14,8 +14,9 @@ use mvm_text::{duration::show, quoted};
 
 use super::{
     api::{self, Submitted},
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, three_nodes},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, three_nodes},
     deadline::{in_time, timed},
+    services::SERVICE,
 };
 
 /// Jobs submitted on each of the three nodes at once.

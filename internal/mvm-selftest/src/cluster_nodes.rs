@@ -23,10 +23,9 @@ use super::{
     api::{self, Answer, Submitted},
     deadline::{in_time, timed},
     ledger::Ledger,
+    services::SERVICE,
 };
 
-/// The service's name in the machines.
-pub(super) const SERVICE: &str = "mvm-ci";
 /// Where the program is found in the machines.
 pub(super) const PROGRAM: &str = "/usr/bin/mvm-ci";
 /// A translated guest runs a node at a tenth of the host's speed, and many may share a processor.

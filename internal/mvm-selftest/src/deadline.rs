@@ -7,7 +7,7 @@ use mvm_lab_core::{
     verdict::Verdict,
 };
 
-use super::{cluster_nodes::SERVICE, firewall::BY_TOKENS};
+use super::services::{BY_TOKENS, SERVICE};
 
 /// The host's load during some work.
 pub(super) struct Timing {

@@ -9,8 +9,9 @@ use mvm_lab_core::{
 use mvm_queue_check::Plan;
 
 use super::{
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, LEASE, SERVICE, three_with_workers},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, LEASE, three_with_workers},
     judged::{ALL_COMPLETE, Judged},
+    services::SERVICE,
 };
 
 /// How a leader is lost.

@@ -16,8 +16,9 @@ use mvm_text::quoted;
 
 use super::{
     api,
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, PROGRAM, SERVICE, topology},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, PROGRAM, topology},
     deadline::in_time,
+    services::{BY_TOKENS, SERVICE},
     writes,
 };
 
@@ -41,8 +42,6 @@ const PORTS: [&str; 3] = [
 /// A port on which nodes listen and which no rule opens: that of their workflows.
 const OTHER_PORT: u16 = api::FLOW_PORT;
 
-/// The same node, which lets in nobody without a token.
-pub(super) const BY_TOKENS: &str = "mvm-ci-by-tokens";
 /// The tokens it knows.
 const TOKENS: &str = "/data/tokens.toml";
 

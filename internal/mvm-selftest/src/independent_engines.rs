@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 
 use super::{
     api,
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, three_nodes},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, three_nodes},
     deadline::in_time,
+    services::SERVICE,
     workflows::{self, RUNS_ALLOWED},
 };
 

@@ -23,6 +23,7 @@ mod minority;
 mod one_way;
 mod pair;
 mod power;
+mod services;
 mod simple_network;
 mod slow_links;
 mod steal;

@@ -9,7 +9,8 @@ use mvm_lab_core::{
 
 use super::{
     api::Submitted,
-    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, SERVICE, formed, topology},
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, formed, topology},
+    services::SERVICE,
 };
 
 pub(super) fn scenario(program: &Path) -> Scenario {

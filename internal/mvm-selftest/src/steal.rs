@@ -19,11 +19,10 @@ use serde_json::json;
 
 use super::{
     api, clock,
-    cluster_nodes::{
-        AGREE_ALLOWED, Cluster, FORM_ALLOWED, LEASE, SERVICE, SLOTS, three_with_workers,
-    },
+    cluster_nodes::{AGREE_ALLOWED, Cluster, FORM_ALLOWED, LEASE, SLOTS, three_with_workers},
     deadline::{Timing, timed},
     judged::Judged,
+    services::SERVICE,
 };
 
 /// The node that takes the jobs.

@@ -1,0 +1,6 @@
+//! Names of the services that run nodes in the machines.
+
+/// The service of a node.
+pub(super) const SERVICE: &str = "mvm-ci";
+/// The same node, configured to require tokens.
+pub(super) const BY_TOKENS: &str = "mvm-ci-by-tokens";
