@@ -1,13 +1,7 @@
-//! One run of an execution by its owner: from its claim to its end, or to where it waits.
-//!
-//! ```text
-//!   claim ──▶ journal read, module compiled ──▶ guest ⇄ Live (core + effects + tail) ──▶ finish | park
-//!                 meanwhile: orders (cancel: at once; pause: at the next command)
-//! ```
+//! The [`Host`] of a running execution, which performs its effects and writes its journal.
 
 use std::{
     collections::VecDeque,
-    panic::AssertUnwindSafe,
     sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
@@ -15,200 +9,22 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::sync::watch;
 
+use super::{Past, Rim, WALL_CHECK, after, left, told};
 use crate::{
     abi::{Answer, Command, Line},
-    callers::Callers,
     entropy::entropy,
     execution::{Effect, Execution, Given, Mode, Performed, Step},
-    guest::{CannotRun, End, Guests, Host, Runnable, Stopped},
-    http::Http,
+    guest::{End, Host, Runnable, Stopped},
     id::{ExecutionId, UnixMillis},
-    journal::{Claim, INPUT_BYTES_MAX, Journal, Message, Order, Outcome, Refused, Start, Wait},
-    limits::Room,
-    metrics::{Ended, Metrics},
-    record::{FORMAT, Record, SecretReference, read},
-    refusal::{cut, fail, settle},
-    secrets::Secrets,
+    journal::{Claim, INPUT_BYTES_MAX, Journal, Message, Outcome, Refused, Start, Wait},
+    metrics::Ended,
+    record::{FORMAT, Record, SecretReference},
+    refusal::cut,
     tail::Tail,
 };
 
-/// How often is looked at the wall clock.
-const WALL_CHECK: Duration = Duration::from_secs(1);
 /// How soon an execution that lacks a secret is looked at again.
 const LACK_PAUSE: Duration = Duration::from_secs(30);
-
-/// What all runs of an engine share.
-#[derive(Debug)]
-pub(crate) struct Rim<J: Journal> {
-    pub(crate) journal: Arc<J>,
-    pub(crate) guests: Guests<Live<J>>,
-    pub(crate) http: Http,
-    pub(crate) secrets: Secrets,
-    /// The name of this engine, for journals.
-    pub(crate) name: String,
-    pub(crate) room: Arc<Room>,
-    /// How long a guest that waits stays in memory.
-    pub(crate) patience: Duration,
-    pub(crate) callers: Callers,
-    pub(crate) metrics: Arc<Metrics>,
-}
-
-/// Runs an execution. `stop` asks it to give the execution back at its next command.
-pub(crate) async fn run<J: Journal>(rim: &Arc<Rim<J>>, claim: Claim, stop: watch::Receiver<bool>) {
-    let claim = Arc::new(claim);
-    let id = claim.id;
-    rim.metrics.run_begins();
-    let (pause, paused) = watch::channel(false);
-    let running = AssertUnwindSafe(attempt(rim, &claim, stop, paused)).catch_unwind();
-    let ended = tokio::select! {
-        ended = running => match ended {
-            Ok(ended) => ended,
-            // A defect of ours, which the next run would meet again.
-            Err(_panic) => fail(&*rim.journal, &claim, "the engine panicked".into()).await,
-        },
-        order = orders(&*rim.journal, &claim, &pause) => order.map(|()| Ended::Cancelled),
-    };
-    let ended = match ended {
-        Ok(ended) => ended,
-        Err(refused) => settle(&*rim.journal, &claim, refused).await,
-    };
-    if matches!(ended, Ended::Completed | Ended::Failed | Ended::Cancelled) {
-        rim.callers.forget(id);
-    }
-    rim.metrics.run_ended(ended);
-}
-
-/// Waits for the order to end it, which is obeyed, and passes on the one to pause.
-async fn orders<J: Journal>(
-    journal: &J,
-    claim: &Claim,
-    pause: &watch::Sender<bool>,
-) -> Result<(), Refused> {
-    let mut news = journal.watch(claim.id);
-    loop {
-        match journal.order(claim).await? {
-            Order::GoOn => {}
-            Order::Pause => {
-                pause.send_replace(true);
-            }
-            Order::Cancel(reason) => {
-                tracing::info!(workflow = %claim.id, reason, "cancelled");
-                return journal
-                    .finish(claim, None, Outcome::Cancelled { reason })
-                    .await;
-            }
-        }
-        news.changed().await;
-    }
-}
-
-async fn attempt<J: Journal>(
-    rim: &Arc<Rim<J>>,
-    claim: &Arc<Claim>,
-    stop: watch::Receiver<bool>,
-    paused: watch::Receiver<bool>,
-) -> Result<Ended, Refused> {
-    let journal = &*rim.journal;
-    let mut frames = Vec::new();
-    while (frames.len() as u64) < claim.frames {
-        let more = journal.frames(claim.id, frames.len() as u64).await?;
-        if more.is_empty() {
-            break;
-        }
-        frames.extend(more);
-    }
-    let had = frames.len() as u64;
-    let had_bytes: usize = frames.iter().map(Vec::len).sum();
-    let past: Vec<_> = match read(&frames) {
-        Ok(records) => records.into_iter().map(|(_, record)| record).collect(),
-        Err(error) => return fail(journal, claim, error.to_string()).await,
-    };
-    drop(frames);
-    let bytes = async { Ok::<_, NotRun>(journal.module_bytes(&claim.hash).await?) };
-    let module = match rim.guests.module(&claim.hash, bytes).await {
-        Ok(module) => module,
-        Err(NotRun::Refused(refused)) => return Err(refused),
-        Err(NotRun::Cannot(error)) => return fail(journal, claim, error.to_string()).await,
-    };
-    if !module.has(&claim.workflow) {
-        let reason = format!(
-            "module {} {} has no workflow {:?}",
-            claim.module, claim.version, claim.workflow
-        );
-        return fail(journal, claim, reason).await;
-    }
-    let limits = rim.room.limits().of(&claim.module);
-    let began = past.iter().find_map(|record| match record {
-        Record::Taken { at, .. } => Some(*at),
-        _ => None,
-    });
-    let began = began.unwrap_or_else(|| UnixMillis::of(SystemTime::now()));
-    let past = Past {
-        frames: had,
-        bytes: had_bytes as u64,
-        records: past,
-        began,
-    };
-    let live = Live::new(rim, claim, module.clone(), past, stop, paused);
-    let running = async {
-        let (end, live) = module.run(&claim.workflow, live, limits.guest).await;
-        live.ended(end).await
-    };
-    let Some(run_time) = limits.run_time else {
-        return running.await;
-    };
-    tokio::select! {
-        ended = running => ended,
-        () = until(after(began, run_time)) => {
-            let reason = format!(
-                "it has not ended within {} s, the time limit of module {}",
-                run_time.as_secs(),
-                claim.module
-            );
-            fail(journal, claim, reason).await
-        }
-    }
-}
-
-/// What an execution did before this run.
-struct Past {
-    /// Of its journal.
-    frames: u64,
-    bytes: u64,
-    records: Vec<Record>,
-    /// When its first run began.
-    began: UnixMillis,
-}
-
-fn after(time: UnixMillis, duration: Duration) -> UnixMillis {
-    let millis = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-    UnixMillis(time.0.saturating_add(millis))
-}
-
-/// Waits for a time by the wall clock, which may be set meanwhile.
-async fn until(time: UnixMillis) {
-    while let Some(left) = left(time) {
-        tokio::time::sleep(left.min(WALL_CHECK)).await;
-    }
-}
-
-/// Why a module is not run.
-enum NotRun {
-    Refused(Refused),
-    Cannot(CannotRun),
-}
-
-impl From<Refused> for NotRun {
-    fn from(refused: Refused) -> Self {
-        Self::Refused(refused)
-    }
-}
-
-impl From<CannotRun> for NotRun {
-    fn from(error: CannotRun) -> Self {
-        Self::Cannot(error)
-    }
-}
 
 /// What a guest's commands come to while its execution lives.
 pub(crate) struct Live<J: Journal> {
@@ -235,7 +51,7 @@ pub(crate) struct Live<J: Journal> {
 }
 
 impl<J: Journal> Live<J> {
-    fn new(
+    pub(super) fn new(
         rim: &Arc<Rim<J>>,
         claim: &Arc<Claim>,
         module: Runnable<Self>,
@@ -504,7 +320,7 @@ impl<J: Journal> Live<J> {
     }
 
     /// Tells the store how the guest ended.
-    async fn ended(mut self, end: End) -> Result<Ended, Refused> {
+    pub(super) async fn ended(mut self, end: End) -> Result<Ended, Refused> {
         let wait = Wait {
             until: None,
             message_beyond: None,
@@ -580,13 +396,6 @@ impl<J: Journal> Host for Live<J> {
     }
 }
 
-/// Returns once something was told; never, if nobody is left to tell it.
-pub(crate) async fn told(something: &mut watch::Receiver<bool>) {
-    if something.wait_for(|told| *told).await.is_err() {
-        std::future::pending::<()>().await;
-    }
-}
-
 /// Puts a line of a workflow into this process's log.
 fn emit(claim: &Claim, level: &str, text: &str) {
     let (workflow, name) = (claim.id, &claim.workflow);
@@ -597,13 +406,4 @@ fn emit(claim: &Claim, level: &str, text: &str) {
         "debug" => tracing::debug!(target: "workflow", %workflow, name, "{text}"),
         _ => tracing::trace!(target: "workflow", %workflow, name, "{text}"),
     }
-}
-
-/// How long it is until a time; nothing if that is past.
-fn left(until: UnixMillis) -> Option<Duration> {
-    let left = until.0.saturating_sub(UnixMillis::of(SystemTime::now()).0);
-    u64::try_from(left)
-        .ok()
-        .filter(|left| *left > 0)
-        .map(Duration::from_millis)
 }
