@@ -83,7 +83,8 @@ impl Replica {
         self.core.campaign().await;
     }
 
-    /// Tries to transfer leadership to another voter, and returns whether that succeeded.
+    /// Tries to transfer leadership to another voter, and returns whether that succeeded. The
+    /// caller must not write on this node afterwards.
     #[boxed]
     pub async fn hand_over(&self) -> bool {
         self.core.hand_over().await

@@ -78,7 +78,7 @@ impl<J: Journal> Engine<J> {
         let module = describe(&bytes)?;
         let bytes: Arc<[u8]> = bytes.into();
         let given = Arc::clone(&bytes);
-        self.rim
+        self.context
             .guests
             .module(&module.hash, async move { Ok::<_, Denied>(given.to_vec()) })
             .await?;

@@ -15,7 +15,7 @@ use crate::{
     limits::{Limits, Room},
     metrics::Metrics,
     module::Description,
-    run::{Rim, run, told},
+    run::{RunContext, run, wait_for_signal},
     secrets::Secrets,
 };
 
@@ -69,7 +69,7 @@ pub enum SetupError {
 /// Runs workflows of a journal.
 #[derive(Debug)]
 pub struct Engine<J: Journal> {
-    pub(crate) rim: Arc<Rim<J>>,
+    pub(crate) context: Arc<RunContext<J>>,
     described: Mutex<Described>,
     pub(crate) describing: tokio::sync::Mutex<()>,
     slots: usize,
@@ -83,7 +83,7 @@ impl<J: Journal> Engine<J> {
     /// Sets an engine up; [`Engine::run`] makes it work.
     pub fn new(journal: Arc<J>, settings: Settings) -> Result<Self, SetupError> {
         Ok(Self {
-            rim: Arc::new(Rim {
+            context: Arc::new(RunContext {
                 journal,
                 guests: Guests::new(settings.cache.as_deref())?,
                 http: Http::new()?,
@@ -104,17 +104,17 @@ impl<J: Journal> Engine<J> {
 
     /// What it counts.
     pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.rim.metrics
+        &self.context.metrics
     }
 
     /// Who waits for responses.
     pub fn callers(&self) -> &Callers {
-        &self.rim.callers
+        &self.context.callers
     }
 
     /// Its journal.
     pub fn journal(&self) -> &Arc<J> {
-        &self.rim.journal
+        &self.context.journal
     }
 
     pub(crate) fn described(&self) -> MutexGuard<'_, Described> {
@@ -133,7 +133,9 @@ impl<J: Journal> Engine<J> {
             while running.try_join_next().is_some() {}
             let free = self.slots.saturating_sub(running.len());
             if claiming.is_none() && free > 0 {
-                claiming = Some(Box::pin(self.rim.journal.claim(free, &self.rim.room)));
+                claiming = Some(Box::pin(
+                    self.context.journal.claim(free, &self.context.room),
+                ));
             }
             let claimed = async {
                 match claiming.as_mut() {
@@ -142,7 +144,7 @@ impl<J: Journal> Engine<J> {
                 }
             };
             let claims = tokio::select! {
-                () = told(&mut stop) => break,
+                () = wait_for_signal(&mut stop) => break,
                 Some(_) = running.join_next() => continue,
                 claims = claimed => claims,
             };
@@ -150,10 +152,10 @@ impl<J: Journal> Engine<J> {
             match claims {
                 Ok(claims) => {
                     for claim in claims {
-                        let (rim, stop) = (Arc::clone(&self.rim), stop.clone());
-                        let counted = self.rim.room.enter(&claim.module);
+                        let (context, stop) = (Arc::clone(&self.context), stop.clone());
+                        let counted = self.context.room.enter(&claim.module);
                         running.spawn(async move {
-                            run(&rim, claim, stop).await;
+                            run(&context, claim, stop).await;
                             drop(counted);
                         });
                     }

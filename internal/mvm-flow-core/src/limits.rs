@@ -1,4 +1,4 @@
-//! What workflows may have, by their module: a file of the operator's.
+//! Per-module resource limits, which the operator sets in a file.
 //!
 //! ```toml
 //! [default]                    # of modules that are not named; what is left out is as without a file
@@ -30,10 +30,10 @@ const MIB: u64 = 1024 * 1024;
 /// The largest memory of a WebAssembly guest.
 const MEMORY_MIB_MAX: u64 = 4096;
 
-/// What one guest may have.
+/// The resource limits of one guest.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct GuestLimits {
-    /// Memory.
+    /// The maximum size of its memory.
     pub memory_bytes: usize,
     /// Instructions between two commands that are recorded, or before the first and after the last.
     pub instructions: u64,
@@ -43,22 +43,22 @@ impl Default for GuestLimits {
     fn default() -> Self {
         Self {
             memory_bytes: 256 * 1024 * 1024,
-            // Some ten seconds.
+            // About ten seconds.
             instructions: 20_000_000_000,
         }
     }
 }
 
-/// What one workflow of a module may have.
+/// The limits of each workflow of a module.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ModuleLimits {
     /// Memory, and instructions between two commands.
     pub guest: GuestLimits,
-    /// Its journal.
+    /// The maximum size of the journal.
     pub journal_bytes: u64,
-    /// From its first step to its end.
+    /// The time limit, counted from the first step.
     pub run_time: Option<Duration>,
-    /// How many run at once.
+    /// The maximum number of concurrent runs.
     pub runs: Option<u32>,
 }
 

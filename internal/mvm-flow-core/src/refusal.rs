@@ -1,5 +1,5 @@
-//! What becomes of an execution when the store refused something of its run: it fails where that is its own fault, and is
-//! given back otherwise, to be run again.
+//! Handles journal errors during a run. The execution fails if it caused the error, and is released
+//! for a retry otherwise.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,10 +9,10 @@ use crate::{
     metrics::Ended,
 };
 
-/// How soon a run begins again, and how soon a store that does not even take it back is asked again.
-const PAUSE: Duration = Duration::from_secs(5);
+/// The delay before a run is repeated, and between attempts to release it.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Leaves the execution in a state in which somebody goes on with it, or nobody has to.
+/// Retries until the execution is finished, released or owned by another engine.
 pub(crate) async fn settle<J: Journal>(journal: &J, claim: &Claim, mut refused: Refused) -> Ended {
     loop {
         let settled = match &refused {
@@ -23,47 +23,47 @@ pub(crate) async fn settle<J: Journal>(journal: &J, claim: &Claim, mut refused: 
             Refused::JournalFull { .. } | Refused::Invalid { .. } => {
                 fail(journal, claim, refused.to_string()).await
             }
-            _ => give_back(journal, claim, &refused).await,
+            _ => release(journal, claim, &refused).await,
         };
         refused = match settled {
             Ok(ended) => return ended,
             Err(refused) => refused,
         };
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn give_back<J: Journal>(
+async fn release<J: Journal>(
     journal: &J,
     claim: &Claim,
     refused: &Refused,
 ) -> Result<Ended, Refused> {
     tracing::warn!(workflow = %claim.id, %refused, "the run ended without a result and will be repeated");
     let wait = Wait {
-        until: Some(UnixMillis::of(SystemTime::now() + PAUSE)),
+        until: Some(UnixMillis::of(SystemTime::now() + RETRY_DELAY)),
         message_beyond: None,
-        lacks: Some(cut(refused.to_string())),
+        lacks: Some(truncate_reason(refused.to_string())),
     };
     journal.park(claim, Append::default(), wait).await?;
     Ok(Ended::Broken)
 }
 
-/// Ends an execution whose journal cannot be added to.
+/// Fails an execution without appending to its journal.
 pub(crate) async fn fail<J: Journal>(
     journal: &J,
     claim: &Claim,
     reason: String,
 ) -> Result<Ended, Refused> {
     tracing::warn!(workflow = %claim.id, reason, "failed");
-    let reason = cut(reason);
+    let reason = truncate_reason(reason);
     journal
         .finish(claim, None, Outcome::Failed { reason })
         .await?;
     Ok(Ended::Failed)
 }
 
-/// As much of a reason as stores take.
-pub(crate) fn cut(mut reason: String) -> String {
+/// Truncates a reason and replaces NUL characters, so that every journal accepts it.
+pub(crate) fn truncate_reason(mut reason: String) -> String {
     reason = reason.replace('\0', "\u{fffd}");
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     reason

@@ -1,4 +1,5 @@
-//! How entries, votes and memberships are written, in the log as in messages: fixed numbers, little end first.
+//! The binary format of votes, log ids and memberships, on disk and in messages. Integers are
+//! fixed-width and little-endian.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use openraft::{CommittedLeaderId, LeaderId};
 
 use crate::types::{Incarnation, LogId, Membership, StoredMembership, Vote};
 
-/// Bytes that nothing of this crate wrote.
+/// The input is truncated or not in this format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the data is not in this version's format")]
 pub(crate) struct Malformed;
@@ -18,7 +19,7 @@ impl From<TryGetError> for Malformed {
     }
 }
 
-/// Nothing of this crate has as many bytes as do not fit.
+/// Converts a length for encoding. No value in this crate is large enough to saturate it.
 pub(crate) fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
@@ -30,9 +31,10 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 
 pub(crate) fn get_bytes(from: &mut Bytes) -> Result<Bytes, Malformed> {
     let length = from.try_get_u32_le()? as usize;
-    match from.len() >= length {
-        true => Ok(from.split_to(length)),
-        false => Err(Malformed),
+    if from.len() >= length {
+        Ok(from.split_to(length))
+    } else {
+        Err(Malformed)
     }
 }
 
@@ -106,14 +108,15 @@ pub(crate) fn get_membership(from: &mut Bytes) -> Result<Membership, Malformed> 
     for _ in 0..from.try_get_u32_le()? {
         nodes.insert(from.try_get_u64_le()?, Incarnation(from.try_get_u64_le()?));
     }
-    // The library takes it for a mistake of ours, and panics.
+    // openraft panics on a voter that is not among the nodes.
     let known = configs
         .iter()
         .flatten()
         .all(|voter| nodes.contains_key(voter));
-    match known {
-        true => Ok(Membership::new(configs, nodes)),
-        false => Err(Malformed),
+    if known {
+        Ok(Membership::new(configs, nodes))
+    } else {
+        Err(Malformed)
     }
 }
 

@@ -4,21 +4,21 @@ use std::{path::PathBuf, time::Duration};
 
 use crate::types::Incarnation;
 
-/// What a node is told about itself and its times.
+/// The identity, folders and timing of a replica.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Its number.
+    /// The node's number.
     pub node: u64,
-    /// Which data directory it has.
+    /// The identity of the node's data directory.
     pub incarnation: Incarnation,
-    /// Where its files are.
+    /// The folder of the log and the database.
     pub folder: PathBuf,
-    /// Where backups go.
+    /// The folder for backups.
     pub backups: PathBuf,
-    /// How often a leader says that it lives.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for at least this long wants to lead ...
+    /// The minimum time without a heartbeat before a follower starts an election.
     pub election_min: Duration,
-    /// ... and at most this long.
+    /// The maximum time without a heartbeat before a follower starts an election.
     pub election_max: Duration,
 }

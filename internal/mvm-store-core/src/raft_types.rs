@@ -2,20 +2,20 @@
 
 use crate::{
     database::Copy,
-    types::{Answer, Data, Incarnation},
+    types::{Answer, EntryData, Incarnation},
 };
 
 openraft::declare_raft_types!(
     /// The types of the Raft group.
-    pub(crate) Types:
-        D = Data,
+    pub(crate) RaftTypes:
+        D = EntryData,
         R = Answer,
         NodeId = u64,
         Node = Incarnation,
         SnapshotData = Copy,
 );
 
-pub(crate) type Entry = openraft::Entry<Types>;
-pub(crate) type Payload = openraft::EntryPayload<Types>;
-pub(crate) type Snapshot = openraft::Snapshot<Types>;
-pub(crate) type Raft = openraft::Raft<Types>;
+pub(crate) type Entry = openraft::Entry<RaftTypes>;
+pub(crate) type Payload = openraft::EntryPayload<RaftTypes>;
+pub(crate) type Snapshot = openraft::Snapshot<RaftTypes>;
+pub(crate) type Raft = openraft::Raft<RaftTypes>;

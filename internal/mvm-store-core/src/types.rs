@@ -1,4 +1,4 @@
-//! What Raft is told of this store: the kinds of its entries, members, answers and copies.
+//! Identifiers and values that all layers of the store share.
 
 use std::fmt;
 
@@ -13,12 +13,12 @@ pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Incarnation>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
 
-/// Which data directory a member is. One that lost its disk comes back with another, and has no part in what the former
-/// one promised until the log says that it is a member again.
+/// Identifies a member's data directory. A node that lost its disk returns with a new incarnation,
+/// which inherits no votes or acknowledgements and must be admitted through the log.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Incarnation(pub u64);
 
-/// The last entry that some data has. Of two nodes, the one with the greater reach has the newer data, as in an election.
+/// The last entry of a log or database. A greater reach means newer data, as in an election.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Reach {
     term: u64,
@@ -42,21 +42,21 @@ impl fmt::Display for Reach {
     }
 }
 
-/// What an entry of the log has for the database; see [`crate::write`].
+/// The encoded database operation of a log entry; see [`crate::write`].
 #[derive(Clone, PartialEq)]
-pub(crate) struct Data(pub(crate) Bytes);
+pub(crate) struct EntryData(pub(crate) Bytes);
 
-impl fmt::Debug for Data {
+impl fmt::Debug for EntryData {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} bytes", self.0.len())
     }
 }
 
-/// What became of an entry on this replica.
+/// The result of applying an entry on this replica.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// It was applied. With the rows that the writer asked for.
+    /// The entry was applied. Holds the rows that the writer requested.
     Done(Vec<String>),
-    /// It was applied, and it was refused by every replica's database alike, without effect.
+    /// Every replica's database rejected the entry, so it had no effect.
     Refused(String),
 }

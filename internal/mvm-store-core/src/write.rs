@@ -10,7 +10,7 @@ use mvm_queue_core::sql::{Statement, Value};
 
 use crate::{
     codec::{Malformed, get_bytes, get_text, length, put_bytes},
-    types::Data,
+    types::EntryData,
 };
 
 /// What one entry does.
@@ -37,7 +37,7 @@ const TEXT: u8 = 2;
 const BLOB: u8 = 3;
 
 impl Work {
-    pub(crate) fn encode(&self) -> Data {
+    pub(crate) fn encode(&self) -> EntryData {
         let mut out = Vec::new();
         match self {
             Self::Write {
@@ -58,10 +58,10 @@ impl Work {
                 put_bytes(&mut out, name.as_bytes());
             }
         }
-        Data(Bytes::from(out))
+        EntryData(Bytes::from(out))
     }
 
-    pub(crate) fn decode(Data(data): &Data) -> Result<Self, Malformed> {
+    pub(crate) fn decode(EntryData(data): &EntryData) -> Result<Self, Malformed> {
         let mut from = data.clone();
         match from.try_get_u8()? {
             WRITE => {
@@ -85,13 +85,13 @@ impl Work {
     }
 
     /// The number under which something may be asked about a write.
-    pub(crate) fn question(Data(data): &Data) -> Option<u64> {
+    pub(crate) fn question(EntryData(data): &EntryData) -> Option<u64> {
         let question = data.get(1..9)?.try_into().ok()?;
         (data.first() == Some(&WRITE)).then(|| u64::from_le_bytes(question))
     }
 
     /// Whether what the database holds right after this entry is looked at later.
-    pub(crate) fn pins(Data(data): &Data) -> bool {
+    pub(crate) fn pins(EntryData(data): &EntryData) -> bool {
         matches!(data.first(), Some(&(COMPARE | BACK_UP)))
     }
 }
@@ -163,7 +163,10 @@ mod tests {
             let data = work.encode();
             assert_eq!(Work::decode(&data).unwrap(), work);
             for cut in 0..data.0.len() {
-                assert_eq!(Work::decode(&Data(data.0.slice(..cut))), Err(Malformed));
+                assert_eq!(
+                    Work::decode(&EntryData(data.0.slice(..cut))),
+                    Err(Malformed)
+                );
             }
         }
     }

@@ -25,52 +25,52 @@ pub const HAS_ENGINE: bool = cfg!(feature = "engine");
 /// The error message of a build without the feature `engine`.
 pub const NO_ENGINE_MESSAGE: &str = "this build of mvm-ci has no workflow engine; `cargo build -p mvm-ci` builds the complete program";
 
-/// What a guest's commands come to.
+/// Handles the commands of a guest.
 pub trait Host: Send + 'static {
     /// Answers a command, or stops the guest.
     fn submit(&mut self, command: Command) -> BoxFuture<'_, Result<Answer, Stopped>>;
 }
 
-/// Why the host stopped a guest.
+/// The reason for which the host stopped a guest.
 #[derive(Debug, thiserror::Error)]
 pub enum Stopped {
-    /// The core says so.
+    /// The execution's state machine halted.
     #[error(transparent)]
     Halt(#[from] Halt),
-    /// It waits, and need not be in memory meanwhile.
+    /// The guest is waiting and can be unloaded meanwhile.
     #[error("it waits")]
     Waits(Wait),
-    /// It waits for a secret, and is looked at again.
+    /// The guest needs an unavailable secret and will be retried.
     #[error("{0}")]
     Lacks(String),
-    /// Somebody wants it to be paused.
+    /// A pause was requested.
     #[error("it is paused")]
     Paused,
-    /// The store does not take what it does.
+    /// The journal rejected an operation.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// It did what workflows must not do.
+    /// The guest violated a rule or a limit.
     #[error("{0}")]
     Misbehaved(String),
 }
 
-/// How a guest ended.
+/// The result of running a guest.
 #[derive(Debug)]
 pub enum End {
     /// The workflow returned.
     Returned,
-    /// The host stopped it.
+    /// The host stopped the guest.
     Stopped(Stopped),
-    /// It trapped, as a panic does.
+    /// The guest trapped, for example by panicking.
     Trapped {
-        /// What the trap says.
+        /// The trap's message.
         trap: String,
-        /// What it did wrong before, which may be the reason.
+        /// The guest's last error before the trap, which may be its cause.
         complaint: Option<String>,
     },
 }
 
-/// Modules cannot be run here.
+/// The runtime could not be set up, or a module could not be compiled.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}: {why}")]
 pub struct CannotRun {

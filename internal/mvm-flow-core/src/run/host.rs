@@ -9,7 +9,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::sync::watch;
 
-use super::{Past, Rim, WALL_CHECK, after, left, told};
+use super::{CLOCK_POLL_INTERVAL, ExecutionHistory, RunContext, after, left, wait_for_signal};
 use crate::{
     abi::{Answer, Command, Line},
     entropy::entropy,
@@ -19,57 +19,58 @@ use crate::{
     journal::{Claim, INPUT_BYTES_MAX, Journal, Message, Outcome, Refused, Start, Wait},
     metrics::Ended,
     record::{FORMAT, Record, SecretReference},
-    refusal::cut,
+    refusal::truncate_reason,
     tail::Tail,
 };
 
-/// How soon an execution that lacks a secret is looked at again.
-const LACK_PAUSE: Duration = Duration::from_secs(30);
+/// The delay before retrying an execution that lacks a secret.
+const SECRET_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// What a guest's commands come to while its execution lives.
-pub(crate) struct Live<J: Journal> {
-    rim: Arc<Rim<J>>,
+/// Performs and records the commands of a running execution.
+pub(crate) struct LiveHost<J: Journal> {
+    context: Arc<RunContext<J>>,
     claim: Arc<Claim>,
     module: Runnable<Self>,
     execution: Execution,
     tail: Tail<J>,
-    /// Of the journal.
+    /// The size of the journal.
     bytes: u64,
     bytes_max: u64,
-    /// When the execution must have ended.
+    /// The end of the execution's time limit.
     deadline: Option<UnixMillis>,
-    /// For how long a guest may sleep in memory.
+    /// The longest sleep for which the guest stays in memory.
     patience: Duration,
-    /// Messages that wait, as far as they have been looked at.
+    /// Messages that were fetched but not yet received by the guest.
     inbox: VecDeque<Message>,
-    /// The last of them, or of those that came before.
+    /// The number of the last fetched message.
     inbox_seen: u64,
     stop: watch::Receiver<bool>,
     paused: watch::Receiver<bool>,
-    /// The text of the latest command, if that was the logging of an error: what a panic says before its trap.
+    /// The message of the latest command if it logged an error, as a panic does before its trap.
     last_error: Option<String>,
 }
 
-impl<J: Journal> Live<J> {
+impl<J: Journal> LiveHost<J> {
     pub(super) fn new(
-        rim: &Arc<Rim<J>>,
+        context: &Arc<RunContext<J>>,
         claim: &Arc<Claim>,
         module: Runnable<Self>,
-        past: Past,
+        past: ExecutionHistory,
         stop: watch::Receiver<bool>,
         paused: watch::Receiver<bool>,
     ) -> Self {
         let begins = past.records.is_empty();
-        let callers = rim.callers.clone();
-        let (journal, frames) = (Arc::clone(&rim.journal), past.frames);
+        let callers = context.callers.clone();
+        let (journal, frames) = (Arc::clone(&context.journal), past.frames);
         let tail = Tail::new(journal, Arc::clone(claim), callers, frames);
-        let limits = rim.room.limits().of(&claim.module);
+        let limits = context.room.limits().of(&claim.module);
         let deadline = limits.run_time.map(|most| after(past.began, most));
-        // The clock that wakes sleepers may be ahead of this one, and would wake the same one again at once. After each run that
-        // came to nothing it may sleep in memory for twice as long, or its journal would grow until the clocks agree.
+        // The clock that wakes parked executions may be ahead of ours, and would wake this one
+        // again at once. Each run without progress doubles the time that it may sleep in memory;
+        // otherwise its journal would grow until the clocks agree.
         let is_taken = |record: &&Record| matches!(record, Record::Taken { .. });
-        let in_vain = past.records.iter().rev().take_while(is_taken).count();
-        let factor = 2_u32.saturating_pow(u32::try_from(in_vain).unwrap_or(u32::MAX));
+        let idle_runs = past.records.iter().rev().take_while(is_taken).count();
+        let factor = 2_u32.saturating_pow(u32::try_from(idle_runs).unwrap_or(u32::MAX));
         let began = begins.then(|| Record::Began {
             format: FORMAT,
             module: claim.module.clone(),
@@ -79,13 +80,13 @@ impl<J: Journal> Live<J> {
         });
         let taken = Record::Taken {
             epoch: claim.epoch,
-            by: rim.name.clone(),
+            by: context.name.clone(),
             at: UnixMillis::of(SystemTime::now()),
         };
         let begins: Vec<_> = began.into_iter().chain([taken]).collect();
         let bytes = past.bytes + tail.push(&begins, None);
         Self {
-            rim: Arc::clone(rim),
+            context: Arc::clone(context),
             claim: Arc::clone(claim),
             module,
             execution: Execution::new(claim.id, claim.input.clone(), past.records, Mode::Live),
@@ -93,7 +94,7 @@ impl<J: Journal> Live<J> {
             bytes,
             bytes_max: limits.journal_bytes,
             deadline,
-            patience: rim.patience.saturating_mul(factor),
+            patience: context.patience.saturating_mul(factor),
             inbox: VecDeque::new(),
             inbox_seen: 0,
             stop,
@@ -113,11 +114,11 @@ impl<J: Journal> Live<J> {
         let given = Given {
             now: SystemTime::now(),
             entropy: entropy(),
-            caller_gone: self.rim.callers.is_gone(self.claim.id),
+            caller_gone: self.context.callers.is_gone(self.claim.id),
         };
         let replayed = self.execution.ahead() > 0;
         let step = self.execution.submit(command, given);
-        self.rim.metrics.command(replayed);
+        self.context.metrics.command(replayed);
         let effect = match step {
             Step::Answer(answer) => {
                 self.record()?;
@@ -132,7 +133,7 @@ impl<J: Journal> Live<J> {
         Ok(answer)
     }
 
-    /// Hands what is new to the journal.
+    /// Queues new records for the journal.
     fn record(&mut self) -> Result<(), Stopped> {
         let fresh = self.execution.take_fresh();
         if !fresh.is_empty() {
@@ -156,7 +157,7 @@ impl<J: Journal> Live<J> {
     async fn perform(&mut self, effect: Effect) -> Result<Performed, Stopped> {
         let fresh = self.execution.take_fresh();
         if !fresh.is_empty() {
-            self.patience = self.rim.patience;
+            self.patience = self.context.patience;
         }
         let response = match &effect {
             Effect::Respond { text, .. } => Some(text.clone()),
@@ -173,11 +174,11 @@ impl<J: Journal> Live<J> {
             Effect::Http(request) => {
                 self.tail.flush().await?;
                 let sent = Instant::now();
-                let result = self.rim.http.send(&request).await;
-                self.rim.metrics.request(sent.elapsed());
+                let result = self.context.http.send(&request).await;
+                self.context.metrics.request(sent.elapsed());
                 Performed::Http(Box::new(result))
             }
-            // Told to whom it is for as soon as it is durable, for which the guest does not wait.
+            // The caller gets the response once it is durable. The guest does not wait for that.
             Effect::Respond { text: _, heard } => {
                 self.tail.kick()?;
                 Performed::Responded { heard }
@@ -197,7 +198,7 @@ impl<J: Journal> Live<J> {
     }
 
     fn secret(&self, name: &str, expected: Option<&SecretReference>) -> Result<Performed, Stopped> {
-        let value = self.rim.secrets.get(name);
+        let value = self.context.secrets.get(name);
         if let Some(expected) = expected {
             let same = value
                 .is_some_and(|value| SecretReference::to(self.claim.id, name, value) == *expected);
@@ -209,7 +210,7 @@ impl<J: Journal> Live<J> {
                 };
                 return Err(Stopped::Lacks(format!(
                     "the secret {name:?}, which it has read before, {how} on {}",
-                    self.rim.name
+                    self.context.name
                 )));
             }
         }
@@ -243,10 +244,10 @@ impl<J: Journal> Live<J> {
             input,
             parent: Some(self.claim.id),
         };
-        Ok(self.rim.journal.start(start).await?)
+        Ok(self.context.journal.start(start).await?)
     }
 
-    /// Sleeps in memory for a short time; for a longer one the guest goes.
+    /// Sleeps in memory, or unloads the guest if the sleep is long.
     async fn sleep(&mut self, until: UnixMillis) -> Result<Performed, Stopped> {
         loop {
             let Some(left) = left(until) else {
@@ -260,9 +261,9 @@ impl<J: Journal> Live<J> {
                 }));
             }
             tokio::select! {
-                () = tokio::time::sleep(left.min(WALL_CHECK)) => {}
-                () = told(&mut self.stop) => return Err(Stopped::Paused),
-                () = told(&mut self.paused) => return Err(Stopped::Paused),
+                () = tokio::time::sleep(left.min(CLOCK_POLL_INTERVAL)) => {}
+                () = wait_for_signal(&mut self.stop) => return Err(Stopped::Paused),
+                () = wait_for_signal(&mut self.paused) => return Err(Stopped::Paused),
             }
         }
     }
@@ -272,11 +273,11 @@ impl<J: Journal> Live<J> {
         types: &[String],
         until: Option<UnixMillis>,
     ) -> Result<Performed, Stopped> {
-        let patience = tokio::time::Instant::now() + self.rim.patience;
-        let mut news = self.rim.journal.watch(self.claim.id);
+        let patience = tokio::time::Instant::now() + self.context.patience;
+        let mut news = self.context.journal.watch(self.claim.id);
         loop {
             let more = self
-                .rim
+                .context
                 .journal
                 .inbox(self.claim.id, self.inbox_seen)
                 .await?;
@@ -309,8 +310,8 @@ impl<J: Journal> Live<J> {
             tokio::select! {
                 () = news.changed() => {}
                 () = tokio::time::sleep_until(short) => {}
-                () = told(&mut self.stop) => return Err(Stopped::Paused),
-                () = told(&mut self.paused) => return Err(Stopped::Paused),
+                () = wait_for_signal(&mut self.stop) => return Err(Stopped::Paused),
+                () = wait_for_signal(&mut self.paused) => return Err(Stopped::Paused),
             }
         }
     }
@@ -319,7 +320,7 @@ impl<J: Journal> Live<J> {
         *self.stop.borrow() || *self.paused.borrow()
     }
 
-    /// Tells the store how the guest ended.
+    /// Finishes or parks the execution, according to the guest's result.
     pub(super) async fn ended(mut self, end: End) -> Result<Ended, Refused> {
         let wait = Wait {
             until: None,
@@ -332,9 +333,9 @@ impl<J: Journal> Live<J> {
                 self.finish(diverged.map(|halt| halt.to_string())).await
             }
             End::Trapped { trap, complaint } => {
-                let said = self.last_error.take();
-                let reason = match (said, complaint) {
-                    (Some(said), Some(complaint)) => format!("{said}; {complaint}"),
+                let logged = self.last_error.take();
+                let reason = match (logged, complaint) {
+                    (Some(logged), Some(complaint)) => format!("{logged}; {complaint}"),
                     (Some(text), None) | (None, Some(text)) => text,
                     (None, None) => format!("it trapped: {trap}"),
                 };
@@ -345,8 +346,8 @@ impl<J: Journal> Live<J> {
                 Stopped::Paused => self.park(wait).await,
                 Stopped::Lacks(what) => {
                     tracing::warn!(workflow = %self.claim.id, what, "waits");
-                    let until = Some(UnixMillis::of(SystemTime::now() + LACK_PAUSE));
-                    let lacks = Some(cut(what));
+                    let until = Some(UnixMillis::of(SystemTime::now() + SECRET_RETRY_DELAY));
+                    let lacks = Some(truncate_reason(what));
                     self.park(Wait {
                         until,
                         lacks,
@@ -361,19 +362,19 @@ impl<J: Journal> Live<J> {
         }
     }
 
-    /// Ends the execution; with a reason, it failed.
+    /// Finishes the execution, as failed if there is a `reason`.
     async fn finish(self, reason: Option<String>) -> Result<Ended, Refused> {
         let claim = &self.claim;
         let (outcome, ended) = match reason {
             None => (Outcome::Completed, Ended::Completed),
             Some(reason) => {
-                let reason = cut(self.execution.masked(reason));
+                let reason = truncate_reason(self.execution.masked(reason));
                 tracing::warn!(workflow = %claim.id, reason, "failed");
                 (Outcome::Failed { reason }, Ended::Failed)
             }
         };
         let (rest, sent) = self.tail.rest().await?;
-        let journal = &self.rim.journal;
+        let journal = &self.context.journal;
         journal.finish(claim, Some(rest), outcome).await?;
         sent();
         Ok(ended)
@@ -384,13 +385,13 @@ impl<J: Journal> Live<J> {
             wait.until = wait.until.into_iter().chain(self.deadline).min();
         }
         let (rest, sent) = self.tail.rest().await?;
-        self.rim.journal.park(&self.claim, rest, wait).await?;
+        self.context.journal.park(&self.claim, rest, wait).await?;
         sent();
         Ok(Ended::Parked)
     }
 }
 
-impl<J: Journal> Host for Live<J> {
+impl<J: Journal> Host for LiveHost<J> {
     fn submit(&mut self, command: Command) -> BoxFuture<'_, Result<Answer, Stopped>> {
         self.answer(command).boxed()
     }

@@ -1,7 +1,7 @@
-//! One run of an execution by its owner: from its claim to its end, or to where it waits.
+//! One run of an execution, from its claim until it ends or is parked.
 //!
 //! ```text
-//!   claim ──▶ journal read, module compiled ──▶ guest ⇄ Live (core + effects + tail) ──▶ finish | park
+//!   claim ──▶ journal read, module compiled ──▶ guest ⇄ LiveHost ──▶ finish | park
 //!                 meanwhile: orders (cancel: at once; pause: at the next command)
 //! ```
 
@@ -16,7 +16,7 @@ use std::{
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use self::host::Live;
+use self::host::LiveHost;
 use crate::{
     callers::Callers,
     guest::{CannotRun, Guests},
@@ -30,51 +30,55 @@ use crate::{
     secrets::Secrets,
 };
 
-/// How often is looked at the wall clock.
-const WALL_CHECK: Duration = Duration::from_secs(1);
+/// The interval for polling the wall clock, which may jump.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What all runs of an engine share.
+/// The state that all runs of an engine share.
 #[derive(Debug)]
-pub(crate) struct Rim<J: Journal> {
+pub(crate) struct RunContext<J: Journal> {
     pub(crate) journal: Arc<J>,
-    pub(crate) guests: Guests<Live<J>>,
+    pub(crate) guests: Guests<LiveHost<J>>,
     pub(crate) http: Http,
     pub(crate) secrets: Secrets,
     /// The name of this engine, for journals.
     pub(crate) name: String,
     pub(crate) room: Arc<Room>,
-    /// How long a guest that waits stays in memory.
+    /// The time for which a waiting guest stays in memory.
     pub(crate) patience: Duration,
     pub(crate) callers: Callers,
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Runs an execution. `stop` asks it to give the execution back at its next command.
-pub(crate) async fn run<J: Journal>(rim: &Arc<Rim<J>>, claim: Claim, stop: watch::Receiver<bool>) {
+/// Runs an execution. After `stop` is set, releases it at its next command.
+pub(crate) async fn run<J: Journal>(
+    context: &Arc<RunContext<J>>,
+    claim: Claim,
+    stop: watch::Receiver<bool>,
+) {
     let claim = Arc::new(claim);
     let id = claim.id;
-    rim.metrics.run_begins();
+    context.metrics.run_begins();
     let (pause, paused) = watch::channel(false);
-    let running = AssertUnwindSafe(attempt(rim, &claim, stop, paused)).catch_unwind();
+    let running = AssertUnwindSafe(attempt(context, &claim, stop, paused)).catch_unwind();
     let ended = tokio::select! {
         ended = running => match ended {
             Ok(ended) => ended,
-            // A defect of ours, which the next run would meet again.
-            Err(_panic) => fail(&*rim.journal, &claim, "the engine panicked".into()).await,
+            // A retry would hit the same bug in the engine.
+            Err(_panic) => fail(&*context.journal, &claim, "the engine panicked".into()).await,
         },
-        order = orders(&*rim.journal, &claim, &pause) => order.map(|()| Ended::Cancelled),
+        order = orders(&*context.journal, &claim, &pause) => order.map(|()| Ended::Cancelled),
     };
     let ended = match ended {
         Ok(ended) => ended,
-        Err(refused) => settle(&*rim.journal, &claim, refused).await,
+        Err(refused) => settle(&*context.journal, &claim, refused).await,
     };
     if matches!(ended, Ended::Completed | Ended::Failed | Ended::Cancelled) {
-        rim.callers.forget(id);
+        context.callers.forget(id);
     }
-    rim.metrics.run_ended(ended);
+    context.metrics.run_ended(ended);
 }
 
-/// Waits for the order to end it, which is obeyed, and passes on the one to pause.
+/// Forwards pause requests. On a cancellation, finishes the execution and returns.
 async fn orders<J: Journal>(
     journal: &J,
     claim: &Claim,
@@ -99,12 +103,12 @@ async fn orders<J: Journal>(
 }
 
 async fn attempt<J: Journal>(
-    rim: &Arc<Rim<J>>,
+    context: &Arc<RunContext<J>>,
     claim: &Arc<Claim>,
     stop: watch::Receiver<bool>,
     paused: watch::Receiver<bool>,
 ) -> Result<Ended, Refused> {
-    let journal = &*rim.journal;
+    let journal = &*context.journal;
     let mut frames = Vec::new();
     while (frames.len() as u64) < claim.frames {
         let more = journal.frames(claim.id, frames.len() as u64).await?;
@@ -120,11 +124,13 @@ async fn attempt<J: Journal>(
         Err(error) => return fail(journal, claim, error.to_string()).await,
     };
     drop(frames);
-    let bytes = async { Ok::<_, NotRun>(journal.module_bytes(&claim.hash).await?) };
-    let module = match rim.guests.module(&claim.hash, bytes).await {
+    let bytes = async { Ok::<_, ModuleLoadError>(journal.module_bytes(&claim.hash).await?) };
+    let module = match context.guests.module(&claim.hash, bytes).await {
         Ok(module) => module,
-        Err(NotRun::Refused(refused)) => return Err(refused),
-        Err(NotRun::Cannot(error)) => return fail(journal, claim, error.to_string()).await,
+        Err(ModuleLoadError::Refused(refused)) => return Err(refused),
+        Err(ModuleLoadError::Compile(error)) => {
+            return fail(journal, claim, error.to_string()).await;
+        }
     };
     if !module.has(&claim.workflow) {
         let reason = format!(
@@ -133,19 +139,19 @@ async fn attempt<J: Journal>(
         );
         return fail(journal, claim, reason).await;
     }
-    let limits = rim.room.limits().of(&claim.module);
+    let limits = context.room.limits().of(&claim.module);
     let began = past.iter().find_map(|record| match record {
         Record::Taken { at, .. } => Some(*at),
         _ => None,
     });
     let began = began.unwrap_or_else(|| UnixMillis::of(SystemTime::now()));
-    let past = Past {
+    let past = ExecutionHistory {
         frames: had,
         bytes: had_bytes as u64,
         records: past,
         began,
     };
-    let live = Live::new(rim, claim, module.clone(), past, stop, paused);
+    let live = LiveHost::new(context, claim, module.clone(), past, stop, paused);
     let running = async {
         let (end, live) = module.run(&claim.workflow, live, limits.guest).await;
         live.ended(end).await
@@ -166,13 +172,13 @@ async fn attempt<J: Journal>(
     }
 }
 
-/// What an execution did before this run.
-struct Past {
-    /// Of its journal.
+/// The journal of an execution before this run.
+struct ExecutionHistory {
+    /// The number of frames in the journal.
     frames: u64,
     bytes: u64,
     records: Vec<Record>,
-    /// When its first run began.
+    /// The start time of the first run.
     began: UnixMillis,
 }
 
@@ -184,36 +190,36 @@ fn after(time: UnixMillis, duration: Duration) -> UnixMillis {
 /// Waits for a time by the wall clock, which may be set meanwhile.
 async fn until(time: UnixMillis) {
     while let Some(left) = left(time) {
-        tokio::time::sleep(left.min(WALL_CHECK)).await;
+        tokio::time::sleep(left.min(CLOCK_POLL_INTERVAL)).await;
     }
 }
 
-/// Why a module is not run.
-enum NotRun {
+/// A module could not be fetched or compiled.
+enum ModuleLoadError {
     Refused(Refused),
-    Cannot(CannotRun),
+    Compile(CannotRun),
 }
 
-impl From<Refused> for NotRun {
+impl From<Refused> for ModuleLoadError {
     fn from(refused: Refused) -> Self {
         Self::Refused(refused)
     }
 }
 
-impl From<CannotRun> for NotRun {
+impl From<CannotRun> for ModuleLoadError {
     fn from(error: CannotRun) -> Self {
-        Self::Cannot(error)
+        Self::Compile(error)
     }
 }
 
-/// Returns once something was told; never, if nobody is left to tell it.
-pub(crate) async fn told(something: &mut watch::Receiver<bool>) {
-    if something.wait_for(|told| *told).await.is_err() {
+/// Waits until the signal is set. Never returns if its sender is dropped first.
+pub(crate) async fn wait_for_signal(signal: &mut watch::Receiver<bool>) {
+    if signal.wait_for(|is_set| *is_set).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// How long it is until a time; nothing if that is past.
+/// Returns the time remaining, or `None` if `until` has passed.
 fn left(until: UnixMillis) -> Option<Duration> {
     let left = until.0.saturating_sub(UnixMillis::of(SystemTime::now()).0);
     u64::try_from(left)

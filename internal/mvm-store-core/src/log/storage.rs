@@ -24,7 +24,7 @@ use crate::{
     blocking::aside,
     disk::Disk,
     hang::{Hang, LOG_PATIENCE},
-    raft_types::{Entry, Types},
+    raft_types::{Entry, RaftTypes},
     types::{LogId, StorageError, StorageIoError, Vote},
 };
 
@@ -252,7 +252,7 @@ impl LogStore {
     }
 }
 
-impl RaftLogReader<Types> for LogStore {
+impl RaftLogReader<RaftTypes> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -281,10 +281,10 @@ impl RaftLogReader<Types> for LogStore {
     }
 }
 
-impl RaftLogStorage<Types> for LogStore {
+impl RaftLogStorage<RaftTypes> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
+    async fn get_log_state(&mut self) -> Result<LogState<RaftTypes>, StorageError> {
         let log = self.lock().await;
         Ok(LogState {
             last_purged_log_id: log.purged(),
@@ -309,7 +309,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn append<I>(
         &mut self,
         entries: I,
-        callback: LogFlushed<Types>,
+        callback: LogFlushed<RaftTypes>,
     ) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,

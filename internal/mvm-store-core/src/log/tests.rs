@@ -15,13 +15,13 @@ use crate::{
     planted::{self, Bug},
     raft_types::{Entry, Payload},
     tests::SimulatedDisk,
-    types::{Data, LogId, Vote},
+    types::{EntryData, LogId, Vote},
 };
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry {
         log_id: LogId::new(CommittedLeaderId::new(term, 1), index),
-        payload: Payload::Normal(Data(Bytes::from(vec![term as u8; bytes]))),
+        payload: Payload::Normal(EntryData(Bytes::from(vec![term as u8; bytes]))),
     }
 }
 

@@ -9,7 +9,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::raft_types::Types;
+use crate::raft_types::RaftTypes;
 
 /// Longer than an election, and much shorter than the time between two backups.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ struct Heard {
 
 impl Backlog {
     /// Notes a message of a leader, and returns the index at which the backlog ends if the message shows it.
-    pub(super) fn end(&self, request: &AppendEntriesRequest<Types>) -> Option<u64> {
+    pub(super) fn end(&self, request: &AppendEntriesRequest<RaftTypes>) -> Option<u64> {
         let committed = request.leader_commit?.index;
         let mut heard = self.0.lock();
         let (at, wall) = (Instant::now(), SystemTime::now());

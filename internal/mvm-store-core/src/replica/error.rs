@@ -4,16 +4,17 @@ use std::{io, time::SystemTime};
 
 use super::ENTRY_BYTES_MAX;
 
-/// Why a node cannot take part.
+/// A replica could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The host refuses, for now.
+    /// A host error, which may be temporary.
     #[error("could not open the store: {0}")]
     Host(String),
-    /// The log lacks entries that it had promised to keep. The node must come back as one that lost its disk.
+    /// The log has lost acknowledged entries. The node must rejoin as if it had lost its disk.
     #[error("{0}; the data must be fetched from the other nodes")]
     LogDamaged(String),
-    /// The database is missing, broken, or behind what the log still has. It must come from another node.
+    /// The database is missing, corrupt, or older than the log's first entry. It must be fetched
+    /// from another node.
     #[error("the database is damaged or out of date ({0}); it must be fetched from another node")]
     DatabaseDamaged(String),
 }
@@ -27,26 +28,27 @@ impl From<io::Error> for OpenError {
     }
 }
 
-/// Why a replica stopped by itself.
+/// The reason for which a replica stopped.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Ended {
-    /// It was told to stop.
+    /// The replica was closed.
     Stopped,
-    /// The host failed it: its disk, most often. Opened again, it goes on where it was.
+    /// A host error, usually of the disk. The replica continues when it is reopened.
     Failed(String),
-    /// Its disk has given no answer since then, and no error either. Opened again, it goes on where it was once there is one.
+    /// The disk has been unresponsive since this time. The replica can be reopened once the disk
+    /// responds.
     Hangs(SystemTime),
-    /// Its database is of no use, or not what the others have. It must come from another node.
+    /// The database is corrupt or differs from the others. It must be fetched from another node.
     Damaged(String),
 }
 
-/// What became of a write that has no answer.
+/// A write was not acknowledged.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum WriteError {
-    /// It is larger than an entry may be, and was not tried.
+    /// The write exceeds [`ENTRY_BYTES_MAX`] and was not proposed.
     #[error("it has {0} bytes; at most {ENTRY_BYTES_MAX} are allowed")]
     TooLarge(usize),
-    /// It may be applied, or not.
+    /// The write may or may not be applied.
     #[error("{0}")]
     Unknown(String),
 }

@@ -11,10 +11,10 @@ use openraft::{
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    raft_types::Types,
+    raft_types::RaftTypes,
     replica::Replica,
     types::{Incarnation, LogId, Membership, Vote},
-    wire::{Envelope, Request, Response, ask, sign_of_life},
+    wire::{Envelope, Request, Response, ask, heartbeat_request},
 };
 
 /// A follower may take so long to have the last entries before it takes over.
@@ -33,7 +33,7 @@ pub enum Unconfirmed {
 }
 
 /// Frees a voter from the leader that it has, for this candidate alone.
-pub(crate) fn promise(vote: Vote) -> AppendEntriesRequest<Types> {
+pub(crate) fn promise(vote: Vote) -> AppendEntriesRequest<RaftTypes> {
     let term = vote.leader_id.term.saturating_sub(1);
     AppendEntriesRequest {
         vote,
@@ -110,7 +110,7 @@ impl Replica {
         give_up_at: Instant,
     ) -> Result<(), Unconfirmed> {
         let within = give_up_at.saturating_duration_since(Instant::now());
-        let asked = || Request::Append(sign_of_life(vote));
+        let asked = || Request::Append(heartbeat_request(vote));
         let heard = self.ask_majority(members, asked, within, |response| match response {
             Response::Append(AppendEntriesResponse::Success) => Ok(true),
             Response::Append(AppendEntriesResponse::HigherVote(_)) => Err(Unconfirmed::NotLeading),

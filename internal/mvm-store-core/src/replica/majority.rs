@@ -52,11 +52,12 @@ impl Replica {
         });
         // An error means that the store has stopped.
         drop(decided.await);
-        match is_stored {
-            true => Ok(()),
-            false => Err(WriteError::Unknown(
+        if is_stored {
+            Ok(())
+        } else {
+            Err(WriteError::Unknown(
                 "the leader changed before a majority of the members had the write".into(),
-            )),
+            ))
         }
     }
 

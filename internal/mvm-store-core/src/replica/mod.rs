@@ -1,4 +1,5 @@
-//! A node's part in the store, from opening its files until it stops or fails.
+//! One node's replica: its life cycle, reads and writes. The submodules add elections, membership
+//! changes, maintenance and the handling of messages.
 
 mod admit;
 mod backlog;
@@ -59,16 +60,17 @@ use crate::{
     write::Work,
 };
 
-/// What one entry may take. Far more than a batch of commands has.
+/// The maximum size of a log entry, which is far above that of a batch of commands.
 pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A vote may take this and a heartbeat: the way there and back, and the disk of a node that has hardly any time.
-const VOTE_MS: u64 = 10_000;
+/// A vote times out after this plus one heartbeat interval. It covers the round trip and a disk
+/// write on an overloaded node.
+const VOTE_TIMEOUT_MS: u64 = 10_000;
 
-/// Entries sent in a row before the follower's answer is looked at; how many bytes is seen to elsewhere.
+/// The maximum number of entries per append. [`crate::wire`] limits their size.
 const ENTRIES_MAX: u64 = 512;
 
-/// What the group looks like from here, at one moment.
+/// This replica's view of the cluster at one moment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct View {
     /// The leader, if one is known.
@@ -85,7 +87,7 @@ pub struct View {
     pub quorum_age: Option<Duration>,
 }
 
-/// A node that takes part.
+/// One node's replica of the store.
 pub struct Replica {
     options: Options,
     raft: Raft,
@@ -99,20 +101,21 @@ pub struct Replica {
     /// The last term in which this node led, and since when.
     led: Mutex<(u64, Instant)>,
     questions: AtomicU64,
-    /// One change of members at a time.
+    /// Serializes membership changes.
     pub(crate) admitting: AsyncMutex<()>,
     /// When each member last asked for a vote or about its membership.
     pub(crate) requests: Contacts,
-    /// A copy that another node gets without being told to by Raft.
+    /// The database copy that another node requested outside Raft.
     loan: Loan,
     backlog: Backlog,
-    /// The node whose reads failed in a way that damage would explain, until the databases have been compared.
+    /// The node whose reads failed in a way that damage would explain, until the databases have
+    /// been compared.
     pub(crate) suspect: watch::Sender<Option<u64>>,
-    /// Set when the others say that this database is not theirs.
+    /// The log index at which a comparison found this database to differ.
     differs: watch::Sender<Option<u64>>,
-    /// Set once most others had the same.
+    /// Set once a comparison has found this database equal to the majority's.
     confirmed: watch::Sender<bool>,
-    /// End with this.
+    /// Background tasks, which are aborted on drop.
     _tasks: Mutex<JoinSet<()>>,
 }
 
@@ -126,14 +129,14 @@ impl fmt::Debug for Replica {
 }
 
 impl Replica {
-    /// Opens the files of a node and takes part.
+    /// Opens a node's files and starts its replica.
     pub async fn open(options: Options, wire: Arc<dyn Wire>) -> Result<Arc<Self>, OpenError> {
         let folder = options.folder.join(LOG_FOLDER);
         let disk = aside(move || Folder::open(&folder)).await?;
         Self::open_on(options, wire, Arc::new(disk)).await
     }
 
-    /// The same, with the log on another disk.
+    /// Like [`Self::open`], with the log on `disk`.
     #[boxed]
     pub async fn open_on(
         options: Options,
@@ -202,7 +205,7 @@ impl Replica {
         tasks.spawn(members::finish_changes(Arc::downgrade(&replica)));
         tasks.spawn(compare::on_suspicion(Arc::downgrade(&replica)));
         tasks.spawn(elect::stand_when_silent(Arc::downgrade(&replica)));
-        tasks.spawn(Self::tell_of_leaders(Arc::downgrade(&replica)));
+        tasks.spawn(Self::watch_leadership(Arc::downgrade(&replica)));
         if has_led {
             tasks.spawn(elect::lead_again(Arc::downgrade(&replica)));
         }
@@ -265,7 +268,7 @@ impl Replica {
         self.state.backed_up()
     }
 
-    /// Looks at the group. Asks nobody.
+    /// Returns this replica's view of the cluster, without contacting other nodes.
     pub fn view(&self) -> View {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -289,7 +292,7 @@ impl Replica {
         }
     }
 
-    /// For how long this node has led in a term. The first call for a term marks its start.
+    /// Returns how long this node has led in a term. The first call for a term marks its start.
     pub(crate) fn led_for(&self, term: u64) -> Duration {
         let mut led = self.led.lock();
         if led.0 != term {
@@ -298,57 +301,59 @@ impl Replica {
         led.1.elapsed()
     }
 
-    /// Waits until the leader, if one is known, and the term are as wanted. Raft's own news come with every entry, and there
-    /// may be many who wait here.
+    /// Waits until `wanted` accepts the known leader and the term. It avoids Raft's metrics, which
+    /// would wake every waiter for every entry.
     pub async fn wait_for_leader(&self, mut wanted: impl FnMut(Option<u64>, u64) -> bool) {
         let mut leadership = self.leadership.subscribe();
         let reached = leadership.wait_for(|(leader, term)| wanted(*leader, *term));
-        // The sender lives as long as this.
+        // This cannot fail, because `self` owns the sender.
         let _ = reached.await;
     }
 
-    /// Tells those who wait for a leader. Ends with Raft.
-    async fn tell_of_leaders(replica: Weak<Self>) {
-        // All metrics change with every entry; these with members and leaders only.
+    /// Publishes changes of leadership until Raft stops.
+    async fn watch_leadership(replica: Weak<Self>) {
+        // The full metrics change with every entry, the server metrics only with members and
+        // leaders.
         let both = replica
             .upgrade()
             .map(|replica| (replica.raft.server_metrics(), replica.raft.metrics()));
-        let Some((mut news, mut metrics)) = both else {
+        let Some((mut server_metrics, mut metrics)) = both else {
             return;
         };
         let mut has_ended = false;
         loop {
-            let told = news.borrow_and_update().clone();
-            // What the view is taken from is told right after it.
+            let latest = server_metrics.borrow_and_update().clone();
+            // The view reads the full metrics, which Raft updates just after the server metrics.
             let followed = metrics.wait_for(|all| {
-                let is_same = (all.vote, all.current_leader) == (told.vote, told.current_leader);
+                let is_same =
+                    (all.vote, all.current_leader) == (latest.vote, latest.current_leader);
                 is_same || all.running_state.is_err()
             });
             tokio::select! {
                 _ = followed => {}
-                Ok(()) = news.changed() => continue,
+                Ok(()) = server_metrics.changed() => continue,
             }
             let Some(replica) = replica.upgrade() else {
                 return;
             };
-            replica.tell_of_leader();
+            replica.publish_leadership();
             drop(replica);
             if has_ended {
                 return;
             }
-            has_ended = news.changed().await.is_err();
+            has_ended = server_metrics.changed().await.is_err();
         }
     }
 
-    fn tell_of_leader(&self) {
+    fn publish_leadership(&self) {
         let view = self.view();
         let now = (view.leader, view.term);
         if view.leader == Some(self.node()) {
             self.led_for(view.term);
         }
         self.leadership.send_if_modified(|known| {
-            let is_news = *known != now;
-            if is_news && let Some(leader) = view.leader {
+            let has_changed = *known != now;
+            if has_changed && let Some(leader) = view.leader {
                 tracing::info!(
                     node = self.node(),
                     leader,
@@ -357,7 +362,7 @@ impl Replica {
                 );
             }
             *known = now;
-            is_news
+            has_changed
         });
     }
 
@@ -366,9 +371,10 @@ impl Replica {
         self.state.applied()
     }
 
-    /// Runs statements on every replica, in one transaction, and then `question` on this one. This node must lead.
+    /// Runs statements on every replica, in one transaction, and then `question` on this one. This
+    /// node must lead.
     ///
-    /// Dropped, it may be applied or not.
+    /// A cancelled write may still be applied.
     #[boxed]
     pub async fn write(
         &self,
@@ -394,7 +400,7 @@ impl Replica {
         Ok(written.data)
     }
 
-    /// Makes a backup of that name on every node. This node must lead; an error is its own.
+    /// Writes a backup on every node. This node must be the leader; the inner result is its own.
     #[boxed]
     pub async fn back_up(&self, name: String) -> Result<Result<(), String>, WriteError> {
         let question = self.questions.fetch_add(1, Ordering::Relaxed);
@@ -406,29 +412,31 @@ impl Replica {
             .map_err(|_| WriteError::Unknown("the store has stopped".into()))
     }
 
-    /// Reads what this replica has. Each row is one text.
+    /// Queries the local database. Each row is one string.
     pub async fn read(&self, statement: &Statement) -> Result<Vec<String>, String> {
         self.state.read(statement).await
     }
 
-    /// The same for what is found at once, such as a single row: cheaper where much is written, and nothing is applied meanwhile.
+    /// Like [`Self::read`], for short queries such as one row: cheaper under write load, but no
+    /// entry is applied meanwhile.
     pub async fn glance(&self, statement: &Statement) -> Result<Vec<String>, String> {
         self.state.glance(statement).await
     }
 
-    /// Waits until its disk has given no answer for too long.
+    /// Waits until the disk has been unresponsive for too long.
     pub async fn hangs(&self) {
         self.log.hang().begun().await;
     }
 
-    /// Waits until it takes no part any more, and says why.
+    /// Waits until the replica has stopped, and returns the reason.
     #[boxed]
     pub async fn ended(&self) -> Ended {
-        let (mut news, mut differs) = (self.raft.server_metrics(), self.differs.subscribe());
+        let (mut server_metrics, mut differs) =
+            (self.raft.server_metrics(), self.differs.subscribe());
         let mut stuck = self.state.stuck();
         let stopped = async {
-            // Until nobody tells any, which is right after the last metrics.
-            while news.changed().await.is_ok() {}
+            // The channel closes just after Raft has published its last metrics.
+            while server_metrics.changed().await.is_ok() {}
             self.raft.metrics().borrow().running_state.clone().err()
         };
         tokio::select! {
@@ -443,7 +451,7 @@ impl Replica {
             error = stopped => match error {
                 Some(openraft::error::Fatal::Stopped) => Ended::Stopped,
                 Some(error) => Ended::Failed(error.to_string()),
-                // Whatever else ends Raft is in its last metrics.
+                // Any other cause would be in the last metrics.
                 None => Ended::Failed("Raft has panicked".into()),
             },
             Ok(index) = differs.wait_for(Option::is_some) => {
@@ -462,20 +470,20 @@ impl Replica {
         self.confirmed.send_replace(true);
     }
 
-    /// Waits until this node's database has been found to be what most others have.
+    /// Waits until a comparison has found this database equal to the majority's.
     pub async fn confirmed(&self) {
-        // The sender lives as long as this.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.confirmed.subscribe().wait_for(|is| *is).await;
     }
 
-    /// Takes no part any more. Its files may be opened again when this returns, which takes as long as the disk hangs.
+    /// Stops the replica, after which its files may be opened again. Waits for a hanging disk.
     #[boxed]
     pub async fn close(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::debug!(%error, "the store had ended");
         }
         self.log.close();
-        // What is not committed comes from the log when it is opened again, which takes longer.
+        // If this commit fails, the next start is slower, because it replays the log.
         if let Err(error) = self.state.close().await {
             tracing::debug!(%error, "the database had failed");
         }
@@ -487,7 +495,7 @@ impl Replica {
         }
     }
 
-    /// Why the database is of no use any more, if it is not. The replica then ends as [`Ended::Damaged`].
+    /// Describes the database's damage, if any. A damaged replica ends as [`Ended::Damaged`].
     pub fn damage(&self) -> Option<String> {
         let stuck = self.state.stuck().borrow().clone();
         let broken = stuck.filter(|stuck| stuck.is_broken);
@@ -497,14 +505,15 @@ impl Replica {
 }
 
 impl Drop for Replica {
-    /// What is left of Raft would wait for the disk for ever, and keep the database locked.
+    /// Raft's remaining tasks would otherwise wait for the disk forever and keep the database
+    /// locked.
     fn drop(&mut self) {
         self.log.close();
         self.state.let_go();
     }
 }
 
-/// Takes a question back when its caller has gone.
+/// Unregisters a question when its caller returns or is cancelled.
 struct PendingQuestion<'a>(&'a State, u64);
 
 impl Drop for PendingQuestion<'_> {
@@ -521,7 +530,7 @@ fn write_error(error: RaftError<u64, ClientWriteError<u64, Incarnation>>) -> Wri
     WriteError::Unknown(error.to_string())
 }
 
-/// Numbers of questions are seen by all nodes, and only the one that asked may know them.
+/// Question numbers are replicated to all nodes, so each node needs its own range.
 fn first_question(node: u64) -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let micros = since.map_or(0, |since| since.as_micros());
@@ -534,12 +543,12 @@ fn raft_config(options: &Options) -> Result<Config, String> {
     let config = Config {
         cluster_name: "mvm-ci".into(),
         heartbeat_interval: heartbeat,
-        // When to stand, and how long to keep to a leader, is decided in `elect`. So this is only how long a vote may take.
+        // `elect` starts elections, so Raft's election timeout only limits a vote's duration.
         enable_elect: false,
-        election_timeout_min: heartbeat + VOTE_MS,
-        election_timeout_max: heartbeat + VOTE_MS + 1,
+        election_timeout_min: heartbeat + VOTE_TIMEOUT_MS,
+        election_timeout_max: heartbeat + VOTE_TIMEOUT_MS + 1,
         max_payload_entries: ENTRIES_MAX,
-        // The log is shortened by what it takes on the disk: `compact`.
+        // `compact` truncates the log by its size on disk.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX,

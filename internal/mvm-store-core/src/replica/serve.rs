@@ -1,4 +1,4 @@
-//! Answers to other nodes.
+//! Handles requests from other nodes.
 
 use std::io;
 
@@ -9,10 +9,10 @@ use openraft::raft::AppendEntriesResponse;
 use crate::{
     blocking::aside,
     replica::Replica,
-    wire::{Envelope, PIECE_BYTES, Progress, Request, Response, sign_of_life},
+    wire::{Envelope, PIECE_BYTES, Progress, Request, Response, heartbeat_request},
 };
 
-/// Why a message is turned away unread.
+/// A message was rejected without being processed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
 pub struct Rejected(String);
@@ -21,22 +21,24 @@ impl Replica {
     /// Answers a message of another node.
     #[boxed]
     pub async fn answer(&self, message: Bytes) -> Result<Bytes, Rejected> {
-        let away = |reason: String| Rejected(reason);
-        let envelope = Envelope::decode(message).map_err(|error| away(error.to_string()))?;
-        if envelope.to.is_some_and(|life| life != self.incarnation()) {
-            return Err(away(format!(
+        let envelope = Envelope::decode(message).map_err(|error| Rejected(error.to_string()))?;
+        if envelope
+            .to
+            .is_some_and(|incarnation| incarnation != self.incarnation())
+        {
+            return Err(Rejected(format!(
                 "node {} has lost its disk since; the message was for its previous identity",
                 self.node()
             )));
         }
-        let said = self.say(envelope.from, envelope.asked).await;
-        said.map(|said| said.encode()).map_err(away)
+        let response = self.dispatch(envelope.from, envelope.asked).await;
+        response.map(|response| response.encode()).map_err(Rejected)
     }
 
-    async fn say(&self, from: u64, asked: Request) -> Result<Response, String> {
+    async fn dispatch(&self, from: u64, request: Request) -> Result<Response, String> {
         let raft = self.raft();
         let stopped = |error: &dyn std::error::Error| format!("the store has stopped: {error}");
-        Ok(match asked {
+        Ok(match request {
             Request::Append(request) => {
                 if let Some(index) = self.backlog().end(&request) {
                     self.state().skip_backups(index);
@@ -55,7 +57,7 @@ impl Replica {
                 Response::Vote(voted.map_err(|error| stopped(&error))?)
             }
             Request::Fetch { vote, copy } => {
-                let alive = raft.append_entries(sign_of_life(vote)).await;
+                let alive = raft.append_entries(heartbeat_request(vote)).await;
                 match alive.map_err(|error| stopped(&error))? {
                     AppendEntriesResponse::HigherVote(vote) => {
                         Response::Fetch(Progress::Ended(vote))
@@ -105,22 +107,24 @@ impl Replica {
             }
             Request::Member { incarnation } => {
                 self.note_request(from, Some(incarnation));
-                Response::Done(match self.has_member(from, incarnation).await? {
-                    true => Ok(()),
-                    false => Err("another data directory has taken its place".into()),
+                Response::Done(if self.has_member(from, incarnation).await? {
+                    Ok(())
+                } else {
+                    Err("another data directory has taken its place".into())
                 })
             }
             Request::Compare => Response::Done(self.compare_soon(from)),
         })
     }
 
-    /// A piece of a copy; an empty one if it has the hash of what the other node `has`.
+    /// Reads a piece of a copy. Returns an empty piece if the requester already `has` its hash.
     async fn piece(&self, copy: u64, offset: u64, has: Option<[u8; 32]>) -> Result<Bytes, String> {
         let kept = self.state().copy_numbered(copy);
         let kept = kept.ok_or_else(|| format!("there is no copy {copy}"))?;
         self.loan().extend(copy);
-        // Allocated on the thread that frees it. mimalloc takes back what another thread has freed only after many further
-        // allocations, which the threads for blocking work do not make: they kept most of the copy in memory.
+        // Allocated on the thread that frees it. mimalloc takes back what another thread has freed
+        // only after many further allocations, which the threads for blocking work do not make:
+        // they kept most of the copy in memory.
         let mut piece = vec![0; PIECE_BYTES as usize];
         let reading = aside(move || {
             kept.read(offset, &mut piece)?;

@@ -17,7 +17,7 @@ use crate::{
     database::{Copy, Source},
     hang::DATABASE_PATIENCE,
     log::LogStore,
-    raft_types::{Entry, Snapshot, Types},
+    raft_types::{Entry, RaftTypes, Snapshot},
     types::{Answer, LogId, SnapshotMeta, StorageError, StoredMembership},
 };
 
@@ -59,7 +59,7 @@ fn one_transaction(entries: &mut impl Iterator<Item = Entry>) -> Vec<Entry> {
     part
 }
 
-impl RaftSnapshotBuilder<Types> for Machine {
+impl RaftSnapshotBuilder<RaftTypes> for Machine {
     /// Sees that a power loss takes nothing back, so that the log may be shortened. Copies nothing.
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         let synced = self.state.sync().await;
@@ -78,7 +78,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<RaftTypes> for Machine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {

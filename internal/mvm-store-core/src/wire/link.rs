@@ -38,7 +38,7 @@ use crate::{
     entry_codec::entry_bytes,
     log::LogStore,
     planted::{self, Bug},
-    raft_types::{Snapshot, Types},
+    raft_types::{RaftTypes, Snapshot},
     types::{Incarnation, LogId, Vote},
     wire::Contacts,
 };
@@ -94,7 +94,7 @@ pub(crate) struct Links {
     pub(crate) log: LogStore,
 }
 
-impl RaftNetworkFactory<Types> for Links {
+impl RaftNetworkFactory<RaftTypes> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, incarnation: &Incarnation) -> Link {
@@ -172,7 +172,7 @@ impl Drop for Task {
 }
 
 impl Link {
-    fn send(&self, mut request: AppendEntriesRequest<Types>, within: Duration) -> Sending {
+    fn send(&self, mut request: AppendEntriesRequest<RaftTypes>, within: Duration) -> Sending {
         // Nobody applies what this node's own disk does not have.
         request.leader_commit = request.leader_commit.min(self.links.log.synced());
         let (vote, before) = (request.vote, request.prev_log_id);
@@ -215,7 +215,7 @@ impl Link {
     /// log: that is in `matched`.
     async fn live(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<RaftTypes>,
         until: Instant,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
         let before = request.prev_log_id;
@@ -271,7 +271,7 @@ impl Link {
     }
 
     /// Sends as much of a request as goes at once.
-    fn send_portion(&mut self, mut request: AppendEntriesRequest<Types>) -> Sending {
+    fn send_portion(&mut self, mut request: AppendEntriesRequest<RaftTypes>) -> Sending {
         // Raft asks for another message when the last of these entries is committed.
         let is_told_later = request.leader_commit < request.entries.last().map(|it| it.log_id);
         if is_told_later && self.commit_told.elapsed() < COMMIT_INTERVAL {
@@ -308,10 +308,10 @@ impl Link {
     }
 }
 
-impl RaftNetwork<Types> for Link {
+impl RaftNetwork<RaftTypes> for Link {
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
         if self.links.log.hang().is_long() {
@@ -393,7 +393,7 @@ impl RaftNetwork<Types> for Link {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<u64>, StreamingError<RaftTypes, Fatal<u64>>> {
         let Copy(Source::Own(copy)) = *snapshot.snapshot else {
             let none = NoAnswer::NotSent("there is no copy to send".into());
             return Err(NetworkError::new(&none).into());

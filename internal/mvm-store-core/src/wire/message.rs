@@ -10,7 +10,7 @@ use crate::{
     },
     database::CopyInfo,
     entry_codec::{get_entry, put_entry},
-    raft_types::Types,
+    raft_types::RaftTypes,
     state::Digest,
     types::{Incarnation, LogId, Vote},
 };
@@ -28,7 +28,7 @@ pub(crate) struct Envelope {
 #[derive(Debug)]
 pub(crate) enum Request {
     /// To take entries.
-    Append(AppendEntriesRequest<Types>),
+    Append(AppendEntriesRequest<RaftTypes>),
     /// To vote for the sender, which has this data directory. Release a8cd51e does not name it.
     Vote(VoteRequest<u64>, Option<Incarnation>),
     /// To fetch a copy of the sender's database, and to say how far it is.
@@ -220,7 +220,7 @@ fn get_sender(from: &mut Bytes) -> Option<Incarnation> {
     from.try_get_u64_le().ok().map(Incarnation)
 }
 
-fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<Types>) {
+fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<RaftTypes>) {
     put_vote(out, &request.vote);
     put_log_id(out, request.prev_log_id.as_ref());
     put_log_id(out, request.leader_commit.as_ref());
@@ -234,7 +234,7 @@ fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<Types>) {
     }
 }
 
-fn get_append(from: &mut Bytes) -> Result<AppendEntriesRequest<Types>, Malformed> {
+fn get_append(from: &mut Bytes) -> Result<AppendEntriesRequest<RaftTypes>, Malformed> {
     let vote = get_vote(from)?;
     let prev_log_id = get_log_id(from)?;
     let leader_commit = get_log_id(from)?;
@@ -377,8 +377,8 @@ impl Response {
     }
 }
 
-/// What tells a node that its leader lives, and nothing else.
-pub(crate) const fn sign_of_life(vote: Vote) -> AppendEntriesRequest<Types> {
+/// Returns an append without entries, which serves as a heartbeat.
+pub(crate) const fn heartbeat_request(vote: Vote) -> AppendEntriesRequest<RaftTypes> {
     AppendEntriesRequest {
         vote,
         prev_log_id: None::<LogId>,

@@ -1,12 +1,12 @@
-//! What nodes of a store say to one another, and how Raft speaks through it.
+//! The messages between replicas, and Raft's network layer on top of them.
 //!
-//! How the bytes get there is the caller's ([`Wire`]). A message names the data directory that it is for, so that a node
-//! that lost its disk hears nothing that is meant for what it was.
+//! The caller provides the transport ([`Wire`]). Each message names the incarnation that it is for,
+//! so a node that lost its disk rejects messages to its previous identity.
 //!
 //! ```text
 //!  leader                                                     follower
-//!    Append (entries, or none: a sign of life) ─────────────▶ log
-//!    Fetch (there is a copy of the database)   ─────────────▶ asks for its pieces, again and again, and installs it
+//!    Append (entries, or none: a heartbeat)    ─────────────▶ log
+//!    Fetch (there is a copy of the database)   ─────────────▶ fetches its pieces and installs it
 //!    Piece                                     ◀─────────────
 //! ```
 
@@ -24,26 +24,26 @@ pub(crate) use self::{
     contacts::Contacts,
     fetch::{Fetching, PIECE_BYTES, download},
     link::{Links, ask},
-    message::{Envelope, Progress, Request, Response, sign_of_life},
+    message::{Envelope, Progress, Request, Response, heartbeat_request},
 };
 
-/// Why there is no answer.
+/// A request got no response.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum NoAnswer {
-    /// The other node never got the message, or turned it away unread.
+    /// The other node did not receive the message, or rejected it without processing it.
     #[error("{0}")]
     NotSent(String),
-    /// It may have got it.
+    /// The other node may have processed the message.
     #[error("no answer")]
     Lost,
 }
 
-/// An answer to come.
+/// A pending response.
 pub type Sending = Pin<Box<dyn Future<Output = Result<Bytes, NoAnswer>> + Send>>;
 
-/// The way to other nodes, which know each other by number.
+/// The transport to other nodes, which are addressed by number.
 pub trait Wire: fmt::Debug + Send + Sync + 'static {
-    /// Sends a message to a node, which gives it to [`crate::Replica::answer`], and brings the answer.
+    /// Sends a message to a node, and returns the result of its [`crate::Replica::answer`].
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending;
 
     /// The number of configured members, this node included; 0 if it is not known.

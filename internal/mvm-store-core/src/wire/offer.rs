@@ -9,9 +9,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{
-    Envelope, Links, NoAnswer, Progress, Request, Response, ask,
+    Envelope, Links, NoAnswer, Progress, Request, Response, ask, heartbeat_request,
     link::{SILENCE, hangs},
-    sign_of_life,
 };
 use crate::{
     blocking::aside,
@@ -81,7 +80,10 @@ impl Offer<'_> {
         let until = Instant::now() + pause;
         loop {
             sleep(self.links.heartbeat).await;
-            match self.ask(Request::Append(sign_of_life(self.vote))).await {
+            match self
+                .ask(Request::Append(heartbeat_request(self.vote)))
+                .await
+            {
                 Ok(Response::Append(AppendEntriesResponse::HigherVote(vote))) => return Ok(vote),
                 Ok(_) if Instant::now() >= until => {
                     return Err(NoAnswer::NotSent("a new copy is needed".into()));
@@ -106,7 +108,7 @@ impl Offer<'_> {
                     copy: Clone::clone(copy),
                 },
                 // A follower that hears nothing of its leader meanwhile would elect another.
-                None => Request::Append(sign_of_life(self.vote)),
+                None => Request::Append(heartbeat_request(self.vote)),
             };
             next += self.links.heartbeat;
             match self.ask(asked).await {

@@ -1,4 +1,4 @@
-//! Runs modules: the border between guest and host. What crosses it is in [`crate::abi`]; what the host does about it is a [`Host`].
+//! Compiles and runs modules with wasmtime, and passes their commands to a [`Host`].
 //!
 //! ```text
 //!   guest                                 host
@@ -7,11 +7,11 @@
 //!     out, len                  ◀──────── the answer's JSON; 0, or a negative code
 //! ```
 //!
-//! Guests are deterministic: NaNs are canonical, there are no threads and no relaxed SIMD, and the limit of computing is counted
-//! in instructions. A guest that computes for long goes on [`aside`].
+//! Guests are deterministic: NaNs are canonical, there are no threads and no relaxed SIMD, and CPU
+//! use is limited by counting instructions. A CPU-bound guest moves to a blocking thread.
 
-mod aside;
-mod compiled;
+mod cache;
+mod offload;
 
 use async_recursion::async_recursion as boxed;
 use std::{future::poll_fn, path::Path, sync::atomic::Ordering, time::Duration};
@@ -23,8 +23,8 @@ use wasmtime::{
 };
 
 use self::{
-    aside::{IsLong, aside},
-    compiled::Compiled,
+    cache::ModuleCache,
+    offload::{CpuBoundFlag, offload},
 };
 use super::{CannotRun, End, Host, Limits, Stopped};
 use crate::{
@@ -33,17 +33,17 @@ use crate::{
     module::{ALLOC, MEMORY, SUBMIT, init_of, run_of},
 };
 
-/// How often a guest that computes for long can be ended.
+/// The interval at which a CPU-bound guest yields and can be cancelled.
 const TICK: Duration = Duration::from_millis(10);
-/// For so many ticks at most a guest computes on a thread of the runtime.
-const TICKS_HERE: u64 = 2;
-/// Elements of all of a guest's tables.
+/// The maximum number of ticks for which a guest computes on a runtime thread.
+const RUNTIME_TICKS_MAX: u64 = 2;
+/// The limit for the elements of a guest's tables.
 const TABLE_ELEMENTS_MAX: usize = 100_000;
 
-/// Compiles modules, and keeps what it compiled.
+/// Compiles and caches modules.
 pub struct Guests<H: 'static> {
     engine: Engine,
-    compiled: Compiled<Runnable<H>>,
+    compiled: ModuleCache<Runnable<H>>,
 }
 
 impl CannotRun {
@@ -56,13 +56,15 @@ impl CannotRun {
 }
 
 impl<H: Host> Guests<H> {
-    /// Prepares to run modules. What is compiled is kept in `cache`, if given, for the next process.
+    /// Sets up the runtime. Compiled code is stored in `cache`, if given, for later processes.
     pub fn new(cache: Option<&Path>) -> Result<Self, CannotRun> {
         let mut config = Config::new();
-        // In a debug build the compiler itself is slow, and takes longer than any workflow of the tests.
-        let (effort, registers) = match cfg!(debug_assertions) {
-            true => (OptLevel::None, RegallocAlgorithm::SinglePass),
-            false => (OptLevel::Speed, RegallocAlgorithm::Backtracking),
+        // In a debug build the compiler itself is slow, and takes longer than any workflow of the
+        // tests.
+        let (effort, registers) = if cfg!(debug_assertions) {
+            (OptLevel::None, RegallocAlgorithm::SinglePass)
+        } else {
+            (OptLevel::Speed, RegallocAlgorithm::Backtracking)
         };
         config
             .cranelift_nan_canonicalization(true)
@@ -102,11 +104,11 @@ impl<H: Host> Guests<H> {
             })?;
         Ok(Self {
             engine,
-            compiled: Compiled::default(),
+            compiled: ModuleCache::default(),
         })
     }
 
-    /// The module of that hash; `bytes` gives it if it has to be compiled.
+    /// Returns the module with this hash. Awaits `bytes` only if it must be compiled.
     pub async fn module<E: From<CannotRun>>(
         &self,
         hash: &ModuleHash,
@@ -133,7 +135,7 @@ fn compile<H: Host>(engine: &Engine, bytes: &[u8]) -> Result<Runnable<H>, Cannot
 }
 
 /// A module that can be run.
-pub struct Runnable<H: 'static>(InstancePre<Guest<H>>);
+pub struct Runnable<H: 'static>(InstancePre<GuestState<H>>);
 
 impl<H> Clone for Runnable<H> {
     fn clone(&self) -> Self {
@@ -142,22 +144,22 @@ impl<H> Clone for Runnable<H> {
 }
 
 impl<H: Host> Runnable<H> {
-    /// Runs a workflow from its beginning, and gives the host back. Dropping the future ends the guest.
+    /// Runs a workflow from its start and returns the host. Dropping the future cancels the guest.
     #[boxed]
     pub async fn run(&self, workflow: &str, host: H, limits: Limits) -> (End, H) {
-        let is_long = IsLong::default();
-        let guest = Guest {
+        let is_cpu_bound = CpuBoundFlag::default();
+        let guest = GuestState {
             host,
             limits,
-            is_long: IsLong::clone(&is_long),
+            is_cpu_bound: CpuBoundFlag::clone(&is_cpu_bound),
             allocating: false,
             complaint: None,
         };
         let mut store = Store::new(self.0.module().engine(), guest);
         store.limiter(|guest| guest);
-        store.set_epoch_deadline(TICKS_HERE);
+        store.set_epoch_deadline(RUNTIME_TICKS_MAX);
         store.epoch_deadline_callback(|store| {
-            store.data().is_long.store(true, Ordering::Relaxed);
+            store.data().is_cpu_bound.store(true, Ordering::Relaxed);
             Ok(UpdateDeadline::Yield(1))
         });
         let (module, workflow) = (self.clone(), workflow.to_owned());
@@ -170,7 +172,7 @@ impl<H: Host> Runnable<H> {
             };
             (end, guest.host)
         };
-        aside(Box::pin(running), is_long).await
+        offload(Box::pin(running), is_cpu_bound).await
     }
 
     /// Whether the module has a workflow of that name.
@@ -178,7 +180,7 @@ impl<H: Host> Runnable<H> {
         self.0.module().get_export(&init_of(workflow)).is_some()
     }
 
-    async fn call(&self, store: &mut Store<Guest<H>>, workflow: &str) -> Result<(), Error> {
+    async fn call(&self, store: &mut Store<GuestState<H>>, workflow: &str) -> Result<(), Error> {
         let instructions = store.data().limits.instructions;
         store.set_fuel(instructions)?;
         let instance = self.0.instantiate_async(&mut *store).await?;
@@ -189,7 +191,7 @@ impl<H: Host> Runnable<H> {
     }
 }
 
-fn ended<H>(error: Error, guest: &mut Guest<H>) -> End {
+fn ended<H>(error: Error, guest: &mut GuestState<H>) -> End {
     let trap = error.downcast_ref::<Trap>().copied();
     let error = match error.downcast::<Stopped>() {
         Ok(stopped) => return End::Stopped(stopped),
@@ -209,19 +211,19 @@ fn ended<H>(error: Error, guest: &mut Guest<H>) -> End {
     }
 }
 
-/// What belongs to a guest.
-struct Guest<H> {
+/// The host's state for one guest.
+struct GuestState<H> {
     host: H,
     limits: Limits,
-    /// It computes for long.
-    is_long: IsLong,
-    /// The guest's allocator runs; it must not ask for anything.
+    /// Set once the guest is CPU-bound.
+    is_cpu_bound: CpuBoundFlag,
+    /// Set while the guest's allocator runs, which must not send commands.
     allocating: bool,
-    /// What it did wrong last, for when it traps.
+    /// The guest's last error, which is reported if it traps.
     complaint: Option<String>,
 }
 
-impl<H: Host> ResourceLimiter for Guest<H> {
+impl<H: Host> ResourceLimiter for GuestState<H> {
     fn memory_growing(
         &mut self,
         _current: usize,
@@ -249,9 +251,9 @@ impl<H: Host> ResourceLimiter for Guest<H> {
     }
 }
 
-/// What the guest's `submit` does.
+/// Implements the imported function `submit`.
 async fn submit<H: Host>(
-    mut caller: Caller<'_, Guest<H>>,
+    mut caller: Caller<'_, GuestState<H>>,
     (in_pointer, in_length, out_pointer, out_length): (u32, u32, u32, u32),
 ) -> Result<i32, Error> {
     if caller.data().allocating {
@@ -273,14 +275,16 @@ async fn submit<H: Host>(
     let is_recorded = command.is_recorded();
     let (answer, has_waited) = ask(&mut caller.data_mut().host, command).await;
     let answer = serde_json::to_vec(&answer.map_err(Error::new)?)?;
-    // Of the others a guest could give any number.
+    // Only recorded commands refuel, because the number of other commands is unbounded.
     if is_recorded {
         let instructions = caller.data().limits.instructions;
         caller.set_fuel(instructions)?;
     }
-    // Whoever is answered at once, again and again, computes for long as well.
+    // A loop of commands that complete immediately is CPU-bound too.
     if has_waited {
-        caller.as_context_mut().set_epoch_deadline(TICKS_HERE);
+        caller
+            .as_context_mut()
+            .set_epoch_deadline(RUNTIME_TICKS_MAX);
     }
     let Some(alloc) = caller
         .get_export(ALLOC)
@@ -289,14 +293,14 @@ async fn submit<H: Host>(
         return Ok(SubmitError::NoAllocExport as i32);
     };
     let alloc = alloc.typed::<u32, u32>(&caller)?;
-    // No answer is larger than a command, and so than four gigabytes.
+    // No answer exceeds the size limit of commands, which is below 4 GiB.
     let length = u32::try_from(answer.len())?;
     caller.data_mut().allocating = true;
     let allocated = alloc.call_async(&mut caller, length).await;
     caller.data_mut().allocating = false;
     let pointer = match allocated {
         Ok(pointer) => pointer,
-        // These are ends of the guest, not of one call.
+        // These errors end the guest, not only this call.
         Err(error) if error.is::<Stopped>() || error.downcast_ref() == Some(&Trap::OutOfFuel) => {
             return Err(error);
         }
@@ -316,7 +320,7 @@ async fn submit<H: Host>(
     Ok(SubmitError::OutputWriteFailed as i32)
 }
 
-/// Asks the host, and says whether that took a wait.
+/// Submits a command. Returns the answer and whether the call had to wait.
 async fn ask<H: Host>(host: &mut H, command: Command) -> (Result<Answer, Stopped>, bool) {
     let mut answering = host.submit(command);
     let mut has_waited = false;
@@ -328,10 +332,10 @@ async fn ask<H: Host>(host: &mut H, command: Command) -> (Result<Answer, Stopped
     (answer.await, has_waited)
 }
 
-/// Reads a command. The inner error is a complaint about its text.
+/// Reads a command. The inner error describes an invalid pointer or malformed JSON.
 fn command<H: Host>(
     memory: &Memory,
-    caller: &Caller<'_, Guest<H>>,
+    caller: &Caller<'_, GuestState<H>>,
     pointer: u32,
     length: u32,
 ) -> Result<Result<Command, String>, Error> {
@@ -357,7 +361,7 @@ fn command<H: Host>(
 
 fn write<H: Host>(
     memory: &Memory,
-    caller: &mut Caller<'_, Guest<H>>,
+    caller: &mut Caller<'_, GuestState<H>>,
     pointer: u32,
     bytes: &[u8],
 ) -> bool {

@@ -1,7 +1,7 @@
-//! Work that turns out to be long goes on on a thread of its own.
+//! Moves CPU-bound futures to a blocking thread.
 //!
-//! The threads of the runtime belong to all: whoever computes on one keeps requests, leases and, in a node, the votes of its
-//! cluster waiting. A guest that computes only for moments is done before another thread has woken up, so it begins here.
+//! Computing on a runtime thread delays requests, leases and Raft votes. Most guests finish faster
+//! than another thread wakes up, so each starts on the runtime.
 
 use std::{
     future::{pending, poll_fn},
@@ -16,19 +16,21 @@ use std::{
 
 use tokio::{runtime::Handle, sync::oneshot};
 
-/// Says that work turned out to be long.
-pub(crate) type IsLong = Arc<AtomicBool>;
+/// Set by a future once it is CPU-bound.
+pub(crate) type CpuBoundFlag = Arc<AtomicBool>;
 
-/// Runs a future; on a thread of its own, from where it first waits after `is_long` was set, if there is a runtime. Dropped, it
-/// ends where it next waits.
-pub(crate) async fn aside<T: Send + 'static>(
+/// Runs a future. At its first yield after `is_cpu_bound` is set, it moves to a blocking thread if
+/// there is a tokio runtime. Cancellation takes effect at the next yield.
+pub(crate) async fn offload<T: Send + 'static>(
     mut work: Pin<Box<dyn Future<Output = T> + Send>>,
-    is_long: IsLong,
+    is_cpu_bound: CpuBoundFlag,
 ) -> T {
     let runtime = Handle::try_current().ok();
     let begun = poll_fn(|context| match work.as_mut().poll(context) {
         Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending if runtime.is_some() && is_long.load(Ordering::Relaxed) => Poll::Ready(None),
+        Poll::Pending if runtime.is_some() && is_cpu_bound.load(Ordering::Relaxed) => {
+            Poll::Ready(None)
+        }
         Poll::Pending => Poll::Pending,
     });
     if let Some(done) = begun.await {
@@ -38,19 +40,19 @@ pub(crate) async fn aside<T: Send + 'static>(
         return work.await;
     };
     let (wanted, unwanted) = oneshot::channel::<()>();
-    let going_on = async {
+    let remainder = async {
         tokio::select! {
             biased;
             _ = unwanted => None,
             done = work => Some(done),
         }
     };
-    let done = tokio::task::spawn_blocking(move || runtime.block_on(going_on)).await;
+    let done = tokio::task::spawn_blocking(move || runtime.block_on(remainder)).await;
     drop(wanted);
     match done {
         Ok(Some(done)) => done,
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        // The runtime is going down.
+        // The runtime is shutting down.
         Ok(None) | Err(_) => pending().await,
     }
 }

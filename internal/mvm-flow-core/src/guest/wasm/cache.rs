@@ -1,5 +1,5 @@
-//! What was compiled, for whoever asks next. A compilation keeps its result itself: it goes on, and is worth it, when whoever
-//! asked for it has gone away.
+//! The in-memory cache of compiled modules. A compilation continues and caches its result even if
+//! its caller is cancelled.
 
 use std::{collections::HashMap, future::Future, sync::Arc};
 
@@ -7,58 +7,58 @@ use parking_lot::Mutex;
 
 use crate::{guest::CannotRun, id::ModuleHash};
 
-/// Compiled modules in memory. A module takes about ten times its size.
-const KEPT_MAX: usize = 64;
+/// The cache's capacity. A compiled module takes about ten times its original size.
+const MODULES_MAX: usize = 64;
 
-/// The modules that were used last.
+/// The most recently used modules.
 #[derive(Debug)]
-pub(crate) struct Compiled<T> {
-    kept: Arc<Mutex<Kept<T>>>,
+pub(crate) struct ModuleCache<T> {
+    entries: Arc<Mutex<LruModules<T>>>,
     /// One module is compiled at a time: many workflows begin with the same one.
     compiling: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
-struct Kept<T> {
+struct LruModules<T> {
     uses: u64,
-    /// With each, which use was its last.
+    /// Each module with the value of `uses` at its last use.
     modules: HashMap<ModuleHash, (u64, T)>,
 }
 
-impl<T> Default for Compiled<T> {
+impl<T> Default for ModuleCache<T> {
     fn default() -> Self {
-        let kept = Kept {
+        let entries = LruModules {
             uses: 0,
             modules: HashMap::new(),
         };
         Self {
-            kept: Arc::new(Mutex::new(kept)),
+            entries: Arc::new(Mutex::new(entries)),
             compiling: Arc::default(),
         }
     }
 }
 
-impl<T: Clone + Send + 'static> Compiled<T> {
-    /// The module of that hash; if there is none, `compile` makes it of what `bytes` gives, on a thread of its own.
+impl<T: Clone + Send + 'static> ModuleCache<T> {
+    /// Returns the module with this hash. On a miss, compiles `bytes` on a blocking thread.
     pub(crate) async fn module<E: From<CannotRun>>(
         &self,
         hash: &ModuleHash,
         bytes: impl Future<Output = Result<Vec<u8>, E>>,
         compile: impl FnOnce(&[u8]) -> Result<T, CannotRun> + Send + 'static,
     ) -> Result<T, E> {
-        if let Some(module) = self.kept.lock().get(hash) {
+        if let Some(module) = self.entries.lock().get(hash) {
             return Ok(module);
         }
         let turn = Arc::clone(&self.compiling).lock_owned().await;
-        if let Some(module) = self.kept.lock().get(hash) {
+        if let Some(module) = self.entries.lock().get(hash) {
             return Ok(module);
         }
         let bytes = bytes.await?;
-        let (kept, hash) = (Arc::clone(&self.kept), hash.clone());
+        let (entries, hash) = (Arc::clone(&self.entries), hash.clone());
         let compiling = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let module = compile(&bytes)?;
-            kept.lock().keep(hash, module.clone());
+            entries.lock().insert(hash, module.clone());
             Ok(module)
         });
         let compiled = compiling.await.unwrap_or_else(|error| {
@@ -71,7 +71,7 @@ impl<T: Clone + Send + 'static> Compiled<T> {
     }
 }
 
-impl<T: Clone> Kept<T> {
+impl<T: Clone> LruModules<T> {
     fn get(&mut self, hash: &ModuleHash) -> Option<T> {
         self.uses += 1;
         let (used, module) = self.modules.get_mut(hash)?;
@@ -79,9 +79,9 @@ impl<T: Clone> Kept<T> {
         Some(module.clone())
     }
 
-    /// Keeps a module, in the place of the one that was not used for longest.
-    fn keep(&mut self, hash: ModuleHash, module: T) {
-        if self.modules.len() >= KEPT_MAX {
+    /// Inserts a module. Evicts the least recently used one if the cache is full.
+    fn insert(&mut self, hash: ModuleHash, module: T) {
+        if self.modules.len() >= MODULES_MAX {
             let oldest = self.modules.iter().min_by_key(|(_, (used, _))| *used);
             if let Some(oldest) = oldest.map(|(hash, _)| hash.clone()) {
                 self.modules.remove(&oldest);
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_nobody_waits_for_any_more_is_compiled_once_all_the_same() {
-        let compiled = Compiled::default();
+        let compiled = ModuleCache::default();
         let (begun, begins) = oneshot::channel();
         let (go_on, waits) = mpsc::channel::<()>();
         let first = hash(1);
@@ -133,7 +133,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_module_that_cannot_be_compiled_is_tried_again() {
-        let compiled = Compiled::default();
+        let compiled = ModuleCache::default();
         let refuse = |_: &[u8]| {
             Err(CannotRun {
                 what: "the module could not be compiled",
@@ -151,15 +151,15 @@ mod tests {
 
     #[test]
     fn the_one_that_was_not_used_for_longest_makes_room() {
-        let compiled = Compiled::default();
-        let mut kept = compiled.kept.lock();
-        for number in 0..KEPT_MAX {
-            kept.keep(hash(number), number);
+        let compiled = ModuleCache::default();
+        let mut entries = compiled.entries.lock();
+        for number in 0..MODULES_MAX {
+            entries.insert(hash(number), number);
         }
-        assert_eq!(kept.get(&hash(0)), Some(0));
-        kept.keep(hash(KEPT_MAX), KEPT_MAX);
-        assert_eq!(kept.get(&hash(0)), Some(0));
-        assert_eq!(kept.get(&hash(1)), None);
-        assert_eq!(kept.modules.len(), KEPT_MAX);
+        assert_eq!(entries.get(&hash(0)), Some(0));
+        entries.insert(hash(MODULES_MAX), MODULES_MAX);
+        assert_eq!(entries.get(&hash(0)), Some(0));
+        assert_eq!(entries.get(&hash(1)), None);
+        assert_eq!(entries.modules.len(), MODULES_MAX);
     }
 }
