@@ -24,7 +24,7 @@ use mvm_lab_core::{
 use mvm_machine::{cache::CacheError, kernel::KernelError};
 use mvm_node_core::{ServeError, auth::TokenFileError, config::ConfigError};
 use mvm_report::ReportError;
-use mvm_workload_core::{saved::SavedError, spec::SpecError};
+use mvm_workload_core::{record::SavedError, spec::SpecError};
 
 use crate::exit_codes::{self, FAILED, INTERRUPTED, UNFIT, UNKNOWN, USAGE};
 

@@ -7,7 +7,7 @@ use mvm_lab_core::fault::{FaultChoice, NemesisKind};
 use mvm_text::listed;
 use serde::{Deserialize, Serialize};
 
-use crate::schedule::Target;
+use crate::faults::Target;
 
 /// The counts. It displays as a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,9 @@ struct OperationCount {
 /// A fault kind that cannot happen in this test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftOut {
+    /// The fault kind.
     pub kind: NemesisKind,
+    /// The cause, as a clause for messages.
     pub reason: String,
 }
 

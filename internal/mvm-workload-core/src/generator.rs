@@ -11,7 +11,6 @@ use mvm_check_core::{
     checkers::DataModel,
     operations::{Function, Kind, Value},
 };
-use mvm_lab_core::topology::{WorkloadKind, WorkloadSection};
 
 /// What an account has at first.
 pub const BALANCE: i64 = 100;
@@ -106,11 +105,7 @@ pub struct Generator {
 
 impl Generator {
     /// Operations of a kind; the same seed and the same answers make the same operations.
-    pub fn new(kind: WorkloadKind, seed: u64) -> Generator {
-        Generator::of(WorkloadSection::model_of(kind), seed)
-    }
-
-    pub(crate) fn of(kind: DataModel, seed: u64) -> Generator {
+    pub fn new(kind: DataModel, seed: u64) -> Generator {
         let mut generator = Generator {
             kind,
             random: Rng::with_seed(seed),
@@ -130,11 +125,7 @@ impl Generator {
     }
 
     /// The accounts of a bank; none of other kinds.
-    pub fn accounts(kind: WorkloadKind) -> Vec<String> {
-        Generator::accounts_of(WorkloadSection::model_of(kind))
-    }
-
-    pub(crate) fn accounts_of(kind: DataModel) -> Vec<String> {
+    pub fn accounts(kind: DataModel) -> Vec<String> {
         match kind {
             DataModel::Bank => (1..=ACCOUNTS).map(|number| format!("a{number}")).collect(),
             _ => Vec::new(),
@@ -424,13 +415,13 @@ mod tests {
 
     use super::*;
 
-    const KINDS: [WorkloadKind; 6] = [
-        WorkloadKind::Register,
-        WorkloadKind::Set,
-        WorkloadKind::Append,
-        WorkloadKind::Bank,
-        WorkloadKind::Queue,
-        WorkloadKind::Lock,
+    const KINDS: [DataModel; 6] = [
+        DataModel::Register,
+        DataModel::Set,
+        DataModel::Append,
+        DataModel::Bank,
+        DataModel::Queue,
+        DataModel::Lock,
     ];
 
     #[test]
@@ -442,7 +433,7 @@ mod tests {
                 asked.collect::<Vec<_>>()
             };
             assert_eq!(ask(7), ask(7));
-            if kind != WorkloadKind::Lock {
+            if kind != DataModel::Lock {
                 assert_ne!(ask(7), ask(8), "{kind:?}");
             }
         }
@@ -450,7 +441,7 @@ mod tests {
 
     #[test]
     fn values_are_unique_keys_skewed_and_all_read_in_the_end() {
-        let mut generator = Generator::new(WorkloadKind::Register, 1);
+        let mut generator = Generator::new(DataModel::Register, 1);
         let (mut written, mut keys) = (HashSet::new(), Vec::new());
         for _ in 0..5000 {
             let asked = generator.next(0);
@@ -472,7 +463,7 @@ mod tests {
 
     #[test]
     fn a_key_with_unknown_writes_is_given_up() {
-        let mut generator = Generator::new(WorkloadKind::Register, 1);
+        let mut generator = Generator::new(DataModel::Register, 1);
         let key = generator.keys[0].name.clone();
         let write = Asked::new(Function::Write, Some(key.clone()), Value::Int(1));
         for _ in 0..UNKNOWN_MAX {
@@ -484,7 +475,7 @@ mod tests {
 
     #[test]
     fn a_queue_stays_short_and_in_use() {
-        let mut generator = Generator::new(WorkloadKind::Queue, 1);
+        let mut generator = Generator::new(DataModel::Queue, 1);
         let (mut queue, mut enqueued) = (Vec::new(), 0);
         for number in 0..100_000 {
             let asked = generator.next(0);
@@ -509,7 +500,7 @@ mod tests {
 
     #[test]
     fn what_is_left_in_a_queue_is_taken_out_one_by_one() {
-        let mut generator = Generator::new(WorkloadKind::Queue, 1);
+        let mut generator = Generator::new(DataModel::Queue, 1);
         for end in [Kind::Ok, Kind::Info, Kind::Fail] {
             let enqueue = Asked::new(Function::Enqueue, None, Value::Int(1));
             generator.told(0, &enqueue, end, &Value::Nil);
@@ -523,7 +514,7 @@ mod tests {
 
     #[test]
     fn sealed_keys_are_read_and_never_written_again() {
-        let mut generator = Generator::new(WorkloadKind::Set, 1);
+        let mut generator = Generator::new(DataModel::Set, 1);
         let keys = |generator: &mut Generator| {
             HashSet::<_>::from_iter((0..100).map(|_| generator.next(0).key))
         };
@@ -536,7 +527,7 @@ mod tests {
 
     #[test]
     fn a_lock_that_is_held_is_given_back() {
-        let mut generator = Generator::new(WorkloadKind::Lock, 1);
+        let mut generator = Generator::new(DataModel::Lock, 1);
         let acquire = generator.next(2);
         generator.told(2, &acquire, Kind::Ok, &Value::Int(5));
         assert!(generator.hold(2).is_some() && generator.hold(1).is_none());

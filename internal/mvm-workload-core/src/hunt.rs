@@ -10,8 +10,7 @@ use mvm_lab_core::fault::NemesisKind;
 
 use crate::{
     coverage::{Coverage, LeftOut},
-    faults::{Planned, Planner, Shape},
-    nemesis::Failovers,
+    faults::{Failovers, Planned, Planner, Shape},
 };
 
 /// The default duration of an episode's faults: about one stretch of the planner.

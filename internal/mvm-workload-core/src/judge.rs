@@ -9,17 +9,11 @@ use std::{
 };
 
 use mvm_check_core::{
-    checkers::{
-        Analysis, DataModel, Level, Limits, Model, Online, Options, Settings, Validity, Verdict,
-        analyze,
-    },
+    checkers::{Analysis, DataModel, Level, Limits, Model, Online, Settings, Validity, analyze},
     operations::{
         Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
     },
 };
-use mvm_lab_core::topology::{FaultKind, WorkloadPlan};
-use mvm_text::counted;
-use serde::{Deserialize, Serialize};
 
 use crate::lost;
 
@@ -27,15 +21,6 @@ use crate::lost;
 const WORK_MAX: u64 = 50_000;
 /// How many bytes a history may take until its last reads, which must fit into [`HistoryLimits`], too. Lists reach this first.
 const BYTES_MAX: usize = 768 << 20;
-
-/// How a workload is checked.
-pub fn options(plan: &WorkloadPlan) -> Options {
-    Options {
-        consistency: plan.consistency.into(),
-        at_least_once: plan.at_least_once,
-        ..Options::new(plan.kind.into())
-    }
-}
 
 /// Hears every event.
 pub struct Judge {
@@ -68,11 +53,7 @@ pub struct Judged {
 
 impl Judge {
     /// A judge that has heard nothing.
-    pub fn new(options: Options) -> Judge {
-        Judge::with(options.into())
-    }
-
-    pub(crate) fn with(settings: Settings) -> Judge {
+    pub fn new(settings: Settings) -> Judge {
         let by_key = match settings.model {
             DataModel::Register => Some(Model::Register),
             DataModel::Kv => Some(Model::Kv),
@@ -345,149 +326,8 @@ impl Judged {
     }
 }
 
-/// A verdict has no event numbers, so [`Judged::operations`] is empty; [`Case::judge`] fills it.
-impl From<&Verdict> for Judged {
-    fn from(verdict: &Verdict) -> Judged {
-        let of = |key: &Option<String>| match key {
-            Some(key) => format!(" of key {key}"),
-            None => String::new(),
-        };
-        let reason = match (verdict.findings.first(), verdict.doubts.first()) {
-            (Some(finding), _) => {
-                let conclusion = finding.sentences.last().map_or("", String::as_str);
-                format!("{}{}: {conclusion}", finding.name, of(&finding.key))
-            }
-            (None, Some(doubt)) => {
-                format!("the check{} is undecided: {}", of(&doubt.key), doubt.reason)
-            }
-            (None, None) => format!(
-                "no anomaly in {}",
-                counted(verdict.operations, "operation", "operations")
-            ),
-        };
-        let explanation = match verdict.validity() {
-            Validity::Valid => Vec::new(),
-            Validity::Unknown | Validity::Invalid => verdict.explanation(),
-        };
-        Judged {
-            validity: verdict.validity(),
-            reason,
-            operations: Vec::new(),
-            explanation,
-        }
-    }
-}
-
-/// A fault that happened, on the clock of the history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
-    /// What.
-    pub kind: FaultKind,
-    /// From when, in nanoseconds.
-    pub from: u64,
-    /// Until when.
-    pub to: u64,
-}
-
-/// What a run exercised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exercised {
-    /// Operations that were done.
-    pub done: u64,
-    /// Operations of which nobody knows whether they were done.
-    pub unknown: u64,
-    /// Faults that happened.
-    pub faults: u64,
-    /// Operations that were open or asked during a fault.
-    pub during_faults: u64,
-    /// Reads that were answered and overlap a partition.
-    pub reads_in_partitions: u64,
-    /// How often another machine led.
-    pub leader_changes: u64,
-}
-
-impl Exercised {
-    /// Counts what clients did, and what was done to the machines meanwhile.
-    pub fn of<'e>(
-        events: impl IntoIterator<Item = &'e Event>,
-        faults: &[Span],
-        leader_changes: u64,
-    ) -> Exercised {
-        let mut exercised = Exercised {
-            faults: faults.len() as u64,
-            leader_changes,
-            ..Exercised::default()
-        };
-        let mut called = std::collections::HashMap::new();
-        for event in events {
-            if event.kind == Kind::Invoke {
-                called.insert(event.process, event.time);
-                continue;
-            }
-            let from = called.remove(&event.process).unwrap_or(event.time);
-            let overlaps = |fault: &&Span| fault.from <= event.time && from <= fault.to;
-            exercised.done += u64::from(event.kind == Kind::Ok);
-            exercised.unknown += u64::from(event.kind == Kind::Info);
-            exercised.during_faults += u64::from(faults.iter().any(|fault| overlaps(&fault)));
-            let reads = matches!(event.function, Function::Read | Function::Txn);
-            let parted = faults
-                .iter()
-                .filter(overlaps)
-                .any(|fault| fault.kind == FaultKind::Partition);
-            exercised.reads_in_partitions += u64::from(reads && parted && event.kind == Kind::Ok);
-        }
-        exercised
-    }
-
-    /// Why the run proves nothing, if it does not. `asked` tells whether faults were asked for.
-    pub fn lacks(&self, asked: bool) -> Option<&'static str> {
-        if self.done == 0 {
-            return Some("no operation succeeded");
-        }
-        match asked {
-            true if self.faults == 0 => Some("none of the requested faults happened"),
-            true if self.during_faults == 0 => Some("no operation ran during a fault"),
-            _ => None,
-        }
-    }
-
-    /// One line for people.
-    pub fn words(&self) -> String {
-        let changed = match self.leader_changes {
-            1 => "once".to_owned(),
-            changes => format!("{changes} times"),
-        };
-        format!("{}; the leader changed {changed}", self.counts())
-    }
-
-    /// The same for a system without a known leader.
-    pub(crate) fn counts(&self) -> String {
-        let Exercised {
-            done,
-            unknown,
-            faults,
-            during_faults,
-            reads_in_partitions,
-            leader_changes: _,
-        } = self;
-        format!(
-            "{} succeeded, {unknown} unknown; {}, {} during faults, {} during a partition",
-            counted(*done, "operation", "operations"),
-            counted(*faults, "fault", "faults"),
-            counted(*during_faults, "operation", "operations"),
-            counted(*reads_in_partitions, "read", "reads"),
-        )
-    }
-}
-
-/// Whether a change was acknowledged. If the system refused all of them, it had nothing to lose.
-pub fn has_changes<'e>(events: impl IntoIterator<Item = &'e Event>) -> bool {
-    let mut events = events.into_iter();
-    events.any(|event| event.kind == Kind::Ok && is_change(event))
-}
-
 /// Whether an event is about an operation that adds or changes something.
-pub(crate) fn is_change(event: &Event) -> bool {
+pub fn is_change(event: &Event) -> bool {
     let writes = |part: &Value| {
         let function = part.as_list().and_then(<[Value]>::first);
         matches!(function.and_then(Value::as_text), Some("append" | "w"))
@@ -503,10 +343,10 @@ pub(crate) fn is_change(event: &Event) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn event(time: u64, process: u64, kind: Kind) -> Event {
+    pub(crate) fn event(time: u64, process: u64, kind: Kind) -> Event {
         Event {
             index: 0,
             time,
@@ -520,30 +360,37 @@ mod tests {
         }
     }
 
+    /// Returns the strongest settings of a model. Registers are nil at first, as in a run.
+    pub(crate) fn settings(model: DataModel) -> Settings {
+        let mut settings = Settings::new(model);
+        settings.initial = (model == DataModel::Register).then_some(Value::Nil);
+        settings
+    }
+
     #[test]
     fn a_client_that_answers_texts_convicts_nobody() {
         let text = || Value::text("7");
         let part = |value| Value::list([Value::text("r"), Value::text("k1"), value]);
         for (model, function, value, is_known) in [
-            (Model::Register, Function::Read, Value::Int(7), true),
-            (Model::Register, Function::Read, Value::Nil, true),
-            (Model::Register, Function::Read, text(), false),
-            (Model::Set, Function::Read, Value::list([text()]), false),
-            (Model::Queue, Function::Dequeue, text(), false),
+            (DataModel::Register, Function::Read, Value::Int(7), true),
+            (DataModel::Register, Function::Read, Value::Nil, true),
+            (DataModel::Register, Function::Read, text(), false),
+            (DataModel::Set, Function::Read, Value::list([text()]), false),
+            (DataModel::Queue, Function::Dequeue, text(), false),
             (
-                Model::Append,
+                DataModel::Append,
                 Function::Txn,
                 Value::list([part(Value::list([Value::Int(7)]))]),
                 true,
             ),
             (
-                Model::Append,
+                DataModel::Append,
                 Function::Txn,
                 Value::list([part(Value::list([text()]))]),
                 false,
             ),
         ] {
-            let mut judge = Judge::new(Options::new(model));
+            let mut judge = Judge::new(settings(model));
             let asked = Event {
                 function,
                 ..event(1, 1, Kind::Invoke)
@@ -562,7 +409,7 @@ mod tests {
     #[test]
     fn a_history_of_long_lists_is_full_before_it_is_too_large() {
         assert!(BYTES_MAX < HistoryLimits::default().bytes);
-        let mut judge = Judge::new(Options::new(Model::Set));
+        let mut judge = Judge::new(settings(DataModel::Set));
         judge.bytes = BYTES_MAX - 1000;
         for (length, expected) in [(1, false), (1000, true)] {
             let read = Event {
@@ -598,10 +445,10 @@ mod tests {
     fn a_violation_names_its_events_whatever_its_sentences_contain() {
         let key = Value::text("(event 77)");
         for (model, write, answer) in [
-            (Model::Register, Function::Write, Value::Int(8)),
-            (Model::Set, Function::Add, Value::list([])),
+            (DataModel::Register, Function::Write, Value::Int(8)),
+            (DataModel::Set, Function::Add, Value::list([])),
         ] {
-            let mut judge = Judge::new(Options::new(model));
+            let mut judge = Judge::new(settings(model));
             for (kind, function, value) in [
                 (Kind::Invoke, write, Value::Int(7)),
                 (Kind::Ok, write, Value::Int(7)),
@@ -618,7 +465,7 @@ mod tests {
                 judge.push(event).unwrap();
             }
             let early = judge.convicted.clone();
-            assert_eq!(early.is_some(), model == Model::Register);
+            assert_eq!(early.is_some(), model == DataModel::Register);
             for judged in early
                 .into_iter()
                 .chain([judge.last_case().judge(Duration::MAX)])
@@ -630,72 +477,5 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[test]
-    fn what_overlaps_a_fault_is_counted() {
-        let events = [
-            event(10, 1, Kind::Invoke),
-            event(20, 2, Kind::Invoke),
-            event(30, 1, Kind::Ok),
-            event(90, 2, Kind::Info),
-            event(95, 1, Kind::Invoke),
-            event(99, 1, Kind::Ok),
-        ];
-        let fault = Span {
-            kind: FaultKind::Partition,
-            from: 25,
-            to: 50,
-        };
-        let exercised = Exercised::of(&events, &[fault], 1);
-        let expected = Exercised {
-            done: 2,
-            unknown: 1,
-            faults: 1,
-            during_faults: 2,
-            reads_in_partitions: 1,
-            leader_changes: 1,
-        };
-        assert_eq!(exercised, expected);
-        assert_eq!(exercised.lacks(true), None);
-        let words = "2 operations succeeded, 1 unknown; 1 fault, 2 operations during faults, 1 read during a partition; \
-                     the leader changed once";
-        assert_eq!(exercised.words(), words);
-    }
-
-    #[test]
-    fn only_acknowledged_changes_count_as_such() {
-        let part = |function: &str| Value::list([Value::list([Value::text(function)])]);
-        for (function, value, kind, expected) in [
-            (Function::Dequeue, Value::Nil, Kind::Ok, false),
-            (Function::Drain, Value::list([]), Kind::Ok, false),
-            (Function::Enqueue, Value::Nil, Kind::Fail, false),
-            (Function::Enqueue, Value::Nil, Kind::Ok, true),
-            (Function::Txn, part("r"), Kind::Ok, false),
-            (Function::Txn, part("append"), Kind::Ok, true),
-        ] {
-            let event = Event {
-                function,
-                value,
-                ..event(1, 1, kind)
-            };
-            assert_eq!(has_changes([&event]), expected, "{event}");
-        }
-    }
-
-    #[test]
-    fn a_run_in_which_nothing_happened_proves_nothing() {
-        let events = [event(10, 1, Kind::Invoke), event(30, 1, Kind::Ok)];
-        let nothing = Exercised::of(&[], &[], 0);
-        assert_eq!(nothing.lacks(false), Some("no operation succeeded"));
-        let quiet = Exercised::of(&events, &[], 0);
-        assert_eq!(quiet.lacks(false), None);
-        assert!(quiet.lacks(true).is_some());
-        let late = Span {
-            kind: FaultKind::Crash,
-            from: 40,
-            to: 50,
-        };
-        assert!(Exercised::of(&events, &[late], 0).lacks(true).is_some());
     }
 }

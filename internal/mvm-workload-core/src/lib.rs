@@ -10,7 +10,7 @@
 //!
 //! The core decides and does no I/O: [`generator`] (operations), `faults` (schedules), [`judge`] and `lost` (what a history shows),
 //! `coverage` (what happened), `hunt` (many runs) and [`shrink`] (the smallest schedule that still fails). The rim is in `run`, `crew`,
-//! `nemesis` and `process`. [`plan`], [`schedule`] and [`saved`] keep the released types, which cannot grow, and convert them.
+//! `nemesis` and `process`.
 //!
 //! No database is known here but in [`clients`]: they are programs like those of users, behind one trait.
 //! `docs/workloads.md` has their protocol.
@@ -18,22 +18,14 @@
 #![forbid(unsafe_code)]
 
 pub mod clients;
-pub mod generator;
-pub mod judge;
-pub mod plan;
-pub mod saved;
-pub mod schedule;
-pub mod shrink;
-
-#[doc(hidden)]
 pub mod coverage;
-#[doc(hidden)]
+pub mod exercised;
 pub mod faults;
-#[doc(hidden)]
+pub mod generator;
 pub mod hunt;
-#[doc(hidden)]
+pub mod judge;
 pub mod record;
-#[doc(hidden)]
+pub mod shrink;
 pub mod spec;
 
 mod crew;
@@ -49,6 +41,6 @@ mod scripted;
 mod simulated;
 
 pub use self::{
-    plan::{Order, Plan, PlanError, run, scenario},
+    run::{run, scenario, try_client},
     scripted::Scripted,
 };

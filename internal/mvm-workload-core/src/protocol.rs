@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mvm_check_core::{checkers::DataModel, operations::Value};
-use mvm_lab_core::topology::{Promise, Reads};
+use mvm_check_core::{
+    checkers::{DataModel, Level},
+    operations::Value,
+};
+use mvm_lab_core::topology::{Reads, WorkloadSection};
 use mvm_text::quoted;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value as Json;
@@ -129,7 +132,8 @@ pub(crate) struct Place {
     pub(crate) addresses: BTreeMap<String, String>,
     #[serde(deserialize_with = "kind")]
     pub(crate) kind: DataModel,
-    pub(crate) consistency: Promise,
+    #[serde(deserialize_with = "level")]
+    pub(crate) consistency: Level,
     pub(crate) reads: Reads,
     /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Of other kinds than a bank there are none.
     pub(crate) accounts: Vec<String>,
@@ -137,19 +141,13 @@ pub(crate) struct Place {
 
 /// Parses the name of a workload kind.
 fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
-    const KINDS: [DataModel; 8] = [
-        DataModel::Register,
-        DataModel::Set,
-        DataModel::Append,
-        DataModel::Bank,
-        DataModel::Queue,
-        DataModel::Lock,
-        DataModel::Counter,
-        DataModel::RwRegister,
-    ];
     let name = String::deserialize(deserializer)?;
-    let kind = KINDS.into_iter().find(|kind| kind.to_string() == name);
-    kind.ok_or_else(|| D::Error::custom(format!("unknown workload kind {}", quoted(&name))))
+    WorkloadSection::kind_named(&name)
+        .ok_or_else(|| D::Error::custom(format!("unknown workload kind {}", quoted(&name))))
+}
+
+fn level<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Level, D::Error> {
+    Level::named(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 #[cfg(test)]
@@ -167,7 +165,7 @@ impl Place {
                 .collect(),
             addresses: BTreeMap::new(),
             kind,
-            consistency: Promise::Linearizable,
+            consistency: Level::Linearizable,
             reads: Reads::Primary,
             accounts: accounts
                 .into_iter()
@@ -222,10 +220,6 @@ mod tests {
             for kind in crate::clients::models(name).unwrap() {
                 let place = Place::at(*kind, &["127.0.0.1:1"]);
                 assert_eq!(Place::deserialize(json!(place)).unwrap(), place);
-            }
-            for kind in crate::clients::kinds(name).unwrap() {
-                let models = crate::clients::models(name).unwrap();
-                assert!(models.iter().any(|model| json!(model) == json!(kind)));
             }
         }
     }

@@ -4,27 +4,34 @@
 
 use std::{collections::BTreeMap, io, path::Path};
 
-use mvm_check_core::checkers::DataModel;
+use mvm_check_core::checkers::{DataModel, Validity};
 use mvm_lab_core::{
     container::images,
     fault::NemesisKind,
     topology::{Selection, WorkloadSection},
 };
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde_json::{Value, json};
 
 use crate::{
     coverage::Coverage,
-    faults::Planned,
-    judge::Exercised,
-    saved::{Broken, SAVED, SavedError},
-    schedule::Target,
+    exercised::Exercised,
+    faults::{Planned, Target},
+    judge::Judged,
 };
 
-pub(crate) const VERSION: u32 = 2;
+/// The schedule and what belongs to it.
+pub const SAVED: &str = "workload.json";
+/// The clients' history.
+pub const HISTORY: &str = "history.jsonl";
+const VERDICT: &str = "verdict.json";
+/// The version of new records.
+pub const VERSION: u32 = 2;
 
 /// The file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
+    /// The version of the format.
     pub version: u32,
     /// The path of the test.
     pub test: String,
@@ -34,12 +41,16 @@ pub struct Record {
     /// The digests of its container images, which the run folder has in a file of their own.
     #[serde(skip)]
     pub digests: BTreeMap<String, String>,
+    /// The run's seed.
     pub seed: u64,
+    /// The workload.
     #[serde(deserialize_with = "kind")]
     pub kind: DataModel,
+    /// The number of clients.
     pub clients: u16,
     /// The duration of the fault phase, on the schedule's clock.
     pub time_ms: u64,
+    /// Whether the run continues after a violation.
     #[serde(default)]
     pub keep_going: bool,
     /// The fault that replaced the leader before the clients began.
@@ -50,13 +61,48 @@ pub struct Record {
     pub first_leader: Option<String>,
     /// The faults that happened.
     pub faults: Vec<Planned>,
+    /// The totals, once the run has ended.
     pub exercised: Option<Exercised>,
+    /// The counts by kind, once the run has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
+    /// The kind of violation, if there was one.
     pub broken: Option<Broken>,
     /// The number of acknowledged writes that the final reads miss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<u64>,
+}
+
+/// How a run failed. A smaller schedule must fail in the same way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Broken {
+    /// Clients saw what no correct system shows.
+    Safety,
+    /// Not all clients were served again when all faults were over.
+    Liveness,
+}
+
+/// Why a run cannot be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum SavedError {
+    /// There is no such file, or it cannot be read.
+    #[error(
+        "could not read {path}: {source}; only runs of a workload that got as far as its faults have this file", path = mvm_text::quoted(path.display()))]
+    Read {
+        /// The file.
+        path: std::path::PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// It is of another form.
+    #[error("could not read {path}: {why}", path = mvm_text::quoted(path.display()))]
+    Form {
+        /// The file.
+        path: std::path::PathBuf,
+        /// What is wrong.
+        why: String,
+    },
 }
 
 fn is_default(selection: &Selection) -> bool {
@@ -124,10 +170,31 @@ fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Erro
     WorkloadSection::kind_named(&name).ok_or_else(unknown)
 }
 
+/// Whether the judge of a run found nothing wrong, whatever its script made of that.
+pub fn was_valid(folder: &Path) -> bool {
+    let verdict = std::fs::read(folder.join(VERDICT)).unwrap_or_default();
+    let verdict: Value = serde_json::from_slice(&verdict).unwrap_or_default();
+    verdict["validity"] == Validity::Valid.to_string()
+}
+
+/// Writes what the judge says to where the runner adds its own verdict.
+pub(crate) fn write_judged(folder: &Path, judged: &Judged, findings: &Value) -> io::Result<()> {
+    let mut verdict = json!({
+        "validity": judged.validity.to_string(),
+        "reason": judged.reason,
+        "operations": judged.operations,
+        "explanation": judged.explanation,
+    });
+    if !findings.is_null() {
+        verdict["findings"] = findings.clone();
+    }
+    std::fs::write(folder.join(VERDICT), format!("{verdict:#}\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{faults::Action, saved::Saved};
+    use crate::faults::Action;
 
     const VERSION_1: &str = r#"{
         "version": 1, "test": "t", "seed": 18446744073709551615, "kind": "set", "clients": 3, "time_ms": 9000,
@@ -139,26 +206,22 @@ mod tests {
     }"#;
 
     #[test]
-    fn both_versions_are_read_by_both_types() {
+    fn both_versions_are_read() {
         let folder = tempfile::tempdir().unwrap();
         let error = Record::read(folder.path()).unwrap_err().to_string();
         assert!(error.contains("only runs of a workload"), "{error}");
         std::fs::write(folder.path().join(SAVED), VERSION_1).unwrap();
         let mut record = Record::read(folder.path()).unwrap();
         assert_eq!(record.faults[1].to_string(), "n2 (leader): power for 0.0 s");
-        let saved = Saved::read(folder.path()).unwrap();
+
         assert_eq!(
-            (saved.faults.len(), saved.keep_going, saved.seed),
+            (record.faults.len(), record.keep_going, record.seed),
             (2, false, u64::MAX)
         );
 
         (record.version, record.faults[0].action) = (VERSION, Action::Kill);
         record.write(folder.path()).unwrap();
         assert_eq!(Record::read(folder.path()).unwrap(), record);
-        assert_eq!(
-            Saved::read(folder.path()).unwrap().faults,
-            saved.faults[1..]
-        );
 
         let later = VERSION_1
             .replace("\"version\": 1", "\"version\": 9")
@@ -167,5 +230,23 @@ mod tests {
             Record::parse(later.as_bytes()).unwrap_err(),
             "it has version 9, and this program reads 1 to 2"
         );
+    }
+
+    #[test]
+    fn what_the_judge_said_can_be_asked_for() {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(!was_valid(folder.path()));
+        for (validity, expected) in [
+            (Validity::Valid, true),
+            (Validity::Unknown, false),
+            (Validity::Invalid, false),
+        ] {
+            let judged = Judged {
+                validity,
+                ..Judged::unknown("?".to_owned())
+            };
+            write_judged(folder.path(), &judged, &Value::Null).unwrap();
+            assert_eq!(was_valid(folder.path()), expected);
+        }
     }
 }

@@ -13,7 +13,6 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    plan::{Order, Plan, PlanError},
     run::{self, End, unknown},
     spec::{Request, Spec},
 };
@@ -36,22 +35,8 @@ struct Arguments {
 }
 
 impl Scripted {
-    /// What `order` says wins over what the script says.
-    ///
-    /// # Errors
-    ///
-    /// If it cannot be run, whatever the script says.
-    pub fn new(topology: Topology, order: Order) -> Result<Scripted, PlanError> {
-        Plan::new(&topology, &order)?;
-        let workload = topology.workload.as_ref().ok_or(PlanError::NoWorkload)?;
-        let section = WorkloadSection::from_released(workload, &topology.faults);
-        let request = order.request(&topology);
-        Ok(Scripted::with(topology, section, request))
-    }
-
     /// What `request` says wins over what the script says.
-    #[doc(hidden)]
-    pub const fn with(topology: Topology, section: WorkloadSection, request: Request) -> Scripted {
+    pub const fn new(topology: Topology, section: WorkloadSection, request: Request) -> Scripted {
         Scripted {
             topology,
             section,
@@ -91,7 +76,7 @@ impl Scripted {
     }
 
     async fn run_to_end(&self, on: &Run, arguments: Json) -> Outcome<End> {
-        run::run(on, &self.spec(arguments).map_err(unknown)?).await
+        run::run_to_end(on, &self.spec(arguments).map_err(unknown)?).await
     }
 }
 
@@ -117,8 +102,8 @@ mod tests {
     #[test]
     fn a_script_takes_the_values_of_the_topology() {
         let text = "machines.a = {}\nworkload = { kind = 'set', client = 'etcd', port = 1 }";
-        let topology = Topology::parse(text, "t.toml".as_ref()).unwrap();
-        let scripted = Scripted::new(topology, Order::default()).unwrap();
+        let (topology, section) = Topology::parse_with_workload(text, "t.toml".as_ref()).unwrap();
+        let scripted = Scripted::new(topology, section.unwrap(), Request::default());
         assert!(
             scripted
                 .spec(json!({ "seconds": 86_400, "kind": "counter", "faults": ["hang"] }))

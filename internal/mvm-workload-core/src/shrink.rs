@@ -5,7 +5,7 @@
 //! and then one by one; the others are moved forward and made shorter; and clients are removed. In the end, fresh runs measure how
 //! often the result fails: the runs that got it accepted were selected for failing.
 
-use crate::{faults::Planned, schedule::Fault};
+use crate::faults::Planned;
 
 /// How often either answer may be wrong.
 const ERROR_MAX: f64 = 0.1;
@@ -20,48 +20,23 @@ const SHORTEST_MS: u64 = 1000;
 /// Nor is the time without any fault.
 const GAP_MS: u64 = 500;
 /// How many fresh runs measure the result.
-#[doc(hidden)]
 pub const MEASURED_RUNS: u32 = 10;
-
-/// A fault of a schedule.
-#[doc(hidden)]
-pub trait Timed: Clone + PartialEq {
-    /// Returns when it begins and how long it lasts, in milliseconds.
-    fn times(&mut self) -> (&mut u64, &mut u64);
-}
-
-impl Timed for Fault {
-    fn times(&mut self) -> (&mut u64, &mut u64) {
-        (&mut self.at_ms, &mut self.lasts_ms)
-    }
-}
-
-impl Timed for Planned {
-    fn times(&mut self) -> (&mut u64, &mut u64) {
-        (&mut self.at_ms, &mut self.lasts_ms)
-    }
-}
 
 /// What is run.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Case<F = Fault> {
+pub struct Case {
     /// The faults, in the order in which they begin.
-    pub faults: Vec<F>,
+    pub faults: Vec<Planned>,
     /// How many clients there are.
     pub clients: u16,
 }
 
-impl<F: Timed> Case<F> {
+impl Case {
     /// Returns for how long no fault is in force before the one at `place`.
-    fn gap_ms(&mut self, place: usize) -> u64 {
-        let end = |fault: &mut F| {
-            let (at_ms, lasts_ms) = fault.times();
-            at_ms.saturating_add(*lasts_ms)
-        };
-        let last_end = self.faults[..place].iter_mut().map(end).max();
+    fn gap_ms(&self, place: usize) -> u64 {
+        let last_end = self.faults[..place].iter().map(Planned::end_ms).max();
         self.faults[place]
-            .times()
-            .0
+            .at_ms
             .saturating_sub(last_end.unwrap_or(0))
     }
 
@@ -69,12 +44,11 @@ impl<F: Timed> Case<F> {
     fn narrow_gap(&mut self, place: usize, gap_ms: u64) {
         let by_ms = self.gap_ms(place).saturating_sub(gap_ms);
         for fault in &mut self.faults[place..] {
-            let (at_ms, _) = fault.times();
-            *at_ms = at_ms.saturating_sub(by_ms);
+            fault.at_ms = fault.at_ms.saturating_sub(by_ms);
         }
     }
 
-    fn without_gaps(mut self) -> Case<F> {
+    fn without_gaps(mut self) -> Case {
         for place in 0..self.faults.len() {
             self.narrow_gap(place, GAP_MS);
         }
@@ -136,13 +110,13 @@ enum Step {
 
 /// The search.
 #[derive(Debug)]
-pub struct Search<F = Fault> {
-    best: Case<F>,
+pub struct Search {
+    best: Case,
     best_tally: Tally,
     /// The original's failure rate. Candidates are compared with it, so that the rate does not sink with each accepted one.
     original: Tally,
     measured: Tally,
-    candidate: Case<F>,
+    candidate: Case,
     tally: Tally,
     /// The logarithm of how much likelier the candidate is to fail often than seldom.
     evidence: f64,
@@ -151,9 +125,9 @@ pub struct Search<F = Fault> {
     is_exact: bool,
 }
 
-impl<F: Timed> Search<F> {
+impl Search {
     /// Begins with a case that failed once.
-    pub fn new(case: Case<F>) -> Search<F> {
+    pub fn new(case: Case) -> Search {
         Search {
             candidate: case.clone(),
             best: case,
@@ -168,8 +142,7 @@ impl<F: Timed> Search<F> {
     }
 
     /// Begins with a case that failed in a deterministic run. One run decides it and each candidate, and nothing is measured.
-    #[doc(hidden)]
-    pub fn exact(case: Case<F>) -> Search<F> {
+    pub fn exact(case: Case) -> Search {
         Search {
             is_exact: true,
             ..Search::new(case)
@@ -177,41 +150,36 @@ impl<F: Timed> Search<F> {
     }
 
     /// What to run next; nothing when the search is over.
-    pub fn next(&self) -> Option<&Case<F>> {
+    pub fn next(&self) -> Option<&Case> {
         (self.step != Step::Done).then_some(&self.candidate)
     }
 
     /// The smallest case so far, and its failures: in fresh runs, once the search is over.
-    pub fn best(&self) -> (&Case<F>, Tally) {
+    pub fn best(&self) -> (&Case, Tally) {
         (&self.best, self.measured().unwrap_or(self.best_tally))
     }
 
     /// Returns the result's failures in fresh runs, if it had any.
-    #[doc(hidden)]
     pub fn measured(&self) -> Option<Tally> {
         Some(self.measured).filter(|tally| tally.runs > 0)
     }
 
     /// Returns the failures of [`Search::next`] so far.
-    #[doc(hidden)]
     pub const fn tally(&self) -> Tally {
         self.tally
     }
 
     /// Returns whether the original has failed again.
-    #[doc(hidden)]
     pub const fn is_reproduced(&self) -> bool {
         self.original.failed > 0
     }
 
     /// Returns whether smaller cases are left to be tried.
-    #[doc(hidden)]
     pub const fn is_searching(&self) -> bool {
         !matches!(self.step, Step::Measure | Step::Done)
     }
 
     /// Tries no more cases, and only measures the smallest so far.
-    #[doc(hidden)]
     pub fn cut_short(&mut self) {
         if self.is_searching() {
             self.begin(Step::Measure);
@@ -321,7 +289,7 @@ impl<F: Timed> Search<F> {
                 }
                 Step::Shorten { at } if at >= count => Step::Clients { half: true },
                 Step::Shorten { at } => {
-                    let (_, lasts_ms) = candidate.faults[at].times();
+                    let lasts_ms = &mut candidate.faults[at].lasts_ms;
                     if *lasts_ms / 2 >= SHORTEST_MS {
                         *lasts_ms /= 2;
                         break;
@@ -350,15 +318,19 @@ mod tests {
     use fastrand::Rng;
 
     use super::*;
-    use crate::schedule::{Act, Target};
+    use crate::faults::{Action, Target};
 
     fn case(count: u64) -> Case {
-        let faults = (0..count).map(|number| Fault {
+        let faults = (0..count).map(|number| Planned {
             at_ms: number * 5000,
             lasts_ms: 8000,
-            act: Act::Partition,
+            action: Action::Partition,
             target: Target::One,
             machines: vec![format!("n{number}")],
+            leader: None,
+            until_failover: false,
+            until_restarted: false,
+            again: Vec::new(),
         });
         Case {
             faults: faults.collect(),
@@ -427,7 +399,7 @@ mod tests {
     fn a_fault_moves_forward_as_far_as_the_bug_allows() {
         let mut search = Search::new(case(9));
         while let Some(case) = search.next() {
-            let is_settled = |fault: &Fault| fault.machines[0] == "n8" && fault.at_ms >= 9000;
+            let is_settled = |fault: &Planned| fault.machines[0] == "n8" && fault.at_ms >= 9000;
             let failed = case.faults.iter().any(is_settled);
             search.told(failed);
         }

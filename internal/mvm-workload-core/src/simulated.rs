@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use mvm_check_core::{
-    checkers::{Model, Options, Validity},
+    checkers::{DataModel, Validity},
     operations::{Event, Function, Kind, Value},
 };
-use mvm_lab_core::topology::WorkloadKind;
 use proptest::prelude::*;
 
 use crate::{
     generator::{Asked, Generator},
-    judge::{Judge, Judged},
+    judge::{Judge, Judged, tests::settings},
 };
 
 const CLIENTS: usize = 5;
@@ -133,10 +132,10 @@ struct Open {
 }
 
 /// A run that ends at the first conviction. Returns its verdict, and how many events there were.
-fn simulate(kind: WorkloadKind, model: Model, bug: Bug, seed: u64) -> (Judged, u64) {
+fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
     let mut random = Rng::with_seed(seed);
-    let mut generator = Generator::new(kind, seed);
-    let mut judge = Judge::new(Options::new(model));
+    let mut generator = Generator::new(model, seed);
+    let mut judge = Judge::new(settings(model));
     let mut system = System::default();
     let mut open: Vec<Option<Open>> = (0..CLIENTS).map(|_| None).collect();
     let mut processes: Vec<u64> = (0..CLIENTS as u64).collect();
@@ -217,12 +216,12 @@ proptest! {
 
     #[test]
     fn a_right_system_is_never_convicted(seed: u64) {
-        for (kind, model) in [
-            (WorkloadKind::Register, Model::Register),
-            (WorkloadKind::Queue, Model::Queue),
-            (WorkloadKind::Append, Model::Append),
+        for model in [
+            DataModel::Register,
+            DataModel::Queue,
+            DataModel::Append,
         ] {
-            let (judged, _) = simulate(kind, model, Bug::None, seed);
+            let (judged, _) = simulate(model, Bug::None, seed);
             prop_assert_ne!(judged.validity, Validity::Invalid, "{:?}", judged);
         }
     }
@@ -231,7 +230,7 @@ proptest! {
 #[test]
 fn a_run_ends_soon_after_a_broken_promise() {
     for seed in 0..5 {
-        let run = |bug| simulate(WorkloadKind::Append, Model::Append, bug, seed);
+        let run = |bug| simulate(DataModel::Append, bug, seed);
         let (_, whole) = run(Bug::None);
         for bug in [Bug::LostWrites, Bug::DirtyWrites] {
             let (judged, events) = run(bug);
@@ -243,16 +242,16 @@ fn a_run_ends_soon_after_a_broken_promise() {
 
 #[test]
 fn planted_bugs_are_found() {
-    for (kind, model, bug) in [
-        (WorkloadKind::Register, Model::Register, Bug::StaleReads),
-        (WorkloadKind::Register, Model::Register, Bug::LostWrites),
-        (WorkloadKind::Register, Model::Register, Bug::DirtyWrites),
-        (WorkloadKind::Queue, Model::Queue, Bug::LostWrites),
+    for (model, bug) in [
+        (DataModel::Register, Bug::StaleReads),
+        (DataModel::Register, Bug::LostWrites),
+        (DataModel::Register, Bug::DirtyWrites),
+        (DataModel::Queue, Bug::LostWrites),
     ] {
         let found = (0..5).filter(|seed| {
-            let (judged, _) = simulate(kind, model, bug, *seed);
+            let (judged, _) = simulate(model, bug, *seed);
             judged.validity == Validity::Invalid && !judged.operations.is_empty()
         });
-        assert!(found.count() >= 3, "{kind:?} {bug:?}");
+        assert!(found.count() >= 3, "{model:?} {bug:?}");
     }
 }

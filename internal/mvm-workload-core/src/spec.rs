@@ -2,7 +2,6 @@
 
 use std::{ffi::OsString, path::PathBuf, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use mvm_check_core::{
     checkers::{DataModel, Level, Settings},
     operations::Value,
@@ -10,17 +9,16 @@ use mvm_check_core::{
 use mvm_lab_core::{
     fault::{FaultChoice, NemesisKind},
     node::Node,
-    scenario::{Run, Scenario, ScenarioFuture},
-    topology::{ClientPlan, MachineConfig, Promise, Reads, Selection, Topology, WorkloadSection},
+    scenario::Run,
+    topology::{ClientPlan, MachineConfig, Reads, Selection, Topology, WorkloadSection},
 };
-use mvm_text::{counted, listed, quoted};
+use mvm_text::{listed, quoted};
 
 use crate::{
     clients,
     coverage::LeftOut,
-    faults::{Layer, Planned, Shape},
+    faults::{Planned, Shape, machines_needed},
     hunt::Hunt,
-    run,
 };
 
 /// What overrides the topology.
@@ -32,12 +30,17 @@ pub struct Request {
     pub selection: Selection,
     /// The program whose command `client` runs the built-in clients.
     pub program: PathBuf,
+    /// The workload to run.
     pub kind: Option<DataModel>,
+    /// The fault kinds to inject.
     pub faults: Option<FaultChoice>,
+    /// The duration of the fault phase.
     pub time: Option<Duration>,
+    /// The number of clients.
     pub clients: Option<u16>,
     /// Whether the run continues after a violation.
     pub keep_going: bool,
+    /// The origin of the schedule.
     pub source: Source,
     /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.
     pub is_prepared: bool,
@@ -55,6 +58,7 @@ pub enum Source {
     Hunt(Arc<Hunt>),
     /// The run repeats an earlier one.
     Replay {
+        /// The schedule.
         faults: Vec<Planned>,
         /// The fault that replaced the leader before the clients began.
         leader_change: Option<NemesisKind>,
@@ -64,31 +68,43 @@ pub enum Source {
 /// Why a workload cannot be run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
+    /// No built-in client has this name.
     #[error(
         "could not find the client {}: there are {}; a client of your own is a program = [...]",
         quoted(.0),
         clients::NAMES.join(", ")
     )]
     Client(String),
+    /// The built-in client does not support the workload.
     #[error("could not use the client {} for {kind}: it supports {}", quoted(.name), listed(.known.iter()))]
     Kind {
+        /// The client.
         name: String,
+        /// The requested workload.
         kind: DataModel,
+        /// The client's workloads.
         known: &'static [DataModel],
     },
+    /// The workload cannot be checked for this level.
     #[error("could not check {kind} for {consistency}: it supports only {}", listed(levels(*.kind)))]
     Consistency {
+        /// The workload.
         kind: DataModel,
-        consistency: Promise,
+        /// The requested level.
+        consistency: Level,
     },
+    /// The workload has no plain reads that could be local.
     #[error(
         "could not use reads = \"local\" for {0}: the kind must be register, set, counter or bank"
     )]
     Reads(DataModel),
+    /// The schedule names a machine that is not a server.
     #[error("could not use the schedule: it names {}, and the topology has no such machine", quoted(.0))]
     Machine(String),
+    /// The number of clients is out of range.
     #[error("could not run a workload of {0} clients: it must be 1 to 100")]
     Clients(u16),
+    /// A fault kind that was requested by name cannot happen.
     #[error("could not inject the fault {}: {}", .0.kind, .0.reason)]
     Impossible(LeftOut),
 }
@@ -136,7 +152,7 @@ impl Spec {
                 .map(|machine| machine.name.clone()),
         );
         machines.sort();
-        let (kind, consistency) = (section.kind, section.consistency);
+        let (kind, consistency) = (section.kind, consistency_of(&section));
         let clients = section.clients_among(machines.len());
         if !(1..=100).contains(&clients) {
             return Err(SpecError::Clients(clients));
@@ -178,37 +194,6 @@ impl Spec {
         })
     }
 
-    /// Returns the workload as a scenario without a script.
-    pub fn scenario(self, name: String, topology: Topology) -> Scenario {
-        let clients = counted(self.clients, "client", "clients");
-        let about = format!("a workload: {}, {clients}", self.section.kind);
-        let spec = Arc::new(self);
-        Scenario {
-            name: name.into(),
-            about: about.into(),
-            topology,
-            prepare: None,
-            run: Box::new(move |on| -> ScenarioFuture<'_> {
-                let spec = Arc::clone(&spec);
-                Box::pin(async move { run::run(on, &spec).await?.into_result().map(drop) })
-            }),
-        }
-    }
-
-    /// Starts one client without any machine, to see whether it follows the protocol. Returns a warning if it does not start and
-    /// the script may yet provide what it lacks.
-    ///
-    /// # Errors
-    ///
-    /// With the cause and the remedy, if it does not.
-    #[boxed]
-    pub async fn try_client(&self) -> Result<Option<String>, String> {
-        match self.section.client {
-            ClientPlan::BuiltIn(_) => Ok(None),
-            ClientPlan::Program(_) => crate::crew::try_client(self).await,
-        }
-    }
-
     /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed alone, not on the episodes before it.
     pub(crate) fn source(&self) -> &Source {
         match &self.request.source {
@@ -223,7 +208,7 @@ impl Spec {
     }
 
     /// Returns how the history is checked.
-    pub(crate) fn settings(&self) -> Settings {
+    pub fn settings(&self) -> Settings {
         let mut settings = Settings::new(self.section.kind);
         settings.level = self.level;
         settings.at_least_once = self.section.at_least_once;
@@ -246,24 +231,27 @@ impl Spec {
     }
 }
 
-fn level(kind: DataModel, consistency: Promise) -> Option<Level> {
+/// Returns the level that the topology names.
+pub(crate) fn consistency_of(section: &WorkloadSection) -> Level {
+    Level::named(&section.consistency.to_string()).expect("the checker has every level")
+}
+
+fn level(kind: DataModel, consistency: Level) -> Option<Level> {
     let level = match (consistency, kind) {
-        (Promise::Linearizable, _) => Level::Linearizable,
+        (Level::Linearizable, _) => Level::Linearizable,
         // A counter has no transactions, so all weaker levels only allow stale reads.
         (_, DataModel::Counter) => Level::Eventual,
-        (Promise::Serializable, _) => Level::Serializable,
-        (Promise::SnapshotIsolation, _) => Level::SnapshotIsolation,
-        (Promise::ReadCommitted, _) => Level::ReadCommitted,
+        (level, _) => level,
     };
     kind.levels().contains(&level).then_some(level)
 }
 
-fn levels(kind: DataModel) -> impl Iterator<Item = Promise> {
+fn levels(kind: DataModel) -> impl Iterator<Item = Level> {
     let all = [
-        Promise::Linearizable,
-        Promise::Serializable,
-        Promise::SnapshotIsolation,
-        Promise::ReadCommitted,
+        Level::Linearizable,
+        Level::Serializable,
+        Level::SnapshotIsolation,
+        Level::ReadCommitted,
     ];
     all.into_iter()
         .filter(move |consistency| level(kind, *consistency).is_some())
@@ -339,16 +327,6 @@ fn why_not(
         // Files in memory survive a kill, but a server without a disk may not be meant to keep anything.
         Kill => Some(format!("{lacks}; name kill to inject it anyway")),
         _ => Some(lacks),
-    }
-}
-
-/// Returns the fewest machines among which a kind can happen.
-pub(crate) const fn machines_needed(kind: NemesisKind) -> usize {
-    use NemesisKind::{Bridge, Delay, Loss, Ring, SlowLink};
-    match (kind, Layer::of(kind)) {
-        (Bridge | Ring, _) => 3,
-        (Delay | Loss | SlowLink, _) | (_, Layer::Cut) => 2,
-        _ => 1,
     }
 }
 
@@ -480,6 +458,35 @@ pub(crate) mod tests {
         ] {
             let error = spec("machines.a = {}", workload).unwrap_err();
             assert!(error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_built_in_client_is_a_command_of_the_program() {
+        let text = "machines.a = {}\nworkload = { kind = 'set', client = 'etcd' }";
+        let request = Request {
+            program: "mvm-ci".into(),
+            ..Request::default()
+        };
+        let spec = spec_in(Path::new(""), text, request).unwrap();
+        assert_eq!(spec.command, ["mvm-ci", "client", "etcd"]);
+    }
+
+    #[test]
+    fn only_machines_with_disks_are_killed() {
+        use NemesisKind::{Crash, Pause, Power};
+        for (disk, expected) in [
+            ("", "pause"),
+            ("data_disk = true", "crash, power, pause"),
+            ("image = 'debian'", "crash, power, pause"),
+        ] {
+            let text = format!("[machines.n1]\n{disk}\n[workload]\nkind = 'set'\nclient = 'etcd'");
+            let request = Request {
+                faults: Some(FaultChoice::if_possible([Crash, Pause, Power])),
+                ..Request::default()
+            };
+            let spec = spec_in(Path::new(""), &text, request).unwrap();
+            assert_eq!(listed(spec.section.faults.kinds), expected, "{disk}");
         }
     }
 }

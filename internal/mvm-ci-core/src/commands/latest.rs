@@ -8,7 +8,7 @@ use std::{
 
 use mvm_lab_core::{run_folder::shell_line, simulation::RECORD, verdict::Verdict};
 use mvm_text::quoted;
-use mvm_workload_core::saved::SAVED;
+use mvm_workload_core::record::SAVED;
 use serde_json::Value;
 
 use super::run;

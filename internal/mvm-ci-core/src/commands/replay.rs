@@ -16,8 +16,7 @@ use mvm_lab_core::{
 };
 use mvm_text::quoted;
 use mvm_workload_core::{
-    record::Record,
-    saved::SavedError,
+    record::{Record, SavedError},
     spec::{Request, Source},
 };
 

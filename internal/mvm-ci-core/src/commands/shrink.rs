@@ -19,9 +19,8 @@ use mvm_machine::status::Status;
 use mvm_text::{counted, duration::show};
 use mvm_workload_core::{
     faults::Planned,
-    record::Record,
-    saved::{self, Broken},
-    shrink::{self, MEASURED_RUNS, Search, Tally},
+    record::{self, Broken, Record},
+    shrink::{Case, MEASURED_RUNS, Search, Tally},
 };
 
 use super::{deterministic::Recipe, latest, replay, run};
@@ -29,8 +28,6 @@ use crate::{
     cli::ShrinkArgs,
     command_error::{CommandResult, exit_code},
 };
-
-type Case = shrink::Case<Planned>;
 
 /// So many runs without a verdict in a row count as one that did not fail.
 const UNKNOWN_MAX: u32 = 3;
@@ -58,7 +55,7 @@ struct Shrinker<'a> {
     /// Of a deterministic run. Its candidates are deterministic, too.
     recipe: Option<Recipe>,
     broken: Broken,
-    search: Search<Planned>,
+    search: Search,
     ending: Ending,
     /// The last run of the smallest case that failed.
     smallest: PathBuf,
@@ -212,7 +209,7 @@ impl Shrinker<'_> {
             report.verdict,
         ) {
             (Some(found), _) => Some(found == self.broken),
-            (None, _) if saved::was_valid(&report.folder) => Some(false),
+            (None, _) if record::was_valid(&report.folder) => Some(false),
             (None, Verdict::Passed | Verdict::Failed) => Some(false),
             (None, Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted) => None,
         };

@@ -19,7 +19,7 @@ use mvm_text::listed;
 use mvm_workload_core::{
     Scripted, clients,
     hunt::EPISODE,
-    saved::HISTORY,
+    record::HISTORY,
     spec::{Request, Source, Spec},
 };
 use parking_lot::Mutex;
@@ -176,7 +176,7 @@ impl Test {
                 || request.kind.is_some()
                 || request.clients.is_some();
             let workload: Arc<dyn Workload> =
-                Arc::new(Scripted::with(topology.clone(), section, request));
+                Arc::new(Scripted::new(topology.clone(), section, request));
             let scenario = ScriptTest::of(test)?.scenario_with(Some(workload));
             if is_asked_for {
                 requiring_workload(scenario)
@@ -184,7 +184,7 @@ impl Test {
                 scenario
             }
         } else {
-            spec.clone().scenario(name, topology)
+            mvm_workload_core::scenario(spec.clone(), name, topology)
         };
         Ok(Test {
             recipe,
@@ -200,7 +200,7 @@ impl Test {
             return Ok(());
         };
         let tried = self.tried.get_or_init(async || {
-            if let Some(why) = spec.try_client().await? {
+            if let Some(why) = mvm_workload_core::try_client(spec).await? {
                 tracing::warn!(
                     "the client cannot start, unless the script provides what is missing: {why}"
                 );

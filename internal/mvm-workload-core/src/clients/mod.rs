@@ -16,7 +16,7 @@ mod survey;
 
 use async_recursion::async_recursion as boxed;
 use mvm_check_core::checkers::DataModel;
-use mvm_lab_core::topology::{Reads, WorkloadKind};
+use mvm_lab_core::topology::Reads;
 use mvm_text::quoted;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
@@ -25,18 +25,6 @@ use crate::protocol::{self, Answer, Call, Place};
 
 /// The names of all clients.
 pub const NAMES: &[&str] = &["etcd", "redis", "postgres", "queue"];
-
-/// The workloads of a client that [`WorkloadKind`] can name; `None` if there is no such client.
-pub fn kinds(name: &str) -> Option<&'static [WorkloadKind]> {
-    use WorkloadKind::{Append, Bank, Lock, Queue, Register, Set};
-    Some(match name {
-        "etcd" => &[Register, Set, Append, Bank, Lock],
-        "redis" => &[Register, Set, Queue],
-        "postgres" => &[Register, Set, Append, Bank],
-        "queue" => &[Queue],
-        _ => return None,
-    })
-}
 
 /// All workloads of a client; `None` if there is no such client.
 pub(crate) fn models(name: &str) -> Option<&'static [DataModel]> {

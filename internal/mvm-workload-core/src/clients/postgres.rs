@@ -11,8 +11,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use mvm_check_core::checkers::DataModel;
-use mvm_lab_core::topology::Promise;
+use mvm_check_core::checkers::{DataModel, Level};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 use tokio_postgres::{AsyncMessage, Error, NoTls, SimpleQueryMessage, error::Severity};
@@ -301,9 +300,9 @@ impl Postgres {
 
     async fn begin(&self, connection: &Connection) -> Result<(), Trouble> {
         let level = match self.place.consistency {
-            Promise::Linearizable | Promise::Serializable => "serializable",
-            Promise::SnapshotIsolation => "repeatable read",
-            Promise::ReadCommitted => "read committed",
+            Level::SnapshotIsolation => "repeatable read",
+            Level::ReadCommitted => "read committed",
+            _ => "serializable",
         };
         let begun = connection
             .rows(&format!("begin isolation level {level}"))

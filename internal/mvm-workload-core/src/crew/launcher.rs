@@ -20,7 +20,7 @@ use crate::{
     preflight,
     process::{Lost, Program},
     protocol::{self, Answer, End, Place},
-    spec::Spec,
+    spec::{Spec, consistency_of},
 };
 
 /// The limit of `open` and `setup`.
@@ -133,9 +133,9 @@ impl<'s> Launcher<'s> {
             nodes: self.addresses.machines.iter().cloned().collect(),
             addresses: self.addresses.by_guest.clone(),
             kind: section.kind,
-            consistency: section.consistency,
+            consistency: consistency_of(section),
             reads: section.reads,
-            accounts: Generator::accounts_of(section.kind),
+            accounts: Generator::accounts(section.kind),
         }
     }
 

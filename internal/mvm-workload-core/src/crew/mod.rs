@@ -35,7 +35,7 @@ pub(crate) use self::{
 use crate::{
     process::Program,
     protocol::{Answer, End},
-    saved::HISTORY,
+    record::HISTORY,
 };
 
 /// After this time, the outcome of an operation is unknown.

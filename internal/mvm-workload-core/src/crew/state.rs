@@ -112,7 +112,7 @@ impl State {
             trouble: "no operation has completed".to_owned(),
             is_silent: false,
         };
-        let generator = Generator::of(spec.section.kind, seed);
+        let generator = Generator::new(spec.section.kind, seed);
         let mut coverage = Coverage::default();
         coverage.expect_operations(generator.functions());
         State {
@@ -124,7 +124,7 @@ impl State {
             finals_done: 0,
             history,
             origin,
-            judge: Judge::with(spec.settings()),
+            judge: Judge::new(spec.settings()),
             coverage,
             errors: BTreeMap::new(),
             broken: None,

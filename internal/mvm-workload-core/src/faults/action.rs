@@ -19,59 +19,90 @@ pub enum Action {
     Partition,
     /// Splits the others in two halves that both reach the machine.
     Bridge,
+    /// Lets each machine receive from a different majority.
     Ring,
     /// Cuts the directions from the others to them, or the opposite ones.
     OneWay {
+        /// Whether the directions to the machines are cut.
         inbound: bool,
     },
+    /// Delays their packets.
     Delay {
+        /// The added latency; the jitter is half of it.
         ms: u64,
     },
+    /// Drops some of their packets.
     Loss {
+        /// The probability of each failure.
         probability: f64,
     },
+    /// Limits the rate of their links.
     SlowLink {
+        /// The rate.
         kbit_per_s: u64,
     },
+    /// Kills the server's processes.
     Kill,
+    /// Stops the server's processes with SIGSTOP.
     Stop,
+    /// Kills the machines.
     Crash,
     /// Their disks stall for so long before, so that writes are in flight.
     Power {
+        /// The duration of the stall.
         #[serde(default)]
         stall_ms: u64,
     },
+    /// Pauses the machines and their clocks.
     Pause,
+    /// Pauses the machines while their clocks continue.
     Hang,
+    /// Makes their clocks jump.
     Jump {
+        /// The size of the jump; negative is backwards.
         seconds: f64,
     },
+    /// Makes their clocks jump back and forth.
     Strobe {
+        /// The size of the jump; negative is backwards.
         seconds: f64,
+        /// The interval between jumps.
         every_ms: u64,
     },
+    /// Changes the speed of their clocks.
     Drift {
+        /// The change of speed.
         ppm: f64,
     },
+    /// Limits their processor time.
     Cpu {
+        /// The remaining share, from 0 to 1.
         limit: f64,
     },
+    /// Delays the requests of their disks.
     SlowDisk {
+        /// The added latency; the jitter is half of it.
         ms: u64,
     },
+    /// Holds back all responses of their disks.
     DiskStall,
     /// Ends with a restart of the machine, whose file system may have become read-only.
     DiskErrors {
+        /// The probability of each failure.
         probability: f64,
     },
+    /// Fills their disks.
     DiskFull,
     /// Crashes the machine, and damages one of the server's files, which `file` chooses.
     Corrupt {
+        /// Whether to truncate the file instead of flipping bits.
         truncate: bool,
+        /// An index into the server's files, modulo their number.
         file: u32,
     },
     /// The disk ignores flushes for so long, and then loses its power.
     DiskLie {
+        /// The time for which flushes are ignored.
         lie_ms: u64,
     },
 }
@@ -101,13 +132,15 @@ impl Layer {
 
 /// A machine that a fault hits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Victim {
-    pub(crate) name: String,
-    pub(crate) disks: Vec<String>,
+pub struct Victim {
+    /// The machine's name.
+    pub name: String,
+    /// The names of its private disks.
+    pub disks: Vec<String>,
     /// Selects the processes of its server.
-    pub(crate) process: String,
+    pub process: String,
     /// The server's data.
-    pub(crate) files: Vec<String>,
+    pub files: Vec<String>,
 }
 
 impl Action {
@@ -183,7 +216,7 @@ impl Action {
     }
 
     /// Returns the lab's faults that do this to `victims`; `others` are the remaining machines.
-    pub(crate) fn faults(&self, victims: &[Victim], others: &[String]) -> Vec<Fault> {
+    pub fn faults(&self, victims: &[Victim], others: &[String]) -> Vec<Fault> {
         let names: Vec<String> = victims.iter().map(|victim| victim.name.clone()).collect();
         let each = |fault: &dyn Fn(String) -> Fault| names.iter().cloned().map(fault).collect();
         let on_servers = |fault: &dyn Fn(String, String) -> Fault| {

@@ -2,8 +2,7 @@
 
 use mvm_lab_core::fault::NemesisKind;
 
-use super::{Action, Layer, Planned, Planner};
-use crate::schedule::Target;
+use super::{Action, Layer, Planned, Planner, Target};
 
 /// Shorter faults are hardly noticed.
 const SHORTEST_MS: u64 = 500;

@@ -5,16 +5,23 @@
 
 mod action;
 mod burst;
+mod failover;
 mod planned;
 mod planner;
 mod roles;
+mod target;
 #[cfg(test)]
 mod tests;
 mod windows;
 
-pub use self::{action::Action, planned::Planned};
+pub use self::{
+    action::{Action, Victim},
+    planned::Planned,
+    planner::{Planner, Shape, machines_needed},
+    target::Target,
+};
 pub(crate) use self::{
-    action::{Layer, Victim, among},
-    planner::{Planner, Shape},
+    action::{Layer, among},
+    failover::Failovers,
     roles::Roles,
 };

@@ -4,18 +4,21 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Layer};
-use crate::schedule::Target;
+use super::{Action, Layer, Target};
 
 /// One fault of a schedule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Planned {
     /// When it begins, on the schedule's clock.
     pub at_ms: u64,
+    /// The duration.
     pub lasts_ms: u64,
+    /// The effect on its machines.
     #[serde(flatten)]
     pub action: Action,
+    /// The rule by which the machines were chosen.
     pub target: Target,
+    /// The machines that it hits.
     pub machines: Vec<String>,
     /// The machine that leads when the fault begins. If another one does, the two change places in `machines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,6 +35,7 @@ pub struct Planned {
 }
 
 impl Planned {
+    /// Returns the end, on the schedule's clock.
     pub const fn end_ms(&self) -> u64 {
         self.at_ms.saturating_add(self.lasts_ms)
     }

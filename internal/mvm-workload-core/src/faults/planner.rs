@@ -9,8 +9,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 use fastrand::Rng;
 use mvm_lab_core::fault::NemesisKind;
 
-use super::{Layer, Planned, burst::Burst, windows::Window};
-use crate::schedule::Target;
+use super::{Layer, Planned, Target, burst::Burst, windows::Window};
 
 const STRETCH_MS: RangeInclusive<u64> = 20_000..=30_000;
 /// A slow boot takes about as long as so many other faults, and is drawn as much more rarely.
@@ -18,13 +17,15 @@ const SLOW_BOOT_COST: u32 = 6;
 
 /// What a planner draws faults for.
 #[derive(Clone, Debug)]
-pub(crate) struct Shape {
-    pub(crate) machines: Vec<String>,
+pub struct Shape {
+    /// The names of the servers.
+    pub machines: Vec<String>,
     /// Each of them must be possible with these machines.
-    pub(crate) kinds: Vec<NemesisKind>,
+    pub kinds: Vec<NemesisKind>,
     /// The average time from one burst to the next.
-    pub(crate) every: Duration,
-    pub(crate) boots_slowly: bool,
+    pub every: Duration,
+    /// Whether a boot takes as long as several other faults.
+    pub boots_slowly: bool,
 }
 
 /// What each candidate has cost so far.
@@ -49,7 +50,7 @@ impl<T: Copy + Ord> Deck<T> {
 
 /// Draws the faults of one run, or of all episodes of a hunt. The same seed draws the same faults.
 #[derive(Debug)]
-pub(crate) struct Planner {
+pub struct Planner {
     pub(super) random: Rng,
     pub(super) shape: Shape,
     /// The only machine whose data is damaged: no system survives that on a majority.
@@ -65,7 +66,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     /// `shape` must have a machine.
-    pub(crate) fn new(seed: u64, shape: Shape) -> Planner {
+    pub fn new(seed: u64, shape: Shape) -> Planner {
         // Operations are drawn from the same seed, and must not follow faults.
         let mut random = Rng::with_seed(seed ^ 0x5ca1_ab1e_0ddb_a115);
         Planner {
@@ -88,7 +89,7 @@ impl Planner {
     }
 
     /// Draws the next bursts, until they fill `time`.
-    pub(crate) fn fill(&mut self, time: Duration) -> Vec<Planned> {
+    pub fn fill(&mut self, time: Duration) -> Vec<Planned> {
         let mut schedule = Vec::new();
         while !self.shape.kinds.is_empty() && u128::from(end_ms(&schedule)) < time.as_millis() {
             if self.stretch_left_ms == 0 {
@@ -284,6 +285,16 @@ pub(super) fn targets(kind: NemesisKind, machines: usize) -> Vec<Target> {
         (_, Target::All) => machines > 1,
     };
     Target::ALL.into_iter().filter(has).collect()
+}
+
+/// Returns the fewest machines among which a kind can happen.
+pub const fn machines_needed(kind: NemesisKind) -> usize {
+    use NemesisKind::{Bridge, Delay, Loss, Ring, SlowLink};
+    match (kind, Layer::of(kind)) {
+        (Bridge | Ring, _) => 3,
+        (Delay | Loss | SlowLink, _) | (_, Layer::Cut) => 2,
+        _ => 1,
+    }
 }
 
 fn end_ms(schedule: &[Planned]) -> u64 {

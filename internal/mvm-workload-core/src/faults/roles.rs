@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Layer, Planned};
-use crate::schedule::Target;
+use super::{Layer, Planned, Target};
 
 /// A permutation of the machines, from their names in a schedule to those in this run. It changes as little as it can, so that two
 /// faults for the same machine stay together.

@@ -6,7 +6,6 @@ use mvm_lab_core::fault::{FaultChoice, NemesisKind};
 use proptest::prelude::*;
 
 use super::{planner::targets, *};
-use crate::schedule::Target;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -46,7 +45,7 @@ proptest! {
         mut kinds in proptest::sample::subsequence(NemesisKind::ALL, 0..=NemesisKind::ALL.len()),
         seconds in 1_u64..90,
     ) {
-        kinds.retain(|kind| crate::spec::machines_needed(*kind) <= machines);
+        kinds.retain(|kind| machines_needed(*kind) <= machines);
         let schedule = run(seed, machines, &kinds, Duration::from_secs(seconds));
         prop_assert_eq!(&schedule, &run(seed, machines, &kinds, Duration::from_secs(seconds)));
         prop_assert_eq!(kinds_of(&schedule), BTreeSet::from_iter(kinds));

@@ -4,8 +4,7 @@ use mvm_lab_core::fault::NemesisKind::{
     self, Clock, Crash, Hang, Kill, OneWay, Partition, Pause, Power, SlowDisk, Stop,
 };
 
-use super::{Action, Planned, Shape, burst::Burst};
-use crate::schedule::Target;
+use super::{Action, Planned, Shape, Target, burst::Burst};
 
 /// Kinds that take a machine out and leave its memory.
 const HOLDS: &[NemesisKind] = &[Partition, Stop, Pause, Hang];

@@ -15,21 +15,19 @@ use mvm_clock::{Instant, Watched, sleep};
 use mvm_lab_core::{
     fault::{FaultId, NemesisKind},
     scenario::{Failure, Outcome, Run},
-    topology::FaultKind,
 };
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Failovers, Machines,
+    Machines,
     machines::Injection,
     position::{Clock, Position},
 };
 use crate::{
     crew::{Crew, State},
-    faults::{Action, Layer, Planned, Roles},
-    judge::Span,
+    exercised::Span,
+    faults::{Action, Failovers, Layer, Planned, Roles, Target},
     record::Record,
-    schedule::Target,
 };
 
 /// How long a burst waits for the system to make progress, once all servers are back. Then it must recover as at the end.
@@ -358,14 +356,8 @@ impl<'a> Nemesis<'a> {
             .state()
             .coverage
             .count_fault(fault.action.kind(), fault.target);
-        // Spans have only the released kinds, and are counted by whether they are partitions.
-        let kind = if fault.action.layer() == Layer::Cut {
-            FaultKind::Partition
-        } else {
-            FaultKind::Pause
-        };
         self.spans.push(Span {
-            kind,
+            kind: fault.action.kind(),
             from,
             to: u64::MAX,
         });

@@ -8,20 +8,23 @@ mod recovery;
 mod verdict;
 mod waiting;
 
+use std::sync::Arc;
+
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join;
 use mvm_lab_core::{
-    scenario::{Failure, Outcome, Run},
+    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
+    topology::{ClientPlan, Topology},
     verdict::Verdict,
 };
-use mvm_text::duration::show;
+use mvm_text::{counted, duration::show};
 use serde_json::Value as Json;
 
 use self::{cluster::Cluster, phases::Phases, waiting::Unfinished};
 use crate::{
-    crew::{Crew, Launcher, Setback},
+    crew::{self, Crew, Launcher, Setback},
     nemesis::Machines,
-    saved::Broken,
+    record::Broken,
     spec::Spec,
 };
 
@@ -41,9 +44,51 @@ impl End {
     }
 }
 
-/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder.
+/// Returns the workload as a scenario without a script.
+pub fn scenario(spec: Spec, name: String, topology: Topology) -> Scenario {
+    let clients = counted(spec.clients, "client", "clients");
+    let about = format!("a workload: {}, {clients}", spec.section.kind);
+    let spec = Arc::new(spec);
+    Scenario {
+        name: name.into(),
+        about: about.into(),
+        topology,
+        prepare: None,
+        run: Box::new(move |on| -> ScenarioFuture<'_> {
+            let spec = Arc::clone(&spec);
+            Box::pin(async move { run(on, &spec).await.map(drop) })
+        }),
+    }
+}
+
+/// Starts one client without any machine, to see whether it follows the protocol. Returns a warning if it does not start and
+/// the script may yet provide what it lacks.
+///
+/// # Errors
+///
+/// With the cause and the remedy, if it does not.
 #[boxed]
-pub(crate) async fn run(run: &Run, spec: &Spec) -> Outcome<End> {
+pub async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
+    match spec.section.client {
+        ClientPlan::BuiltIn(_) => Ok(None),
+        ClientPlan::Program(_) => crew::try_client(spec).await,
+    }
+}
+
+/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder.
+/// Returns the counts of the run.
+///
+/// # Errors
+///
+/// If it found a violation, or proved nothing.
+#[boxed]
+pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
+    run_to_end(run, spec).await?.into_result()
+}
+
+/// Like [`run`], but returns a violation as a value.
+#[boxed]
+pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<End> {
     let cluster = Cluster::start(run, spec).await?;
     let launcher = Launcher::new(spec, cluster.addresses.clone(), run.folder.path());
     let finding = Machines::new(

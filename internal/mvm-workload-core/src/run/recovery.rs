@@ -12,7 +12,8 @@ use mvm_text::duration::show;
 use super::{phases::is_decided, unknown, waiting::explained, without_blame};
 use crate::{
     crew::{Crew, State},
-    nemesis::{Failovers, Machines},
+    faults::Failovers,
+    nemesis::Machines,
 };
 
 /// The wait of a run whose verdict is decided, which only prepares the final reads. It is at least twice the longest restart.

@@ -13,9 +13,10 @@ use serde_json::json;
 use super::{End, recovery::Stopped, unknown};
 use crate::{
     crew::{Crew, State},
-    judge::{Checked, Exercised, Judged},
+    exercised::Exercised,
+    judge::{Checked, Judged},
     nemesis::Nemesis,
-    saved::{self, Broken},
+    record::{self, Broken},
     spec::{Source, Spec},
 };
 
@@ -72,7 +73,7 @@ pub(super) async fn conclude(
         let folder = run.folder.path();
         let written = record
             .write(folder)
-            .and_then(|()| saved::write_judged(folder, &checked.judged, &checked.findings));
+            .and_then(|()| record::write_judged(folder, &checked.judged, &checked.findings));
         let Judged {
             validity,
             reason,

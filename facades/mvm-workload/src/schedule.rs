@@ -2,49 +2,11 @@
 
 use std::{fmt, time::Duration};
 
-use mvm_lab_core::{fault::NemesisKind, topology::FaultKind};
+use mvm_fault_core::NemesisKind;
+use mvm_lab::topology::FaultKind;
+pub use mvm_workload_core::faults::Target;
+use mvm_workload_core::faults::{Action, Planned, Planner, Shape, Victim, machines_needed};
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    faults::{Action, Planned, Planner, Shape, Victim},
-    spec::machines_needed,
-};
-
-/// Who is hit, in the field's words.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Target {
-    /// One machine.
-    One,
-    /// The largest minority.
-    Minority,
-    /// The smallest majority.
-    Majority,
-    /// The leader at that moment.
-    Leader,
-    /// All.
-    All,
-}
-
-impl Target {
-    pub(crate) const ALL: [Target; 5] = [
-        Target::One,
-        Target::Minority,
-        Target::Majority,
-        Target::Leader,
-        Target::All,
-    ];
-
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Target::One => "one",
-            Target::Minority => "minority",
-            Target::Majority => "majority",
-            Target::Leader => "leader",
-            Target::All => "all",
-        }
-    }
-}
 
 /// What is done.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -90,11 +52,9 @@ impl Act {
             Act::Jump { .. } | Act::Strobe { .. } | Act::Drift { .. } => FaultKind::Clock,
         }
     }
-}
 
-impl From<&Act> for Action {
-    fn from(act: &Act) -> Action {
-        match *act {
+    const fn action(&self) -> Action {
+        match *self {
             Act::Partition => Action::Partition,
             Act::Pause => Action::Pause,
             Act::Hang => Action::Hang,
@@ -123,7 +83,7 @@ pub struct Fault {
     pub machines: Vec<String>,
 }
 
-/// The fault and its machines, in the words of [`mvm_lab_core::fault::Fault`]: `n1, n2: pause`.
+/// The fault and its machines, in the words of [`mvm_lab::fault::Fault`]: `n1, n2: pause`.
 impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = match self.machines.is_empty() {
@@ -134,7 +94,7 @@ impl fmt::Display for Fault {
             name: names,
             ..Victim::default()
         };
-        let faults = Action::from(&self.act).faults(&[victim], &[]);
+        let faults = self.act.action().faults(&[victim], &[]);
         faults.iter().try_for_each(|fault| fault.fmt(formatter))
     }
 }
@@ -167,7 +127,7 @@ impl Fault {
         Planned {
             at_ms: self.at_ms,
             lasts_ms: self.lasts_ms,
-            action: Action::from(&self.act),
+            action: self.act.action(),
             target: self.target,
             leader: is_for_leader.then(|| machines[0].clone()),
             machines,
@@ -226,39 +186,4 @@ pub fn draw(wish: &Wish<'_>) -> Vec<Fault> {
         }
     }
     faults
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn drawn(machines: &[&str], kinds: &[FaultKind], knows_leader: bool) -> Vec<Fault> {
-        draw(&Wish {
-            seed: 1,
-            kinds,
-            machines: &Vec::from_iter(machines.iter().map(|name| (*name).to_owned())),
-            every: Duration::from_secs(5),
-            time: Duration::from_secs(60),
-            knows_leader,
-        })
-    }
-
-    #[test]
-    fn faults_end_in_time_and_hit_the_leader_only_where_it_is_known() {
-        for knows_leader in [true, false] {
-            let faults = drawn(&["a", "b", "c"], FaultKind::ALL, knows_leader);
-            assert!(
-                faults
-                    .iter()
-                    .all(|fault| fault.at_ms + fault.lasts_ms <= 60_000)
-            );
-            assert_eq!(
-                faults.iter().any(|fault| fault.machines.is_empty()),
-                knows_leader
-            );
-        }
-        assert_eq!(drawn(&["a", "b"], &[], true), []);
-        assert_eq!(drawn(&["a"], &[FaultKind::Partition], true), []);
-        assert_eq!(drawn(&[], FaultKind::ALL, true), []);
-    }
 }

@@ -3,19 +3,17 @@
 use std::{path::PathBuf, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use mvm_lab_core::{
-    fault::FaultChoice,
+use mvm_fault_core::FaultChoice;
+use mvm_lab::{
     scenario::{Failure, Outcome, Run, Scenario},
-    topology::{FaultKind, FaultPlan, Topology, WorkloadKind, WorkloadPlan, WorkloadSection},
+    topology::{FaultKind, FaultPlan, Topology, WorkloadKind, WorkloadPlan},
 };
+use mvm_lab_core::topology::WorkloadSection;
 use mvm_text::{listed, quoted};
+use mvm_workload_core::spec::{Request, Source, Spec, SpecError};
 use serde_json::Value as Json;
 
-use crate::{
-    clients,
-    schedule::Fault,
-    spec::{Request, Source, Spec, SpecError},
-};
+use crate::{clients, kind::model_of, schedule::Fault};
 
 /// What is asked for beside the topology. What is not given is as the topology says.
 #[derive(Clone, Debug, Default)]
@@ -138,11 +136,11 @@ impl Plan {
             topology: topology.clone(),
             program: order.program.clone(),
         };
-        plan.workload.at_least_once = plan.spec()?.section.at_least_once;
+        plan.workload.at_least_once = plan.spec(false)?.settings().at_least_once;
         Ok(plan)
     }
 
-    fn spec(&self) -> Result<Spec, PlanError> {
+    fn spec(&self, is_prepared: bool) -> Result<Spec, PlanError> {
         let order = Order {
             test: self.test.clone(),
             program: self.program.clone(),
@@ -152,22 +150,24 @@ impl Plan {
         };
         let section = WorkloadSection::from_released(&self.workload, &self.faults);
         let kind = self.workload.kind;
-        Spec::new(&self.topology, &section, order.request(&self.topology)).map_err(|error| {
-            match error {
-                SpecError::Client(name) => PlanError::Client {
-                    name,
-                    known: clients::NAMES.to_vec(),
-                },
-                SpecError::Kind { name, .. } => {
-                    let known = clients::kinds(&name).unwrap_or_default();
-                    PlanError::Kind { name, kind, known }
-                }
-                SpecError::Consistency { .. } => PlanError::Consistency(kind),
-                SpecError::Reads(_) => PlanError::Reads(kind),
-                SpecError::Machine(name) => PlanError::Machine { name },
-                SpecError::Clients(clients) => PlanError::Clients(clients),
-                SpecError::Impossible(_) => unreachable!("a plan requires no fault kind"),
+        let request = Request {
+            is_prepared,
+            ..order.request(&self.topology)
+        };
+        Spec::new(&self.topology, &section, request).map_err(|error| match error {
+            SpecError::Client(name) => PlanError::Client {
+                name,
+                known: clients::NAMES.to_vec(),
+            },
+            SpecError::Kind { name, .. } => {
+                let known = clients::kinds(&name).unwrap_or_default();
+                PlanError::Kind { name, kind, known }
             }
+            SpecError::Consistency { .. } => PlanError::Consistency(kind),
+            SpecError::Reads(_) => PlanError::Reads(kind),
+            SpecError::Machine(name) => PlanError::Machine { name },
+            SpecError::Clients(clients) => PlanError::Clients(clients),
+            SpecError::Impossible(_) => unreachable!("a plan requires no fault kind"),
         })
     }
 }
@@ -187,7 +187,7 @@ impl Order {
         Request {
             test: self.test,
             program: self.program,
-            kind: self.kind.map(WorkloadSection::model_of),
+            kind: self.kind.map(model_of),
             faults: self.faults.map(choice),
             time: self.time,
             clients: self.clients,
@@ -204,9 +204,8 @@ impl Order {
 ///
 /// If it cannot be run.
 pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scenario, PlanError> {
-    Ok(Plan::new(&topology, order)?
-        .spec()?
-        .scenario(name, topology))
+    let spec = Plan::new(&topology, order)?.spec(false)?;
+    Ok(mvm_workload_core::scenario(spec, name, topology))
 }
 
 /// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder. Returns what was counted.
@@ -216,127 +215,7 @@ pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scena
 /// If it found a violation, or proved nothing.
 #[boxed]
 pub async fn run(run: &Run, plan: &Plan) -> Outcome<Json> {
-    let mut spec = plan.spec().map_err(|error| Failure::trouble(&error))?;
     // The caller may have prepared the machines in ways that no checkpoint's key knows of.
-    spec.request.is_prepared = true;
-    crate::run::run(run, &spec).await?.into_result()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-    use crate::schedule::{Act, Target};
-
-    fn plan(text: &str, order: &Order) -> Result<Plan, String> {
-        let text = format!("[machines.n1]\n{text}");
-        let topology = Topology::parse(&text, Path::new("topology.toml")).unwrap();
-        Plan::new(&topology, order).map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn an_order_wins_over_the_topology() {
-        let text = "[workload]\nkind = \"register\"\nclient = \"etcd\"\nport = 2379\n";
-        let order = Order {
-            kind: Some(WorkloadKind::Append),
-            faults: Some(vec![FaultKind::Crash]),
-            clients: Some(3),
-            program: "mvm-ci".into(),
-            ..Order::default()
-        };
-        let plan = plan(text, &order).unwrap();
-        assert_eq!(plan.workload.kind, WorkloadKind::Append);
-        assert_eq!(plan.workload.clients, 3);
-        assert_eq!(plan.faults.kinds, [FaultKind::Crash]);
-        assert_eq!(plan.spec().unwrap().command, ["mvm-ci", "client", "etcd"]);
-    }
-
-    #[test]
-    fn only_machines_with_disks_are_killed() {
-        let text = "[workload]\nkind = \"register\"\nclient = \"etcd\"\nport = 2379\n";
-        let order = Order {
-            faults: Some(vec![FaultKind::Crash, FaultKind::Pause, FaultKind::Power]),
-            ..Order::default()
-        };
-        let kinds = |text: &str| {
-            listed(
-                plan(text, &order)
-                    .unwrap()
-                    .spec()
-                    .unwrap()
-                    .section
-                    .faults
-                    .kinds,
-            )
-        };
-        assert_eq!(kinds(text), "pause");
-        for disk in ["data_disk = true", "image = \"debian\""] {
-            assert_eq!(
-                kinds(&format!("{disk}\n{text}")),
-                "crash, power, pause",
-                "{disk}"
-            );
-        }
-    }
-
-    #[test]
-    fn jobs_of_mvm_ci_may_come_twice() {
-        let text = "[workload]\nkind = \"queue\"\nport = 3020\n";
-        let of = |client: &str| plan(&format!("{text}{client}"), &Order::default()).unwrap();
-        assert!(of("client = \"queue\"\n").workload.at_least_once);
-        assert!(!of("client = \"redis\"\n").workload.at_least_once);
-    }
-
-    #[test]
-    fn a_schedule_of_other_machines_is_refused() {
-        let text = "[workload]\nkind = \"register\"\nclient = \"etcd\"\nport = 2379\n";
-        let of = |machine: &str| Order {
-            schedule: Some(vec![Fault {
-                at_ms: 0,
-                lasts_ms: 1000,
-                act: Act::Crash,
-                target: Target::One,
-                machines: vec![machine.to_owned()],
-            }]),
-            ..Order::default()
-        };
-        assert_eq!(
-            plan(text, &of("n1")).unwrap().faults.kinds,
-            [FaultKind::Crash]
-        );
-        let error = plan(text, &of("n9")).unwrap_err();
-        assert!(error.contains("it names \"n9\""), "{error}");
-    }
-
-    #[test]
-    fn what_cannot_be_is_told() {
-        let of =
-            |kind: &str, more: &str| format!("[workload]\nkind = \"{kind}\"\nport = 1\n{more}");
-        for (text, why) in [
-            (String::new(), "needs a section [workload]"),
-            (
-                of("register", "client = \"etdc\"\n"),
-                "there are etcd, redis",
-            ),
-            (
-                of("queue", "client = \"etcd\"\n"),
-                "could not use the client \"etcd\" for queue: it supports register, set, append, bank, lock",
-            ),
-            (
-                of(
-                    "lock",
-                    "program = [\"a\"]\nconsistency = \"serializable\"\n",
-                ),
-                "could not check lock for this consistency",
-            ),
-            (
-                of("append", "client = \"etcd\"\nreads = \"local\"\n"),
-                "the kind must be register, set or bank",
-            ),
-        ] {
-            let error = plan(&text, &Order::default()).unwrap_err();
-            assert!(error.contains(why), "{error}");
-        }
-    }
+    let spec = plan.spec(true).map_err(|error| Failure::trouble(&error))?;
+    mvm_workload_core::run(run, &spec).await
 }

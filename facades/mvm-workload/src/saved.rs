@@ -1,0 +1,66 @@
+//! The files that a run leaves in its folder, and the released view of `workload.json`. `record` has all of that file.
+
+use std::path::Path;
+
+use mvm_lab::topology::WorkloadKind;
+use mvm_workload_core::record::{self, Record};
+pub use mvm_workload_core::record::{Broken, HISTORY, SAVED, SavedError, was_valid};
+use serde::{Deserialize, Serialize};
+
+use crate::{judge::Exercised, kind::kind_of, schedule::Fault};
+
+/// The file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Saved {
+    /// Of this form.
+    pub version: u32,
+    /// The path of the test.
+    pub test: String,
+    /// The run's seed.
+    pub seed: u64,
+    /// What the system was used as.
+    pub kind: WorkloadKind,
+    /// How many clients there were.
+    pub clients: u16,
+    /// For how long faults were made, in milliseconds.
+    pub time_ms: u64,
+    /// Whether the run was to go on when a promise was broken. Older files do not say so.
+    #[serde(default)]
+    pub keep_going: bool,
+    /// The faults that happened, as far as [`Fault`] has their kinds.
+    pub faults: Vec<Fault>,
+    /// What was exercised, when the run was over.
+    pub exercised: Option<Exercised>,
+    /// What was broken.
+    pub broken: Option<Broken>,
+}
+
+impl Saved {
+    /// The version of new files.
+    pub const VERSION: u32 = record::VERSION;
+
+    /// Reads the file of a run folder.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or one of a later version, or of a workload that [`WorkloadKind`] does not have.
+    pub fn read(folder: &Path) -> Result<Saved, SavedError> {
+        let record = Record::read(folder)?;
+        let kind = kind_of(record.kind).ok_or_else(|| SavedError::Form {
+            path: folder.join(SAVED),
+            why: format!("this interface does not have the workload {}", record.kind),
+        })?;
+        Ok(Saved {
+            version: record.version,
+            test: record.test,
+            seed: record.seed,
+            kind,
+            clients: record.clients,
+            time_ms: record.time_ms,
+            keep_going: record.keep_going,
+            faults: record.faults.iter().filter_map(Fault::narrowed).collect(),
+            exercised: record.exercised.map(Exercised::from_core),
+            broken: record.broken,
+        })
+    }
+}

@@ -1,0 +1,47 @@
+//! The workload that a test script calls.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+use mvm_lab::{
+    scenario::Run,
+    script::{Workload, WorkloadFuture},
+    topology::Topology,
+};
+use mvm_lab_core::topology::WorkloadSection;
+use serde_json::Value as Json;
+
+use crate::plan::{Order, Plan, PlanError};
+
+/// The workload of a topology for its script.
+pub struct Scripted(mvm_workload_core::Scripted);
+
+// Only a hunt has a lock, and an `Order` cannot request one.
+impl UnwindSafe for Scripted {}
+impl RefUnwindSafe for Scripted {}
+
+impl Scripted {
+    /// Creates the workload. `order` overrides the script's arguments.
+    ///
+    /// # Errors
+    ///
+    /// If the topology and `order` do not make a valid [`Plan`].
+    pub fn new(topology: Topology, order: Order) -> Result<Scripted, PlanError> {
+        Plan::new(&topology, &order)?;
+        let workload = topology.workload.as_ref().ok_or(PlanError::NoWorkload)?;
+        let section = WorkloadSection::from_released(workload, &topology.faults);
+        let request = order.request(&topology);
+        Ok(Scripted(mvm_workload_core::Scripted::new(
+            topology, section, request,
+        )))
+    }
+}
+
+impl Workload for Scripted {
+    fn run<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
+        self.0.run(on, arguments)
+    }
+
+    fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
+        self.0.run_for_script(on, arguments)
+    }
+}

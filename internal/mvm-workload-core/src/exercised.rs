@@ -1,0 +1,163 @@
+//! Counts the operations of a run that overlap its faults. A run without any proves nothing.
+
+use mvm_check_core::operations::{Event, Function, Kind};
+use mvm_lab_core::fault::NemesisKind;
+use mvm_text::counted;
+use serde::{Deserialize, Serialize};
+
+use crate::faults::Layer;
+
+/// A fault that happened, on the clock of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// What.
+    pub kind: NemesisKind,
+    /// From when, in nanoseconds.
+    pub from: u64,
+    /// Until when.
+    pub to: u64,
+}
+
+/// What a run exercised.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exercised {
+    /// Operations that were done.
+    pub done: u64,
+    /// Operations of which nobody knows whether they were done.
+    pub unknown: u64,
+    /// Faults that happened.
+    pub faults: u64,
+    /// Operations that were open or asked during a fault.
+    pub during_faults: u64,
+    /// Reads that were answered and overlap a partition.
+    pub reads_in_partitions: u64,
+    /// How often another machine led.
+    pub leader_changes: u64,
+}
+
+impl Exercised {
+    /// Counts what clients did, and what was done to the machines meanwhile.
+    pub fn of<'e>(
+        events: impl IntoIterator<Item = &'e Event>,
+        faults: &[Span],
+        leader_changes: u64,
+    ) -> Exercised {
+        let mut exercised = Exercised {
+            faults: faults.len() as u64,
+            leader_changes,
+            ..Exercised::default()
+        };
+        let mut called = std::collections::HashMap::new();
+        for event in events {
+            if event.kind == Kind::Invoke {
+                called.insert(event.process, event.time);
+                continue;
+            }
+            let from = called.remove(&event.process).unwrap_or(event.time);
+            let overlaps = |fault: &&Span| fault.from <= event.time && from <= fault.to;
+            exercised.done += u64::from(event.kind == Kind::Ok);
+            exercised.unknown += u64::from(event.kind == Kind::Info);
+            exercised.during_faults += u64::from(faults.iter().any(|fault| overlaps(&fault)));
+            let reads = matches!(event.function, Function::Read | Function::Txn);
+            let parted = faults
+                .iter()
+                .filter(overlaps)
+                .any(|fault| Layer::of(fault.kind) == Layer::Cut);
+            exercised.reads_in_partitions += u64::from(reads && parted && event.kind == Kind::Ok);
+        }
+        exercised
+    }
+
+    /// Why the run proves nothing, if it does not. `asked` tells whether faults were asked for.
+    pub fn lacks(&self, asked: bool) -> Option<&'static str> {
+        if self.done == 0 {
+            return Some("no operation succeeded");
+        }
+        match asked {
+            true if self.faults == 0 => Some("none of the requested faults happened"),
+            true if self.during_faults == 0 => Some("no operation ran during a fault"),
+            _ => None,
+        }
+    }
+
+    /// One line for people.
+    pub fn words(&self) -> String {
+        let changed = match self.leader_changes {
+            1 => "once".to_owned(),
+            changes => format!("{changes} times"),
+        };
+        format!("{}; the leader changed {changed}", self.counts())
+    }
+
+    /// The same for a system without a known leader.
+    pub(crate) fn counts(&self) -> String {
+        let Exercised {
+            done,
+            unknown,
+            faults,
+            during_faults,
+            reads_in_partitions,
+            leader_changes: _,
+        } = self;
+        format!(
+            "{} succeeded, {unknown} unknown; {}, {} during faults, {} during a partition",
+            counted(*done, "operation", "operations"),
+            counted(*faults, "fault", "faults"),
+            counted(*during_faults, "operation", "operations"),
+            counted(*reads_in_partitions, "read", "reads"),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::tests::event;
+
+    #[test]
+    fn what_overlaps_a_fault_is_counted() {
+        let events = [
+            event(10, 1, Kind::Invoke),
+            event(20, 2, Kind::Invoke),
+            event(30, 1, Kind::Ok),
+            event(90, 2, Kind::Info),
+            event(95, 1, Kind::Invoke),
+            event(99, 1, Kind::Ok),
+        ];
+        let fault = Span {
+            kind: NemesisKind::Partition,
+            from: 25,
+            to: 50,
+        };
+        let exercised = Exercised::of(&events, &[fault], 1);
+        let expected = Exercised {
+            done: 2,
+            unknown: 1,
+            faults: 1,
+            during_faults: 2,
+            reads_in_partitions: 1,
+            leader_changes: 1,
+        };
+        assert_eq!(exercised, expected);
+        assert_eq!(exercised.lacks(true), None);
+        let words = "2 operations succeeded, 1 unknown; 1 fault, 2 operations during faults, 1 read during a partition; \
+                     the leader changed once";
+        assert_eq!(exercised.words(), words);
+    }
+
+    #[test]
+    fn a_run_in_which_nothing_happened_proves_nothing() {
+        let events = [event(10, 1, Kind::Invoke), event(30, 1, Kind::Ok)];
+        let nothing = Exercised::of(&[], &[], 0);
+        assert_eq!(nothing.lacks(false), Some("no operation succeeded"));
+        let quiet = Exercised::of(&events, &[], 0);
+        assert_eq!(quiet.lacks(false), None);
+        assert!(quiet.lacks(true).is_some());
+        let late = Span {
+            kind: NemesisKind::Crash,
+            from: 40,
+            to: 50,
+        };
+        assert!(Exercised::of(&events, &[late], 0).lacks(true).is_some());
+    }
+}
