@@ -1,12 +1,9 @@
 //! A hunt: many short runs of one workload, the episodes, that share a planner and add up their coverage.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use mvm_lab_core::fault::NemesisKind;
+use parking_lot::Mutex;
 
 use crate::{
     coverage::{Coverage, LeftOut},
@@ -42,17 +39,17 @@ impl Hunt {
 
     /// Returns the coverage of all episodes that have ended.
     pub fn coverage(&self) -> Coverage {
-        self.state().coverage.clone()
+        self.0.lock().coverage.clone()
     }
 
     /// Returns how many episodes began with each leader.
     pub fn first_leaders(&self) -> BTreeMap<String, u32> {
-        self.state().first_leaders.clone()
+        self.0.lock().first_leaders.clone()
     }
 
     /// Has further episodes inject only the kinds that have not happened yet, and returns these.
     pub fn close(&self) -> Vec<NemesisKind> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.is_closing = true;
         state.coverage.missing_faults()
     }
@@ -64,7 +61,7 @@ impl Hunt {
         time: Duration,
         left_out: &[LeftOut],
     ) -> Vec<Planned> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         state.coverage.expect_faults(&shape.kinds, left_out);
         let planner = state
             .planner
@@ -80,7 +77,7 @@ impl Hunt {
 
     /// Returns whether an episode should replace this leader first: all start from one checkpoint, and so with one leader.
     pub(crate) fn has_had_enough_of(&self, leader: &str, machines: usize) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         let episodes: u32 = state.first_leaders.values().sum();
         let led = state.first_leaders.get(leader).copied().unwrap_or(0);
         led as usize * machines > episodes as usize
@@ -88,24 +85,21 @@ impl Hunt {
 
     pub(crate) fn begins_with(&self, leader: &str) {
         *self
-            .state()
+            .0
+            .lock()
             .first_leaders
             .entry(leader.to_owned())
             .or_default() += 1;
     }
 
     pub(crate) fn failovers(&self) -> Failovers {
-        self.state().failovers
+        self.0.lock().failovers
     }
 
     /// Takes what an episode has covered and measured.
     pub(crate) fn add(&self, coverage: &Coverage, failovers: Failovers) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.coverage.add(coverage);
         state.failovers = failovers;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,14 +1,8 @@
 //! JSON over HTTP on one connection, without retries.
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{
-    Request,
-    body::Bytes,
-    client::conn::http1::{SendRequest, handshake},
-};
-use hyper_util::rt::TokioIo;
+use mvm_http::{Bytes, Connection, Full, Request, SendError};
 use serde_json::Value;
-use tokio::{net::TcpStream, task::JoinSet};
+use tokio::net::TcpStream;
 
 use super::{Trouble, deadline::Deadline};
 
@@ -21,12 +15,6 @@ pub(super) struct Http {
     /// paused, and each change that is sent there would end as `info`.
     greeting: &'static str,
     connection: Option<Connection>,
-}
-
-struct Connection {
-    sender: SendRequest<Full<Bytes>>,
-    /// Dropping this closes the socket.
-    _driver: JoinSet<hyper::Result<()>>,
 }
 
 impl Http {
@@ -47,7 +35,7 @@ impl Http {
     ) -> Result<(u16, Value), Trouble> {
         let mut connection = deadline.connect(self.connect()).await?;
         let (status, body) = deadline
-            .request(connection.exchange(&self.address, path, body))
+            .request(self.exchange(&mut connection, path, body))
             .await?;
         let is_success = (200..300).contains(&status);
         match serde_json::from_slice(&body) {
@@ -65,53 +53,42 @@ impl Http {
 
     async fn connect(&mut self) -> Result<Connection, Trouble> {
         if let Some(mut connection) = self.connection.take()
-            && connection.sender.ready().await.is_ok()
+            && connection.ready().await.is_ok()
         {
             return Ok(connection);
         }
         let stream = TcpStream::connect(&self.address)
             .await
             .map_err(Trouble::unknown)?;
-        let (sender, driver) = handshake(TokioIo::new(stream))
-            .await
-            .map_err(Trouble::unknown)?;
-        let mut connection = Connection {
-            sender,
-            _driver: JoinSet::from_iter([driver]),
-        };
-        connection
-            .exchange(&self.address, self.greeting, None)
-            .await?;
+        let mut connection = Connection::open(stream).await?;
+        self.exchange(&mut connection, self.greeting, None).await?;
         Ok(connection)
     }
-}
 
-impl Connection {
     async fn exchange(
-        &mut self,
-        host: &str,
+        &self,
+        connection: &mut Connection,
         path: &str,
         body: Option<&Value>,
     ) -> Result<(u16, Bytes), Trouble> {
         let request = Request::builder()
             .method(if body.is_some() { "POST" } else { "GET" })
             .uri(path)
-            .header("host", host)
+            .header("host", &self.address)
             .header("content-type", "application/json")
             .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
             .map_err(|error| Trouble::NotDone(error.to_string()))?;
-        let ready = self.sender.ready().await;
-        ready.map_err(|error| Trouble::NotDone(error.to_string()))?;
-        let response = self
-            .sender
-            .send_request(request)
-            .await
-            .map_err(Trouble::unknown)?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), BODY_BYTES_MAX)
-            .collect()
-            .await;
-        Ok((status, body.map_err(Trouble::unknown)?.to_bytes()))
+        let response = connection.send(request, BODY_BYTES_MAX).await?;
+        Ok((response.status().as_u16(), response.into_body()))
+    }
+}
+
+impl From<SendError> for Trouble {
+    fn from(error: SendError) -> Trouble {
+        match error {
+            SendError::NotSent(_) => Trouble::NotDone(error.to_string()),
+            SendError::OutcomeUnknown(_) => Trouble::unknown(error),
+        }
     }
 }
 

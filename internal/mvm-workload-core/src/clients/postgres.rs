@@ -5,13 +5,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::{
-    fmt::Write as _,
-    future::poll_fn,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{fmt::Write as _, future::poll_fn, sync::Arc};
 
 use mvm_check_core::checkers::{DataModel, Level};
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 use tokio_postgres::{AsyncMessage, Error, NoTls, SimpleQueryMessage, error::Severity};
@@ -98,8 +95,7 @@ impl Probe for Connection {
                 if let AsyncMessage::Notice(notice) = message
                     && notice.parsed_severity() == Some(Severity::Warning)
                 {
-                    *last.lock().unwrap_or_else(PoisonError::into_inner) =
-                        Some(notice.message().to_owned());
+                    *last.lock() = Some(notice.message().to_owned());
                 }
             }
         };
@@ -147,12 +143,7 @@ impl Connection {
     /// Runs a query that commits. If its wait for the standby is cancelled, the server reports success, and warns that the commit
     /// may not be replicated. That warning has no code of its own, and may be translated, so any warning makes the outcome unknown.
     async fn commit(&self, query: &str) -> Result<Rows, Trouble> {
-        let take_warning = || {
-            self.warning
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take()
-        };
+        let take_warning = || self.warning.lock().take();
         take_warning();
         let rows = self.rows(query).await;
         take_warning().map_or(rows, |warning| Err(Trouble::Unknown(warning)))

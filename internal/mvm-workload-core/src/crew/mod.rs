@@ -7,20 +7,14 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    convert::Infallible,
-    fs::File,
-    io,
-    ops::ControlFlow,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{convert::Infallible, fs::File, io, ops::ControlFlow, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, join3};
 use mvm_check_core::{checkers::Validity, operations::Function};
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::topology::ClientPlan;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use self::{
@@ -121,7 +115,7 @@ impl<'s> Crew<'s> {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {

@@ -114,7 +114,7 @@ async fn work(kind: &str, client: &str, until: impl Fn(&State) -> bool) -> (Stat
         .unwrap()
         .to_string();
     assert!(refused.ends_with("at most one workload"), "{refused}");
-    let mut state = crew.state.into_inner().unwrap();
+    let mut state = crew.state.into_inner();
     let judged = state
         .judge
         .last_case()

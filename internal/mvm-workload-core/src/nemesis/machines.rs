@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use mvm_lab_core::{
     node::{Guard, Node, NodeError, Server},
     scenario::{Outcome, Run},
 };
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::{
@@ -184,15 +185,11 @@ impl<'r> Machines<'r> {
 
     /// Returns the machines whose data was damaged. A correct server may refuse to run there.
     pub(crate) fn damaged(&self) -> Vec<String> {
-        self.state().damaged.iter().cloned().collect()
+        self.state.lock().damaged.iter().cloned().collect()
     }
 
     pub(crate) fn longest_restart(&self) -> Duration {
-        self.state().longest_restart
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().longest_restart
     }
 
     /// Injects a fault. If that fails on some machines, it is in force on the others; it is an error if it fails on all.
@@ -215,7 +212,7 @@ impl<'r> Machines<'r> {
     }
 
     fn before(&self, fault: &Planned) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.guards.is_empty() {
             state.guards = self.nodes.iter().map(|node| node.guard()).collect();
         }
@@ -317,7 +314,10 @@ impl<'r> Machines<'r> {
     pub(super) async fn end(&self, fault: &Planned, ids: &[FaultId]) -> Outcome {
         let nodes = || fault.machines.iter().map(|name| self.run.node(name));
         if fault.action.reboots() {
-            self.state().starting.extend(fault.machines.iter().cloned());
+            self.state
+                .lock()
+                .starting
+                .extend(fault.machines.iter().cloned());
         }
         if let Action::DiskErrors { .. } = fault.action {
             join_all(nodes().map(|node| node.crash())).await;
@@ -336,13 +336,13 @@ impl<'r> Machines<'r> {
     /// Starts a machine that is off and sets its clock after a pause. With `and_server`, starts its server, and returns whether it had to.
     async fn revive(&self, node: &Node, and_server: bool) -> Result<bool, NodeError> {
         if !node.is_on().await {
-            self.state().starting.insert(node.name().to_owned());
+            self.state.lock().starting.insert(node.name().to_owned());
             node.start().await?;
         }
-        self.state().starting.remove(node.name());
-        if self.state().paused.contains(node.name()) {
+        self.state.lock().starting.remove(node.name());
+        if self.state.lock().paused.contains(node.name()) {
             node.resync_clock().await?;
-            self.state().paused.remove(node.name());
+            self.state.lock().paused.remove(node.name());
         }
         match self.server(node.name()) {
             Some(server) if and_server && server.service.is_some() => {
@@ -364,7 +364,7 @@ impl<'r> Machines<'r> {
         while !node.is_listening(self.port).await.unwrap_or(false) {
             if began.elapsed() > allowed {
                 // It takes this long at least. Not more than the first wait, or waits for a server that is gone would keep doubling.
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.longest_restart = state
                     .longest_restart
                     .max(allowed.min(LISTEN_ALLOWED) * u32::from(!is_damaged));
@@ -375,7 +375,7 @@ impl<'r> Machines<'r> {
             )
             .await;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.restarts[usize::from(fault.action.reboots())] = Some(began.elapsed());
         state.longest_restart = state.longest_restart.max(began.elapsed());
     }
@@ -389,7 +389,7 @@ impl<'r> Machines<'r> {
     ) -> Outcome<Vec<FaultId>> {
         let reboots = fault.action.reboots();
         // Data and other faults change the time of a restart, so it is measured now, unless that is slow and it is known.
-        let is_known = self.state().restarts[usize::from(reboots)].is_some();
+        let is_known = self.state.lock().restarts[usize::from(reboots)].is_some();
         if !(reboots && self.boots_slowly && is_known) {
             self.end(fault, &ids).await?;
             join_all(
@@ -402,7 +402,7 @@ impl<'r> Machines<'r> {
             ids = self.strike_again(fault, Duration::ZERO).await;
         }
         let shares = std::mem::take(&mut fault.again);
-        let Some(restart) = self.state().restarts[usize::from(reboots)] else {
+        let Some(restart) = self.state.lock().restarts[usize::from(reboots)] else {
             self.run.note(format!(
                 "could not repeat {fault} during recovery: its server did not listen again"
             ));
@@ -446,21 +446,21 @@ impl<'r> Machines<'r> {
 
     /// Ends all faults of the workload, and starts the machines and servers that do not run.
     pub(crate) async fn heal(&self) -> Outcome {
-        if self.state().guards.is_empty() {
+        if self.state.lock().guards.is_empty() {
             return Ok(());
         }
-        self.state().reported.clear();
-        let half_started = self.state().starting.clone();
+        self.state.lock().reported.clear();
+        let half_started = self.state.lock().starting.clone();
         join_all(half_started.iter().map(|name| self.run.node(name).crash())).await;
         // A machine cannot start on a disk that stalls.
-        let guards = std::mem::take(&mut self.state().guards);
+        let guards = std::mem::take(&mut self.state.lock().guards);
         let mut results = join_all(guards.into_iter().map(Guard::put_back)).await;
-        self.state().guards = self.nodes.iter().map(|node| node.guard()).collect();
+        self.state.lock().guards = self.nodes.iter().map(|node| node.guard()).collect();
         let reverted = self.revert(&self.own_faults()).await;
         results.push(self.start_servers().await);
         reverted?;
         results.into_iter().collect::<Result<(), NodeError>>()?;
-        std::mem::take(&mut self.state().guards)
+        std::mem::take(&mut self.state.lock().guards)
             .into_iter()
             .for_each(Guard::keep);
         Ok(())
@@ -471,7 +471,7 @@ impl<'r> Machines<'r> {
         let started = self.nodes.iter().map(|node| async move {
             let listens = node.is_listening(self.port).await.unwrap_or(false);
             if self.revive(node, !listens).await?
-                && self.state().reported.insert(node.name().to_owned())
+                && self.state.lock().reported.insert(node.name().to_owned())
             {
                 self.run.note(format!(
                     "{}: the server was not running, and is started again",
@@ -487,7 +487,7 @@ impl<'r> Machines<'r> {
 /// For a workload that is cancelled. Its script may continue, and must find the machines as they were.
 impl Drop for Machines<'_> {
     fn drop(&mut self) {
-        let state = std::mem::take(&mut *self.state());
+        let state = std::mem::take(&mut *self.state.lock());
         if state.guards.is_empty() || Handle::try_current().is_err() {
             return;
         }
