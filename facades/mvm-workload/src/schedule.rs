@@ -86,9 +86,10 @@ pub struct Fault {
 /// The fault and its machines, in the words of [`mvm_lab::fault::Fault`]: `n1, n2: pause`.
 impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = match self.machines.is_empty() {
-            true => "the leader".to_owned(),
-            false => self.machines.join(", "),
+        let names = if self.machines.is_empty() {
+            "the leader".to_owned()
+        } else {
+            self.machines.join(", ")
         };
         let victim = Victim {
             name: names,
@@ -119,9 +120,10 @@ pub struct Wish<'a> {
 impl Fault {
     /// Widens it. `any` is some machine of the topology, which plays the leader if the fault names none.
     pub(crate) fn widened(&self, any: &str) -> Planned {
-        let machines = match self.machines.is_empty() {
-            true => vec![any.to_owned()],
-            false => self.machines.clone(),
+        let machines = if self.machines.is_empty() {
+            vec![any.to_owned()]
+        } else {
+            self.machines.clone()
         };
         let is_for_leader = self.target == Target::Leader || self.machines.is_empty();
         Planned {

@@ -208,9 +208,12 @@ impl fmt::Display for Coverage {
         for count in supported {
             row(out, &count.f, [count.ok, count.fail, count.info])?;
         }
-        let mut line = |heading: &str, names: Vec<&str>| match names.is_empty() {
-            true => Ok(()),
-            false => writeln!(out, "{heading}: {}", listed(names)),
+        let mut line = |heading: &str, names: Vec<&str>| {
+            if names.is_empty() {
+                Ok(())
+            } else {
+                writeln!(out, "{heading}: {}", listed(names))
+            }
         };
         line(
             "never happened",

@@ -5,7 +5,7 @@ use mvm_lab_core::fault::NemesisKind;
 use mvm_text::counted;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::Layer;
+use crate::faults::FaultLayer;
 
 /// A fault that happened, on the clock of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Exercised {
             let parted = faults
                 .iter()
                 .filter(overlaps)
-                .any(|fault| Layer::of(fault.kind) == Layer::Cut);
+                .any(|fault| FaultLayer::of(fault.kind) == FaultLayer::Cut);
             exercised.reads_in_partitions += u64::from(reads && parted && event.kind == Kind::Ok);
         }
         exercised

@@ -79,7 +79,7 @@ impl Asked {
     }
 }
 
-struct Key {
+struct ActiveKey {
     name: Value,
     calls: u32,
     unknown: u32,
@@ -92,8 +92,8 @@ pub struct Generator {
     kind: DataModel,
     random: Rng,
     /// The first is used most.
-    keys: Vec<Key>,
-    given_up: Vec<Value>,
+    keys: Vec<ActiveKey>,
+    retired: Vec<Value>,
     names: u64,
     values: i64,
     /// The locks that clients hold.
@@ -110,7 +110,7 @@ impl Generator {
             kind,
             random: Rng::with_seed(seed),
             keys: Vec::new(),
-            given_up: Vec::new(),
+            retired: Vec::new(),
             names: 0,
             values: 0,
             held: HashMap::new(),
@@ -164,9 +164,9 @@ impl Generator {
         }
     }
 
-    fn new_key(&mut self) -> Key {
+    fn new_key(&mut self) -> ActiveKey {
         self.names += 1;
-        Key {
+        ActiveKey {
             name: Value::text(format!("k{}", self.names)),
             calls: 0,
             unknown: 0,
@@ -190,7 +190,7 @@ impl Generator {
         match self.kind {
             DataModel::Register => self.register(),
             DataModel::Set | DataModel::Counter => {
-                let key = Some(self.used());
+                let key = Some(self.use_key());
                 match (self.random.u32(0..10), self.kind) {
                     (0, _) => Asked::new(Function::Read, key, Value::Nil),
                     (_, DataModel::Set) => Asked::new(Function::Add, key, self.new_value()),
@@ -206,7 +206,7 @@ impl Generator {
             },
             DataModel::Lock => match self.held.remove(&client) {
                 Some(key) => Asked::new(Function::Release, Some(key), Value::Nil),
-                None => Asked::new(Function::Acquire, Some(self.used()), Value::Nil),
+                None => Asked::new(Function::Acquire, Some(self.use_key()), Value::Nil),
             },
             _ => {
                 let parts = self.random.usize(1..=4);
@@ -229,12 +229,12 @@ impl Generator {
 
     /// Returns the next operation of a client that only reads: mostly of keys in use or just given up, and sometimes of settled ones.
     pub(crate) fn next_read(&mut self) -> Option<Asked> {
-        let (old, recent) = (self.given_up.len(), self.keys.len());
+        let (old, recent) = (self.retired.len(), self.keys.len());
         let key = match self.random.u32(0..8) {
             _ if recent == 0 => Value::Nil,
-            0 if old > 0 => self.given_up[self.random.usize(..old)].clone(),
+            0 if old > 0 => self.retired[self.random.usize(..old)].clone(),
             1..4 if old > 0 => {
-                self.given_up[self.random.usize(old.saturating_sub(recent)..old)].clone()
+                self.retired[self.random.usize(old.saturating_sub(recent)..old)].clone()
             }
             _ => {
                 let place = self.place();
@@ -257,7 +257,7 @@ impl Generator {
     pub(crate) fn seal(&mut self) {
         for place in 0..self.keys.len() {
             if self.keys[place].calls > 0 && self.calls_max() < u32::MAX {
-                self.give_up(place);
+                self.retire(place);
             }
         }
     }
@@ -272,20 +272,20 @@ impl Generator {
     }
 
     /// Chooses a key and counts its use.
-    fn used(&mut self) -> Value {
+    fn use_key(&mut self) -> Value {
         let place = self.place();
         let name = self.keys[place].name.clone();
         self.keys[place].calls += 1;
         if self.keys[place].calls >= self.calls_max() {
-            self.give_up(place);
+            self.retire(place);
         }
         name
     }
 
-    fn give_up(&mut self, place: usize) {
+    fn retire(&mut self, place: usize) {
         let next = self.new_key();
         let old = std::mem::replace(&mut self.keys[place], next);
-        self.given_up.push(old.name);
+        self.retired.push(old.name);
     }
 
     fn register(&mut self) -> Asked {
@@ -294,7 +294,7 @@ impl Generator {
         let key = Some(self.keys[place].name.clone());
         self.keys[place].calls += 1;
         if self.keys[place].calls >= self.calls_max() {
-            self.give_up(place);
+            self.retire(place);
         }
         match self.random.u32(0..100) {
             0..50 => Asked::new(Function::Read, key, Value::Nil),
@@ -308,15 +308,16 @@ impl Generator {
     }
 
     fn part(&mut self) -> Value {
-        let key = self.used();
+        let key = self.use_key();
         let write = if self.kind == DataModel::Append {
             "append"
         } else {
             "w"
         };
-        match self.random.bool() {
-            true => Value::list([Value::text(write), key, self.new_value()]),
-            false => Value::list([Value::text("r"), key, Value::Nil]),
+        if self.random.bool() {
+            Value::list([Value::text(write), key, self.new_value()])
+        } else {
+            Value::list([Value::text("r"), key, Value::Nil])
         }
     }
 
@@ -384,14 +385,14 @@ impl Generator {
             };
             self.keys[place].unknown += 1;
             if self.keys[place].unknown >= UNKNOWN_MAX && self.calls_max() < u32::MAX {
-                self.give_up(place);
+                self.retire(place);
             }
         }
     }
 
     /// What is asked when all else is over: what no client reads is not judged.
     pub fn last(&self) -> Vec<Asked> {
-        let names = self.given_up.iter();
+        let names = self.retired.iter();
         let names = names.chain(self.keys.iter().map(|key| &key.name)).cloned();
         let mut last: Vec<Asked> = match self.kind {
             DataModel::Bank => Asked::read(self.kind, Value::Nil).into_iter().collect(),
@@ -470,7 +471,7 @@ mod tests {
             generator.told(0, &write, Kind::Info, &Value::Nil);
         }
         assert_ne!(generator.keys[0].name, key);
-        assert_eq!(generator.given_up, [key]);
+        assert_eq!(generator.retired, [key]);
     }
 
     #[test]

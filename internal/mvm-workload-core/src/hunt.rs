@@ -15,10 +15,10 @@ pub const EPISODE: Duration = Duration::from_secs(30);
 
 /// What the episodes of a hunt share.
 #[derive(Debug)]
-pub struct Hunt(Mutex<State>);
+pub struct Hunt(Mutex<HuntState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct HuntState {
     seed: u64,
     /// Only the first episode knows the machines' servers, and what its script asks for.
     planner: Option<Planner>,
@@ -31,9 +31,9 @@ struct State {
 impl Hunt {
     /// `seed` decides the faults of all episodes.
     pub fn new(seed: u64) -> Hunt {
-        Hunt(Mutex::new(State {
+        Hunt(Mutex::new(HuntState {
             seed,
-            ..State::default()
+            ..HuntState::default()
         }))
     }
 
@@ -76,7 +76,7 @@ impl Hunt {
     }
 
     /// Returns whether an episode should replace this leader first: all start from one checkpoint, and so with one leader.
-    pub(crate) fn has_had_enough_of(&self, leader: &str, machines: usize) -> bool {
+    pub(crate) fn has_led_too_often(&self, leader: &str, machines: usize) -> bool {
         let state = self.0.lock();
         let episodes: u32 = state.first_leaders.values().sum();
         let led = state.first_leaders.get(leader).copied().unwrap_or(0);

@@ -15,7 +15,7 @@ use mvm_check_core::{
     },
 };
 
-use crate::lost;
+use crate::lost_writes;
 
 /// How much each moment at which a key is at rest may cost; about a twentieth of a second.
 const WORK_MAX: u64 = 50_000;
@@ -28,14 +28,14 @@ pub struct Judge {
     /// For kinds that can be judged key by key.
     online: Option<Online>,
     /// The events up to the last round, which shares them: clients would wait while a long history is copied.
-    heard: Vec<Arc<Vec<Event>>>,
+    shared: Vec<Arc<Vec<Event>>>,
     /// The events since.
     new: Vec<Event>,
     count: u64,
     /// About how many bytes all operations take when they are judged.
     bytes: usize,
     /// The first conviction.
-    convicted: Option<Judged>,
+    violation: Option<Judged>,
 }
 
 /// What is known of a history.
@@ -62,11 +62,11 @@ impl Judge {
         Judge {
             settings,
             online: by_key.and_then(|model| Online::new(model, WORK_MAX).ok()),
-            heard: Vec::new(),
+            shared: Vec::new(),
             new: Vec::new(),
             count: 0,
             bytes: 0,
-            convicted: None,
+            violation: None,
         }
     }
 
@@ -76,10 +76,10 @@ impl Judge {
     ///
     /// If a client answered what no such system answers, with its words.
     pub fn push(&mut self, event: Event) -> Result<(), String> {
-        if let Some(strange) = strange(self.settings.model, &event) {
+        if let Some(unexpected_value) = unexpected_value(self.settings.model, &event) {
             let function = event.function;
             return Err(format!(
-                "a client returned {strange} from {function}, but only integers were written"
+                "a client returned {unexpected_value} from {function}, but only integers were written"
             ));
         }
         if let Some(online) = &mut self.online {
@@ -87,8 +87,8 @@ impl Judge {
                 .push(event.clone())
                 .map_err(|error| format!("a client's response cannot be checked: {error}"))?;
             let analysis = online.analysis_so_far();
-            if self.convicted.is_none() && analysis.validity() == Validity::Invalid {
-                self.convicted = Some(Judged::of(analysis));
+            if self.violation.is_none() && analysis.validity() == Validity::Invalid {
+                self.violation = Some(Judged::of(analysis));
             }
         }
         self.bytes += event.value.heap_bytes();
@@ -112,18 +112,18 @@ impl Judge {
 
     /// The events so far.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
-        let heard = self.heard.iter().flat_map(|events| events.iter());
-        heard.chain(&self.new)
+        let shared = self.shared.iter().flat_map(|events| events.iter());
+        shared.chain(&self.new)
     }
 
     /// Whether a broken promise is known already.
     pub const fn has_convicted(&self) -> bool {
-        self.convicted.is_some()
+        self.violation.is_some()
     }
 
     /// Returns the first violation in one line.
     pub(crate) fn violation(&self) -> Option<&str> {
-        self.convicted.as_ref().map(|judged| judged.reason.as_str())
+        self.violation.as_ref().map(|judged| judged.reason.as_str())
     }
 
     /// Returns whether reads may be stale until the system has converged.
@@ -142,7 +142,7 @@ impl Judge {
     /// Takes what a round found. Only a conviction counts, since it stands whatever follows.
     pub fn learn(&mut self, judged: Judged) {
         if judged.validity == Validity::Invalid {
-            self.convicted.get_or_insert(judged);
+            self.violation.get_or_insert(judged);
         }
     }
 
@@ -157,33 +157,33 @@ impl Judge {
     /// What to judge when the last event is there. This judge keeps no event: a long history takes much memory.
     pub fn last_case(&mut self) -> Case {
         let case = self.case(true);
-        self.heard.clear();
+        self.shared.clear();
         case
     }
 
     /// The same for a run that ended before its last reads: an element that is missing may only be late.
     pub fn cut_short(&mut self) -> Case {
         let case = self.case(false);
-        self.heard.clear();
+        self.shared.clear();
         case
     }
 
     fn case(&mut self, has_ended: bool) -> Case {
-        self.heard.push(Arc::new(std::mem::take(&mut self.new)));
+        self.shared.push(Arc::new(std::mem::take(&mut self.new)));
         let mut settings = self.settings.clone();
         settings.has_ended = has_ended;
         Case {
             settings,
-            events: self.heard.clone(),
-            convicted: self.convicted.clone(),
+            events: self.shared.clone(),
+            violation: self.violation.clone(),
         }
     }
 }
 
 /// What an answer has that cannot be a value of the system, as all that is ever written are whole numbers: a text, for one, from a
 /// client that does not read numbers as such.
-fn strange(model: DataModel, event: &Event) -> Option<&Value> {
-    fn is_strange(value: &&Value) -> bool {
+fn unexpected_value(model: DataModel, event: &Event) -> Option<&Value> {
+    fn is_unexpected(value: &&Value) -> bool {
         !matches!(value, Value::Nil | Value::Int(_))
     }
     if event.kind != Kind::Ok {
@@ -192,20 +192,20 @@ fn strange(model: DataModel, event: &Event) -> Option<&Value> {
     let value = &event.value;
     match (model, event.function) {
         (DataModel::Register | DataModel::Counter, Function::Read)
-        | (DataModel::Queue, Function::Dequeue) => Some(value).filter(is_strange),
+        | (DataModel::Queue, Function::Dequeue) => Some(value).filter(is_unexpected),
         (DataModel::Set, Function::Read) | (DataModel::Queue, Function::Drain) => {
-            value.as_list()?.iter().find(is_strange)
+            value.as_list()?.iter().find(is_unexpected)
         }
         (DataModel::RwRegister, Function::Txn) => {
             let parts = value.as_list()?.iter();
             parts
                 .filter_map(|part| part.as_list()?.get(2))
-                .find(is_strange)
+                .find(is_unexpected)
         }
         (DataModel::Append, Function::Txn) => {
             let lists = value.as_list()?.iter();
             let mut lists = lists.filter_map(|part| part.as_list()?.get(2)?.as_list());
-            lists.find_map(|list| list.iter().find(is_strange))
+            lists.find_map(|list| list.iter().find(is_unexpected))
         }
         _ => None,
     }
@@ -215,11 +215,11 @@ fn strange(model: DataModel, event: &Event) -> Option<&Value> {
 pub struct Case {
     settings: Settings,
     events: Vec<Arc<Vec<Event>>>,
-    convicted: Option<Judged>,
+    violation: Option<Judged>,
 }
 
 /// The result of checking a whole history.
-pub(crate) struct Checked {
+pub(crate) struct CheckResult {
     pub(crate) judged: Judged,
     /// As the report draws them.
     pub(crate) findings: serde_json::Value,
@@ -229,10 +229,10 @@ pub(crate) struct Checked {
     pub(crate) notes: Vec<String>,
 }
 
-impl From<Judged> for Checked {
-    fn from(judged: Judged) -> Checked {
+impl From<Judged> for CheckResult {
+    fn from(judged: Judged) -> CheckResult {
         let findings = serde_json::Value::Null;
-        Checked {
+        CheckResult {
             judged,
             findings,
             lost: 0,
@@ -248,7 +248,7 @@ impl Case {
     }
 
     /// The same, with more details. The final reads begin at the event `finals_from`.
-    pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> Checked {
+    pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> CheckResult {
         let is_marked = self.settings.has_ended && allows_late_reads(&self.settings);
         let marked_from = if is_marked { finals_from } else { u64::MAX };
         let begun = Instant::now();
@@ -257,13 +257,13 @@ impl Case {
         let analysis = history.as_ref().map_err(String::clone).and_then(|history| {
             analyze(history, &self.settings, &Limits::new(&left)).map_err(|error| error.to_string())
         });
-        let mut checked: Checked = match (analysis, self.convicted) {
+        let mut checked: CheckResult = match (analysis, self.violation) {
             // A violation must be beyond doubt.
             (Ok(analysis), Some(_)) if analysis.validity() == Validity::Valid => {
                 let why = "the history as a whole is valid, and a part of it is not: this is a bug in mvm-ci";
                 Judged::unknown(why.to_owned()).into()
             }
-            (Ok(analysis), _) if analysis.validity() == Validity::Invalid => Checked {
+            (Ok(analysis), _) if analysis.validity() == Validity::Invalid => CheckResult {
                 findings: analysis.to_json()["findings"].take(),
                 ..Judged::of(&analysis).into()
             },
@@ -272,13 +272,14 @@ impl Case {
             (Err(error), None) => {
                 Judged::unknown(format!("the history cannot be checked: {error}")).into()
             }
-            (Ok(analysis), None) => Checked {
+            (Ok(analysis), None) => CheckResult {
                 notes: analysis.notes().to_vec(),
                 ..Judged::of(&analysis).into()
             },
         };
         if let (Ok(history), Validity::Invalid) = (&history, checked.judged.validity) {
-            checked.lost = lost::count(self.settings.model, history.operations(), finals_from);
+            checked.lost =
+                lost_writes::count(self.settings.model, history.operations(), finals_from);
         }
         checked
     }
@@ -401,8 +402,8 @@ pub(crate) mod tests {
                 value,
                 ..asked
             };
-            let told = judge.push(answered.clone());
-            assert_eq!(told.is_ok(), is_known, "{answered}: {told:?}");
+            let pushed = judge.push(answered.clone());
+            assert_eq!(pushed.is_ok(), is_known, "{answered}: {pushed:?}");
         }
     }
 
@@ -423,19 +424,19 @@ pub(crate) mod tests {
 
     #[test]
     fn a_conviction_stands_if_the_whole_history_cannot_be_read() {
-        let convicted = Judged {
+        let violation = Judged {
             validity: Validity::Invalid,
             ..Judged::unknown("an element was lost".to_owned())
         };
         for (known, expected) in [
-            (Some(convicted), Validity::Invalid),
+            (Some(violation), Validity::Invalid),
             (None, Validity::Unknown),
         ] {
             let case = Case {
                 settings: Settings::new(DataModel::Set),
                 // Nothing was asked.
                 events: vec![Arc::new(vec![event(1, 1, Kind::Ok)])],
-                convicted: known,
+                violation: known,
             };
             assert_eq!(case.judge(Duration::MAX).validity, expected);
         }
@@ -464,7 +465,7 @@ pub(crate) mod tests {
                 };
                 judge.push(event).unwrap();
             }
-            let early = judge.convicted.clone();
+            let early = judge.violation.clone();
             assert_eq!(early.is_some(), model == DataModel::Register);
             for judged in early
                 .into_iter()

@@ -14,12 +14,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::script::ScriptError;
 use crate::{
-    process::{Ending, Program, StartError, shortened},
-    protocol::{self, Answer, Place},
+    process::{ClientProcess, ProcessExit, StartError, shortened},
+    protocol::{self, Answer, ClientConfig},
 };
 
 /// A client that is silent for this long is accepted.
-const SILENCE_ALLOWED: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client that has read its request may be silent before it is tested for buffering.
 const SUSPICIOUS: Duration = Duration::from_millis(400);
 /// How long to wait for output that follows other output.
@@ -40,7 +40,7 @@ pub(crate) enum PreflightError {
     #[error(
         "{0}\nthe client had not read a request yet; run its command in the topology's folder, and check that it reads standard input"
     )]
-    Ended(Ending),
+    Ended(ProcessExit),
     #[error("the client wrote {} to standard output, which is only for responses; write logs to standard error, and print no prompts", quoted(.0))]
     Noise(String),
     #[error("the client's output begins with a byte order mark (BOM); write UTF-8 without one")]
@@ -75,10 +75,10 @@ pub(crate) async fn check(
     command: &[OsString],
     folder: &Path,
     log: &Path,
-    place: &Place,
+    config: &ClientConfig,
 ) -> Result<(), PreflightError> {
-    let open = json!({ "f": protocol::OPEN, "key": null, "value": place }).to_string();
-    let allowed = SILENCE_ALLOWED;
+    let open = json!({ "f": protocol::OPEN, "key": null, "value": config }).to_string();
+    let allowed = SILENCE_TIMEOUT;
     Preflight {
         command,
         folder,
@@ -119,7 +119,7 @@ impl Preflight<'_> {
         {
             return self.check_buffering(trial).await;
         }
-        if trial.has_spoken() {
+        if trial.has_output() {
             trial.listen(SETTLE, |_| false).await;
         }
         if trial.has_ended && trial.has_read_nothing() {
@@ -142,15 +142,16 @@ impl Preflight<'_> {
         // A slow client that reads ahead looks the same so far, but it also responds while its input is open.
         let allowed = trial.began.elapsed() * 2 + SUSPICIOUS;
         let mut control = self.start(allowed)?;
-        match control.reads_in_silence(&self.open, allowed).await {
-            true => Err(PreflightError::NotFlushed),
-            false => Ok(()),
+        if control.reads_in_silence(&self.open, allowed).await {
+            Err(PreflightError::NotFlushed)
+        } else {
+            Ok(())
         }
     }
 
     fn start(&self, allowed: Duration) -> Result<Trial, StartError> {
         Ok(Trial {
-            program: Program::start(self.command, self.folder, self.log)?,
+            program: ClientProcess::start(self.command, self.folder, self.log)?,
             began: Instant::now(),
             allowed,
             requests: 0,
@@ -163,7 +164,7 @@ impl Preflight<'_> {
 
 /// One process of the client, and its output so far.
 struct Trial {
-    program: Program,
+    program: ClientProcess,
     began: Instant,
     /// The limit of all waits together.
     allowed: Duration,
@@ -184,10 +185,10 @@ impl Trial {
         }
         let has_read =
             |trial: &Trial| trial.sent_bytes > 0 && trial.program.unread_bytes() == Some(0);
-        self.listen(self.allowed, |trial| trial.has_spoken() || has_read(trial))
+        self.listen(self.allowed, |trial| trial.has_output() || has_read(trial))
             .await;
-        self.listen(silence, Trial::has_spoken).await;
-        has_read(self) && !self.has_spoken() && !self.has_ended
+        self.listen(silence, Trial::has_output).await;
+        has_read(self) && !self.has_output() && !self.has_ended
     }
 
     /// Collects output until it ends, `is_enough` holds, or the time is over.
@@ -216,7 +217,7 @@ impl Trial {
     }
 
     /// Whether the output has a complete line, or the start of something that cannot become a response.
-    fn has_spoken(&self) -> bool {
+    fn has_output(&self) -> bool {
         let first = self.lines().next();
         first.is_some_and(|line| line.ends_with(b"\n") || !line.starts_with(b"{"))
     }
@@ -225,7 +226,7 @@ impl Trial {
     fn lacks_newline(&self) -> bool {
         let mut responses =
             serde_json::Deserializer::from_slice(&self.output).into_iter::<Answer>();
-        self.has_ended && !self.has_spoken() && matches!(responses.next(), Some(Ok(_)))
+        self.has_ended && !self.has_output() && matches!(responses.next(), Some(Ok(_)))
     }
 
     fn check_output(&self) -> Result<(), PreflightError> {
@@ -233,7 +234,7 @@ impl Trial {
             return Err(PreflightError::NoNewline);
         }
         let mut lines = self.lines();
-        let Some(first) = lines.next().filter(|_| self.has_spoken()) else {
+        let Some(first) = lines.next().filter(|_| self.has_output()) else {
             return Ok(());
         };
         parse(first)?;

@@ -29,9 +29,9 @@ const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 /// The limit of a response.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How long a client that has closed its output may take to exit.
-const END_ALLOWED: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many characters of a line a message shows.
-const SHOWN: usize = 300;
+const LINE_CHARS_SHOWN: usize = 300;
 /// How many lines of standard error a message shows: enough for a short Python traceback.
 const LOG_LINES_SHOWN: usize = 12;
 /// How much of the end of a log is searched for these lines.
@@ -50,49 +50,50 @@ pub(crate) enum StartError {
 
 /// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Lost {
+pub(crate) enum RequestError {
     #[error("{0}")]
-    Silent(Silence),
+    Silent(ResponseTimeout),
     #[error("{0}")]
-    Ended(Ending),
+    Ended(ProcessExit),
     #[error("the client wrote {}, which is not a response ({why}); write logs to standard error", quoted(.line))]
-    Nonsense { line: String, why: String },
+    Malformed { line: String, why: String },
 }
 
 /// A request that timed out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Silence {
+pub(crate) struct ResponseTimeout {
     allowed: Duration,
     /// Whether the process responded to an earlier request.
     has_responded: bool,
 }
 
-impl fmt::Display for Silence {
+impl fmt::Display for ResponseTimeout {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
             "the client did not respond within {}",
             show(self.allowed)
         )?;
-        match self.has_responded {
-            true => Ok(()),
-            false => formatter.write_str(
+        if self.has_responded {
+            Ok(())
+        } else {
+            formatter.write_str(
                 "; it has never responded, so check that it ends each response with a newline and flushes standard output",
-            ),
+            )
         }
     }
 }
 
 /// The end of a client's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct ProcessExit {
     /// `None` if the process has only closed its standard output.
     exit: Option<Exit>,
     /// The last lines that this process wrote to standard error.
     last_lines: Vec<String>,
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for ProcessExit {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.exit {
             Some(exit) => write!(formatter, "the client ended with {exit}")?,
@@ -107,7 +108,7 @@ impl fmt::Display for Ending {
 }
 
 /// A running client. Dropping it kills the process, and all that it started.
-pub(crate) struct Program {
+pub(crate) struct ClientProcess {
     process: Process,
     output: BufReader<Box<dyn AsyncRead + Send + Sync + Unpin>>,
     log: PathBuf,
@@ -125,16 +126,16 @@ enum Process {
     Guest(GuestProcess),
 }
 
-impl Program {
+impl ClientProcess {
     /// Starts a client in the clients' machine, and appends its standard error to `log`.
     pub(crate) async fn start_in(
         command: mvm_agent::client::Command,
         log: &Path,
-    ) -> Result<Program, StartError> {
+    ) -> Result<ClientProcess, StartError> {
         let stderr = File::options().create(true).append(true).open(log)?;
         let log_start = stderr.metadata()?.len();
         let (process, output) = GuestProcess::start(command.env(UNBUFFERED, "1"), stderr).await?;
-        Ok(Program {
+        Ok(ClientProcess {
             process: Process::Guest(process),
             output: BufReader::new(Box::new(output)),
             log: log.to_owned(),
@@ -148,7 +149,7 @@ impl Program {
         command: &[OsString],
         folder: &Path,
         log: &Path,
-    ) -> Result<Program, StartError> {
+    ) -> Result<ClientProcess, StartError> {
         let [program, arguments @ ..] = command else {
             return Err(io::Error::other("its command is empty").into());
         };
@@ -166,7 +167,7 @@ impl Program {
         if !folder.as_os_str().is_empty() {
             command.current_dir(folder);
         }
-        Ok(Program {
+        Ok(ClientProcess {
             process: Process::Host {
                 child: Keeper::get()?.spawn(command, Vec::new())?,
                 input: Some(pipe::Sender::from_owned_fd(ours_in.into())?),
@@ -179,38 +180,42 @@ impl Program {
     }
 
     /// Sends a request and waits for its response. After an error, the program must be dropped.
-    pub(crate) async fn ask(&mut self, line: &str, allowed: Duration) -> Result<Answer, Lost> {
-        let unasked = self.unasked();
-        if !unasked.trim_ascii().is_empty() {
-            return Err(Lost::Nonsense {
-                line: shortened(unasked.trim_ascii()),
+    pub(crate) async fn ask(
+        &mut self,
+        line: &str,
+        allowed: Duration,
+    ) -> Result<Answer, RequestError> {
+        let unsolicited_output = self.unsolicited_output();
+        if !unsolicited_output.trim_ascii().is_empty() {
+            return Err(RequestError::Malformed {
+                line: shortened(unsolicited_output.trim_ascii()),
                 why: "there was no request".to_owned(),
             });
         }
         let Ok(response) = timeout(allowed, self.exchange(line)).await else {
             let has_responded = self.has_responded;
-            return Err(Lost::Silent(Silence {
+            return Err(RequestError::Silent(ResponseTimeout {
                 allowed,
                 has_responded,
             }));
         };
         let Ok(response) = response else {
-            return Err(Lost::Ended(self.ending().await));
+            return Err(RequestError::Ended(self.ending().await));
         };
         self.has_responded = true;
-        serde_json::from_slice(&response).map_err(|error| Lost::Nonsense {
+        serde_json::from_slice(&response).map_err(|error| RequestError::Malformed {
             line: shortened(&response),
             why: error.to_string(),
         })
     }
 
     /// Output since the last response. It would be taken for the next response, and shift all later ones.
-    fn unasked(&mut self) -> Vec<u8> {
-        let mut unasked = self.output.buffer().to_vec();
-        let mut more = [0; SHOWN];
+    fn unsolicited_output(&mut self) -> Vec<u8> {
+        let mut unsolicited_output = self.output.buffer().to_vec();
+        let mut more = [0; LINE_CHARS_SHOWN];
         let read = self.output.get_mut().read(&mut more).now_or_never();
-        unasked.extend_from_slice(&more[..read.and_then(Result::ok).unwrap_or(0)]);
-        unasked
+        unsolicited_output.extend_from_slice(&more[..read.and_then(Result::ok).unwrap_or(0)]);
+        unsolicited_output
     }
 
     /// Returns the next line that is not blank. An error means that the client has closed a pipe.
@@ -262,12 +267,12 @@ impl Program {
     }
 
     /// Describes the end of a client that has closed a pipe.
-    pub(crate) async fn ending(&self) -> Ending {
+    pub(crate) async fn ending(&self) -> ProcessExit {
         let exit = match &self.process {
-            Process::Host { child, .. } => timeout(END_ALLOWED, child.wait()).await.ok(),
-            Process::Guest(process) => timeout(END_ALLOWED, process.wait()).await.ok().flatten(),
+            Process::Host { child, .. } => timeout(END_TIMEOUT, child.wait()).await.ok(),
+            Process::Guest(process) => timeout(END_TIMEOUT, process.wait()).await.ok().flatten(),
         };
-        Ending {
+        ProcessExit {
             exit,
             last_lines: last_lines(&self.log, self.log_start).unwrap_or_default(),
         }
@@ -295,19 +300,19 @@ fn last_lines(log: &Path, start: u64) -> io::Result<Vec<String>> {
 /// The part of a line that a message shows.
 pub(crate) fn shortened(line: &[u8]) -> String {
     let line = String::from_utf8_lossy(line);
-    line.trim_end().chars().take(SHOWN).collect()
+    line.trim_end().chars().take(LINE_CHARS_SHOWN).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::End;
+    use crate::protocol::Completion;
 
-    const ALLOWED: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn start(script: &str, folder: &Path) -> Program {
+    fn start(script: &str, folder: &Path) -> ClientProcess {
         let command = ["sh", "-c", script].map(OsString::from);
-        Program::start(&command, folder, &folder.join("client-0.log")).unwrap()
+        ClientProcess::start(&command, folder, &folder.join("client-0.log")).unwrap()
     }
 
     #[tokio::test]
@@ -316,8 +321,8 @@ mod tests {
         let script = r#"while read -r line; do echo "{\"type\":\"ok\",\"value\":$line}"; done"#;
         let mut client = start(script, folder.path());
         for number in 1..4 {
-            let answer = client.ask(&number.to_string(), ALLOWED).await.unwrap();
-            assert_eq!((answer.end, answer.value), (End::Ok, number.into()));
+            let answer = client.ask(&number.to_string(), TIMEOUT).await.unwrap();
+            assert_eq!((answer.end, answer.value), (Completion::Ok, number.into()));
         }
     }
 
@@ -328,7 +333,7 @@ mod tests {
             r#"while read -r line; do printf '\r\n{"type":"ok","value":%s}\r\n\n' $line; done"#;
         let mut client = start(script, folder.path());
         for number in 1..4 {
-            let answer = client.ask(&number.to_string(), ALLOWED).await.unwrap();
+            let answer = client.ask(&number.to_string(), TIMEOUT).await.unwrap();
             assert_eq!(answer, Answer::ok(number.into()));
         }
     }
@@ -339,7 +344,7 @@ mod tests {
         let script = r#"exec python3 -c 'import sys
 for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
         let mut client = start(script, folder.path());
-        client.ask("{}", ALLOWED).await.unwrap();
+        client.ask("{}", TIMEOUT).await.unwrap();
     }
 
     #[tokio::test]
@@ -347,7 +352,7 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
         let folder = tempfile::tempdir().unwrap();
         let ask = async |script: &str| {
             let mut client = start(script, folder.path());
-            client.ask("{}", ALLOWED).await.unwrap_err().to_string()
+            client.ask("{}", TIMEOUT).await.unwrap_err().to_string()
         };
         let nonsense = ask("echo hello; sleep 60").await;
         assert!(
@@ -376,7 +381,7 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
             r#"read -r line; echo '{"type":"ok"}'; sleep 60"#,
             folder.path(),
         );
-        client.ask("{}", ALLOWED).await.unwrap();
+        client.ask("{}", TIMEOUT).await.unwrap();
         let later = client.ask("{}", briefly).await.unwrap_err().to_string();
         assert_eq!(later, "the client did not respond within 50ms");
     }
@@ -386,9 +391,9 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
         let folder = tempfile::tempdir().unwrap();
         let script = r#"while read -r line; do printf '{"type":"ok"}\n{"type":"ok"}\n'; done"#;
         let mut client = start(script, folder.path());
-        client.ask("{}", ALLOWED).await.unwrap();
-        let told = client.ask("{}", ALLOWED).await.unwrap_err().to_string();
-        assert!(told.contains("there was no request"), "{told}");
+        client.ask("{}", TIMEOUT).await.unwrap();
+        let text = client.ask("{}", TIMEOUT).await.unwrap_err().to_string();
+        assert!(text.contains("there was no request"), "{text}");
     }
 
     /// Keeps one value, and is asked by one connection after the other.
@@ -402,8 +407,8 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
             while line != "\r\n" {
                 line.clear();
                 stream.read_line(&mut line).await.unwrap();
-                if let Some(told) = line.to_lowercase().strip_prefix("content-length:") {
-                    length = told.trim().parse().unwrap();
+                if let Some(text) = line.to_lowercase().strip_prefix("content-length:") {
+                    length = text.trim().parse().unwrap();
                 }
             }
             let mut body = vec![0; length];
@@ -447,7 +452,7 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
                 r#"{"type":"fail","value":null,"error":"unsupported"}"#,
             ),
         ] {
-            let answer = client.ask(line, ALLOWED).await.unwrap();
+            let answer = client.ask(line, TIMEOUT).await.unwrap();
             assert_eq!(serde_json::to_string(&answer).unwrap(), expected, "{line}");
         }
         serving.abort();
@@ -458,7 +463,9 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
         let folder = tempfile::tempdir().unwrap();
         let command = [OsString::from("no-such-client")];
         let log = folder.path().join("client-0.log");
-        let error = Program::start(&command, folder.path(), &log).err().unwrap();
+        let error = ClientProcess::start(&command, folder.path(), &log)
+            .err()
+            .unwrap();
         assert!(error.to_string().contains("no-such-client"), "{error}");
     }
 }

@@ -11,7 +11,7 @@ use mvm_text::quoted;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value as Json;
 
-/// Asked first of every client, with a [`Place`].
+/// Asked first of every client, with a [`ClientConfig`].
 pub(crate) const OPEN: &str = "open";
 /// Asked of one client before all others work: tables, accounts.
 pub(crate) const SETUP: &str = "setup";
@@ -33,7 +33,7 @@ pub(crate) struct Call {
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum End {
+pub(crate) enum Completion {
     Ok,
     Fail,
     Info,
@@ -43,7 +43,7 @@ pub(crate) enum End {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     #[serde(rename = "type")]
-    pub(crate) end: End,
+    pub(crate) end: Completion,
     #[serde(default)]
     pub(crate) value: Json,
     #[serde(
@@ -66,7 +66,7 @@ fn error<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D
 impl Answer {
     pub(crate) fn ok(value: Json) -> Answer {
         Answer {
-            end: End::Ok,
+            end: Completion::Ok,
             value,
             error: None,
         }
@@ -75,7 +75,7 @@ impl Answer {
     /// It was surely not done, because the system said no: another value was there, or another holder.
     pub(crate) fn no() -> Answer {
         Answer {
-            end: End::Fail,
+            end: Completion::Fail,
             value: Json::Null,
             error: None,
         }
@@ -84,7 +84,7 @@ impl Answer {
     /// It was surely not done, because of trouble.
     pub(crate) fn fail(why: impl Into<String>) -> Answer {
         Answer {
-            end: End::Fail,
+            end: Completion::Fail,
             value: Json::Null,
             error: Some(why.into()),
         }
@@ -93,7 +93,7 @@ impl Answer {
     /// Nobody knows whether it was done.
     pub(crate) fn info(why: impl Into<String>) -> Answer {
         Answer {
-            end: End::Info,
+            end: Completion::Info,
             value: Json::Null,
             error: Some(why.into()),
         }
@@ -102,16 +102,16 @@ impl Answer {
     /// Whether the system served it, if only by a no.
     pub(crate) fn is_served(&self) -> bool {
         match self.end {
-            End::Ok => true,
-            End::Fail => self.error.is_none(),
-            End::Info => false,
+            Completion::Ok => true,
+            Completion::Fail => self.error.is_none(),
+            Completion::Info => false,
         }
     }
 
     pub(crate) fn why(&self) -> String {
         match (&self.error, self.end) {
             (Some(error), _) => error.clone(),
-            (None, End::Ok) => "done".to_owned(),
+            (None, Completion::Ok) => "done".to_owned(),
             (None, _) => "no reason given".to_owned(),
         }
     }
@@ -119,7 +119,7 @@ impl Answer {
 
 /// Where a client is to work, and for what.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct ClientConfig {
     /// The client's number.
     pub(crate) client: usize,
     /// The machine that it uses, unless it must use another.
@@ -151,12 +151,12 @@ fn level<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Level, D::Error> 
 }
 
 #[cfg(test)]
-impl Place {
+impl ClientConfig {
     /// The place of a client on `n1`, with machines `n1`, `n2` and so on at these addresses.
-    pub(crate) fn at(kind: DataModel, addresses: &[&str]) -> Place {
+    pub(crate) fn at(kind: DataModel, addresses: &[&str]) -> ClientConfig {
         let names = (1..).map(|number| format!("n{number}"));
         let accounts = ["a1", "a2"].map(str::to_owned);
-        Place {
+        ClientConfig {
             client: 0,
             node: "n1".to_owned(),
             address: addresses[0].to_owned(),
@@ -218,8 +218,8 @@ mod tests {
     fn the_kinds_of_all_clients_survive_json() {
         for name in crate::clients::NAMES {
             for kind in crate::clients::models(name).unwrap() {
-                let place = Place::at(*kind, &["127.0.0.1:1"]);
-                assert_eq!(Place::deserialize(json!(place)).unwrap(), place);
+                let config = ClientConfig::at(*kind, &["127.0.0.1:1"]);
+                assert_eq!(ClientConfig::deserialize(json!(config)).unwrap(), config);
             }
         }
     }

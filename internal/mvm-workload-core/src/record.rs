@@ -178,7 +178,7 @@ pub fn was_valid(folder: &Path) -> bool {
 }
 
 /// Writes what the judge says to where the runner adds its own verdict.
-pub(crate) fn write_judged(folder: &Path, judged: &Judged, findings: &Value) -> io::Result<()> {
+pub(crate) fn write_verdict(folder: &Path, judged: &Judged, findings: &Value) -> io::Result<()> {
     let mut verdict = json!({
         "validity": judged.validity.to_string(),
         "reason": judged.reason,
@@ -245,7 +245,7 @@ mod tests {
                 validity,
                 ..Judged::unknown("?".to_owned())
             };
-            write_judged(folder.path(), &judged, &Value::Null).unwrap();
+            write_verdict(folder.path(), &judged, &Value::Null).unwrap();
             assert_eq!(was_valid(folder.path()), expected);
         }
     }

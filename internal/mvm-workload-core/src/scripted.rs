@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    run::{self, End, unknown},
+    run::{self, RunResult, unknown},
     spec::{Request, Spec},
 };
 
@@ -75,7 +75,7 @@ impl Scripted {
         Spec::new(&self.topology, &self.section, request).map_err(|error| error.to_string())
     }
 
-    async fn run_to_end(&self, on: &Run, arguments: Json) -> Outcome<End> {
+    async fn run_to_end(&self, on: &Run, arguments: Json) -> Outcome<RunResult> {
         run::run_to_end(on, &self.spec(arguments).map_err(unknown)?).await
     }
 }
@@ -88,8 +88,10 @@ impl Workload for Scripted {
     fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
         Box::pin(async move {
             Ok(match self.run_to_end(on, arguments).await? {
-                End::Passed(counted) => counted,
-                End::Violation(kind, message) => json!({ "violation": kind, "message": message }),
+                RunResult::Passed(counted) => counted,
+                RunResult::Violation(kind, message) => {
+                    json!({ "violation": kind, "message": message })
+                }
             })
         })
     }

@@ -78,7 +78,7 @@ impl Tally {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum ShrinkStep {
     /// The original, to see how often it fails.
     First,
     /// Without `size` faults from `at`, and without gaps, which makes the runs short.
@@ -120,7 +120,7 @@ pub struct Search {
     tally: Tally,
     /// The logarithm of how much likelier the candidate is to fail often than seldom.
     evidence: f64,
-    step: Step,
+    step: ShrinkStep,
     /// Whether a case has the same outcome in every run.
     is_exact: bool,
 }
@@ -136,7 +136,7 @@ impl Search {
             measured: Tally::default(),
             tally: Tally::default(),
             evidence: 0.0,
-            step: Step::First,
+            step: ShrinkStep::First,
             is_exact: false,
         }
     }
@@ -151,7 +151,7 @@ impl Search {
 
     /// What to run next; nothing when the search is over.
     pub fn next(&self) -> Option<&Case> {
-        (self.step != Step::Done).then_some(&self.candidate)
+        (self.step != ShrinkStep::Done).then_some(&self.candidate)
     }
 
     /// The smallest case so far, and its failures: in fresh runs, once the search is over.
@@ -176,136 +176,140 @@ impl Search {
 
     /// Returns whether smaller cases are left to be tried.
     pub const fn is_searching(&self) -> bool {
-        !matches!(self.step, Step::Measure | Step::Done)
+        !matches!(self.step, ShrinkStep::Measure | ShrinkStep::Done)
     }
 
     /// Tries no more cases, and only measures the smallest so far.
     pub fn cut_short(&mut self) {
         if self.is_searching() {
-            self.begin(Step::Measure);
+            self.begin(ShrinkStep::Measure);
         }
     }
 
     /// Hears whether [`Search::next`] failed in the same way as the original. A run without a verdict is not told.
     pub fn told(&mut self, failed: bool) {
         self.tally.add(failed);
-        if self.step == Step::Measure {
+        if self.step == ShrinkStep::Measure {
             self.measured = self.tally;
             if self.tally.runs >= MEASURED_RUNS {
-                self.step = Step::Done;
+                self.step = ShrinkStep::Done;
             }
             return;
         }
-        if self.step == Step::First {
+        if self.step == ShrinkStep::First {
             (self.best_tally, self.original) = (self.tally, self.tally);
             if self.tally.failed >= FIRST_FAILURES || self.is_exact && failed {
                 let size = self.best.faults.len().div_ceil(2);
-                self.begin(Step::Remove { size, at: 0 });
+                self.begin(ShrinkStep::Remove { size, at: 0 });
             } else if self.tally.runs >= FIRST_RUNS_MAX || self.is_exact {
-                self.step = Step::Done;
+                self.step = ShrinkStep::Done;
             }
             return;
         }
         let often = (self.original.rate() * 0.75).clamp(0.05, 0.9);
         let seldom = often / 4.0;
-        self.evidence += match failed {
-            true => (often / seldom).ln(),
-            false => ((1.0 - often) / (1.0 - seldom)).ln(),
+        self.evidence += if failed {
+            (often / seldom).ln()
+        } else {
+            ((1.0 - often) / (1.0 - seldom)).ln()
         };
         let enough = ((1.0 - ERROR_MAX) / ERROR_MAX).ln();
         if self.evidence >= enough || self.is_exact && failed {
             self.best = self.candidate.clone();
             self.best_tally = self.tally;
-            self.go_on(true);
+            self.advance(true);
         } else if self.evidence <= -enough || self.tally.runs >= RUNS_MAX || self.is_exact {
-            self.go_on(false);
+            self.advance(false);
         }
     }
 
     /// Chooses the step after one that was taken or refused.
-    fn go_on(&mut self, taken: bool) {
-        let next = match (self.step, taken) {
-            (Step::Remove { size, at }, true) => Step::Remove { size, at },
-            (Step::Remove { size, at }, false) => Step::Remove {
+    fn advance(&mut self, is_accepted: bool) {
+        let next = match (self.step, is_accepted) {
+            (ShrinkStep::Remove { size, at }, true) => ShrinkStep::Remove { size, at },
+            (ShrinkStep::Remove { size, at }, false) => ShrinkStep::Remove {
                 size,
                 at: at + size,
             },
-            (Step::Blank { at }, true) => Step::Blank { at },
-            (Step::Blank { at }, false) => Step::Blank { at: at + 1 },
-            (Step::Forward { at, half: true }, false) => Step::Forward {
+            (ShrinkStep::Blank { at }, true) => ShrinkStep::Blank { at },
+            (ShrinkStep::Blank { at }, false) => ShrinkStep::Blank { at: at + 1 },
+            (ShrinkStep::Forward { at, half: true }, false) => ShrinkStep::Forward {
                 at: at + 1,
                 half: false,
             },
-            (Step::Forward { at, .. }, _) => Step::Forward { at, half: true },
-            (Step::Shorten { at }, true) => Step::Shorten { at },
-            (Step::Shorten { at }, false) => Step::Shorten { at: at + 1 },
-            (Step::Clients { half }, true) => Step::Clients { half },
-            (Step::Clients { half: true }, false) => Step::Clients { half: false },
-            (Step::Clients { half: false }, false) => Step::Measure,
-            (Step::First | Step::Measure | Step::Done, _) => Step::Done,
+            (ShrinkStep::Forward { at, .. }, _) => ShrinkStep::Forward { at, half: true },
+            (ShrinkStep::Shorten { at }, true) => ShrinkStep::Shorten { at },
+            (ShrinkStep::Shorten { at }, false) => ShrinkStep::Shorten { at: at + 1 },
+            (ShrinkStep::Clients { half }, true) => ShrinkStep::Clients { half },
+            (ShrinkStep::Clients { half: true }, false) => ShrinkStep::Clients { half: false },
+            (ShrinkStep::Clients { half: false }, false) => ShrinkStep::Measure,
+            (ShrinkStep::First | ShrinkStep::Measure | ShrinkStep::Done, _) => ShrinkStep::Done,
         };
         self.begin(next);
     }
 
     /// Makes the candidate of a step, or of the first one after it that has any.
-    fn begin(&mut self, mut step: Step) {
+    fn begin(&mut self, mut step: ShrinkStep) {
         self.tally = Tally::default();
         self.evidence = 0.0;
         let mut candidate = self.best.clone();
         let count = candidate.faults.len();
         loop {
             step = match step {
-                Step::Remove { size: 0, .. } => Step::Blank { at: 0 },
-                Step::Remove { size, at } if at >= count => Step::Remove {
+                ShrinkStep::Remove { size: 0, .. } => ShrinkStep::Blank { at: 0 },
+                ShrinkStep::Remove { size, at } if at >= count => ShrinkStep::Remove {
                     // After single faults there is nothing smaller.
                     size: if size == 1 { 0 } else { size.div_ceil(2) },
                     at: 0,
                 },
-                Step::Remove { size, at } => {
+                ShrinkStep::Remove { size, at } => {
                     candidate.faults.drain(at..count.min(at + size));
                     candidate = candidate.without_gaps();
                     break;
                 }
-                Step::Blank { at } if at >= count => Step::Forward { at: 0, half: false },
-                Step::Blank { at } => {
+                ShrinkStep::Blank { at } if at >= count => {
+                    ShrinkStep::Forward { at: 0, half: false }
+                }
+                ShrinkStep::Blank { at } => {
                     candidate.faults.remove(at);
                     if candidate != candidate.clone().without_gaps() {
                         break;
                     }
                     candidate = self.best.clone();
-                    Step::Blank { at: at + 1 }
+                    ShrinkStep::Blank { at: at + 1 }
                 }
-                Step::Forward { at, .. } if at >= count => Step::Shorten { at: 0 },
-                Step::Forward { at, half } => {
+                ShrinkStep::Forward { at, .. } if at >= count => ShrinkStep::Shorten { at: 0 },
+                ShrinkStep::Forward { at, half } => {
                     let gap_ms = candidate.gap_ms(at);
                     if gap_ms > 2 * GAP_MS {
                         candidate.narrow_gap(at, if half { gap_ms / 2 } else { GAP_MS });
                         break;
                     }
-                    Step::Forward {
+                    ShrinkStep::Forward {
                         at: at + 1,
                         half: false,
                     }
                 }
-                Step::Shorten { at } if at >= count => Step::Clients { half: true },
-                Step::Shorten { at } => {
+                ShrinkStep::Shorten { at } if at >= count => ShrinkStep::Clients { half: true },
+                ShrinkStep::Shorten { at } => {
                     let lasts_ms = &mut candidate.faults[at].lasts_ms;
                     if *lasts_ms / 2 >= SHORTEST_MS {
                         *lasts_ms /= 2;
                         break;
                     }
-                    Step::Shorten { at: at + 1 }
+                    ShrinkStep::Shorten { at: at + 1 }
                 }
-                Step::Clients { .. } if candidate.clients <= 1 => Step::Measure,
-                Step::Clients { half } => {
-                    candidate.clients = match half {
-                        true => candidate.clients / 2,
-                        false => candidate.clients - 1,
+                ShrinkStep::Clients { .. } if candidate.clients <= 1 => ShrinkStep::Measure,
+                ShrinkStep::Clients { half } => {
+                    candidate.clients = if half {
+                        candidate.clients / 2
+                    } else {
+                        candidate.clients - 1
                     };
                     break;
                 }
-                Step::Measure if self.is_exact => Step::Done,
-                Step::First | Step::Measure | Step::Done => break,
+                ShrinkStep::Measure if self.is_exact => ShrinkStep::Done,
+                ShrinkStep::First | ShrinkStep::Measure | ShrinkStep::Done => break,
             };
         }
         self.step = step;

@@ -309,9 +309,10 @@ fn why_not(
             .machines
             .iter()
             .filter(|machine| !machine.is_nat_router());
-        return Some(match all.count() == servers.len() {
-            true => format!("the topology has fewer than {needed} machines"),
-            false => format!("the workload has fewer than {needed} servers"),
+        return Some(if all.count() == servers.len() {
+            format!("the topology has fewer than {needed} machines")
+        } else {
+            format!("the workload has fewer than {needed} servers")
         });
     }
     if needed > 1 {

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::Trouble;
+use super::ClientError;
 use crate::protocol::{self, Call};
 
 /// The engine allows 5 s.
-const OPERATION_ALLOWED: Duration = Duration::from_secs(4);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(4);
 /// The engine allows 10 s.
-const SETUP_ALLOWED: Duration = Duration::from_secs(8);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(8);
 /// The engine allows 90 s.
-const DRAIN_ALLOWED: Duration = Duration::from_secs(85);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(85);
 /// A change that is sent in its last moment would end as `info` needlessly.
-const CONNECT_ALLOWED: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time by which an operation ends.
 #[derive(Clone, Copy)]
@@ -35,12 +35,12 @@ impl Deadline {
     /// The deadline of an operation that begins now.
     pub(super) fn of(call: &Call) -> Deadline {
         match call.f.as_str() {
-            protocol::OPEN | protocol::SETUP => Deadline::after(SETUP_ALLOWED),
+            protocol::OPEN | protocol::SETUP => Deadline::after(SETUP_TIMEOUT),
             "drain" => Deadline {
-                step: SETUP_ALLOWED,
-                ..Deadline::after(DRAIN_ALLOWED)
+                step: SETUP_TIMEOUT,
+                ..Deadline::after(DRAIN_TIMEOUT)
             },
-            _ => Deadline::after(OPERATION_ALLOWED),
+            _ => Deadline::after(OPERATION_TIMEOUT),
         }
     }
 
@@ -49,13 +49,13 @@ impl Deadline {
     }
 
     /// Waits for a request. After a timeout its outcome is unknown, and the caller must drop the connection.
-    pub(super) async fn request<T, E: Into<Trouble>>(
+    pub(super) async fn request<T, E: Into<ClientError>>(
         self,
         request: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, ClientError> {
         match timeout_at(self.end.min(Instant::now() + self.step), request).await {
             Ok(response) => response.map_err(Into::into),
-            Err(_elapsed) => Err(Trouble::Unknown(
+            Err(_elapsed) => Err(ClientError::Unknown(
                 "the server did not respond in time".to_owned(),
             )),
         }
@@ -64,10 +64,10 @@ impl Deadline {
     /// Waits for a connection. Any error is definite, since the operation has not been sent.
     pub(super) async fn connect<T>(
         self,
-        connection: impl Future<Output = Result<T, Trouble>>,
-    ) -> Result<T, Trouble> {
-        let step = CONNECT_ALLOWED.max(self.step / 2);
+        connection: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let step = CONNECT_TIMEOUT.max(self.step / 2);
         let connected = Deadline { step, ..self }.request(connection).await;
-        connected.map_err(|trouble| Trouble::NotDone(format!("could not connect: {trouble}")))
+        connected.map_err(|error| ClientError::NotDone(format!("could not connect: {error}")))
     }
 }

@@ -11,36 +11,35 @@ use mvm_lab_core::topology::Reads;
 use serde_json::{Map, Value, json};
 
 use super::{
-    Client, Trouble,
+    Client, ClientError,
     deadline::Deadline,
-    http::Http,
-    or_initial,
-    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
-    text,
+    http::JsonClient,
+    leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
+    or_initial, text,
 };
 use crate::{
     generator::BALANCE,
-    protocol::{self, Answer, Call, Place},
+    protocol::{self, Answer, Call, ClientConfig},
 };
 
 /// A server responds to this without asking the others.
-const GREETING: &str = "/version";
+const HEALTH_PATH: &str = "/version";
 /// A lock whose holder is gone is free after this.
 const LOCK_SECONDS: u32 = 10;
 
 pub(super) struct Etcd {
     /// The server of the client's machine, which passes requests on to the leader.
-    http: Http,
-    survey: Survey<Status>,
+    http: JsonClient,
+    leader_finder: LeaderFinder<StatusProbe>,
     /// The deadline of the current operation.
     deadline: Deadline,
-    place: Place,
+    config: ClientConfig,
     /// The revision at which a lock was taken, by which it is given back.
     held: Option<String>,
 }
 
 /// A key as it was read.
-struct Found {
+struct VersionedKey {
     key: String,
     value: Value,
     /// When it was written; 0 if never.
@@ -56,17 +55,17 @@ fn decoded(value: &Value) -> Vec<u8> {
 }
 
 impl Client for Etcd {
-    fn new(place: Place) -> Etcd {
+    fn new(config: ClientConfig) -> Etcd {
         Etcd {
-            http: Http::new(&place.address, GREETING),
-            survey: Survey::new(&place),
-            deadline: Deadline::after(PROBE_ALLOWED),
-            place,
+            http: JsonClient::new(&config.address, HEALTH_PATH),
+            leader_finder: LeaderFinder::new(&config),
+            deadline: Deadline::after(PROBE_TIMEOUT),
+            config,
             held: None,
         }
     }
 
-    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         self.deadline = deadline;
         let key = text(&call.key);
         match call.f.as_str() {
@@ -75,7 +74,7 @@ impl Client for Etcd {
                 Ok(Answer::ok(Value::Null))
             }
             protocol::SETUP => self.set_up().await,
-            protocol::LEADER => Ok(Answer::ok(json!(self.survey.leader().await))),
+            protocol::LEADER => Ok(Answer::ok(json!(self.leader_finder.leader().await))),
             "read" => self.read(key).await,
             "write" => {
                 let body =
@@ -91,7 +90,9 @@ impl Client for Etcd {
                 let put = put(key, new);
                 self.commit(vec![compare], vec![put]).await
             }
-            "add" if self.place.kind == DataModel::Counter => self.increase(key, &call.value).await,
+            "add" if self.config.kind == DataModel::Counter => {
+                self.increase(key, &call.value).await
+            }
             "add" => {
                 let element = format!("{key}/{}", call.value);
                 let body = json!({ "key": encoded(&element), "value": encoded("") });
@@ -108,17 +109,17 @@ impl Client for Etcd {
 }
 
 /// A connection for the status of a server.
-struct Status(Http);
+struct StatusProbe(JsonClient);
 
-impl Probe for Status {
-    async fn connect(address: &str) -> Result<Status, Trouble> {
-        Ok(Status(Http::new(address, GREETING)))
+impl LeaderProbe for StatusProbe {
+    async fn connect(address: &str) -> Result<StatusProbe, ClientError> {
+        Ok(StatusProbe(JsonClient::new(address, HEALTH_PATH)))
     }
 
-    async fn view(&mut self) -> Result<View, Trouble> {
-        let status = status(&mut self.0, Deadline::after(PROBE_ALLOWED)).await?;
+    async fn view(&mut self) -> Result<ClusterView, ClientError> {
+        let status = status(&mut self.0, Deadline::after(PROBE_TIMEOUT)).await?;
         let leader = status["leader"].as_str().filter(|id| *id != "0");
-        Ok(View {
+        Ok(ClusterView {
             id: status["header"]["member_id"].as_str().map(str::to_owned),
             leader: leader.map(|id| Leader::Id(id.to_owned())),
             term: text(&status["raftTerm"]).parse().unwrap_or(0),
@@ -126,13 +127,13 @@ impl Probe for Status {
     }
 }
 
-async fn status(http: &mut Http, deadline: Deadline) -> Result<Value, Trouble> {
+async fn status(http: &mut JsonClient, deadline: Deadline) -> Result<Value, ClientError> {
     match http
         .send("/v3/maintenance/status", Some(&json!({})), deadline)
         .await?
     {
         (200, body) => Ok(body),
-        (status, body) => Err(Trouble::NotDone(format!("{status}: {body}"))),
+        (status, body) => Err(ClientError::NotDone(format!("{status}: {body}"))),
     }
 }
 
@@ -145,20 +146,20 @@ fn put(key: &str, value: &Value) -> Value {
 }
 
 impl Etcd {
-    async fn ask(&mut self, path: &str, body: &Value) -> Result<Value, Trouble> {
+    async fn ask(&mut self, path: &str, body: &Value) -> Result<Value, ClientError> {
         match self.http.send(path, Some(body), self.deadline).await? {
             (200, body) => Ok(body),
             // It may have proposed the change before it lost its leader, or its patience.
             (status, body) => {
-                let said = body["message"].as_str().or(body["error"].as_str());
-                let said = said.unwrap_or("no reason given");
-                Err(Trouble::Unknown(format!("{status}: {said}")))
+                let reported = body["message"].as_str().or(body["error"].as_str());
+                let reported = reported.unwrap_or("no reason given");
+                Err(ClientError::Unknown(format!("{status}: {reported}")))
             }
         }
     }
 
-    async fn set_up(&mut self) -> Result<Answer, Trouble> {
-        let accounts = self.place.accounts.iter();
+    async fn set_up(&mut self) -> Result<Answer, ClientError> {
+        let accounts = self.config.accounts.iter();
         let keys: Vec<String> = accounts.map(|name| format!("accounts/{name}")).collect();
         if !keys.is_empty() {
             // An attempt that nobody heard of may be carried out when money has moved already.
@@ -169,17 +170,17 @@ impl Etcd {
         Ok(Answer::ok(Value::Null))
     }
 
-    async fn read(&mut self, key: &str) -> Result<Answer, Trouble> {
+    async fn read(&mut self, key: &str) -> Result<Answer, ClientError> {
         // etcd's word for a read that asks no other server.
-        let serializable = self.place.reads == Reads::Local;
-        let prefix = match self.place.kind {
+        let serializable = self.config.reads == Reads::Local;
+        let prefix = match self.config.kind {
             DataModel::Set => format!("{key}/"),
             DataModel::Bank => "accounts/".to_owned(),
             _ => {
                 let body = json!({ "key": encoded(key), "serializable": serializable });
                 let body = self.ask("/v3/kv/range", &body).await?;
                 let value = parsed(&decoded(&body["kvs"][0]["value"]));
-                return Ok(Answer::ok(or_initial(value, self.place.kind)));
+                return Ok(Answer::ok(or_initial(value, self.config.kind)));
             }
         };
         // All keys with the prefix: up to the character after the slash.
@@ -191,7 +192,7 @@ impl Etcd {
             let name = key.strip_prefix(&prefix).unwrap_or_default().to_owned();
             (name, pair)
         });
-        Ok(Answer::ok(match self.place.kind {
+        Ok(Answer::ok(match self.config.kind {
             DataModel::Bank => {
                 let accounts = found.map(|(name, pair)| (name, parsed(&decoded(&pair["value"]))));
                 Value::Object(accounts.collect::<Map<_, _>>())
@@ -201,15 +202,15 @@ impl Etcd {
     }
 
     /// Reads keys at one moment.
-    async fn find(&mut self, keys: &[String]) -> Result<Vec<Found>, Trouble> {
+    async fn find(&mut self, keys: &[String]) -> Result<Vec<VersionedKey>, ClientError> {
         let reads = keys
             .iter()
             .map(|key| json!({ "requestRange": { "key": encoded(key) } }));
         let body = json!({ "success": reads.collect::<Vec<_>>() });
         let body = self.ask("/v3/kv/txn", &body).await?;
-        let found = keys.iter().enumerate().map(|(place, key)| {
-            let pair = &body["responses"][place]["response_range"]["kvs"][0];
-            Found {
+        let found = keys.iter().enumerate().map(|(index, key)| {
+            let pair = &body["responses"][index]["response_range"]["kvs"][0];
+            VersionedKey {
                 key: key.clone(),
                 value: parsed(&decoded(&pair["value"])),
                 revision: pair["mod_revision"].as_str().unwrap_or("0").to_owned(),
@@ -223,7 +224,7 @@ impl Etcd {
         &mut self,
         compare: Vec<Value>,
         changes: Vec<Value>,
-    ) -> Result<Answer, Trouble> {
+    ) -> Result<Answer, ClientError> {
         let body = json!({ "compare": compare, "success": changes });
         let body = self.ask("/v3/kv/txn", &body).await?;
         Ok(match body["succeeded"].as_bool() {
@@ -234,28 +235,28 @@ impl Etcd {
 
     async fn commit_unless_written(
         &mut self,
-        found: &[Found],
+        found: &[VersionedKey],
         changes: Vec<Value>,
-    ) -> Result<Answer, Trouble> {
+    ) -> Result<Answer, ClientError> {
         let compare = found.iter().map(|found| {
             json!({ "key": encoded(&found.key), "target": "MOD", "modRevision": found.revision })
         });
         self.commit(compare.collect(), changes).await
     }
 
-    async fn transaction(&mut self, parts: &Value) -> Result<Answer, Trouble> {
+    async fn transaction(&mut self, parts: &Value) -> Result<Answer, ClientError> {
         let mut parts = parts.as_array().cloned().unwrap_or_default();
         let mut keys: Vec<String> = parts.iter().map(|part| text(&part[1]).to_owned()).collect();
         keys.sort();
         keys.dedup();
-        let mut found = self.find(&keys).await.map_err(Trouble::of_read)?;
+        let mut found = self.find(&keys).await.map_err(ClientError::of_read)?;
         let mut written = Vec::new();
         for part in &mut parts {
             let key = text(&part[1]).to_owned();
             let Some(found) = found.iter_mut().find(|found| found.key == key) else {
                 continue;
             };
-            if found.value.is_null() && self.place.kind == DataModel::Append {
+            if found.value.is_null() && self.config.kind == DataModel::Append {
                 found.value = json!([]);
             }
             match (text(&part[0]), &mut found.value) {
@@ -273,7 +274,7 @@ impl Etcd {
             let changed = found.iter().filter(|found| written.contains(&found.key));
             let changes = changed.map(|found| put(&found.key, &found.value)).collect();
             let committed = self.commit_unless_written(&found, changes).await?;
-            if committed.end != protocol::End::Ok {
+            if committed.end != protocol::Completion::Ok {
                 return Ok(committed);
             }
         }
@@ -281,11 +282,11 @@ impl Etcd {
     }
 
     /// Adds to a counter. etcd has no increment, so this is a transaction, and may be in conflict.
-    async fn increase(&mut self, key: &str, amount: &Value) -> Result<Answer, Trouble> {
+    async fn increase(&mut self, key: &str, amount: &Value) -> Result<Answer, ClientError> {
         let found = self
             .find(&[key.to_owned()])
             .await
-            .map_err(Trouble::of_read)?;
+            .map_err(ClientError::of_read)?;
         let [old, amount] = [&found[0].value, amount].map(|number| number.as_i64().unwrap_or(0));
         let change = put(key, &json!(old.saturating_add(amount)));
         let answer = self.commit_unless_written(&found, vec![change]).await?;
@@ -295,9 +296,9 @@ impl Etcd {
         })
     }
 
-    async fn transfer(&mut self, transfer: &Value) -> Result<Answer, Trouble> {
+    async fn transfer(&mut self, transfer: &Value) -> Result<Answer, ClientError> {
         let keys = ["from", "to"].map(|side| format!("accounts/{}", text(&transfer[side])));
-        let found = self.find(&keys).await.map_err(Trouble::of_read)?;
+        let found = self.find(&keys).await.map_err(ClientError::of_read)?;
         let [Some(from), Some(to), Some(amount)] =
             [&found[0].value, &found[1].value, &transfer["amount"]].map(Value::as_i64)
         else {
@@ -313,14 +314,14 @@ impl Etcd {
         self.commit_unless_written(&found, changes).await
     }
 
-    async fn acquire(&mut self, key: &str) -> Result<Answer, Trouble> {
+    async fn acquire(&mut self, key: &str) -> Result<Answer, ClientError> {
         let granted = self
             .ask("/v3/lease/grant", &json!({ "TTL": LOCK_SECONDS }))
             .await;
-        let lease = granted.map_err(Trouble::of_read)?["ID"].clone();
+        let lease = granted.map_err(ClientError::of_read)?["ID"].clone();
         let put = json!({ "requestPut": { "key": encoded(key), "lease": lease } });
         let answer = self.commit(vec![is_missing(key)], vec![put]).await?;
-        if answer.end != protocol::End::Ok {
+        if answer.end != protocol::Completion::Ok {
             return Ok(answer);
         }
         let revision = text(&answer.value).to_owned();
@@ -329,7 +330,7 @@ impl Etcd {
         Ok(Answer::ok(token))
     }
 
-    async fn release(&mut self, key: &str) -> Result<Answer, Trouble> {
+    async fn release(&mut self, key: &str) -> Result<Answer, ClientError> {
         let Some(revision) = &self.held else {
             return Ok(Answer::no());
         };

@@ -4,24 +4,24 @@ use mvm_http::{Bytes, Connection, Full, Request, SendError};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use super::{Trouble, deadline::Deadline};
+use super::{ClientError, deadline::Deadline};
 
 const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// A server, and the connection to it while there is one.
-pub(super) struct Http {
+pub(super) struct JsonClient {
     address: String,
     /// A harmless path to request first on each connection. A forwarded port also accepts connections while its server is down or
     /// paused, and each change that is sent there would end as `info`.
-    greeting: &'static str,
+    health_path: &'static str,
     connection: Option<Connection>,
 }
 
-impl Http {
-    pub(super) fn new(address: &str, greeting: &'static str) -> Http {
-        Http {
+impl JsonClient {
+    pub(super) fn new(address: &str, health_path: &'static str) -> JsonClient {
+        JsonClient {
             address: address.to_owned(),
-            greeting,
+            health_path,
             connection: None,
         }
     }
@@ -32,7 +32,7 @@ impl Http {
         path: &str,
         body: Option<&Value>,
         deadline: Deadline,
-    ) -> Result<(u16, Value), Trouble> {
+    ) -> Result<(u16, Value), ClientError> {
         let mut connection = deadline.connect(self.connect()).await?;
         let (status, body) = deadline
             .request(self.exchange(&mut connection, path, body))
@@ -44,14 +44,14 @@ impl Http {
                 Ok((status, body))
             }
             // It would be taken for a key without a value, or for a failed comparison.
-            Err(error) if is_success => Err(Trouble::Unknown(format!(
+            Err(error) if is_success => Err(ClientError::Unknown(format!(
                 "the response is not JSON: {error}"
             ))),
             Err(_) => Ok((status, Value::Null)),
         }
     }
 
-    async fn connect(&mut self) -> Result<Connection, Trouble> {
+    async fn connect(&mut self) -> Result<Connection, ClientError> {
         if let Some(mut connection) = self.connection.take()
             && connection.ready().await.is_ok()
         {
@@ -59,9 +59,10 @@ impl Http {
         }
         let stream = TcpStream::connect(&self.address)
             .await
-            .map_err(Trouble::unknown)?;
+            .map_err(ClientError::unknown)?;
         let mut connection = Connection::open(stream).await?;
-        self.exchange(&mut connection, self.greeting, None).await?;
+        self.exchange(&mut connection, self.health_path, None)
+            .await?;
         Ok(connection)
     }
 
@@ -70,24 +71,24 @@ impl Http {
         connection: &mut Connection,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(u16, Bytes), Trouble> {
+    ) -> Result<(u16, Bytes), ClientError> {
         let request = Request::builder()
             .method(if body.is_some() { "POST" } else { "GET" })
             .uri(path)
             .header("host", &self.address)
             .header("content-type", "application/json")
             .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
-            .map_err(|error| Trouble::NotDone(error.to_string()))?;
+            .map_err(|error| ClientError::NotDone(error.to_string()))?;
         let response = connection.send(request, BODY_BYTES_MAX).await?;
         Ok((response.status().as_u16(), response.into_body()))
     }
 }
 
-impl From<SendError> for Trouble {
-    fn from(error: SendError) -> Trouble {
+impl From<SendError> for ClientError {
+    fn from(error: SendError) -> ClientError {
         match error {
-            SendError::NotSent(_) => Trouble::NotDone(error.to_string()),
-            SendError::OutcomeUnknown(_) => Trouble::unknown(error),
+            SendError::NotSent(_) => ClientError::NotDone(error.to_string()),
+            SendError::OutcomeUnknown(_) => ClientError::unknown(error),
         }
     }
 }
@@ -104,20 +105,20 @@ mod tests {
     #[tokio::test]
     async fn a_response_that_is_not_json_is_unknown() {
         let server = Mock::http(|_, _| Reply::with("{\"kvs\":[")).await;
-        let sent = Http::new(&server.address, "/")
+        let sent = JsonClient::new(&server.address, "/")
             .send("/put", None, patient())
             .await;
-        assert!(matches!(sent, Err(Trouble::Unknown(_))), "{sent:?}");
+        assert!(matches!(sent, Err(ClientError::Unknown(_))), "{sent:?}");
     }
 
     #[tokio::test]
     async fn nothing_is_sent_to_a_server_that_is_down_or_paused() {
         for reply in [Reply::Close, Reply::Silence] {
             let server = Mock::http(move |_, _| reply.clone()).await;
-            let sent = Http::new(&server.address, "/")
+            let sent = JsonClient::new(&server.address, "/")
                 .send("/put", None, brief())
                 .await;
-            assert!(matches!(sent, Err(Trouble::NotDone(_))), "{sent:?}");
+            assert!(matches!(sent, Err(ClientError::NotDone(_))), "{sent:?}");
         }
     }
 
@@ -128,7 +129,7 @@ mod tests {
             _ => Reply::with("1"),
         })
         .await;
-        let mut http = Http::new(&server.address, "/");
+        let mut http = JsonClient::new(&server.address, "/");
         for connections in [1, 2] {
             for _ in 0..2 {
                 assert_eq!(
@@ -138,7 +139,7 @@ mod tests {
             }
             assert_eq!(server.connections(), connections);
             let sent = http.send("/slow", None, brief()).await;
-            assert!(matches!(sent, Err(Trouble::Unknown(_))), "{sent:?}");
+            assert!(matches!(sent, Err(ClientError::Unknown(_))), "{sent:?}");
         }
     }
 }

@@ -57,7 +57,7 @@ impl Reply {
 
 #[derive(Clone, Copy)]
 enum Wire {
-    Http,
+    JsonClient,
     Redis,
     Postgres,
 }
@@ -74,7 +74,7 @@ impl Mock {
     pub(super) async fn http(
         mut script: impl FnMut(&str, Value) -> Reply + Send + 'static,
     ) -> Mock {
-        Mock::start(Wire::Http, move |request| {
+        Mock::start(Wire::JsonClient, move |request| {
             let (path, body) = request.split_once(' ').unwrap();
             match script(path, serde_json::from_str(body).unwrap_or_default()) {
                 Reply::With(body) => {
@@ -135,7 +135,7 @@ async fn serve(
     }
     loop {
         let request = match wire {
-            Wire::Http => http_request(&mut stream).await?,
+            Wire::JsonClient => http_request(&mut stream).await?,
             Wire::Redis => redis_request(&mut stream).await?,
             Wire::Postgres => {
                 stream.read_u8().await?;

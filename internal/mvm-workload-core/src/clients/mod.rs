@@ -7,12 +7,12 @@
 mod deadline;
 mod etcd;
 mod http;
+mod leader_finder;
 #[cfg(test)]
 mod mock;
 mod postgres;
 mod queue;
 mod redis;
-mod survey;
 
 use async_recursion::async_recursion as boxed;
 use mvm_check_core::checkers::DataModel;
@@ -21,7 +21,7 @@ use mvm_text::quoted;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use self::deadline::Deadline;
-use crate::protocol::{self, Answer, Call, Place};
+use crate::protocol::{self, Answer, Call, ClientConfig};
 
 /// The names of all clients.
 pub const NAMES: &[&str] = &["etcd", "redis", "postgres", "queue"];
@@ -45,7 +45,7 @@ pub(crate) fn may_deliver_again(name: &str) -> bool {
 
 /// Why an operation has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum Trouble {
+enum ClientError {
     /// It was surely not done.
     #[error("{0}")]
     NotDone(String),
@@ -57,32 +57,32 @@ enum Trouble {
     Unknown(String),
 }
 
-impl From<Trouble> for Answer {
-    fn from(trouble: Trouble) -> Answer {
-        match trouble {
-            Trouble::NotDone(why) | Trouble::Conflict(why) => Answer::fail(why),
-            Trouble::Unknown(why) => Answer::info(why),
+impl From<ClientError> for Answer {
+    fn from(error: ClientError) -> Answer {
+        match error {
+            ClientError::NotDone(why) | ClientError::Conflict(why) => Answer::fail(why),
+            ClientError::Unknown(why) => Answer::info(why),
         }
     }
 }
 
-impl Trouble {
-    fn unknown(error: impl ToString) -> Trouble {
-        Trouble::Unknown(error.to_string())
+impl ClientError {
+    fn unknown(error: impl ToString) -> ClientError {
+        ClientError::Unknown(error.to_string())
     }
 
     /// The same for an operation that changes nothing.
-    fn of_read(self) -> Trouble {
+    fn of_read(self) -> ClientError {
         match self {
-            Trouble::Unknown(why) => Trouble::NotDone(why),
-            Trouble::NotDone(_) | Trouble::Conflict(_) => self,
+            ClientError::Unknown(why) => ClientError::NotDone(why),
+            ClientError::NotDone(_) | ClientError::Conflict(_) => self,
         }
     }
 }
 
 /// Whether a call goes to the server of the client's own machine, which need not be the primary.
-fn is_local(place: &Place, call: &Call) -> bool {
-    place.reads == Reads::Local && call.f == "read"
+fn is_local(config: &ClientConfig, call: &Call) -> bool {
+    config.reads == Reads::Local && call.f == "read"
 }
 
 /// Whether a call changes nothing.
@@ -94,10 +94,10 @@ fn is_read(call: &Call) -> bool {
 /// A database as its clients use it.
 trait Client {
     /// Creates a client without connecting.
-    fn new(place: Place) -> Self;
+    fn new(config: ClientConfig) -> Self;
 
     /// Carries out one operation, and connects first if needed. `open` only checks that the system responds.
-    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble>;
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError>;
 }
 
 /// Is a client until standard input ends.
@@ -144,8 +144,8 @@ async fn answer<C: Client>() -> std::io::Result<()> {
 async fn respond(client: &mut impl Client, call: &Call, deadline: Deadline) -> Answer {
     match client.call(call, deadline).await {
         Ok(answer) => answer,
-        Err(trouble) if is_read(call) || call.f == protocol::OPEN => trouble.of_read().into(),
-        Err(trouble) => trouble.into(),
+        Err(error) if is_read(call) || call.f == protocol::OPEN => error.of_read().into(),
+        Err(error) => error.into(),
     }
 }
 
@@ -156,8 +156,9 @@ fn text(value: &serde_json::Value) -> &str {
 
 /// The result of a read of one key: a counter without a value is 0.
 fn or_initial(value: serde_json::Value, kind: DataModel) -> serde_json::Value {
-    match value.is_null() && kind == DataModel::Counter {
-        true => 0.into(),
-        false => value,
+    if value.is_null() && kind == DataModel::Counter {
+        0.into()
+    } else {
+        value
     }
 }

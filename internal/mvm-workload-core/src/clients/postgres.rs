@@ -14,15 +14,15 @@ use tokio::task::JoinSet;
 use tokio_postgres::{AsyncMessage, Error, NoTls, SimpleQueryMessage, error::Severity};
 
 use super::{
-    Client, Trouble,
+    Client, ClientError,
     deadline::Deadline,
-    is_local, or_initial,
-    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
-    text,
+    is_local,
+    leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
+    or_initial, text,
 };
 use crate::{
     generator::BALANCE,
-    protocol::{self, Answer, Call, Place},
+    protocol::{self, Answer, Call, ClientConfig},
 };
 
 const TABLES: &str = "
@@ -38,27 +38,27 @@ pub(super) struct Postgres {
     connection: Option<Connection>,
     /// The server of the client's machine, for local reads.
     local: Option<Connection>,
-    survey: Survey<Connection>,
-    place: Place,
+    leader_finder: LeaderFinder<Connection>,
+    config: ClientConfig,
 }
 
-impl From<Error> for Trouble {
-    fn from(error: Error) -> Trouble {
-        let Some(said) = error.as_db_error() else {
-            return Trouble::Unknown(error.to_string());
+impl From<Error> for ClientError {
+    fn from(error: Error) -> ClientError {
+        let Some(reported) = error.as_db_error() else {
+            return ClientError::Unknown(error.to_string());
         };
-        trouble_of(said.code().code(), said.message())
+        classify_sqlstate(reported.code().code(), reported.message())
     }
 }
 
 /// Classifies an error of the server by its SQLSTATE.
-fn trouble_of(code: &str, message: &str) -> Trouble {
+fn classify_sqlstate(code: &str, message: &str) -> ClientError {
     let why = format!("{code}: {message}");
     match was_rolled_back(code) {
         // Class 40 has serialization failures and deadlocks.
-        true if code.starts_with("40") => Trouble::Conflict(why),
-        true => Trouble::NotDone(why),
-        false => Trouble::Unknown(why),
+        true if code.starts_with("40") => ClientError::Conflict(why),
+        true => ClientError::NotDone(why),
+        false => ClientError::Unknown(why),
     }
 }
 
@@ -82,8 +82,8 @@ struct Connection {
     _driver: JoinSet<()>,
 }
 
-impl Probe for Connection {
-    async fn connect(address: &str) -> Result<Connection, Trouble> {
+impl LeaderProbe for Connection {
+    async fn connect(address: &str) -> Result<Connection, ClientError> {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let settings = format!("host={host} port={port} user=postgres dbname=postgres");
         let (client, mut socket) = tokio_postgres::connect(&settings, NoTls).await?;
@@ -102,13 +102,13 @@ impl Probe for Connection {
         Ok(Connection {
             client,
             warning,
-            deadline: Deadline::after(PROBE_ALLOWED),
+            deadline: Deadline::after(PROBE_TIMEOUT),
             _driver: JoinSet::from_iter([driver]),
         })
     }
 
-    async fn view(&mut self) -> Result<View, Trouble> {
-        self.deadline = Deadline::after(PROBE_ALLOWED);
+    async fn view(&mut self) -> Result<ClusterView, ClientError> {
+        self.deadline = Deadline::after(PROBE_TIMEOUT);
         let is_primary = first(&self.rows("select pg_is_in_recovery()").await?) == Some("f");
         let timeline = match is_primary {
             // Other systems that speak this protocol have no timelines.
@@ -116,7 +116,7 @@ impl Probe for Connection {
             false => Rows::new(),
         };
         let term = first(&timeline).and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        Ok(View {
+        Ok(ClusterView {
             id: None,
             leader: is_primary.then_some(Leader::Itself),
             term: term.unwrap_or(0),
@@ -126,7 +126,7 @@ impl Probe for Connection {
 
 impl Connection {
     /// Returns all rows of all results, as strings.
-    async fn rows(&self, query: &str) -> Result<Rows, Trouble> {
+    async fn rows(&self, query: &str) -> Result<Rows, ClientError> {
         let messages = self
             .deadline
             .request(self.client.simple_query(query))
@@ -136,17 +136,17 @@ impl Connection {
             _ => None,
         });
         let rows =
-            rows.map(|row| (0..row.len()).map(move |place| row.get(place).map(str::to_owned)));
+            rows.map(|row| (0..row.len()).map(move |index| row.get(index).map(str::to_owned)));
         Ok(rows.map(Iterator::collect).collect())
     }
 
     /// Runs a query that commits. If its wait for the standby is cancelled, the server reports success, and warns that the commit
     /// may not be replicated. That warning has no code of its own, and may be translated, so any warning makes the outcome unknown.
-    async fn commit(&self, query: &str) -> Result<Rows, Trouble> {
+    async fn commit(&self, query: &str) -> Result<Rows, ClientError> {
         let take_warning = || self.warning.lock().take();
         take_warning();
         let rows = self.rows(query).await;
-        take_warning().map_or(rows, |warning| Err(Trouble::Unknown(warning)))
+        take_warning().map_or(rows, |warning| Err(ClientError::Unknown(warning)))
     }
 }
 
@@ -165,39 +165,43 @@ fn number(text: Option<&String>) -> Value {
 }
 
 impl Client for Postgres {
-    fn new(place: Place) -> Postgres {
+    fn new(config: ClientConfig) -> Postgres {
         Postgres {
             connection: None,
             local: None,
-            survey: Survey::new(&place),
-            place,
+            leader_finder: LeaderFinder::new(&config),
+            config,
         }
     }
 
-    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         if call.f == protocol::LEADER {
-            return Ok(Answer::ok(json!(self.survey.leader().await)));
+            return Ok(Answer::ok(json!(self.leader_finder.leader().await)));
         }
-        let is_local = is_local(&self.place, call);
-        let mut connection = match self.kept(is_local).take() {
+        let is_local = is_local(&self.config, call);
+        let mut connection = match self.cached(is_local).take() {
             Some(connection) if !connection.client.is_closed() => connection,
             _ if is_local => {
                 deadline
-                    .connect(Connection::connect(&self.place.address))
+                    .connect(Connection::connect(&self.config.address))
                     .await?
             }
-            _ => deadline.connect(self.survey.connect_to_leader()).await?,
+            _ => {
+                deadline
+                    .connect(self.leader_finder.connect_to_leader())
+                    .await?
+            }
         };
         connection.deadline = deadline;
         // An error drops the connection, which rolls back an open transaction.
-        let answer = match self.carry_out(&connection, call).await {
-            Err(Trouble::Conflict(_)) if ["txn", "transfer"].contains(&&*call.f) => {
+        let answer = match self.execute(&connection, call).await {
+            Err(ClientError::Conflict(_)) if ["txn", "transfer"].contains(&&*call.f) => {
                 let ended = connection.rows("rollback").await;
-                ended.map(|_| Answer::no()).map_err(Trouble::of_read)?
+                ended.map(|_| Answer::no()).map_err(ClientError::of_read)?
             }
             ended => ended?,
         };
-        *self.kept(is_local) = Some(connection);
+        *self.cached(is_local) = Some(connection);
         Ok(answer)
     }
 }
@@ -210,21 +214,22 @@ fn write(key: &str, value: &Value) -> String {
 }
 
 impl Postgres {
-    fn kept(&mut self, is_local: bool) -> &mut Option<Connection> {
-        match is_local {
-            true => &mut self.local,
-            false => &mut self.connection,
+    fn cached(&mut self, is_local: bool) -> &mut Option<Connection> {
+        if is_local {
+            &mut self.local
+        } else {
+            &mut self.connection
         }
     }
 
-    async fn carry_out(&self, connection: &Connection, call: &Call) -> Result<Answer, Trouble> {
+    async fn execute(&self, connection: &Connection, call: &Call) -> Result<Answer, ClientError> {
         let (key, value) = (quoted(text(&call.key)), &call.value);
         let null = Value::Null;
         Ok(match call.f.as_str() {
             protocol::OPEN => Answer::ok(null),
             protocol::SETUP => {
                 let mut tables = TABLES.to_owned();
-                for account in &self.place.accounts {
+                for account in &self.config.accounts {
                     let account = quoted(account);
                     let _ = write!(
                         tables,
@@ -244,13 +249,14 @@ impl Postgres {
                 let query = format!(
                     "update registers set value = {new} where key = {key} and value = {old} returning value"
                 );
-                match connection.commit(&query).await?.is_empty() {
-                    true => Answer::no(),
-                    false => Answer::ok(null),
+                if connection.commit(&query).await?.is_empty() {
+                    Answer::no()
+                } else {
+                    Answer::ok(null)
                 }
             }
             "add" => {
-                let query = match self.place.kind {
+                let query = match self.config.kind {
                     DataModel::Counter => format!(
                         "insert into registers values ({key}, {value}) on conflict (key) do update set value = registers.value + {value}"
                     ),
@@ -265,13 +271,13 @@ impl Postgres {
         })
     }
 
-    async fn read(&self, connection: &Connection, key: &str) -> Result<Answer, Trouble> {
-        let (table, columns) = match self.place.kind {
+    async fn read(&self, connection: &Connection, key: &str) -> Result<Answer, ClientError> {
+        let (table, columns) = match self.config.kind {
             DataModel::Bank => ("accounts", "name, balance"),
             DataModel::Set => ("elements", "element"),
             _ => ("registers", "value"),
         };
-        let of_key = match self.place.kind {
+        let of_key = match self.config.kind {
             DataModel::Bank => String::new(),
             _ => format!(" where key = {key}"),
         };
@@ -279,7 +285,7 @@ impl Postgres {
             .rows(&format!("select {columns} from {table}{of_key}"))
             .await?;
         let mut numbers = rows.iter().map(|row| number(row[row.len() - 1].as_ref()));
-        Ok(Answer::ok(match self.place.kind {
+        Ok(Answer::ok(match self.config.kind {
             DataModel::Bank => {
                 let names = rows.iter().map(|row| row[0].clone().unwrap_or_default());
                 Value::Object(names.zip(numbers).collect::<Map<_, _>>())
@@ -289,8 +295,8 @@ impl Postgres {
         }))
     }
 
-    async fn begin(&self, connection: &Connection) -> Result<(), Trouble> {
-        let level = match self.place.consistency {
+    async fn begin(&self, connection: &Connection) -> Result<(), ClientError> {
+        let level = match self.config.consistency {
             Level::SnapshotIsolation => "repeatable read",
             Level::ReadCommitted => "read committed",
             _ => "serializable",
@@ -298,15 +304,19 @@ impl Postgres {
         let begun = connection
             .rows(&format!("begin isolation level {level}"))
             .await;
-        begun.map(drop).map_err(Trouble::of_read)
+        begun.map(drop).map_err(ClientError::of_read)
     }
 
-    async fn transaction(&self, connection: &Connection, parts: &Value) -> Result<Answer, Trouble> {
+    async fn transaction(
+        &self,
+        connection: &Connection,
+        parts: &Value,
+    ) -> Result<Answer, ClientError> {
         self.begin(connection).await?;
         let mut parts = parts.as_array().cloned().unwrap_or_default();
         for part in &mut parts {
             let key = quoted(text(&part[1]));
-            let (is_list, value) = (self.place.kind == DataModel::Append, &part[2]);
+            let (is_list, value) = (self.config.kind == DataModel::Append, &part[2]);
             let query = match text(&part[0]) {
                 "r" if is_list => format!("select elements from lists where key = {key}"),
                 "r" => format!("select value from registers where key = {key}"),
@@ -317,7 +327,10 @@ impl Postgres {
                 ),
             };
             // Before the commit, nothing is done.
-            let found = connection.rows(&query).await.map_err(Trouble::of_read)?;
+            let found = connection
+                .rows(&query)
+                .await
+                .map_err(ClientError::of_read)?;
             if part[0] == "r" {
                 let found = first(&found).unwrap_or_default();
                 let json = if is_list {
@@ -332,20 +345,24 @@ impl Postgres {
         Ok(Answer::ok(parts.into()))
     }
 
-    async fn transfer(&self, connection: &Connection, transfer: &Value) -> Result<Answer, Trouble> {
+    async fn transfer(
+        &self,
+        connection: &Connection,
+        transfer: &Value,
+    ) -> Result<Answer, ClientError> {
         self.begin(connection).await?;
         let [from, to] = ["from", "to"].map(|side| quoted(text(&transfer[side])));
         let amount = &transfer["amount"];
         let take = format!(
             "update accounts set balance = balance - {amount} where name = {from} and balance >= {amount} returning balance"
         );
-        let taken = connection.rows(&take).await.map_err(Trouble::of_read)?;
+        let taken = connection.rows(&take).await.map_err(ClientError::of_read)?;
         if taken.is_empty() {
             let ended = connection.rows("rollback").await;
-            return ended.map(|_| Answer::no()).map_err(Trouble::of_read);
+            return ended.map(|_| Answer::no()).map_err(ClientError::of_read);
         }
         let give = format!("update accounts set balance = balance + {amount} where name = {to}");
-        connection.rows(&give).await.map_err(Trouble::of_read)?;
+        connection.rows(&give).await.map_err(ClientError::of_read)?;
         connection.commit("commit").await?;
         Ok(Answer::ok(Value::Null))
     }

@@ -6,44 +6,44 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
-    Client, Trouble,
+    Client, ClientError,
     deadline::Deadline,
-    http::Http,
-    survey::{Leader, PROBE_ALLOWED, Probe, Survey, View},
+    http::JsonClient,
+    leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
 };
-use crate::protocol::{self, Answer, Call, Place};
+use crate::protocol::{self, Answer, Call, ClientConfig};
 
 /// A node responds to this without asking the others.
-const GREETING: &str = "/health";
+const HEALTH_PATH: &str = "/health";
 const ELEMENT: &str = "element";
 /// Jobs of workers that are gone are given out again after their lease.
-const LEASE_LOOK: Duration = Duration::from_millis(500);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// No element is given up because its workers were lost. Nodes refuse a job that asks for more.
 const LOSSES_MAX: u32 = 100;
 
 pub(super) struct Queue {
-    http: Http,
-    survey: Survey<Cluster>,
+    http: JsonClient,
+    leader_finder: LeaderFinder<ClusterProbe>,
     /// The deadline of the current operation.
     deadline: Deadline,
-    place: Place,
+    config: ClientConfig,
 }
 
 /// A connection for a node's view of its cluster.
-struct Cluster(Http);
+struct ClusterProbe(JsonClient);
 
-impl Probe for Cluster {
-    async fn connect(address: &str) -> Result<Cluster, Trouble> {
-        Ok(Cluster(Http::new(address, GREETING)))
+impl LeaderProbe for ClusterProbe {
+    async fn connect(address: &str) -> Result<ClusterProbe, ClientError> {
+        Ok(ClusterProbe(JsonClient::new(address, HEALTH_PATH)))
     }
 
-    async fn view(&mut self) -> Result<View, Trouble> {
+    async fn view(&mut self) -> Result<ClusterView, ClientError> {
         let (_, view) = self
             .0
-            .send("/cluster", None, Deadline::after(PROBE_ALLOWED))
+            .send("/cluster", None, Deadline::after(PROBE_TIMEOUT))
             .await?;
         let id = |field: &str| view[field].as_u64().map(|id| id.to_string());
-        Ok(View {
+        Ok(ClusterView {
             id: id("node"),
             leader: id("leader").map(Leader::Id),
             term: view["term"].as_u64().unwrap_or(0),
@@ -52,22 +52,24 @@ impl Probe for Cluster {
 }
 
 impl Client for Queue {
-    fn new(place: Place) -> Queue {
+    fn new(config: ClientConfig) -> Queue {
         Queue {
-            http: Http::new(&place.address, GREETING),
-            survey: Survey::new(&place),
-            deadline: Deadline::after(PROBE_ALLOWED),
-            place,
+            http: JsonClient::new(&config.address, HEALTH_PATH),
+            leader_finder: LeaderFinder::new(&config),
+            deadline: Deadline::after(PROBE_TIMEOUT),
+            config,
         }
     }
 
-    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, Trouble> {
+    async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         self.deadline = deadline;
         match call.f.as_str() {
             // A queue has no keys. The engine reads one to see whether the node serves.
             protocol::OPEN | "read" => match self.http.send("/ready", None, deadline).await? {
                 (200, _) => Ok(Answer::ok(Value::Null)),
-                (status, _) => Err(Trouble::NotDone(format!("the node is not ready: {status}"))),
+                (status, _) => Err(ClientError::NotDone(format!(
+                    "the node is not ready: {status}"
+                ))),
             },
             "enqueue" => {
                 let job =
@@ -77,14 +79,14 @@ impl Client for Queue {
             }
             "dequeue" => Ok(Answer::ok(self.take().await?.unwrap_or_default())),
             "drain" => Ok(Answer::ok(self.drain().await?)),
-            protocol::LEADER => Ok(Answer::ok(json!(self.survey.leader().await))),
+            protocol::LEADER => Ok(Answer::ok(json!(self.leader_finder.leader().await))),
             _ => Ok(Answer::fail(protocol::UNSUPPORTED)),
         }
     }
 }
 
 impl Queue {
-    async fn ask(&mut self, path: &str, body: Option<&Value>) -> Result<Value, Trouble> {
+    async fn ask(&mut self, path: &str, body: Option<&Value>) -> Result<Value, ClientError> {
         let (status, body) = self.http.send(path, body, self.deadline).await?;
         let why = || {
             format!(
@@ -94,18 +96,18 @@ impl Queue {
         };
         match status {
             200 | 201 => Ok(body),
-            400..500 | 503 | 507 => Err(Trouble::NotDone(why())),
-            _ => Err(Trouble::Unknown(why())),
+            400..500 | 503 | 507 => Err(ClientError::NotDone(why())),
+            _ => Err(ClientError::Unknown(why())),
         }
     }
 
     /// Takes an element out; nothing if there is none.
-    async fn take(&mut self) -> Result<Option<Value>, Trouble> {
-        let worker = format!("client-{}", self.place.client);
+    async fn take(&mut self) -> Result<Option<Value>, ClientError> {
+        let worker = format!("client-{}", self.config.client);
         let claim = json!({ "worker": worker, "slots": 1, "kinds": [ELEMENT], "start": true });
         // Without its report, a job that was claimed is given out again.
         let claimed = self.ask("/api/v1/claims", Some(&claim)).await;
-        let claimed = claimed.map_err(Trouble::of_read)?;
+        let claimed = claimed.map_err(ClientError::of_read)?;
         let claim = &claimed["claims"][0];
         let Some(id) = claim["id"].as_str() else {
             return Ok(None);
@@ -120,35 +122,34 @@ impl Queue {
     }
 
     /// Takes an element out, or waits for those that others hold; nothing if the queue is empty.
-    async fn take_or_wait(&mut self) -> Result<Option<Option<Value>>, Trouble> {
+    async fn take_or_wait(&mut self) -> Result<Option<Option<Value>>, ClientError> {
         if let Some(element) = self.take().await? {
             return Ok(Some(Some(element)));
         }
         let stats = self.ask("/queue/stats", None).await;
-        let stats = stats.map_err(Trouble::of_read)?;
+        let stats = stats.map_err(ClientError::of_read)?;
         let open =
             ["pending", "claimed", "in_progress"].map(|state| stats["counts"][state].as_u64());
-        match open == [Some(0); 3] {
-            true => Ok(None),
-            false => {
-                sleep(LEASE_LOOK).await;
-                Ok(Some(None))
-            }
+        if open == [Some(0); 3] {
+            Ok(None)
+        } else {
+            sleep(LEASE_POLL_INTERVAL).await;
+            Ok(Some(None))
         }
     }
 
-    async fn drain(&mut self) -> Result<Value, Trouble> {
+    async fn drain(&mut self) -> Result<Value, ClientError> {
         let mut all = Vec::new();
         while !self.deadline.has_passed() {
             match self.take_or_wait().await {
                 Ok(Some(element)) => all.extend(element),
                 Ok(None) => return Ok(all.into()),
-                Err(trouble) if all.is_empty() => return Err(trouble),
+                Err(error) if all.is_empty() => return Err(error),
                 // Only this response has the elements so far. Jobs of a claim without a response are given out again.
-                Err(_) => sleep(LEASE_LOOK).await,
+                Err(_) => sleep(LEASE_POLL_INTERVAL).await,
             }
         }
-        Err(Trouble::unknown("the queue was not empty in time"))
+        Err(ClientError::unknown("the queue was not empty in time"))
     }
 }
 
@@ -170,7 +171,7 @@ mod tests {
             _ => Reply::with(r#"{"counts":{"pending":0,"claimed":0,"in_progress":0}}"#),
         })
         .await;
-        let mut queue = Queue::new(Place::at(DataModel::Queue, &[&server.address]));
+        let mut queue = Queue::new(ClientConfig::at(DataModel::Queue, &[&server.address]));
         assert_eq!(
             run(&mut queue, "drain", Value::Null).await,
             Answer::ok(json!([7]))
@@ -182,7 +183,7 @@ mod tests {
         let paused = Mock::http(|_, _| Reply::Silence).await;
         let second = Mock::http(|_, _| Reply::with(r#"{"node":2,"leader":3,"term":2}"#)).await;
         let third = Mock::http(|_, _| Reply::with(r#"{"node":3,"leader":3,"term":2}"#)).await;
-        let mut queue = Queue::new(Place::at(
+        let mut queue = Queue::new(ClientConfig::at(
             DataModel::Queue,
             &[&paused.address, &second.address, &third.address],
         ));

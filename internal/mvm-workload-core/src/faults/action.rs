@@ -109,7 +109,7 @@ pub enum Action {
 
 /// How a fault bears on others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layer {
+pub(crate) enum FaultLayer {
     /// It cuts links. A second cut would replace it.
     Cut,
     /// It takes a machine or its server out. A machine has one such fault at a time.
@@ -118,14 +118,14 @@ pub(crate) enum Layer {
     Degradation,
 }
 
-impl Layer {
-    pub(crate) const fn of(kind: NemesisKind) -> Layer {
+impl FaultLayer {
+    pub(crate) const fn of(kind: NemesisKind) -> FaultLayer {
         use NemesisKind::*;
         match kind {
-            Partition | Bridge | Ring | OneWay => Layer::Cut,
-            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk => Layer::Degradation,
+            Partition | Bridge | Ring | OneWay => FaultLayer::Cut,
+            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk => FaultLayer::Degradation,
             Kill | Stop | Crash | Power | Pause | Hang | DiskStall | DiskErrors | DiskFull
-            | Corrupt | DiskLie => Layer::Outage,
+            | Corrupt | DiskLie => FaultLayer::Outage,
         }
     }
 }
@@ -172,13 +172,13 @@ impl Action {
         }
     }
 
-    pub(crate) const fn layer(&self) -> Layer {
-        Layer::of(self.kind())
+    pub(crate) const fn layer(&self) -> FaultLayer {
+        FaultLayer::of(self.kind())
     }
 
     /// Returns whether it can only be injected into a machine that runs.
     pub(crate) const fn needs_guest(&self) -> bool {
-        matches!(self.layer(), Layer::Outage)
+        matches!(self.layer(), FaultLayer::Outage)
             || matches!(self.kind(), NemesisKind::Clock | NemesisKind::Cpu)
     }
 
@@ -308,18 +308,19 @@ impl Action {
         };
         let place = (file as usize).checked_rem(victim.files.len())?;
         let (machine, path) = (victim.name.clone(), victim.files[place].clone());
-        Some(match truncate {
-            true => Fault::TruncateFiles {
+        Some(if truncate {
+            Fault::TruncateFiles {
                 machine,
                 path,
                 by: None,
-            },
-            false => Fault::CorruptFiles {
+            }
+        } else {
+            Fault::CorruptFiles {
                 machine,
                 path,
                 bits: 3,
                 bytes: None,
-            },
+            }
         })
     }
 }

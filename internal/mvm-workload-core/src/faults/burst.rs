@@ -2,7 +2,7 @@
 
 use mvm_lab_core::fault::NemesisKind;
 
-use super::{Action, Layer, Planned, Planner, Target};
+use super::{Action, FaultLayer, Planned, Planner, Target};
 
 /// Shorter faults are hardly noticed.
 const SHORTEST_MS: u64 = 500;
@@ -44,9 +44,10 @@ impl<'p> Burst<'p> {
         lasts_ms: u64,
     ) -> &mut Planned {
         let action = self.action(kind);
-        let machines = match action.damages() {
-            true => vec![self.planner.damaged.clone()],
-            false => self.machines_of(target),
+        let machines = if action.damages() {
+            vec![self.planner.damaged.clone()]
+        } else {
+            self.machines_of(target)
         };
         self.faults.push(Planned {
             at_ms,
@@ -63,12 +64,13 @@ impl<'p> Burst<'p> {
     }
 
     /// Aims a fault that is alone: it outlasts the leader's lease, or sometimes returns during the recovery.
-    pub(super) fn sharpen_last(&mut self) {
+    pub(super) fn intensify_last(&mut self) {
         let repeats = self.planner.random.u32(0..3) == 0;
         let Some(fault) = self.faults.last_mut() else {
             return;
         };
-        let isolates = fault.action.layer() == Layer::Outage || fault.action == Action::Partition;
+        let isolates =
+            fault.action.layer() == FaultLayer::Outage || fault.action == Action::Partition;
         let stays_up = matches!(fault.action, Action::DiskStall | Action::DiskFull);
         fault.until_failover = fault.target == Target::Leader && isolates && !stays_up;
         if repeats {

@@ -21,7 +21,7 @@ pub use self::{
     target::Target,
 };
 pub(crate) use self::{
-    action::{Layer, among},
+    action::{FaultLayer, among},
     failover::Failovers,
     roles::Roles,
 };

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Layer, Target};
+use super::{Action, FaultLayer, Target};
 
 /// One fault of a schedule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,13 +68,13 @@ impl Planned {
                 .any(|name| active.machines.contains(name))
         };
         match active.action.layer() {
-            Layer::Cut => self.action.layer() == Layer::Cut,
-            Layer::Degradation => false,
+            FaultLayer::Cut => self.action.layer() == FaultLayer::Cut,
+            FaultLayer::Degradation => false,
             // The guest of a stopped process still works.
-            Layer::Outage if active.action == Action::Stop => {
-                self.action.layer() == Layer::Outage && shares_machine()
+            FaultLayer::Outage if active.action == Action::Stop => {
+                self.action.layer() == FaultLayer::Outage && shares_machine()
             }
-            Layer::Outage => self.action.needs_guest() && shares_machine(),
+            FaultLayer::Outage => self.action.needs_guest() && shares_machine(),
         }
     }
 }
@@ -82,9 +82,12 @@ impl Planned {
 /// `n1 (leader): partition until failover, and then for 2.0 s`
 impl fmt::Display for Planned {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = |name: &String| match self.leader.as_ref() == Some(name) {
-            true => format!("{name} (leader)"),
-            false => name.clone(),
+        let name = |name: &String| {
+            if self.leader.as_ref() == Some(name) {
+                format!("{name} (leader)")
+            } else {
+                name.clone()
+            }
         };
         let names = Vec::from_iter(self.machines.iter().map(name)).join(", ");
         write!(out, "{names}: {}", self.action)?;
@@ -92,9 +95,10 @@ impl fmt::Display for Planned {
             write!(out, " until failover, and then")?;
         }
         write!(out, " for {:.1} s", self.lasts_ms as f64 / 1000.0)?;
-        match self.again.is_empty() {
-            true => Ok(()),
-            false => write!(out, ", and again during recovery"),
+        if self.again.is_empty() {
+            Ok(())
+        } else {
+            write!(out, ", and again during recovery")
         }
     }
 }

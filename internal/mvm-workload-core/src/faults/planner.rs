@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 use fastrand::Rng;
 use mvm_lab_core::fault::NemesisKind;
 
-use super::{Layer, Planned, Target, burst::Burst, windows::Window};
+use super::{FaultLayer, Planned, Target, burst::Burst, windows::Window};
 
 const STRETCH_MS: RangeInclusive<u64> = 20_000..=30_000;
 /// A slow boot takes about as long as so many other faults, and is drawn as much more rarely.
@@ -30,9 +30,9 @@ pub struct Shape {
 
 /// What each candidate has cost so far.
 #[derive(Debug)]
-struct Deck<T>(BTreeMap<T, u32>);
+struct UsageCounts<T>(BTreeMap<T, u32>);
 
-impl<T: Copy + Ord> Deck<T> {
+impl<T: Copy + Ord> UsageCounts<T> {
     /// Draws the candidate that will have cost least afterwards. With equal costs, none repeats before all were drawn.
     fn draw(
         &mut self,
@@ -55,10 +55,10 @@ pub struct Planner {
     pub(super) shape: Shape,
     /// The only machine whose data is damaged: no system survives that on a majority.
     pub(super) damaged: String,
-    kinds: Deck<NemesisKind>,
-    solos: Deck<NemesisKind>,
-    targets: Deck<(NemesisKind, Target)>,
-    windows: Deck<Window>,
+    kinds: UsageCounts<NemesisKind>,
+    solos: UsageCounts<NemesisKind>,
+    targets: UsageCounts<(NemesisKind, Target)>,
+    windows: UsageCounts<Window>,
     /// The only kind of this stretch.
     solo: Option<NemesisKind>,
     stretch_left_ms: u64,
@@ -73,10 +73,10 @@ impl Planner {
             damaged: shape.machines[random.usize(..shape.machines.len())].clone(),
             random,
             shape,
-            kinds: Deck(BTreeMap::new()),
-            solos: Deck(BTreeMap::new()),
-            targets: Deck(BTreeMap::new()),
-            windows: Deck(BTreeMap::new()),
+            kinds: UsageCounts(BTreeMap::new()),
+            solos: UsageCounts(BTreeMap::new()),
+            targets: UsageCounts(BTreeMap::new()),
+            windows: UsageCounts(BTreeMap::new()),
             solo: None,
             stretch_left_ms: 0,
         }
@@ -125,9 +125,10 @@ impl Planner {
                 return;
             }
             // If a run has only one power loss, it is the one that loses most.
-            let burst = match missing.contains(&NemesisKind::Power) {
-                true => Window::Blackout.draw(Burst::new(self)),
-                false => self.overlap(&missing),
+            let burst = if missing.contains(&NemesisKind::Power) {
+                Window::Blackout.draw(Burst::new(self))
+            } else {
+                self.overlap(&missing)
             };
             self.append(schedule, burst);
         }
@@ -141,7 +142,7 @@ impl Planner {
             .shape
             .kinds
             .iter()
-            .filter(|kind| Layer::of(**kind) != Layer::Degradation);
+            .filter(|kind| FaultLayer::of(**kind) != FaultLayer::Degradation);
         let severe = Vec::from_iter(severe.map(|kind| (*kind, self.cost(*kind))));
         self.solo = is_solo
             .then(|| self.solos.draw(&mut self.random, severe))
@@ -176,10 +177,10 @@ impl Planner {
                 kinds
                     .iter()
                     .copied()
-                    .filter(|kind| Layer::of(*kind) == layer),
+                    .filter(|kind| FaultLayer::of(*kind) == layer),
             )
         };
-        let outage = self.kind(&of(Layer::Outage, kinds));
+        let outage = self.kind(&of(FaultLayer::Outage, kinds));
         let mut left = kinds.to_vec();
         if outage.is_some_and(|kind| self.cost(kind) > 1) {
             // They would make a slow boot take minutes.
@@ -187,7 +188,11 @@ impl Planner {
         }
         let mut burst = Burst::new(self);
         let (lasts_ms, mut at_ms) = (burst.duration_ms(), 0);
-        for layer in [Layer::Degradation, Layer::Degradation, Layer::Cut] {
+        for layer in [
+            FaultLayer::Degradation,
+            FaultLayer::Degradation,
+            FaultLayer::Cut,
+        ] {
             if let Some(kind) = burst.planner.kind(&of(layer, &left)) {
                 left.retain(|other| *other != kind);
                 let target = burst.planner.target(kind, &Target::ALL);
@@ -206,7 +211,7 @@ impl Planner {
             fault.until_restarted = !is_alone && fault.action.ends_server();
         }
         if let [_] = kinds {
-            burst.sharpen_last();
+            burst.intensify_last();
         }
         burst.finish()
     }
@@ -290,9 +295,9 @@ pub(super) fn targets(kind: NemesisKind, machines: usize) -> Vec<Target> {
 /// Returns the fewest machines among which a kind can happen.
 pub const fn machines_needed(kind: NemesisKind) -> usize {
     use NemesisKind::{Bridge, Delay, Loss, Ring, SlowLink};
-    match (kind, Layer::of(kind)) {
+    match (kind, FaultLayer::of(kind)) {
         (Bridge | Ring, _) => 3,
-        (Delay | Loss | SlowLink, _) | (_, Layer::Cut) => 2,
+        (Delay | Loss | SlowLink, _) | (_, FaultLayer::Cut) => 2,
         _ => 1,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Layer, Planned, Target};
+use super::{FaultLayer, Planned, Target};
 
 /// A permutation of the machines, from their names in a schedule to those in this run. It changes as little as it can, so that two
 /// faults for the same machine stay together.
@@ -49,7 +49,7 @@ impl Roles {
         let before = self.player(part);
         let severe = active
             .iter()
-            .filter(|fault| fault.action.layer() != Layer::Degradation);
+            .filter(|fault| fault.action.layer() != FaultLayer::Degradation);
         let mut held = severe.flat_map(|fault| &fault.machines);
         if held.any(|name| *name == before || name == machine) {
             return;

@@ -1,10 +1,10 @@
-//! Injects a schedule. `timeline` decides when each fault begins and ends, and `machines` does it to the lab.
+//! Injects a schedule. `timeline` decides when each fault begins and ends, and `injector` does it to the lab.
 
-mod machines;
+mod injector;
 mod position;
 mod timeline;
 
 pub(crate) use self::{
-    machines::Machines,
-    timeline::{Nemesis, Progress},
+    injector::FaultInjector,
+    timeline::{Nemesis, ScheduleOutcome},
 };

@@ -6,38 +6,38 @@ use mvm_clock::Instant;
 
 /// A position in a schedule. The totals grow if faults are postponed or added.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Position {
+pub(crate) struct SchedulePosition {
     pub(super) injected: usize,
     pub(super) queued: usize,
     /// The schedule's clock, and its value at the end.
     pub(super) now_ms: u64,
     pub(super) end_ms: u64,
-    pub(super) clock: Clock,
+    pub(super) clock: ScheduleClock,
 }
 
 /// What the schedule's clock does.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Clock {
+pub(super) enum ScheduleClock {
     #[default]
     Stopped,
     WaitsFor(&'static str),
     RunsSince(Instant),
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for SchedulePosition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let total = self.injected + self.queued;
         if total > 0 {
             write!(formatter, "fault {} of {total}, ", self.injected)?;
         }
         let [mut now, end] = [self.now_ms, self.end_ms].map(Duration::from_millis);
-        if let Clock::RunsSince(since) = self.clock {
+        if let ScheduleClock::RunsSince(since) = self.clock {
             now = now.saturating_add(since.elapsed()).min(end);
         }
         write!(formatter, "{} of {} s", now.as_secs(), end.as_secs())?;
         match self.clock {
-            Clock::WaitsFor(what) => write!(formatter, ", waiting for {what}"),
-            Clock::Stopped | Clock::RunsSince(_) => Ok(()),
+            ScheduleClock::WaitsFor(what) => write!(formatter, ", waiting for {what}"),
+            ScheduleClock::Stopped | ScheduleClock::RunsSince(_) => Ok(()),
         }
     }
 }

@@ -19,24 +19,24 @@ use mvm_lab_core::{
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Machines,
-    machines::Injection,
-    position::{Clock, Position},
+    FaultInjector,
+    injector::Injection,
+    position::{ScheduleClock, SchedulePosition},
 };
 use crate::{
-    crew::{Crew, State},
     exercised::Span,
-    faults::{Action, Failovers, Layer, Planned, Roles, Target},
+    faults::{Action, Failovers, FaultLayer, Planned, Roles, Target},
+    pool::{ClientPool, PoolState},
     record::Record,
 };
 
 /// How long a burst waits for the system to make progress, once all servers are back. Then it must recover as at the end.
-const PROGRESS_ALLOWED: Duration = Duration::from_secs(15);
-const LEADER_ALLOWED: Duration = Duration::from_secs(2);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How far a schedule got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum ScheduleOutcome {
     Done,
     /// No fault is in force, and the system makes no progress.
     Stalled,
@@ -45,7 +45,7 @@ pub(crate) enum Progress {
 }
 
 /// A fault in force, with the machines that it hit.
-struct Active {
+struct ActiveFault {
     fault: Planned,
     ids: Vec<FaultId>,
     /// Its place in the spans and in the record.
@@ -55,9 +55,9 @@ struct Active {
 /// Injects the faults of a run, and records them.
 pub(crate) struct Nemesis<'a> {
     run: &'a Run,
-    crew: &'a Crew<'a>,
-    machines: &'a Machines<'a>,
-    must_stop: fn(&State) -> bool,
+    pool: &'a ClientPool<'a>,
+    machines: &'a FaultInjector<'a>,
+    must_stop: fn(&PoolState) -> bool,
     every: Duration,
     pub(crate) failovers: Failovers,
     pub(crate) record: Record,
@@ -66,22 +66,22 @@ pub(crate) struct Nemesis<'a> {
     /// The schedule's clock.
     pub(crate) now_ms: u64,
     queue: VecDeque<Planned>,
-    active: Vec<Active>,
+    active: Vec<ActiveFault>,
     roles: Roles,
     last_end: Instant,
     /// Clients work at least until the schedule's clock has this value.
     time_ms: u64,
-    position: watch::Sender<Position>,
+    position: watch::Sender<SchedulePosition>,
 }
 
 /// The way to the faults that are ending.
-struct Endings<'a> {
-    sender: mpsc::UnboundedSender<Active>,
+struct EndingQueue<'a> {
+    sender: mpsc::UnboundedSender<ActiveFault>,
     /// A machine is in here once for each fault that is still ending on it.
     busy: &'a Watched<Vec<String>>,
 }
 
-impl Endings<'_> {
+impl EndingQueue<'_> {
     async fn all_free(&self) {
         self.busy.wait_for(Vec::is_empty).await;
     }
@@ -90,18 +90,19 @@ impl Endings<'_> {
 impl<'a> Nemesis<'a> {
     pub(crate) fn new(
         run: &'a Run,
-        crew: &'a Crew<'a>,
-        machines: &'a Machines<'a>,
+        pool: &'a ClientPool<'a>,
+        machines: &'a FaultInjector<'a>,
         every: Duration,
         record: Record,
     ) -> Nemesis<'a> {
-        let must_stop: fn(&State) -> bool = match record.keep_going {
-            true => |state| state.died.is_some() || state.is_full(),
-            false => |state| state.died.is_some() || state.is_full() || state.judge.has_convicted(),
+        let must_stop: fn(&PoolState) -> bool = if record.keep_going {
+            |state| state.died.is_some() || state.is_full()
+        } else {
+            |state| state.died.is_some() || state.is_full() || state.judge.has_convicted()
         };
         Nemesis {
             run,
-            crew,
+            pool,
             machines,
             must_stop,
             every,
@@ -118,14 +119,14 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    pub(crate) fn position(&self) -> watch::Receiver<Position> {
+    pub(crate) fn position(&self) -> watch::Receiver<SchedulePosition> {
         self.position.subscribe()
     }
 
-    fn publish_position(&self, clock: Clock) {
+    fn publish_position(&self, clock: ScheduleClock) {
         let active = self.active.iter().map(|active| &active.fault);
         let ends = active.chain(&self.queue).map(Planned::end_ms);
-        self.position.send_replace(Position {
+        self.position.send_replace(SchedulePosition {
             injected: self.spans.len(),
             queued: self.queue.len(),
             now_ms: self.now_ms,
@@ -145,7 +146,7 @@ impl<'a> Nemesis<'a> {
 
     /// Injects the faults that were added, and lets clients work until `time` at least. No fault is in force afterwards.
     #[boxed]
-    pub(crate) async fn work(&mut self, time: Duration) -> Outcome<Progress> {
+    pub(crate) async fn work(&mut self, time: Duration) -> Outcome<ScheduleOutcome> {
         self.time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let (busy, machines) = (&Watched::default(), self.machines);
@@ -162,7 +163,7 @@ impl<'a> Nemesis<'a> {
             }
         };
         let beginning = async {
-            let endings = Endings { sender, busy };
+            let endings = EndingQueue { sender, busy };
             let progress = self.follow(&endings).await?;
             while !self.active.is_empty() {
                 self.end(0, &endings);
@@ -173,7 +174,7 @@ impl<'a> Nemesis<'a> {
         Ok(try_join(beginning, ending).await?.0)
     }
 
-    async fn follow(&mut self, endings: &Endings<'_>) -> Outcome<Progress> {
+    async fn follow(&mut self, endings: &EndingQueue<'_>) -> Outcome<ScheduleOutcome> {
         // The machines that others must take over from before the clock runs again.
         let mut deposed: Option<Vec<String>> = None;
         loop {
@@ -195,7 +196,7 @@ impl<'a> Nemesis<'a> {
                     self.await_failover(&machines).await;
                 }
                 if !self.advance_to(due_ms).await {
-                    return Ok(Progress::Stopped);
+                    return Ok(ScheduleOutcome::Stopped);
                 }
             }
             if let Some((_, place)) = ends {
@@ -203,11 +204,11 @@ impl<'a> Nemesis<'a> {
                 let awaited = self.active[place].fault.until_restarted;
                 self.end(place, endings);
                 if awaited {
-                    self.publish_position(Clock::WaitsFor("a restart"));
+                    self.publish_position(ScheduleClock::WaitsFor("a restart"));
                     self.unless_stopped(endings.all_free()).await;
                 }
             } else if next_start.is_none() {
-                return Ok(Progress::Done);
+                return Ok(ScheduleOutcome::Done);
             } else if let Some(progress) = self.begin_next(endings, &mut deposed).await? {
                 return Ok(progress);
             }
@@ -217,17 +218,17 @@ impl<'a> Nemesis<'a> {
     /// Lets the clock run. Returns false if the run must end first.
     async fn advance_to(&mut self, due_ms: u64) -> bool {
         let (began, lasts) = (Instant::now(), Duration::from_millis(due_ms - self.now_ms));
-        self.publish_position(Clock::RunsSince(began));
+        self.publish_position(ScheduleClock::RunsSince(began));
         let is_due = self.unless_stopped(sleep(lasts)).await.is_some();
         self.now_ms += u64::try_from(began.elapsed().min(lasts).as_millis()).unwrap_or(0);
-        self.publish_position(Clock::Stopped);
+        self.publish_position(ScheduleClock::Stopped);
         is_due
     }
 
     async fn unless_stopped<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            () = self.crew.until(self.must_stop) => None,
+            () = self.pool.until(self.must_stop) => None,
             result = wait => Some(result),
         }
     }
@@ -235,14 +236,14 @@ impl<'a> Nemesis<'a> {
     /// Begins the first fault of the queue, or moves it. Returns why the schedule cannot continue, if it cannot.
     async fn begin_next(
         &mut self,
-        endings: &Endings<'_>,
+        endings: &EndingQueue<'_>,
         deposed: &mut Option<Vec<String>>,
-    ) -> Outcome<Option<Progress>> {
+    ) -> Outcome<Option<ScheduleOutcome>> {
         if self.active.is_empty() {
             match self.unless_stopped(self.await_progress(endings)).await {
                 Some(true) => {}
-                Some(false) => return Ok(Some(Progress::Stalled)),
-                None => return Ok(Some(Progress::Stopped)),
+                Some(false) => return Ok(Some(ScheduleOutcome::Stalled)),
+                None => return Ok(Some(ScheduleOutcome::Stopped)),
             }
         }
         let mut fault = self.cast_next();
@@ -254,18 +255,18 @@ impl<'a> Nemesis<'a> {
             !fault.action.needs_guest() || !fault.machines.iter().any(|name| busy.contains(name))
         };
         if !is_free(&fault, &endings.busy.get()) {
-            self.publish_position(Clock::WaitsFor("a restart"));
+            self.publish_position(ScheduleClock::WaitsFor("a restart"));
             let freed = endings.busy.wait_for(|busy| is_free(&fault, busy));
             // Another machine may lead by then, so the fault is cast again.
             return Ok(self
                 .unless_stopped(freed)
                 .await
                 .is_none()
-                .then_some(Progress::Stopped));
+                .then_some(ScheduleOutcome::Stopped));
         }
         self.queue.pop_front();
         fault.at_ms = self.now_ms;
-        self.publish_position(Clock::Stopped);
+        self.publish_position(ScheduleClock::Stopped);
         let from = self.history_time();
         match self.machines.inject(&fault).await {
             Ok(Injection { ids, missed, error }) => {
@@ -285,7 +286,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn cast_next(&mut self) -> Planned {
-        let leader = self.crew.state().leader.clone();
+        let leader = self.pool.state().leader.clone();
         let active = Vec::from_iter(self.active.iter().map(|active| &active.fault));
         self.roles.cast(&self.queue[0], leader.as_deref(), &active)
     }
@@ -307,36 +308,36 @@ impl<'a> Nemesis<'a> {
 
     /// Waits for a successful change after the last fault, and for the leader that made it. A fault on a system that does nothing
     /// tests nothing.
-    async fn await_progress(&self, endings: &Endings<'_>) -> bool {
-        self.publish_position(Clock::WaitsFor("the system to make progress"));
+    async fn await_progress(&self, endings: &EndingQueue<'_>) -> bool {
+        self.publish_position(ScheduleClock::WaitsFor("the system to make progress"));
         let since = self.last_end;
         let gives_up = async {
             endings.all_free().await;
-            sleep(PROGRESS_ALLOWED.min(self.every * 3)).await;
+            sleep(PROGRESS_TIMEOUT.min(self.every * 3)).await;
         };
         tokio::select! {
             biased;
-            () = self.crew.until(|state| state.makes_progress(since, &[])) => {}
+            () = self.pool.until(|state| state.makes_progress(since, &[])) => {}
             () = gives_up => return false,
         }
-        self.crew.leader(LEADER_ALLOWED).await;
+        self.pool.leader(LEADER_TIMEOUT).await;
         true
     }
 
     /// Waits until a machine that is not among `machines` leads, if clients know that, and a change has succeeded at one.
     async fn await_failover(&mut self, machines: &[String]) {
-        self.publish_position(Clock::WaitsFor("a failover"));
+        self.publish_position(ScheduleClock::WaitsFor("a failover"));
         let began = Instant::now();
-        let has_taken_over = |state: &State| {
+        let has_taken_over = |state: &PoolState| {
             let still_leads = state
                 .leader
                 .as_ref()
                 .is_some_and(|leader| machines.contains(leader));
             !still_leads && state.makes_progress(began, machines)
         };
-        let leader = self.crew.state().leader.clone();
+        let leader = self.pool.state().leader.clone();
         let waited = self
-            .crew
+            .pool
             .within(self.failovers.allowed(self.every), has_taken_over);
         // Without a known leader, the fault may have hit a follower, and a quick success says nothing about failovers.
         if let Some(has_happened) = self.unless_stopped(waited).await
@@ -349,10 +350,10 @@ impl<'a> Nemesis<'a> {
 
     fn began(&mut self, fault: Planned, ids: Vec<FaultId>, from: u64) -> Outcome {
         // The writes that are in flight now are the likeliest to be lost.
-        if fault.action.layer() != Layer::Degradation {
-            self.crew.seal();
+        if fault.action.layer() != FaultLayer::Degradation {
+            self.pool.seal();
         }
-        self.crew
+        self.pool
             .state()
             .coverage
             .count_fault(fault.action.kind(), fault.target);
@@ -363,7 +364,7 @@ impl<'a> Nemesis<'a> {
         });
         self.record.faults.push(fault.clone());
         let span = self.spans.len() - 1;
-        self.active.push(Active { fault, ids, span });
+        self.active.push(ActiveFault { fault, ids, span });
         self.publish_disturbed();
         self.save(self.run.folder.path())
     }
@@ -372,7 +373,9 @@ impl<'a> Nemesis<'a> {
         if self.active[place].fault.again.is_empty() {
             return Ok(());
         }
-        self.publish_position(Clock::WaitsFor("restarts, which the fault hits again"));
+        self.publish_position(ScheduleClock::WaitsFor(
+            "restarts, which the fault hits again",
+        ));
         let active = &mut self.active[place];
         active.ids = self
             .machines
@@ -384,10 +387,10 @@ impl<'a> Nemesis<'a> {
         self.save(self.run.folder.path())
     }
 
-    fn end(&mut self, place: usize, endings: &Endings<'_>) {
+    fn end(&mut self, place: usize, endings: &EndingQueue<'_>) {
         let active = self.active.remove(place);
-        if active.fault.action.layer() == Layer::Cut {
-            self.crew.seal();
+        if active.fault.action.layer() == FaultLayer::Cut {
+            self.pool.seal();
         }
         if active.fault.action.needs_guest() {
             endings
@@ -402,8 +405,8 @@ impl<'a> Nemesis<'a> {
 
     fn publish_disturbed(&self) {
         let faults = self.active.iter().map(|active| &active.fault);
-        let severe = faults.filter(|fault| fault.action.layer() != Layer::Degradation);
-        self.crew
+        let severe = faults.filter(|fault| fault.action.layer() != FaultLayer::Degradation);
+        self.pool
             .set_disturbed(severe.flat_map(|fault| fault.machines.clone()).collect());
     }
 
@@ -433,14 +436,14 @@ impl<'a> Nemesis<'a> {
             return Ok(());
         };
         self.record.leader_change = Some(kind);
-        self.crew.set_disturbed(fault.machines.clone());
+        self.pool.set_disturbed(fault.machines.clone());
         let (began, allowed) = (Instant::now(), self.failovers.allowed(self.every));
         let has_changed = self
-            .crew
+            .pool
             .within(allowed, |state| state.leader.as_deref() != Some(leader))
             .await;
         self.failovers.observe(has_changed.then(|| began.elapsed()));
-        self.crew.set_disturbed(Vec::new());
+        self.pool.set_disturbed(Vec::new());
         self.machines.end(&fault, &ids).await
     }
 
@@ -457,12 +460,12 @@ impl<'a> Nemesis<'a> {
 
 /// Ends a fault, and frees each of its machines when its server is back or the schedule is over.
 async fn end(
-    machines: &Machines<'_>,
-    active: Active,
+    machines: &FaultInjector<'_>,
+    active: ActiveFault,
     busy: &Watched<Vec<String>>,
     is_over: &Watched<bool>,
 ) -> Outcome {
-    let Active { fault, ids, .. } = active;
+    let ActiveFault { fault, ids, .. } = active;
     machines.end(&fault, &ids).await?;
     if !fault.action.needs_guest() {
         return Ok(());

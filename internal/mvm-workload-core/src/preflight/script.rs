@@ -99,9 +99,10 @@ fn missing_interpreter(line: &str, folder: &Path) -> Option<Mistake> {
     // Options and variables of `env` may change where it looks.
     let is_name = |word: &&str| !word.starts_with('-') && !word.contains('=');
     let name = words.find(|word| *word != "-S").filter(is_name)?;
-    match interpreter.ends_with("/env") && locate(name.as_ref(), folder).is_none() {
-        true => missing(name),
-        false => None,
+    if interpreter.ends_with("/env") && locate(name.as_ref(), folder).is_none() {
+        missing(name)
+    } else {
+        None
     }
 }
 

@@ -141,8 +141,8 @@ async fn the_request_is_open_with_the_place() {
     let script = r#"read -r line; echo "$line" >&2; echo '{"type":"ok"}'"#;
     let command = ["sh", "-c", script].map(OsString::from);
     let log = folder.path().join("client.log");
-    let place = Place::at(DataModel::Counter, &["127.0.0.1:1"]);
-    check(&command, folder.path(), &log, &place).await.unwrap();
+    let config = ClientConfig::at(DataModel::Counter, &["127.0.0.1:1"]);
+    check(&command, folder.path(), &log, &config).await.unwrap();
     let request: protocol::Call = serde_json::from_slice(&std::fs::read(log).unwrap()).unwrap();
-    assert_eq!((request.f.as_str(), request.value), ("open", json!(place)));
+    assert_eq!((request.f.as_str(), request.value), ("open", json!(config)));
 }

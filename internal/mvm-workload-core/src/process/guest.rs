@@ -45,9 +45,10 @@ impl GuestProcess {
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let input = self.input.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        match input.write_all(bytes).await.map_err(io::Error::other)? {
-            true => Ok(()),
-            false => Err(io::ErrorKind::BrokenPipe.into()),
+        if input.write_all(bytes).await.map_err(io::Error::other)? {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::BrokenPipe.into())
         }
     }
 

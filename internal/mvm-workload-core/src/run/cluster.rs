@@ -17,9 +17,11 @@ use mvm_lab_core::{
 };
 use mvm_machine::cache::Cache;
 
-use super::{inputs, not_set_up, ports, unknown, waiting::explained, without_blame};
+use super::{
+    downgrade_to_unknown, inputs, ports, setup_failure, status::with_wait_status, unknown,
+};
 use crate::{
-    crew::{Addresses, Launcher},
+    pool::{Addresses, ClientLauncher},
     spec::Spec,
 };
 
@@ -27,7 +29,7 @@ use crate::{
 const QUICK_START: Duration = Duration::from_secs(12);
 
 /// Machines that listen, with their ports on the host.
-pub(super) struct Cluster<'r> {
+pub(super) struct RunningCluster<'r> {
     run: &'r Run,
     pub(super) addresses: Addresses,
     /// How long it took to form on this host.
@@ -39,13 +41,13 @@ pub(super) struct Cluster<'r> {
     _forwards: Vec<Forward>,
 }
 
-impl<'r> Cluster<'r> {
-    pub(super) async fn start(run: &'r Run, spec: &Spec) -> Outcome<Cluster<'r>> {
+impl<'r> RunningCluster<'r> {
+    pub(super) async fn start(run: &'r Run, spec: &Spec) -> Outcome<RunningCluster<'r>> {
         let inputs = inputs::of(spec);
         // Outside of any step: if a script must start again, this future is dropped here.
         let is_restored = !spec.request.is_prepared && run.restore_formed(&inputs).await?;
-        let started = Cluster::reach(run, spec, inputs, is_restored);
-        run.step("start the cluster", started.map_err(without_blame))
+        let started = RunningCluster::reach(run, spec, inputs, is_restored);
+        run.step("start the cluster", started.map_err(downgrade_to_unknown))
             .await
     }
 
@@ -55,7 +57,7 @@ impl<'r> Cluster<'r> {
         spec: &Spec,
         inputs: String,
         is_restored: bool,
-    ) -> Outcome<Cluster<'r>> {
+    ) -> Outcome<RunningCluster<'r>> {
         let clients = ClientMachine::start(run).await?.map(Arc::new);
         // Virtual time says nothing about this host.
         let cache = Cache::for_user().ok().filter(|_| clients.is_none());
@@ -80,7 +82,7 @@ impl<'r> Cluster<'r> {
         };
         let (addresses, _forwards) = forward(run, spec, clients.as_ref()).await?;
         let restored = is_restored.then_some(inputs);
-        Ok(Cluster {
+        Ok(RunningCluster {
             run,
             addresses,
             first_start,
@@ -118,15 +120,15 @@ async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> O
     let allowed = spec.section.setup;
     ports::start_all(run, spec).await?;
     let (addresses, _forwards) = forward(run, spec, clients).await?;
-    let launcher = Launcher::new(spec, addresses, run.folder.path());
+    let launcher = ClientLauncher::new(spec, addresses, run.folder.path());
     let formed = async {
         drop(launcher.set_up(allowed).await?);
         launcher.probe(allowed).await
     };
     let what = || "the client's setup, and for a read on each machine".to_owned();
-    explained(run, allowed, what, formed)
+    with_wait_status(run, allowed, what, formed)
         .await
-        .map_err(|setback| not_set_up(spec, setback))?;
+        .map_err(|failure| setup_failure(spec, failure))?;
     Ok(began.elapsed())
 }
 

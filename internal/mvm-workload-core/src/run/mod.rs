@@ -5,8 +5,8 @@ mod inputs;
 mod phases;
 mod ports;
 mod recovery;
+mod status;
 mod verdict;
-mod waiting;
 
 use std::sync::Arc;
 
@@ -20,26 +20,26 @@ use mvm_lab_core::{
 use mvm_text::{counted, duration::show};
 use serde_json::Value as Json;
 
-use self::{cluster::Cluster, phases::Phases, waiting::Unfinished};
+use self::{cluster::RunningCluster, phases::RunPhases, status::InterruptReporter};
 use crate::{
-    crew::{self, Crew, Launcher, Setback},
-    nemesis::Machines,
+    nemesis::FaultInjector,
+    pool::{self, ClientFailure, ClientLauncher, ClientPool},
     record::Broken,
     spec::Spec,
 };
 
 /// The end of a run that proved something.
-pub(crate) enum End {
+pub(crate) enum RunResult {
     /// With what was counted.
     Passed(Json),
     Violation(Broken, String),
 }
 
-impl End {
+impl RunResult {
     pub(crate) fn into_result(self) -> Outcome<Json> {
         match self {
-            End::Passed(counted) => Ok(counted),
-            End::Violation(_, message) => Err(Failure::broken(message)),
+            RunResult::Passed(counted) => Ok(counted),
+            RunResult::Violation(_, message) => Err(Failure::broken(message)),
         }
     }
 }
@@ -71,7 +71,7 @@ pub fn scenario(spec: Spec, name: String, topology: Topology) -> Scenario {
 pub async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
     match spec.section.client {
         ClientPlan::BuiltIn(_) => Ok(None),
-        ClientPlan::Program(_) => crew::try_client(spec).await,
+        ClientPlan::Program(_) => pool::try_client(spec).await,
     }
 }
 
@@ -88,10 +88,10 @@ pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
 
 /// Like [`run`], but returns a violation as a value.
 #[boxed]
-pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<End> {
-    let cluster = Cluster::start(run, spec).await?;
-    let launcher = Launcher::new(spec, cluster.addresses.clone(), run.folder.path());
-    let finding = Machines::new(
+pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<RunResult> {
+    let cluster = RunningCluster::start(run, spec).await?;
+    let launcher = ClientLauncher::new(spec, cluster.addresses.clone(), run.folder.path());
+    let finding = FaultInjector::new(
         run,
         spec.servers(run),
         spec.section.port,
@@ -100,41 +100,41 @@ pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<End> {
     let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;
     let observer = match observer {
         Ok(observer) => observer,
-        Err(setback @ Setback::Refused(_)) => {
-            return Err(cluster.did_not_serve(not_set_up(spec, setback)));
+        Err(failure @ ClientFailure::Refused(_)) => {
+            return Err(cluster.did_not_serve(setup_failure(spec, failure)));
         }
-        Err(setback) => return Err(not_set_up(spec, setback)),
+        Err(failure) => return Err(setup_failure(spec, failure)),
     };
     if let Some(why) = machines.wrong_server_at_start() {
         return Err(cluster.did_not_serve(unknown(why)));
     }
-    let crew = Crew::new(launcher, run.network().seed().0, run.began().into());
-    let crew = crew.map_err(|error| Failure::trouble(&error))?;
-    let mut phases = Phases::new(run, spec, &cluster, &crew, &machines)?;
-    let mut unfinished = Unfinished {
+    let pool = ClientPool::new(launcher, run.network().seed().0, run.began().into());
+    let pool = pool.map_err(|error| Failure::trouble(&error))?;
+    let mut phases = RunPhases::new(run, spec, &cluster, &pool, &machines)?;
+    let mut unfinished = InterruptReporter {
         run,
         spec,
-        crew: Some(&crew),
+        pool: Some(&pool),
     };
     let ended = tokio::select! {
         biased;
-        () = crew.until(|state| state.broken.is_some()) => Ok(()),
+        () = pool.until(|state| state.broken.is_some()) => Ok(()),
         ended = phases.run() => ended,
-        never = crew.run(observer) => match never {},
+        never = pool.run(observer) => match never {},
     };
     let healed = machines.heal().await;
     let ended = ended.and(healed.map_err(Into::into));
     // The history is then that of two servers, so not even a violation counts.
     if let Some(why) = machines.wrong_server_now().await {
-        crew.state().broken.get_or_insert(why);
+        pool.state().broken.get_or_insert(why);
     }
-    unfinished.crew = None;
-    verdict::conclude(run, spec, &crew, phases.into_nemesis(), ended).await
+    unfinished.pool = None;
+    verdict::conclude(run, spec, &pool, phases.into_nemesis(), ended).await
 }
 
-fn not_set_up(spec: &Spec, setback: Setback) -> Failure {
-    unknown(match setback {
-        Setback::Refused(why) | Setback::Silent(why) => {
+fn setup_failure(spec: &Spec, failure: ClientFailure) -> Failure {
+    unknown(match failure {
+        ClientFailure::Refused(why) | ClientFailure::Silent(why) => {
             format!(
                 "the system was not ready within {}: {why}",
                 show(spec.section.setup)
@@ -153,7 +153,7 @@ pub(crate) fn unknown(message: impl Into<String>) -> Failure {
 }
 
 /// A command of ours that fails, as on a slow host, is no violation.
-fn without_blame(failure: Failure) -> Failure {
+fn downgrade_to_unknown(failure: Failure) -> Failure {
     match failure.verdict {
         Verdict::Failed => unknown(failure.message),
         _ => failure,

@@ -11,40 +11,40 @@ use mvm_lab_core::{
 use mvm_text::{counted, duration::show};
 
 use super::{
-    cluster::Cluster,
+    cluster::RunningCluster,
+    downgrade_to_unknown,
     ports::failed_service,
-    recovery::{Recovery, Stopped, describe},
+    recovery::{PhaseError, Recovery, describe},
+    status::{with_status, with_wait_status},
     unknown,
-    waiting::{explained, with_status},
-    without_blame,
 };
 use crate::{
     coverage::LeftOut,
-    crew::{Crew, State},
     faults::{Planned, Planner, Shape},
-    nemesis::{Machines, Nemesis, Progress},
+    nemesis::{FaultInjector, Nemesis, ScheduleOutcome},
+    pool::{ClientPool, PoolState},
     record::{self, Record},
     spec::{Source, Spec, SpecError},
 };
 
 /// The kinds that can replace a leader, the quickest and mildest first.
-const DEPOSING: [NemesisKind; 7] = {
+const LEADER_CHANGE_KINDS: [NemesisKind; 7] = {
     use NemesisKind::{Crash, Hang, Kill, Partition, Pause, Power, Stop};
     [Partition, Stop, Hang, Pause, Kill, Crash, Power]
 };
 /// How many times kinds that could not be injected are drawn again.
 const CATCH_UPS: u32 = 3;
-const LEADER_ALLOWED: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the recovery, for operations that have never succeeded.
-const SUCCESS_ALLOWED: Duration = Duration::from_secs(5);
+const SUCCESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the final reads may go without a success, in a system that has recovered and in one that has not.
-const FINAL_ALLOWED: [Duration; 2] = [Duration::from_secs(180), Duration::from_secs(12)];
+const FINAL_TIMEOUT: [Duration; 2] = [Duration::from_secs(180), Duration::from_secs(12)];
 
-pub(super) struct Phases<'a> {
+pub(super) struct RunPhases<'a> {
     run: &'a Run,
     spec: &'a Spec,
-    cluster: &'a Cluster<'a>,
-    crew: &'a Crew<'a>,
+    cluster: &'a RunningCluster<'a>,
+    pool: &'a ClientPool<'a>,
     recovery: Recovery<'a>,
     nemesis: Nemesis<'a>,
     /// The kinds that were asked for and can happen.
@@ -52,14 +52,14 @@ pub(super) struct Phases<'a> {
     left_out: Vec<LeftOut>,
 }
 
-impl<'a> Phases<'a> {
+impl<'a> RunPhases<'a> {
     pub(super) fn new(
         run: &'a Run,
         spec: &'a Spec,
-        cluster: &'a Cluster<'a>,
-        crew: &'a Crew<'a>,
-        machines: &'a Machines<'a>,
-    ) -> Outcome<Phases<'a>> {
+        cluster: &'a RunningCluster<'a>,
+        pool: &'a ClientPool<'a>,
+        machines: &'a FaultInjector<'a>,
+    ) -> Outcome<RunPhases<'a>> {
         let (section, mut choice) = (&spec.section, spec.section.faults.clone());
         let ruled_out = machines.ruled_out(&choice, spec.request.has_script);
         LeftOut::apply(&ruled_out, &mut choice)
@@ -82,18 +82,18 @@ impl<'a> Phases<'a> {
             broken: None,
             lost: None,
         };
-        let mut nemesis = Nemesis::new(run, crew, machines, section.every, record);
+        let mut nemesis = Nemesis::new(run, pool, machines, section.every, record);
         if let Source::Hunt(hunt) = spec.source() {
             nemesis.failovers = hunt.failovers();
         }
-        Ok(Phases {
+        Ok(RunPhases {
             run,
             spec,
             cluster,
-            crew,
+            pool,
             recovery: Recovery::new(
                 run,
-                crew,
+                pool,
                 machines,
                 spec.request.has_script,
                 section.recovery.max(2 * cluster.first_start),
@@ -110,19 +110,19 @@ impl<'a> Phases<'a> {
 
     /// Runs all steps. Once faults have begun, the final reads are tried whatever went wrong.
     #[boxed]
-    pub(super) async fn run(&mut self) -> Result<(), Stopped> {
+    pub(super) async fn run(&mut self) -> Result<(), PhaseError> {
         let run = self.run;
         run.step("start the clients", self.start_clients()).await?;
         let mut ended = Ok(());
         let faults = async {
-            let (crew, position) = (self.crew, self.nemesis.position());
+            let (pool, position) = (self.pool, self.nemesis.position());
             let text = || {
-                let operations = crew.state().coverage.succeeded();
+                let operations = pool.state().coverage.succeeded();
                 let operations = counted(operations, "operation", "operations");
                 format!("{}; {operations} succeeded", *position.borrow())
             };
             ended = with_status(text, self.inject()).await;
-            match (self.crew.state().judge.violation(), &ended) {
+            match (self.pool.state().judge.violation(), &ended) {
                 (Some(violation), _) => Err(Failure::broken(format!(
                     "the checker found a violation during the faults: {violation}"
                 ))),
@@ -131,28 +131,32 @@ impl<'a> Phases<'a> {
             }
         };
         let _ = run.step("inject faults", faults).await;
-        if !matches!(ended, Err(Stopped::NotRecovered(_) | Stopped::Doubtful(_))) {
+        if !matches!(
+            ended,
+            Err(PhaseError::NotRecovered(_) | PhaseError::Inconclusive(_))
+        ) {
             let recovered = self.recover().await;
             ended = ended.and(recovered);
         }
         let read = run.step("final reads", self.read_all(ended.is_ok())).await;
-        ended.and(read.map_err(Stopped::from))
+        ended.and(read.map_err(PhaseError::from))
     }
 
     async fn start_clients(&mut self) -> Outcome {
-        self.choose_leader().await.map_err(without_blame)?;
+        self.choose_leader().await.map_err(downgrade_to_unknown)?;
         let (began, allowed) = (Instant::now(), self.spec.section.setup);
-        self.crew.begin();
-        let is_over = |state: &State| {
+        self.pool.begin();
+        let is_over = |state: &PoolState| {
             state.serves_all(began, &[]) || state.died.is_some() || state.judge.has_convicted()
         };
         let what = || {
             format!(
                 "all clients; so far, {}",
-                describe(&self.crew.state().unserved(began, &[]))
+                describe(&self.pool.state().unserved(began, &[]))
             )
         };
-        let is_ready = explained(self.run, allowed, what, self.crew.within(allowed, is_over)).await;
+        let is_ready =
+            with_wait_status(self.run, allowed, what, self.pool.within(allowed, is_over)).await;
         // A change of the leader is a fault, which may end services.
         if self.nemesis.record.leader_change.is_none()
             && let Some(failure) = failed_service(self.run, self.spec).await
@@ -162,7 +166,7 @@ impl<'a> Phases<'a> {
         if is_ready {
             return self.nemesis.save(self.run.folder.path());
         }
-        let unserved = describe(&self.crew.state().unserved(began, &[]));
+        let unserved = describe(&self.pool.state().unserved(began, &[]));
         let failure = unknown(format!(
             "the system was not ready within {}: {unserved}",
             show(allowed)
@@ -172,19 +176,21 @@ impl<'a> Phases<'a> {
 
     /// Replaces the leader of the checkpoint, if the hunt has had enough of it or the original run did.
     async fn choose_leader(&mut self) -> Outcome {
-        let Some(mut leader) = self.crew.leader(LEADER_ALLOWED).await else {
+        let Some(mut leader) = self.pool.leader(LEADER_TIMEOUT).await else {
             return Ok(());
         };
         let kind = match self.spec.source() {
-            Source::Hunt(hunt) if hunt.has_had_enough_of(&leader, self.spec.machines.len()) => {
-                DEPOSING.into_iter().find(|kind| self.kinds.contains(kind))
+            Source::Hunt(hunt) if hunt.has_led_too_often(&leader, self.spec.machines.len()) => {
+                LEADER_CHANGE_KINDS
+                    .into_iter()
+                    .find(|kind| self.kinds.contains(kind))
             }
             Source::Replay { leader_change, .. } => *leader_change,
             Source::Hunt(_) | Source::Seed => None,
         };
         if let Some(kind) = kind {
             self.nemesis.change_leader(kind, &leader).await?;
-            leader = self.crew.state().leader.clone().unwrap_or(leader);
+            leader = self.pool.state().leader.clone().unwrap_or(leader);
         }
         if let Source::Hunt(hunt) = &self.spec.request.source {
             hunt.begins_with(&leader);
@@ -194,11 +200,11 @@ impl<'a> Phases<'a> {
     }
 
     /// Injects the schedule, and then the kinds that are still missing.
-    async fn inject(&mut self) -> Result<(), Stopped> {
+    async fn inject(&mut self) -> Result<(), PhaseError> {
         let mut planner = Planner::new(self.nemesis.record.seed, self.shape());
         let (mut schedule, time) = self.schedule(&mut planner);
         let kinds = Vec::from_iter(schedule.iter().map(|fault| fault.action.kind()));
-        self.crew
+        self.pool
             .state()
             .coverage
             .expect_faults(&kinds, &self.left_out);
@@ -206,20 +212,20 @@ impl<'a> Phases<'a> {
             self.nemesis.add(std::mem::take(&mut schedule));
             let progress = loop {
                 match self.nemesis.work(time).await? {
-                    Progress::Stalled => {
+                    ScheduleOutcome::Stalled => {
                         self.recovery.heal_and_wait(self.nemesis.failovers).await?
                     }
                     progress => break progress,
                 }
             };
-            let missing = self.crew.state().coverage.missing_faults();
+            let missing = self.pool.state().coverage.missing_faults();
             let is_replay = matches!(self.spec.request.source, Source::Replay { .. });
-            if progress == Progress::Stopped || missing.is_empty() || is_replay {
+            if progress == ScheduleOutcome::Stopped || missing.is_empty() || is_replay {
                 break;
             }
             planner.cover(&mut schedule, &missing);
         }
-        if self.crew.state().is_full() {
+        if self.pool.state().is_full() {
             self.run
                 .note("the faults end early, because a longer history could not be checked");
         }
@@ -252,35 +258,34 @@ impl<'a> Phases<'a> {
         }
     }
 
-    async fn recover(&mut self) -> Result<(), Stopped> {
+    async fn recover(&mut self) -> Result<(), PhaseError> {
         let mut recovered = Ok(());
         let step = async {
             recovered = self.recovery.heal_and_wait(self.nemesis.failovers).await;
-            recovered.as_ref().map_err(Stopped::failure).copied()
+            recovered.as_ref().map_err(PhaseError::failure).copied()
         };
         let _ = self.run.step("heal and recover", step).await;
         recovered?;
         let is_complete =
-            |state: &State| state.coverage.missing_operations().is_empty() || is_decided(state);
-        self.crew.within(SUCCESS_ALLOWED, is_complete).await;
+            |state: &PoolState| state.coverage.missing_operations().is_empty() || is_decided(state);
+        self.pool.within(SUCCESS_TIMEOUT, is_complete).await;
         Ok(())
     }
 
     async fn read_all(&self, has_recovered: bool) -> Outcome {
-        let had_violation = self.crew.state().judge.has_convicted();
-        let is_patient = has_recovered && !is_decided(&self.crew.state());
+        let had_violation = self.pool.state().judge.has_convicted();
+        let is_patient = has_recovered && !is_decided(&self.pool.state());
         let (healed, allowed) = (
             self.recovery.healed,
-            FINAL_ALLOWED[usize::from(!is_patient)],
+            FINAL_TIMEOUT[usize::from(!is_patient)],
         );
-        let (crew, late_allowed) = (self.crew, self.recovery.allowed);
+        let (pool, convergence_timeout) = (self.pool, self.recovery.allowed);
         let read = |allowed| async move {
-            let has_read = match has_recovered {
-                true => {
-                    crew.read_until_converged(healed, allowed, late_allowed)
-                        .await
-                }
-                false => crew.read_all(healed, allowed).await,
+            let has_read = if has_recovered {
+                pool.read_until_converged(healed, allowed, convergence_timeout)
+                    .await
+            } else {
+                pool.read_all(healed, allowed).await
             };
             (has_read, allowed)
         };
@@ -289,12 +294,12 @@ impl<'a> Phases<'a> {
                 biased;
                 ended = read(allowed) => ended,
                 // A client that ends at a final read would be started again and again.
-                () = crew.until(|state| state.died.is_some()), if is_patient => read(FINAL_ALLOWED[1]).await,
+                () = pool.until(|state| state.died.is_some()), if is_patient => read(FINAL_TIMEOUT[1]).await,
             }
         };
         let text = || format!("waiting up to {} for each final read", show(allowed));
         let (has_read, allowed) = with_status(text, read).await;
-        let state = self.crew.state();
+        let state = self.pool.state();
         match state.judge.violation() {
             Some(violation) if !had_violation => Err(Failure::broken(violation)),
             _ if has_read => Ok(()),
@@ -307,6 +312,6 @@ impl<'a> Phases<'a> {
 }
 
 /// Returns whether the run cannot pass any more, so that long waits are of no use.
-pub(super) fn is_decided(state: &State) -> bool {
+pub(super) fn is_decided(state: &PoolState) -> bool {
     state.judge.has_convicted() || state.died.is_some()
 }

@@ -13,26 +13,27 @@ use mvm_lab_core::{
 use mvm_text::{duration::show, listed};
 use tokio::sync::watch;
 
-use super::{unknown, waiting::noted};
+use super::{status::with_logged_status, unknown};
 use crate::{failed_service::FailedService, spec::Spec};
 
 /// After this time, the status says what the last attempt to connect found.
-const ATTEMPT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The machines that have booted and do not listen yet, with what was last seen.
-type Closed<'r> = watch::Sender<BTreeMap<&'r str, String>>;
+type ClosedPorts<'r> = watch::Sender<BTreeMap<&'r str, String>>;
 
 /// Each machine's time for its port begins when it has booted. One note names all machines that are still awaited.
 pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
     let (port, allowed) = (spec.section.port, spec.section.setup);
     let routers = run.lab.routers().map(|router| start_if_off(router));
     try_join_all(routers).await?;
-    let closed = &Closed::default();
+    let closed = &ClosedPorts::default();
     let started = run.nodes().map(|node| async move {
-        match spec.machines.iter().any(|server| server == node.name()) {
-            true => start(node, port, allowed, closed).await,
-            false => start_other(node).await,
+        if spec.machines.iter().any(|server| server == node.name()) {
+            start(node, port, allowed, closed).await
+        } else {
+            start_other(node).await
         }
     });
     let text = || {
@@ -43,7 +44,7 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
         let (allowed, machines) = (show(allowed), listed(closed.keys()));
         format!("waiting up to {allowed} for port {port} of {machines}{seen}")
     };
-    noted(run, text, try_join_all(started)).await?;
+    with_logged_status(run, text, try_join_all(started)).await?;
     // A server may listen long before its cluster can fail over. A script has waited for what it needs.
     let checked = spec
         .servers(run)
@@ -74,7 +75,12 @@ async fn start_other(node: &Node) -> Outcome {
     Ok(())
 }
 
-async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed<'r>) -> Outcome {
+async fn start<'r>(
+    node: &'r Node,
+    port: u16,
+    allowed: Duration,
+    closed: &ClosedPorts<'r>,
+) -> Outcome {
     start_if_off(node).await?;
     let (name, began) = (node.name(), Instant::now());
     let is_container = node.member().config.container().is_some();
@@ -87,7 +93,7 @@ async fn start<'r>(node: &'r Node, port: u16, allowed: Duration, closed: &Closed
             break;
         }
         closed.send_modify(|closed| drop(closed.insert(name, seen)));
-        let attempt = allowed.saturating_sub(began.elapsed()).min(ATTEMPT);
+        let attempt = allowed.saturating_sub(began.elapsed()).min(ATTEMPT_TIMEOUT);
         seen = match node.wait_for_open_port(port, attempt).await {
             Err(NodeError::Agent {
                 source: AgentError::PortClosed { last, .. },
@@ -124,7 +130,7 @@ pub(super) async fn unless_a_service_fails<T>(
     let mut work = std::pin::pin!(work);
     let failure = async {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             if let Some(failure) = failed_service(run, spec).await {
                 return failure;
             }

@@ -9,36 +9,36 @@ use mvm_lab_core::{
 };
 use mvm_text::duration::show;
 
-use super::{phases::is_decided, unknown, waiting::explained, without_blame};
+use super::{downgrade_to_unknown, phases::is_decided, status::with_wait_status, unknown};
 use crate::{
-    crew::{Crew, State},
     faults::Failovers,
-    nemesis::Machines,
+    nemesis::FaultInjector,
+    pool::{ClientPool, PoolState},
 };
 
 /// The wait of a run whose verdict is decided, which only prepares the final reads. It is at least twice the longest restart.
-const BRIEF: Duration = Duration::from_secs(10);
+const DECIDED_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two attempts to start servers that have ended.
-const SUPERVISE_EVERY: Duration = Duration::from_secs(5);
+const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
 /// A machine may be overloaded if it wanted a processor for more than this share of the time. Three such machines on two processors
 /// wait for only a third of it.
-const OVERLOADED: f64 = 0.8;
+const OVERLOAD_SHARE: f64 = 0.8;
 
 /// Why the steps of a run ended early.
-pub(super) enum Stopped {
+pub(super) enum PhaseError {
     NotRecovered(String),
     /// The system did not recover, and the host or a client may be the cause.
-    Doubtful(String),
+    Inconclusive(String),
     /// The lab had trouble.
-    Trouble(Failure),
+    Lab(Failure),
 }
 
-impl Stopped {
+impl PhaseError {
     pub(super) fn failure(&self) -> Failure {
         match self {
-            Stopped::NotRecovered(why) => Failure::broken(why),
-            Stopped::Doubtful(why) => unknown(why),
-            Stopped::Trouble(Failure { verdict, message }) => Failure {
+            PhaseError::NotRecovered(why) => Failure::broken(why),
+            PhaseError::Inconclusive(why) => unknown(why),
+            PhaseError::Lab(Failure { verdict, message }) => Failure {
                 verdict: *verdict,
                 message: message.clone(),
             },
@@ -46,16 +46,16 @@ impl Stopped {
     }
 }
 
-impl From<Failure> for Stopped {
-    fn from(failure: Failure) -> Stopped {
-        Stopped::Trouble(without_blame(failure))
+impl From<Failure> for PhaseError {
+    fn from(failure: Failure) -> PhaseError {
+        PhaseError::Lab(downgrade_to_unknown(failure))
     }
 }
 
 pub(super) struct Recovery<'a> {
     run: &'a Run,
-    crew: &'a Crew<'a>,
-    machines: &'a Machines<'a>,
+    pool: &'a ClientPool<'a>,
+    machines: &'a FaultInjector<'a>,
     has_script: bool,
     pub(super) allowed: Duration,
     /// When the faults were last healed.
@@ -65,15 +65,15 @@ pub(super) struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     pub(super) fn new(
         run: &'a Run,
-        crew: &'a Crew<'a>,
-        machines: &'a Machines<'a>,
+        pool: &'a ClientPool<'a>,
+        machines: &'a FaultInjector<'a>,
         has_script: bool,
         allowed: Duration,
     ) -> Recovery<'a> {
         let healed = Instant::now();
         Recovery {
             run,
-            crew,
+            pool,
             machines,
             has_script,
             allowed,
@@ -82,29 +82,30 @@ impl<'a> Recovery<'a> {
     }
 
     /// Heals all faults, and waits until each client and one change have succeeded.
-    pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), Stopped> {
+    pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
         self.machines.heal().await?;
-        self.crew.set_disturbed(Vec::new());
+        self.pool.set_disturbed(Vec::new());
         self.healed = Instant::now();
         let (healed, excused) = (self.healed, self.machines.damaged());
         let restart = 2 * self.machines.longest_restart();
         let allowed = self.allowed.max(restart);
-        let is_back =
-            |state: &State| state.serves_all(healed, &excused) && state.makes_progress(healed, &[]);
+        let is_back = |state: &PoolState| {
+            state.serves_all(healed, &excused) && state.makes_progress(healed, &[])
+        };
         let is_moot = async {
-            self.crew.until(is_decided).await;
-            sleep(BRIEF.max(restart)).await;
+            self.pool.until(is_decided).await;
+            sleep(DECIDED_RECOVERY_TIMEOUT.max(restart)).await;
         };
         let what = || {
             format!(
                 "the recovery; so far, {}",
-                lacks(&self.crew.state(), healed, &excused)
+                lacks(&self.pool.state(), healed, &excused)
             )
         };
         let mut meter = Meter::start(&self.run.lab).await;
         let has_recovered = tokio::select! {
             biased;
-            has_recovered = explained(self.run, allowed, what, self.crew.within(allowed, is_back)) => has_recovered,
+            has_recovered = with_wait_status(self.run, allowed, what, self.pool.within(allowed, is_back)) => has_recovered,
             () = is_moot => return Ok(()),
             never = self.supervise() => match never {},
             never = meter.watch() => match never {},
@@ -114,7 +115,7 @@ impl<'a> Recovery<'a> {
         }
         // Machines that serve may well be busy. That is no excuse for one that idles and does not.
         let (down, works) = {
-            let state = self.crew.state();
+            let state = self.pool.state();
             (
                 state.unserved(healed, &[]),
                 state.makes_progress(healed + allowed * 3 / 4, &[]),
@@ -123,7 +124,7 @@ impl<'a> Recovery<'a> {
         let load = meter
             .load(|machine| !works || down.contains_key(machine))
             .await;
-        let state = self.crew.state();
+        let state = self.pool.state();
         let why = lacks(&state, healed, &excused);
         let why = format!(
             "did not recover within {} after the faults: {why}",
@@ -133,7 +134,7 @@ impl<'a> Recovery<'a> {
             failovers.were_seen() && self.machines.count() > 2 && state.writes_outside(&excused);
         let doubt = if let Some(starvation) = load.starvation() {
             format!("{starvation}; use a quieter host, or a longer recovery in [faults]")
-        } else if load.busy > OVERLOADED {
+        } else if load.busy > OVERLOAD_SHARE {
             format!(
                 "a machine was busy for {:.0} % of that time, so it may only be too slow; unless its server spins, use fewer clients, or a longer recovery in [faults]",
                 load.busy * 100.0
@@ -159,15 +160,17 @@ impl<'a> Recovery<'a> {
                 "the unavailable machines were not overloaded: none was busy for more than {:.0} % of the wait",
                 (load.busy * 100.0).ceil()
             ));
-            return Err(Stopped::NotRecovered(format!("the system {why}")));
+            return Err(PhaseError::NotRecovered(format!("the system {why}")));
         };
-        Err(Stopped::Doubtful(format!("the system {why}; but {doubt}")))
+        Err(PhaseError::Inconclusive(format!(
+            "the system {why}; but {doubt}"
+        )))
     }
 
     /// A server may end while its peers are away, and rely on being started again.
     async fn supervise(&self) -> Infallible {
         loop {
-            sleep(SUPERVISE_EVERY).await;
+            sleep(SUPERVISE_INTERVAL).await;
             // If it fails, the machine is reported as not serving.
             let _ = self.machines.start_servers().await;
         }
@@ -175,7 +178,7 @@ impl<'a> Recovery<'a> {
 }
 
 /// Returns what is missing of a recovery.
-fn lacks(state: &State, healed: Instant, excused: &[String]) -> String {
+fn lacks(state: &PoolState, healed: Instant, excused: &[String]) -> String {
     match state.unserved(healed, excused) {
         unserved if unserved.is_empty() => "no change succeeded".to_owned(),
         unserved => describe(&unserved),
@@ -202,7 +205,7 @@ mod tests {
 
     #[test]
     fn trouble_of_the_lab_is_no_violation() {
-        let failure = Stopped::from(Failure::broken("no systemd")).failure();
+        let failure = PhaseError::from(Failure::broken("no systemd")).failure();
         assert_eq!(
             (failure.verdict, failure.message.as_str()),
             (Verdict::Unknown, "no systemd")

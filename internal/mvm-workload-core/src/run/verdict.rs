@@ -10,18 +10,18 @@ use mvm_lab_core::{
 use mvm_text::{counted, listed};
 use serde_json::json;
 
-use super::{End, recovery::Stopped, unknown};
+use super::{RunResult, recovery::PhaseError, unknown};
 use crate::{
-    crew::{Crew, State},
     exercised::Exercised,
-    judge::{Checked, Judged},
+    judge::{CheckResult, Judged},
     nemesis::Nemesis,
+    pool::{ClientPool, PoolState},
     record::{self, Broken},
     spec::{Source, Spec},
 };
 
 /// How long the check of the whole history may take.
-const CHECK_ALLOWED: Duration = Duration::from_secs(120);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// A replay of a run that ended early lets clients work for so much longer.
 const AFTERWARDS_MS: u64 = 3000;
 const LINES_SHOWN: usize = 12;
@@ -29,19 +29,19 @@ const LINES_SHOWN: usize = 12;
 pub(super) async fn conclude(
     run: &Run,
     spec: &Spec,
-    crew: &Crew<'_>,
+    pool: &ClientPool<'_>,
     mut nemesis: Nemesis<'_>,
-    ended: Result<(), Stopped>,
-) -> Outcome<End> {
+    ended: Result<(), PhaseError>,
+) -> Outcome<RunResult> {
     let (exercised, coverage) = {
-        let state = crew.state();
+        let state = pool.state();
         (
             Exercised::of(state.judge.events(), &nemesis.spans, state.leader_changes),
             state.coverage.clone(),
         )
     };
     coverage.to_string().lines().for_each(|line| run.note(line));
-    run.note(match crew.state().leader {
+    run.note(match pool.state().leader {
         Some(_) => exercised.words(),
         None => exercised.counts(),
     });
@@ -53,9 +53,9 @@ pub(super) async fn conclude(
     (record.exercised, record.coverage) = (Some(exercised), Some(coverage.clone()));
     let mut end = Err(unknown("the history was not checked"));
     let step = async {
-        let mut checked = check(crew, &ended).await;
+        let mut checked = check(pool, &ended).await;
         // A replica may be behind without having lost anything.
-        if spec.section.reads == Reads::Local && !crew.state().judge.allows_late_reads() {
+        if spec.section.reads == Reads::Local && !pool.state().judge.allows_late_reads() {
             checked.lost = 0;
         }
         for note in &checked.notes {
@@ -63,17 +63,17 @@ pub(super) async fn conclude(
         }
         // After a client has ended, the checker's advice to run for longer would mislead.
         let doubt =
-            (checked.judged.validity == Validity::Unknown).then(|| match crew.state().died {
+            (checked.judged.validity == Validity::Unknown).then(|| match pool.state().died {
                 Some(_) => "the history is incomplete, because a client ended".to_owned(),
                 None => checked.judged.reason.clone(),
             });
-        let decided = decide(&crew.state(), &mut checked, ended, &exercised);
+        let decided = decide(&pool.state(), &mut checked, ended, &exercised);
         record.lost = Some(checked.lost).filter(|lost| *lost > 0 && decided.is_ok());
         record.broken = decided.as_ref().ok().copied().flatten();
         let folder = run.folder.path();
         let written = record
             .write(folder)
-            .and_then(|()| record::write_judged(folder, &checked.judged, &checked.findings));
+            .and_then(|()| record::write_verdict(folder, &checked.judged, &checked.findings));
         let Judged {
             validity,
             reason,
@@ -81,10 +81,10 @@ pub(super) async fn conclude(
             ..
         } = checked.judged;
         end = decided.and_then(|broken| match broken {
-            Some(broken) => Ok(End::Violation(broken, reason)),
+            Some(broken) => Ok(RunResult::Violation(broken, reason)),
             None => {
                 written.map_err(|error| Failure::trouble(&error))?;
-                Ok(End::Passed(json!({ "validity": validity.to_string(), "exercised": exercised, "coverage": coverage })))
+                Ok(RunResult::Passed(json!({ "validity": validity.to_string(), "exercised": exercised, "coverage": coverage })))
             }
         });
         match (validity, doubt) {
@@ -105,12 +105,12 @@ fn excerpt(explanation: &[String]) -> String {
     }
 }
 
-async fn check(crew: &Crew<'_>, ended: &Result<(), Stopped>) -> Checked {
+async fn check(pool: &ClientPool<'_>, ended: &Result<(), PhaseError>) -> CheckResult {
     let (case, finals_from) = {
-        let mut state = crew.state();
+        let mut state = pool.state();
         // If the lab or the host kept the system from recovering, what the final reads miss may only be late.
         let is_final =
-            state.has_read_all() && matches!(ended, Ok(()) | Err(Stopped::NotRecovered(_)));
+            state.has_read_all() && matches!(ended, Ok(()) | Err(PhaseError::NotRecovered(_)));
         if is_final
             && state.judge.allows_late_reads()
             && let Err(error) = state.mark_final_reads()
@@ -124,16 +124,16 @@ async fn check(crew: &Crew<'_>, ended: &Result<(), Stopped>) -> Checked {
         };
         (case, state.finals_from())
     };
-    let allowed = crate::crew::check_allowed(CHECK_ALLOWED);
+    let allowed = crate::pool::check_timeout(CHECK_TIMEOUT);
     let checked = mvm_clock::blocking(move || case.check(allowed, finals_from)).await;
     checked.unwrap_or_else(|error| Judged::unknown(format!("the checker failed: {error}")).into())
 }
 
 /// Returns how the system failed, if it did, or why that is unknown. `checked` gets the words of the verdict.
 fn decide(
-    state: &State,
-    checked: &mut Checked,
-    ended: Result<(), Stopped>,
+    state: &PoolState,
+    checked: &mut CheckResult,
+    ended: Result<(), PhaseError>,
     exercised: &Exercised,
 ) -> Outcome<Option<Broken>> {
     let judged = &mut checked.judged;
@@ -150,14 +150,14 @@ fn decide(
             judged.reason = format!("{lost}; {}", judged.reason);
             judged.explanation.insert(0, lost);
         }
-        if let Err(Stopped::NotRecovered(why)) = ended {
+        if let Err(PhaseError::NotRecovered(why)) = ended {
             judged.reason += &format!("; also, {why}");
             judged.explanation.push(why);
         }
         return Ok(Some(Broken::Safety));
     } else if let Some(why) = &state.died {
         unknown(why)
-    } else if let Err(Stopped::NotRecovered(why)) = ended {
+    } else if let Err(PhaseError::NotRecovered(why)) = ended {
         if !state.has_read_all() {
             judged.validity = Validity::Unknown;
             judged
@@ -181,7 +181,7 @@ fn decide(
 }
 
 /// Returns what a run lacks to be a pass.
-fn lacks(state: &State, exercised: &Exercised) -> Option<String> {
+fn lacks(state: &PoolState, exercised: &Exercised) -> Option<String> {
     if let Some(operation) = state.coverage.missing_operations().first() {
         let error = state
             .errors

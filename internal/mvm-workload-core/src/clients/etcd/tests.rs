@@ -22,7 +22,7 @@ async fn empty() -> (Mock, mpsc::Receiver<Value>) {
 #[tokio::test]
 async fn accounts_are_filled_only_if_there_are_none() {
     let (server, commits) = empty().await;
-    let mut etcd = Etcd::new(Place::at(DataModel::Bank, &[&server.address]));
+    let mut etcd = Etcd::new(ClientConfig::at(DataModel::Bank, &[&server.address]));
     assert_eq!(
         run(&mut etcd, "setup", Value::Null).await,
         Answer::ok(Value::Null)
@@ -34,7 +34,7 @@ async fn accounts_are_filled_only_if_there_are_none() {
 #[tokio::test]
 async fn a_counter_starts_at_zero() {
     let (server, commits) = empty().await;
-    let mut etcd = Etcd::new(Place::at(DataModel::Counter, &[&server.address]));
+    let mut etcd = Etcd::new(ClientConfig::at(DataModel::Counter, &[&server.address]));
     assert_eq!(
         run(&mut etcd, "read", Value::Null).await,
         Answer::ok(json!(0))
@@ -51,7 +51,7 @@ async fn a_counter_starts_at_zero() {
 #[tokio::test]
 async fn a_transaction_reads_its_own_writes() {
     let (server, commits) = empty().await;
-    let mut etcd = Etcd::new(Place::at(DataModel::RwRegister, &[&server.address]));
+    let mut etcd = Etcd::new(ClientConfig::at(DataModel::RwRegister, &[&server.address]));
     let parts = |read| {
         json!([
             ["r", "k2", null],
@@ -81,7 +81,7 @@ async fn a_deposed_leader_is_not_named() {
         server("9", "9", "3").await,
     ];
     let addresses = servers.each_ref().map(|server| server.address.as_str());
-    let mut etcd = Etcd::new(Place::at(DataModel::Register, &addresses));
+    let mut etcd = Etcd::new(ClientConfig::at(DataModel::Register, &addresses));
     for _ in 0..3 {
         assert_eq!(
             run(&mut etcd, "leader", Value::Null).await,

@@ -7,7 +7,7 @@ use super::{
     },
     *,
 };
-use crate::protocol::End;
+use crate::protocol::Completion;
 
 fn message(tag: u8, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len() + 4).unwrap();
@@ -48,12 +48,12 @@ async fn primary(
 
 #[tokio::test]
 async fn a_commit_with_a_warning_is_unknown() {
-    for (severity, expected) in [("WARNING", End::Info), ("NOTICE", End::Ok)] {
+    for (severity, expected) in [("WARNING", Completion::Info), ("NOTICE", Completion::Ok)] {
         let notice = format!(
             "S{severity}\0V{severity}\0C01000\0Mcanceling wait for synchronous replication\0\0"
         );
         let server = primary("1", move |_| success(&[message(b'N', notice.as_bytes())])).await;
-        let mut client = Postgres::new(Place::at(DataModel::RwRegister, &[&server.address]));
+        let mut client = Postgres::new(ClientConfig::at(DataModel::RwRegister, &[&server.address]));
         for (f, value) in [("write", json!(7)), ("txn", json!([["w", "k1", 7]]))] {
             assert_eq!(run(&mut client, f, value).await.end, expected, "{f}");
         }
@@ -62,15 +62,18 @@ async fn a_commit_with_a_warning_is_unknown() {
 
 #[tokio::test]
 async fn a_timeout_is_unknown_only_in_a_commit_and_the_client_connects_again() {
-    let server = primary("1", |query| match query.starts_with("select") {
-        true => success(&[]),
-        false => Reply::Silence,
+    let server = primary("1", |query| {
+        if query.starts_with("select") {
+            success(&[])
+        } else {
+            Reply::Silence
+        }
     })
     .await;
-    let mut client = Postgres::new(Place::at(DataModel::Counter, &[&server.address]));
+    let mut client = Postgres::new(ClientConfig::at(DataModel::Counter, &[&server.address]));
     for (f, value, expected) in [
-        ("add", json!(3), End::Info),
-        ("txn", json!([["w", "k1", 7]]), End::Fail),
+        ("add", json!(3), Completion::Info),
+        ("txn", json!([["w", "k1", 7]]), Completion::Fail),
     ] {
         assert_eq!(
             run(&mut client, "read", Value::Null).await,
@@ -88,7 +91,7 @@ async fn a_timeout_is_unknown_only_in_a_commit_and_the_client_connects_again() {
 async fn the_primary_of_the_newest_timeline_leads() {
     let old = primary("00000009", |_| Reply::Close).await;
     let new = primary("0000000A", |_| Reply::Close).await;
-    let mut client = Postgres::new(Place::at(
+    let mut client = Postgres::new(ClientConfig::at(
         DataModel::Register,
         &[&old.address, &new.address],
     ));
@@ -106,7 +109,7 @@ async fn a_transaction_reads_registers() {
         _ => success(&[]),
     })
     .await;
-    let mut client = Postgres::new(Place::at(
+    let mut client = Postgres::new(ClientConfig::at(
         DataModel::RwRegister,
         &[&paused.address, &server.address],
     ));
@@ -120,8 +123,12 @@ async fn a_transaction_reads_registers() {
 #[test]
 fn a_conflict_is_known_by_its_code_also_in_a_read() {
     for (code, expected) in [("40001", true), ("40003", false), ("23505", false)] {
-        let trouble = trouble_of(code, "no").of_read();
-        assert_eq!(matches!(trouble, Trouble::Conflict(_)), expected, "{code}");
+        let error = classify_sqlstate(code, "no").of_read();
+        assert_eq!(
+            matches!(error, ClientError::Conflict(_)),
+            expected,
+            "{code}"
+        );
     }
 }
 

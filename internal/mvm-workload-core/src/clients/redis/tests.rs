@@ -15,7 +15,7 @@ use super::{
     },
     *,
 };
-use crate::protocol::End;
+use crate::protocol::Completion;
 
 fn list(words: &[&str]) -> String {
     let items = words
@@ -44,18 +44,18 @@ async fn sentinel(master: &'static str, epoch: &'static str) -> Mock {
 }
 
 fn client(kind: DataModel, server: &Mock) -> Redis {
-    Redis::new(Place::at(kind, &[&server.address]))
+    Redis::new(ClientConfig::at(kind, &[&server.address]))
 }
 
 #[tokio::test]
 async fn a_write_is_sent_once_and_only_a_refusal_is_definite() {
     let error = |code: &str| Reply::with(format!("-{code} details\r\n"));
-    let refusals = REFUSALS.iter().map(|code| (error(code), End::Fail));
+    let refusals = REFUSALS.iter().map(|code| (error(code), Completion::Fail));
     for (reply, expected) in refusals.chain([
-        (Reply::with("+OK\r\n"), End::Ok),
-        (error("TIMEOUT"), End::Info),
-        (error("ERR"), End::Info),
-        (Reply::Close, End::Info),
+        (Reply::with("+OK\r\n"), Completion::Ok),
+        (error("TIMEOUT"), Completion::Info),
+        (error("ERR"), Completion::Info),
+        (Reply::Close, Completion::Info),
     ]) {
         let (commands, received) = mpsc::channel();
         let server = master(move |command| {
@@ -86,9 +86,9 @@ async fn the_client_connects_again_after_a_timeout() {
         respond(&mut redis, &call("add", json!(4)), brief())
             .await
             .end,
-        End::Info
+        Completion::Info
     );
-    assert_eq!(run(&mut redis, "add", json!(3)).await.end, End::Ok);
+    assert_eq!(run(&mut redis, "add", json!(3)).await.end, Completion::Ok);
     assert_eq!(server.connections(), 2);
 }
 
@@ -96,14 +96,17 @@ async fn the_client_connects_again_after_a_timeout() {
 async fn a_write_without_a_master_fails() {
     let server = Mock::redis(|_| Reply::Close).await;
     let answer = run(&mut client(DataModel::Register, &server), "write", json!(7)).await;
-    assert_eq!((answer.end, answer.error.is_some()), (End::Fail, true));
+    assert_eq!(
+        (answer.end, answer.error.is_some()),
+        (Completion::Fail, true)
+    );
 }
 
 #[tokio::test]
 async fn a_drain_that_is_cut_off_at_once_took_nothing() {
     let server = master(|_| Reply::Close).await;
     let answer = run(&mut client(DataModel::Queue, &server), "drain", Value::Null).await;
-    assert_eq!(answer.end, End::Fail);
+    assert_eq!(answer.end, Completion::Fail);
 }
 
 #[tokio::test]
@@ -117,8 +120,8 @@ async fn a_reader_stays_with_its_server_until_that_is_a_replica() {
     })
     .await;
     let new = master(|_| Reply::with("$1\r\n2\r\n")).await;
-    let place = Place::at(DataModel::Register, &[&old.address, &new.address]);
-    let mut redis = Redis::new(place.clone());
+    let config = ClientConfig::at(DataModel::Register, &[&old.address, &new.address]);
+    let mut redis = Redis::new(config.clone());
     for _ in 0..2 {
         assert_eq!(
             run(&mut redis, "read", Value::Null).await,
@@ -126,15 +129,18 @@ async fn a_reader_stays_with_its_server_until_that_is_a_replica() {
         );
     }
     demote.store(true, Ordering::SeqCst);
-    assert_eq!(run(&mut redis, "read", Value::Null).await.end, End::Fail);
+    assert_eq!(
+        run(&mut redis, "read", Value::Null).await.end,
+        Completion::Fail
+    );
     assert_eq!(
         run(&mut redis, "read", Value::Null).await,
         Answer::ok(json!(2))
     );
     // A local read goes to the own machine, whatever its role.
-    let mut local = Redis::new(Place {
+    let mut local = Redis::new(ClientConfig {
         reads: Reads::Local,
-        ..place
+        ..config
     });
     assert_eq!(
         run(&mut local, "read", Value::Null).await,
@@ -146,18 +152,18 @@ async fn a_reader_stays_with_its_server_until_that_is_a_replica() {
 async fn the_sentinel_with_the_newest_epoch_names_the_master() {
     let (old, new) = (sentinel("n1", "1").await, sentinel("n2", "2").await);
     let server = master(|_| Reply::with("+OK\r\n")).await;
-    let mut place = Place::at(DataModel::Register, &[&old.address, &server.address]);
+    let mut config = ClientConfig::at(DataModel::Register, &[&old.address, &server.address]);
     for (guest, mock) in [("n1:26379", &old), ("n2:26379", &new), ("n2:6379", &server)] {
-        place
+        config
             .addresses
             .insert(guest.to_owned(), mock.address.clone());
     }
-    let mut redis = Redis::new(place);
+    let mut redis = Redis::new(config);
     assert_eq!(
         run(&mut redis, "leader", Value::Null).await,
         Answer::ok(json!("n2:6379"))
     );
-    assert_eq!(run(&mut redis, "write", json!(7)).await.end, End::Ok);
+    assert_eq!(run(&mut redis, "write", json!(7)).await.end, Completion::Ok);
 }
 
 #[tokio::test]

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(10);
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// A longer pause after a quick error would miss the moments after a recovery.
 const QUICK_MAX: Duration = Duration::from_millis(320);
 /// An attempt that fails after this time has probably timed out.
-const SLOW: Duration = Duration::from_secs(2);
+const SLOW_ATTEMPT: Duration = Duration::from_secs(2);
 /// Clients that time out and reconnect at once can keep a slow server from ever recovering, which is not what a run tests.
 const SLOW_MAX: Duration = Duration::from_secs(20);
 
 /// A client that has only errors for so long while no fault is in force may have given up reconnecting.
-const STUCK: Duration = Duration::from_secs(12);
+const STUCK_AFTER: Duration = Duration::from_secs(12);
 
 /// The errors of one client since it was last served.
 pub(super) struct Backoff {
@@ -47,7 +47,7 @@ impl Backoff {
     }
 
     pub(super) fn is_stuck(&self) -> bool {
-        self.failing >= STUCK
+        self.failing >= STUCK_AFTER
     }
 
     /// Counts an attempt that failed after `took`, and returns the pause. Under a fault, a timeout is no sign of overload.
@@ -61,9 +61,9 @@ impl Backoff {
 
     fn pause(&mut self, took: Duration, is_under_fault: bool) -> Duration {
         let doubled = |first: Duration, times: u32| first * 2_u32.pow(times.min(12));
-        let quick = doubled(FIRST, self.errors).min(QUICK_MAX);
+        let quick = doubled(FIRST_PAUSE, self.errors).min(QUICK_MAX);
         self.errors = self.errors.saturating_add(1);
-        if took < SLOW || is_under_fault {
+        if took < SLOW_ATTEMPT || is_under_fault {
             return quick;
         }
         let slow = doubled(QUICK_MAX, self.timeouts).min(SLOW_MAX);
@@ -81,7 +81,7 @@ mod tests {
         let mut backoff = Backoff::new(1);
         for is_under_fault in [true, false] {
             for _ in 0..3 {
-                backoff.after(2 * SLOW, is_under_fault);
+                backoff.after(2 * SLOW_ATTEMPT, is_under_fault);
             }
             assert_eq!(backoff.is_stuck(), !is_under_fault);
         }
@@ -99,9 +99,9 @@ mod tests {
                 .unwrap()
         };
         assert_eq!(
-            (longest(FIRST, false), longest(SLOW, true)),
+            (longest(FIRST_PAUSE, false), longest(SLOW_ATTEMPT, true)),
             (QUICK_MAX, QUICK_MAX)
         );
-        assert!((SLOW_MAX / 2..=SLOW_MAX).contains(&longest(SLOW, false)));
+        assert!((SLOW_MAX / 2..=SLOW_MAX).contains(&longest(SLOW_ATTEMPT, false)));
     }
 }

@@ -18,19 +18,19 @@ use serde_json::{Value as Json, json};
 use crate::{
     generator::{Asked, Generator},
     preflight,
-    process::{Lost, Program},
-    protocol::{self, Answer, End, Place},
+    process::{ClientProcess, RequestError},
+    protocol::{self, Answer, ClientConfig, Completion},
     spec::{Spec, consistency_of},
 };
 
 /// The limit of `open` and `setup`.
-const OPEN_ALLOWED: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// In a deterministic run, all clients start on one slow processor.
-const SIMULATED_OPEN_ALLOWED: Duration = Duration::from_secs(60);
+const SIMULATED_OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two attempts to prepare the system.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A cluster that does not serve reads by then is checkpointed as it is.
-const PROBE_ALLOWED: Duration = Duration::from_secs(30);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The machines' ports as clients reach them.
 #[derive(Clone, Default)]
@@ -62,7 +62,7 @@ impl Addresses {
 
 /// Why a client got no further.
 #[derive(Clone, Debug)]
-pub(crate) enum Setback {
+pub(crate) enum ClientFailure {
     /// It reported an error of the system.
     Refused(String),
     /// It did not respond, which says little about the system.
@@ -73,37 +73,37 @@ pub(crate) enum Setback {
     Broken(String),
 }
 
-impl Setback {
+impl ClientFailure {
     /// `during` is the operation that got no response.
-    pub(super) fn of(client: usize, during: &str, lost: &Lost) -> Setback {
+    pub(super) fn of(client: usize, during: &str, lost: &RequestError) -> ClientFailure {
         let fatal = || format!("client {client} failed at {during}: {lost}");
         match lost {
-            Lost::Silent { .. } => Setback::Silent(lost.to_string()),
-            Lost::Ended { .. } => Setback::Died(fatal()),
-            Lost::Nonsense { .. } => Setback::Broken(fatal()),
+            RequestError::Silent { .. } => ClientFailure::Silent(lost.to_string()),
+            RequestError::Ended { .. } => ClientFailure::Died(fatal()),
+            RequestError::Malformed { .. } => ClientFailure::Broken(fatal()),
         }
     }
 
     pub(crate) fn into_message(self) -> String {
-        let (Setback::Refused(why)
-        | Setback::Silent(why)
-        | Setback::Died(why)
-        | Setback::Broken(why)) = self;
+        let (ClientFailure::Refused(why)
+        | ClientFailure::Silent(why)
+        | ClientFailure::Died(why)
+        | ClientFailure::Broken(why)) = self;
         why
     }
 }
 
 /// Starts the clients of one run.
-pub(crate) struct Launcher<'s> {
+pub(crate) struct ClientLauncher<'s> {
     pub(super) spec: &'s Spec,
     pub(super) addresses: Addresses,
     pub(super) folder: PathBuf,
 }
 
-impl<'s> Launcher<'s> {
-    pub(crate) fn new(spec: &'s Spec, addresses: Addresses, folder: &Path) -> Launcher<'s> {
+impl<'s> ClientLauncher<'s> {
+    pub(crate) fn new(spec: &'s Spec, addresses: Addresses, folder: &Path) -> ClientLauncher<'s> {
         let folder = folder.to_owned();
-        Launcher {
+        ClientLauncher {
             spec,
             addresses,
             folder,
@@ -123,10 +123,10 @@ impl<'s> Launcher<'s> {
         &self.addresses.machines[machine].0
     }
 
-    fn place(&self, client: usize, machine: usize) -> Place {
+    fn config(&self, client: usize, machine: usize) -> ClientConfig {
         let (node, address) = self.addresses.machines[machine].clone();
         let section = &self.spec.section;
-        Place {
+        ClientConfig {
             client,
             node,
             address,
@@ -140,99 +140,113 @@ impl<'s> Launcher<'s> {
     }
 
     /// Starts a client for a machine, and opens it.
-    pub(super) async fn open(&self, client: usize, machine: usize) -> Result<Program, Setback> {
+    pub(super) async fn open(
+        &self,
+        client: usize,
+        machine: usize,
+    ) -> Result<ClientProcess, ClientFailure> {
         let log = self.folder.join(format!("client-{client}.log"));
         let (command, folder) = (&self.spec.command, &self.spec.section.folder);
         let is_built_in = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
         let started = match &self.addresses.valid_in {
             Some(machine) => {
-                Program::start_in(
+                ClientProcess::start_in(
                     machine.command(command, (!is_built_in).then_some(folder)),
                     &log,
                 )
                 .await
             }
-            None => Program::start(command, folder, &log),
+            None => ClientProcess::start(command, folder, &log),
         };
-        let mut program = started
-            .map_err(|error| Setback::Died(format!("could not start client {client}: {error}")))?;
+        let mut program = started.map_err(|error| {
+            ClientFailure::Died(format!("could not start client {client}: {error}"))
+        })?;
         let line =
-            json!({ "f": protocol::OPEN, "key": null, "value": self.place(client, machine) });
+            json!({ "f": protocol::OPEN, "key": null, "value": self.config(client, machine) });
         let allowed = match self.addresses.valid_in {
-            Some(_) => SIMULATED_OPEN_ALLOWED,
-            None => OPEN_ALLOWED,
+            Some(_) => SIMULATED_OPEN_TIMEOUT,
+            None => OPEN_TIMEOUT,
         };
         match program.ask(&line.to_string(), allowed).await {
             // A new process of a built-in client would give up the connections that a slow server is still accepting.
-            Ok(answer) if answer.end == End::Ok || is_built_in => Ok(program),
-            Ok(answer) => Err(Setback::Refused(answer.why())),
-            Err(lost) => Err(Setback::of(client, protocol::OPEN, &lost)),
+            Ok(answer) if answer.end == Completion::Ok || is_built_in => Ok(program),
+            Ok(answer) => Err(ClientFailure::Refused(answer.why())),
+            Err(lost) => Err(ClientFailure::of(client, protocol::OPEN, &lost)),
         }
     }
 
     /// Runs `setup` until it succeeds, and returns the client that did.
-    pub(crate) async fn set_up(&self, allowed: Duration) -> Result<Program, Setback> {
+    pub(crate) async fn set_up(&self, allowed: Duration) -> Result<ClientProcess, ClientFailure> {
         let mut last = "the client has not responded".to_owned();
-        let (machine, line) = (self.machine_of(self.observer()), plain(protocol::SETUP));
+        let (machine, line) = (
+            self.machine_of(self.observer()),
+            request_without_arguments(protocol::SETUP),
+        );
         let done = timeout(
             allowed,
-            self.insist(machine, protocol::SETUP, &line, &mut last),
+            self.retry_until_ok(machine, protocol::SETUP, &line, &mut last),
         )
         .await;
-        done.unwrap_or(Err(Setback::Refused(last)))
+        done.unwrap_or(Err(ClientFailure::Refused(last)))
     }
 
     /// Waits for a while until each machine serves a read, which shows that it has joined the cluster.
     #[boxed]
-    pub(crate) async fn probe(&self, allowed: Duration) -> Result<(), Setback> {
+    pub(crate) async fn probe(&self, allowed: Duration) -> Result<(), ClientFailure> {
         let Some(read) = Asked::read(self.spec.section.kind, Value::text("k0")) else {
             return Ok(());
         };
         let (name, line) = (&read.function.to_string(), &read.line());
         let machines = 0..self.addresses.machines.len().min(self.observer());
         let probes = machines.map(|machine| async move {
-            self.insist(machine, name, line, &mut String::new()).await
+            self.retry_until_ok(machine, name, line, &mut String::new())
+                .await
         });
-        let probed = timeout(allowed.min(PROBE_ALLOWED), try_join_all(probes)).await;
+        let probed = timeout(allowed.min(PROBE_TIMEOUT), try_join_all(probes)).await;
         probed.map_or(Ok(()), |probed| probed.map(drop))
     }
 
     /// Repeats an operation until it succeeds or is unsupported. `last` has the latest error meanwhile.
-    async fn insist(
+    async fn retry_until_ok(
         &self,
         machine: usize,
         name: &str,
         line: &str,
         last: &mut String,
-    ) -> Result<Program, Setback> {
+    ) -> Result<ClientProcess, ClientFailure> {
         let client = self.observer();
         loop {
             let attempt = async {
                 let mut program = self.open(client, machine).await?;
-                match program.ask(line, OPEN_ALLOWED).await {
-                    Ok(answer) if answer.end == End::Ok || is_unsupported(&answer) => Ok(program),
-                    Ok(answer) => Err(Setback::Refused(format!("{name} failed: {}", answer.why()))),
-                    Err(lost) => Err(Setback::of(client, name, &lost)),
+                match program.ask(line, OPEN_TIMEOUT).await {
+                    Ok(answer) if answer.end == Completion::Ok || is_unsupported(&answer) => {
+                        Ok(program)
+                    }
+                    Ok(answer) => Err(ClientFailure::Refused(format!(
+                        "{name} failed: {}",
+                        answer.why()
+                    ))),
+                    Err(lost) => Err(ClientFailure::of(client, name, &lost)),
                 }
             };
             match attempt.await {
-                Err(Setback::Refused(why) | Setback::Silent(why)) => *last = why,
+                Err(ClientFailure::Refused(why) | ClientFailure::Silent(why)) => *last = why,
                 ended => return ended,
             }
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
 /// Starts one client with addresses at which no server is.
 pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
-    let trouble = |error: std::io::Error| format!("could not test the client: {error}");
-    let folder = tempfile::tempdir().map_err(trouble)?;
+    let describe = |error: std::io::Error| format!("could not test the client: {error}");
+    let folder = tempfile::tempdir().map_err(describe)?;
     // The port is ours for the whole trial, so the client reaches no other program.
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(trouble)?;
-    let address = listener.local_addr().map_err(trouble)?.to_string();
-    listener.set_nonblocking(true).map_err(trouble)?;
-    let listener = tokio::net::TcpListener::from_std(listener).map_err(trouble)?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(describe)?;
+    let address = listener.local_addr().map_err(describe)?.to_string();
+    listener.set_nonblocking(true).map_err(describe)?;
+    let listener = tokio::net::TcpListener::from_std(listener).map_err(describe)?;
     let port = spec.section.port;
     let addresses = Addresses {
         machines: spec
@@ -247,12 +261,12 @@ pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
             .collect(),
         valid_in: None,
     };
-    let place = Launcher::new(spec, addresses, folder.path()).place(0, 0);
+    let config = ClientLauncher::new(spec, addresses, folder.path()).config(0, 0);
     let log = folder.path().join("client.log");
     let close_all = async { while listener.accept().await.is_ok() {} };
     tokio::select! {
         biased;
-        checked = preflight::check(&spec.command, &spec.section.folder, &log, &place) => match checked {
+        checked = preflight::check(&spec.command, &spec.section.folder, &log, &config) => match checked {
             Ok(()) => Ok(None),
             Err(error) if error.is_at_start() && spec.request.has_script => Ok(Some(error.to_string())),
             Err(error) => Err(error.to_string()),
@@ -262,10 +276,10 @@ pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
 }
 
 /// Returns the line of an operation without a key or a value.
-pub(super) fn plain(name: &str) -> String {
+pub(super) fn request_without_arguments(name: &str) -> String {
     json!({ "f": name, "key": Json::Null, "value": Json::Null }).to_string()
 }
 
 pub(super) fn is_unsupported(answer: &Answer) -> bool {
-    answer.end != End::Ok && answer.error.as_deref() == Some(protocol::UNSUPPORTED)
+    answer.end != Completion::Ok && answer.error.as_deref() == Some(protocol::UNSUPPORTED)
 }

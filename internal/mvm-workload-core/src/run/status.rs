@@ -8,18 +8,18 @@ use mvm_lab_core::{run_folder::shell_line, scenario::Run};
 use mvm_machine::status::Status;
 use mvm_text::duration::show;
 
-use crate::{crew::Crew, spec::Spec};
+use crate::{pool::ClientPool, spec::Spec};
 
 /// A shorter wait needs no line in the log.
-const LONG: Duration = Duration::from_secs(20);
-const REFRESH_EVERY: Duration = Duration::from_millis(500);
+const LONG_WAIT: Duration = Duration::from_secs(20);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Awaits `wait` with a status that `text` keeps up to date.
 pub(super) async fn with_status<T>(text: impl Fn() -> String, wait: impl Future<Output = T>) -> T {
     let refresh = async {
         let status = Status::new(text());
         loop {
-            sleep(REFRESH_EVERY).await;
+            sleep(REFRESH_INTERVAL).await;
             status.set(text());
         }
     };
@@ -31,7 +31,7 @@ pub(super) async fn with_status<T>(text: impl Fn() -> String, wait: impl Future<
 }
 
 /// Awaits `wait`, which ends after `allowed` at the latest, and says `what` it waits for.
-pub(super) async fn explained<T>(
+pub(super) async fn with_wait_status<T>(
     run: &Run,
     allowed: Duration,
     what: impl Fn() -> String,
@@ -39,17 +39,17 @@ pub(super) async fn explained<T>(
 ) -> T {
     let allowed = Duration::from_secs(allowed.as_secs());
     let text = || format!("waiting up to {} for {}", show(allowed), what());
-    noted(run, text, wait).await
+    with_logged_status(run, text, wait).await
 }
 
 /// Awaits `wait` with a status, which is also noted once if the wait is long.
-pub(super) async fn noted<T>(
+pub(super) async fn with_logged_status<T>(
     run: &Run,
     text: impl Fn() -> String,
     wait: impl Future<Output = T>,
 ) -> T {
     let mut wait = std::pin::pin!(with_status(&text, wait));
-    if let Ok(result) = timeout(LONG, &mut wait).await {
+    if let Ok(result) = timeout(LONG_WAIT, &mut wait).await {
         return result;
     }
     run.note(text());
@@ -57,15 +57,15 @@ pub(super) async fn noted<T>(
 }
 
 /// Reports on a run that is dropped before its check.
-pub(super) struct Unfinished<'a> {
+pub(super) struct InterruptReporter<'a> {
     pub(super) run: &'a Run,
     pub(super) spec: &'a Spec,
-    pub(super) crew: Option<&'a Crew<'a>>,
+    pub(super) pool: Option<&'a ClientPool<'a>>,
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for InterruptReporter<'_> {
     fn drop(&mut self) {
-        let Some(state) = self.crew.map(Crew::state) else {
+        let Some(state) = self.pool.map(ClientPool::state) else {
             return;
         };
         state

@@ -9,19 +9,19 @@ use std::{
 use mvm_check_core::operations::{Event, Function, Kind, Value};
 use mvm_clock::Instant;
 
-use super::launcher::{Setback, is_unsupported};
+use super::launcher::{ClientFailure, is_unsupported};
 use crate::{
     coverage::Coverage,
     generator::{Asked, Generator},
     judge::{self, Judge},
-    protocol::{Answer, End, value_of},
+    protocol::{Answer, Completion, value_of},
     spec::Spec,
 };
 
 /// A longer history takes gigabytes of memory, and longer to check than there is time.
 const EVENTS_MAX: u64 = 4_000_000;
 
-pub(super) enum Phase {
+pub(super) enum ClientPhase {
     /// Clients open, and wait.
     Ready,
     Work,
@@ -36,7 +36,7 @@ pub(super) enum Phase {
 type FinalRead = (Asked, Option<String>);
 
 /// One client.
-pub(super) struct Seat {
+pub(super) struct ClientSlot {
     pub(super) machine: String,
     pub(super) reads_only: bool,
     /// As in Jepsen, a client continues as another process after an unknown outcome.
@@ -48,22 +48,22 @@ pub(super) struct Seat {
     /// Whether there is no operation for it that it supports.
     is_idle: bool,
     /// The last reason why it was not served.
-    trouble: String,
+    last_error: String,
     /// Whether it did not respond to its last `open`.
     pub(super) is_silent: bool,
 }
 
 /// An operation that was invoked.
-pub(super) struct Open {
+pub(super) struct PendingOperation {
     pub(super) asked: Asked,
     began: Instant,
     is_final: bool,
     machine: Option<String>,
 }
 
-pub(crate) struct State {
-    pub(super) phase: Phase,
-    pub(super) seats: Vec<Seat>,
+pub(crate) struct PoolState {
+    pub(super) phase: ClientPhase,
+    pub(super) slots: Vec<ClientSlot>,
     pub(super) generator: Generator,
     /// The number of open operations, ordinary and final.
     open: [usize; 2],
@@ -92,8 +92,8 @@ pub(crate) struct State {
     pub(super) disturbed: Vec<String>,
 }
 
-impl State {
-    pub(super) fn new(spec: &Spec, seed: u64, history: File, origin: Instant) -> State {
+impl PoolState {
+    pub(super) fn new(spec: &Spec, seed: u64, history: File, origin: Instant) -> PoolState {
         let (clients, machines) = (usize::from(spec.clients), spec.machines.len());
         // Each machine first gets a client that writes, and then one that only reads.
         let has_reads = Asked::read(spec.section.kind, Value::Nil).is_some();
@@ -102,22 +102,22 @@ impl State {
         } else {
             0
         };
-        let seat = |client: usize| Seat {
+        let slot = |client: usize| ClientSlot {
             machine: spec.machines[client % machines].clone(),
             reads_only: client >= clients - readers,
             process: client as u64,
             served: None,
             changed: None,
             is_idle: false,
-            trouble: "no operation has completed".to_owned(),
+            last_error: "no operation has completed".to_owned(),
             is_silent: false,
         };
         let generator = Generator::new(spec.section.kind, seed);
         let mut coverage = Coverage::default();
         coverage.expect_operations(generator.functions());
-        State {
-            phase: Phase::Ready,
-            seats: (0..clients).map(seat).collect(),
+        PoolState {
+            phase: ClientPhase::Ready,
+            slots: (0..clients).map(slot).collect(),
             generator,
             open: [0, 0],
             finals_from: None,
@@ -138,16 +138,16 @@ impl State {
     }
 
     /// Chooses the next operation of a client and records its invocation, unless the client must wait.
-    pub(super) fn invoke(&mut self, client: usize) -> Option<Open> {
+    pub(super) fn invoke(&mut self, client: usize) -> Option<PendingOperation> {
         let ((asked, machine), is_final) = match self.phase {
-            Phase::Ready => return None,
-            Phase::Work => ((self.next_work(client)?, None), false),
-            Phase::Final { healed, .. } => (self.next_final(client, healed)?, true),
+            ClientPhase::Ready => return None,
+            ClientPhase::Work => ((self.next_work(client)?, None), false),
+            ClientPhase::Final { healed, .. } => (self.next_final(client, healed)?, true),
         };
         self.open[usize::from(is_final)] += 1;
         self.record(client, Kind::Invoke, &asked, asked.value.clone(), None);
         let began = Instant::now();
-        Some(Open {
+        Some(PendingOperation {
             asked,
             began,
             is_final,
@@ -156,30 +156,30 @@ impl State {
     }
 
     fn next_work(&mut self, client: usize) -> Option<Asked> {
-        let seat = &self.seats[client];
+        let slot = &self.slots[client];
         // Where another client reads, one that waits for a read could have had a write in flight instead.
         let has_reader = self
-            .seats
+            .slots
             .iter()
-            .any(|other| other.reads_only && other.machine == seat.machine);
-        let redraws = match (has_reader, self.disturbed.contains(&seat.machine)) {
+            .any(|other| other.reads_only && other.machine == slot.machine);
+        let redraws = match (has_reader, self.disturbed.contains(&slot.machine)) {
             (false, _) => 0,
             (true, false) => 1,
             (true, true) => 8,
         };
-        let asked = match (seat.is_idle, seat.reads_only) {
+        let asked = match (slot.is_idle, slot.reads_only) {
             (true, _) => None,
             (false, true) => self.generator.next_read(),
             (false, false) => self.generator.next_supported(client, redraws),
         };
-        self.seats[client].is_idle = asked.is_none();
+        self.slots[client].is_idle = asked.is_none();
         asked
     }
 
     /// Begins a round of final reads. Where reads may be stale, each machine that serves must have converged, and so gets all of them.
     pub(super) fn begin_final_reads(&mut self, healed: Instant) {
-        let served = self.seats.iter().filter(|seat| seat.served >= Some(healed));
-        let mut machines = BTreeSet::from_iter(served.map(|seat| Some(seat.machine.clone())));
+        let served = self.slots.iter().filter(|slot| slot.served >= Some(healed));
+        let mut machines = BTreeSet::from_iter(served.map(|slot| Some(slot.machine.clone())));
         if machines.is_empty() || !self.judge.allows_late_reads() {
             machines = BTreeSet::from([None]);
         }
@@ -187,7 +187,7 @@ impl State {
         let left = machines
             .iter()
             .flat_map(|machine| reads.iter().map(|read| (read.clone(), machine.clone())));
-        self.phase = Phase::Final {
+        self.phase = ClientPhase::Final {
             left: left.collect(),
             healed,
         };
@@ -195,24 +195,24 @@ impl State {
     }
 
     fn next_final(&mut self, client: usize, healed: Instant) -> Option<FinalRead> {
-        let Phase::Final { left, .. } = &mut self.phase else {
+        let ClientPhase::Final { left, .. } = &mut self.phase else {
             return None;
         };
         // A read is final only if it begins after the last change has completed.
         if self.open[0] > 0 {
             return None;
         }
-        let seat = &self.seats[client];
-        let is_at = |seat: &Seat, machine: &Option<String>| {
-            machine.as_ref().is_none_or(|name| *name == seat.machine)
+        let slot = &self.slots[client];
+        let is_at = |slot: &ClientSlot, machine: &Option<String>| {
+            machine.as_ref().is_none_or(|name| *name == slot.machine)
         };
-        let place = left.iter().position(|(_, machine)| is_at(seat, machine))?;
+        let place = left.iter().position(|(_, machine)| is_at(slot, machine))?;
         // A client that only reads may not have noticed that its server is no longer the primary.
-        let rank = |seat: &Seat| (seat.served >= Some(healed), !seat.reads_only);
+        let rank = |slot: &ClientSlot| (slot.served >= Some(healed), !slot.reads_only);
         if self
-            .seats
+            .slots
             .iter()
-            .any(|other| is_at(other, &left[place].1) && rank(other) > rank(seat))
+            .any(|other| is_at(other, &left[place].1) && rank(other) > rank(slot))
         {
             return None;
         }
@@ -241,18 +241,18 @@ impl State {
     }
 
     /// Records the outcome of an operation.
-    pub(super) fn complete(&mut self, client: usize, open: &Open, answer: &Answer) {
-        let Open {
+    pub(super) fn complete(&mut self, client: usize, open: &PendingOperation, answer: &Answer) {
+        let PendingOperation {
             asked,
             began,
             is_final,
             machine,
         } = open;
         let (kind, value) = match answer.end {
-            End::Ok => (Kind::Ok, value_of(&answer.value)),
+            Completion::Ok => (Kind::Ok, value_of(&answer.value)),
             // A read that got no result changed nothing.
-            End::Info if !asked.is_read() => (Kind::Info, Value::Nil),
-            End::Fail | End::Info => (Kind::Fail, Value::Nil),
+            Completion::Info if !asked.is_read() => (Kind::Info, Value::Nil),
+            Completion::Fail | Completion::Info => (Kind::Fail, Value::Nil),
         };
         let is_change = judge::is_change(&self.event(client, kind, asked, asked.value.clone()));
         self.generator.told(client, asked, kind, &value);
@@ -260,24 +260,24 @@ impl State {
         self.coverage
             .count_operation(asked.function, kind, is_unsupported(answer));
         self.open[usize::from(*is_final)] -= 1;
-        let clients = self.seats.len() as u64;
-        let seat = &mut self.seats[client];
-        seat.process += if kind == Kind::Info { clients } else { 0 };
+        let clients = self.slots.len() as u64;
+        let slot = &mut self.slots[client];
+        slot.process += if kind == Kind::Info { clients } else { 0 };
         if is_unsupported(answer) {
             return self.generator.forbid(asked.function);
         }
         if answer.is_served() {
-            seat.served = Some(*began);
+            slot.served = Some(*began);
         } else {
-            seat.trouble = answer.why();
+            slot.last_error = answer.why();
             self.errors.insert(asked.function.to_string(), answer.why());
         }
         if is_change && kind == Kind::Ok {
-            seat.changed = Some(*began);
+            slot.changed = Some(*began);
         }
         match (&mut self.phase, is_final, kind) {
             (_, true, Kind::Ok) => self.finals_done += 1,
-            (Phase::Final { left, .. }, true, _) => {
+            (ClientPhase::Final { left, .. }, true, _) => {
                 left.push_back((asked.clone(), machine.clone()))
             }
             _ => {}
@@ -285,29 +285,29 @@ impl State {
     }
 
     /// Notes why a client got no further.
-    pub(super) fn set_back(&mut self, client: usize, setback: Setback) {
-        match setback {
-            Setback::Died(why) => _ = self.died.get_or_insert(why),
-            Setback::Broken(why) => _ = self.broken.get_or_insert(why),
-            Setback::Refused(why) | Setback::Silent(why) => {
-                if let Some(seat) = self.seats.get_mut(client) {
-                    seat.trouble = why;
+    pub(super) fn record_failure(&mut self, client: usize, failure: ClientFailure) {
+        match failure {
+            ClientFailure::Died(why) => _ = self.died.get_or_insert(why),
+            ClientFailure::Broken(why) => _ = self.broken.get_or_insert(why),
+            ClientFailure::Refused(why) | ClientFailure::Silent(why) => {
+                if let Some(slot) = self.slots.get_mut(client) {
+                    slot.last_error = why;
                 }
             }
         }
     }
 
     fn event(&self, client: usize, kind: Kind, asked: &Asked, value: Value) -> Event {
-        let seat = &self.seats[client];
+        let slot = &self.slots[client];
         Event {
             index: self.judge.count(),
             time: u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX),
-            process: seat.process,
+            process: slot.process,
             kind,
             function: asked.function,
             key: asked.key.clone(),
             value,
-            node: Some(seat.machine.as_str().into()),
+            node: Some(slot.machine.as_str().into()),
             error: None,
         }
     }
@@ -335,7 +335,8 @@ impl State {
 
     /// Returns whether all final operations have succeeded.
     pub(crate) fn has_read_all(&self) -> bool {
-        matches!(&self.phase, Phase::Final { left, .. } if left.is_empty()) && self.open == [0, 0]
+        matches!(&self.phase, ClientPhase::Final { left, .. } if left.is_empty())
+            && self.open == [0, 0]
     }
 
     /// Returns whether the history must end, because a longer one could not be checked.
@@ -350,55 +351,55 @@ impl State {
 
     /// Returns whether a client that writes is at a machine that is not among these.
     pub(crate) fn writes_outside(&self, machines: &[String]) -> bool {
-        self.seats
+        self.slots
             .iter()
-            .any(|seat| !seat.reads_only && !machines.contains(&seat.machine))
+            .any(|slot| !slot.reads_only && !machines.contains(&slot.machine))
     }
 
     pub(crate) fn has_changed(&self) -> bool {
-        self.seats.iter().any(|seat| seat.changed.is_some())
+        self.slots.iter().any(|slot| slot.changed.is_some())
     }
 
     /// Returns whether a change that began at `since` or later was acknowledged, at a machine that is not among `except`. If no change
     /// ever was, any operation counts: such a run proves nothing, which the verdict says.
     pub(crate) fn makes_progress(&self, since: Instant, except: &[String]) -> bool {
         let has_changed = self.has_changed();
-        let mut seats = self
-            .seats
+        let mut slots = self
+            .slots
             .iter()
-            .filter(|seat| !except.contains(&seat.machine));
-        seats.any(|seat| {
-            seat.is_idle && !has_changed
+            .filter(|slot| !except.contains(&slot.machine));
+        slots.any(|slot| {
+            slot.is_idle && !has_changed
                 || if has_changed {
-                    seat.changed
+                    slot.changed
                 } else {
-                    seat.served
+                    slot.served
                 } >= Some(since)
         })
     }
 
-    fn unserved_seats<'a>(
+    fn unserved_slots<'a>(
         &'a self,
         since: Instant,
         except: &'a [String],
-    ) -> impl Iterator<Item = &'a Seat> {
-        let seats = self
-            .seats
+    ) -> impl Iterator<Item = &'a ClientSlot> {
+        let slots = self
+            .slots
             .iter()
-            .filter(|seat| !except.contains(&seat.machine));
-        seats.filter(move |seat| !seat.is_idle && seat.served < Some(since))
+            .filter(|slot| !except.contains(&slot.machine));
+        slots.filter(move |slot| !slot.is_idle && slot.served < Some(since))
     }
 
     /// Returns whether each client has succeeded since then, except those of the machines in `except`.
     pub(crate) fn serves_all(&self, since: Instant, except: &[String]) -> bool {
-        self.unserved_seats(since, except).next().is_none()
+        self.unserved_slots(since, except).next().is_none()
     }
 
     /// Returns the machines with a client that was not served since then, each with its last error.
     pub(crate) fn unserved(&self, since: Instant, except: &[String]) -> BTreeMap<String, String> {
-        let seats = self.unserved_seats(since, except);
-        seats
-            .map(|seat| (seat.machine.clone(), seat.trouble.clone()))
+        let slots = self.unserved_slots(since, except);
+        slots
+            .map(|slot| (slot.machine.clone(), slot.last_error.clone()))
             .collect()
     }
 
@@ -406,7 +407,7 @@ impl State {
     pub(crate) fn lacks_only_silent_clients(&self, since: Instant, except: &[String]) -> bool {
         !self.serves_all(since, except)
             && self
-                .unserved_seats(since, except)
-                .all(|seat| seat.is_silent)
+                .unserved_slots(since, except)
+                .all(|slot| slot.is_silent)
     }
 }

@@ -24,9 +24,9 @@ use crate::{
 };
 
 /// A server that takes longer to listen, and longer than twice any before it, may be waiting for its peers.
-const LISTEN_ALLOWED: Duration = Duration::from_secs(30);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between a fault that is repeated and the next start.
-const DOWN: Duration = Duration::from_millis(50);
+const REPEAT_DOWNTIME: Duration = Duration::from_millis(50);
 
 /// The faults of the lab that one of a schedule has put in force.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) struct Injection {
 }
 
 /// The machines of a run under faults.
-pub(crate) struct Machines<'r> {
+pub(crate) struct FaultInjector<'r> {
     run: &'r Run,
     /// Those that run the system under test. Others, such as a load balancer, get no faults of their own.
     nodes: Vec<&'r Arc<Node>>,
@@ -48,11 +48,11 @@ pub(crate) struct Machines<'r> {
     servers: BTreeMap<String, Result<Server, String>>,
     /// The faults that a script had injected before.
     earlier: Vec<FaultId>,
-    state: Mutex<State>,
+    state: Mutex<InjectorState>,
 }
 
 #[derive(Default)]
-struct State {
+struct InjectorState {
     /// There are none while all is healed.
     guards: Vec<Guard>,
     /// Machines whose start has not ended. If it was cut short, they are on and lack files and services.
@@ -67,7 +67,7 @@ struct State {
     longest_restart: Duration,
 }
 
-impl<'r> Machines<'r> {
+impl<'r> FaultInjector<'r> {
     /// Finds the server that listens on `port` in each machine.
     #[boxed]
     pub(crate) async fn new(
@@ -75,13 +75,13 @@ impl<'r> Machines<'r> {
         nodes: Vec<&'r Arc<Node>>,
         port: u16,
         boots_slowly: bool,
-    ) -> Machines<'r> {
+    ) -> FaultInjector<'r> {
         let servers = nodes.iter().map(|node| async move {
             let server = node.server(port).await.map_err(|error| error.to_string());
             (node.name().to_owned(), server)
         });
         let servers = join_all(servers).await.into_iter().collect();
-        Machines {
+        FaultInjector {
             run,
             nodes,
             port,
@@ -194,24 +194,24 @@ impl<'r> Machines<'r> {
 
     /// Injects a fault. If that fails on some machines, it is in force on the others; it is an error if it fails on all.
     pub(super) async fn inject(&self, fault: &Planned) -> Result<Injection, String> {
-        self.before(fault);
+        self.prepare_for(fault);
         if let Action::Corrupt { .. } = fault.action {
             return self.corrupt(fault).await;
         }
         let victims = self.victims(fault);
         let Some((prelude, lasts)) = fault.action.prelude(&victims) else {
-            return self.strike(fault).await;
+            return self.inject_action(fault).await;
         };
         let prelude = self.inject_each(prelude).await?;
         sleep(lasts).await;
-        let struck = self.strike(fault).await;
+        let injection = self.inject_action(fault).await;
         self.revert(&prelude.ids)
             .await
             .map_err(|failure| failure.message)?;
-        struck
+        injection
     }
 
-    fn before(&self, fault: &Planned) {
+    fn prepare_for(&self, fault: &Planned) {
         let mut state = self.state.lock();
         if state.guards.is_empty() {
             state.guards = self.nodes.iter().map(|node| node.guard()).collect();
@@ -224,7 +224,7 @@ impl<'r> Machines<'r> {
         }
     }
 
-    async fn strike(&self, fault: &Planned) -> Result<Injection, String> {
+    async fn inject_action(&self, fault: &Planned) -> Result<Injection, String> {
         let others = self
             .servers
             .keys()
@@ -255,7 +255,7 @@ impl<'r> Machines<'r> {
             damage.extend(fault.action.damage(&victim));
         }
         self.inject_each(damage).await?;
-        self.strike(fault).await
+        self.inject_action(fault).await
     }
 
     async fn inject_each(&self, faults: Vec<Fault>) -> Result<Injection, String> {
@@ -275,11 +275,12 @@ impl<'r> Machines<'r> {
                 }
             }
         }
-        match injection.ids.is_empty() {
-            true => Err(injection
+        if injection.ids.is_empty() {
+            Err(injection
                 .error
-                .unwrap_or_else(|| "the fault has no target".to_owned())),
-            false => Ok(injection),
+                .unwrap_or_else(|| "the fault has no target".to_owned()))
+        } else {
+            Ok(injection)
         }
     }
 
@@ -325,7 +326,8 @@ impl<'r> Machines<'r> {
         self.revert(ids).await?;
         if fault.action.ends_server() || fault.action == Action::Pause {
             let revived =
-                join_all(nodes().map(|node| self.revive(node, fault.action.ends_server()))).await;
+                join_all(nodes().map(|node| self.ensure_running(node, fault.action.ends_server())))
+                    .await;
             revived
                 .into_iter()
                 .collect::<Result<Vec<bool>, NodeError>>()?;
@@ -334,7 +336,7 @@ impl<'r> Machines<'r> {
     }
 
     /// Starts a machine that is off and sets its clock after a pause. With `and_server`, starts its server, and returns whether it had to.
-    async fn revive(&self, node: &Node, and_server: bool) -> Result<bool, NodeError> {
+    async fn ensure_running(&self, node: &Node, and_server: bool) -> Result<bool, NodeError> {
         if !node.is_on().await {
             self.state.lock().starting.insert(node.name().to_owned());
             node.start().await?;
@@ -360,14 +362,18 @@ impl<'r> Machines<'r> {
         let (began, node) = (Instant::now(), self.run.node(machine));
         let longest = self.longest_restart();
         let is_damaged = self.damaged().iter().any(|name| name == machine);
-        let allowed = (2 * longest).max(if is_damaged { DOWN } else { LISTEN_ALLOWED });
+        let allowed = (2 * longest).max(if is_damaged {
+            REPEAT_DOWNTIME
+        } else {
+            LISTEN_TIMEOUT
+        });
         while !node.is_listening(self.port).await.unwrap_or(false) {
             if began.elapsed() > allowed {
                 // It takes this long at least. Not more than the first wait, or waits for a server that is gone would keep doubling.
                 let mut state = self.state.lock();
                 state.longest_restart = state
                     .longest_restart
-                    .max(allowed.min(LISTEN_ALLOWED) * u32::from(!is_damaged));
+                    .max(allowed.min(LISTEN_TIMEOUT) * u32::from(!is_damaged));
                 return;
             }
             sleep(
@@ -399,7 +405,7 @@ impl<'r> Machines<'r> {
                     .map(|name| self.await_server(fault, name)),
             )
             .await;
-            ids = self.strike_again(fault, Duration::ZERO).await;
+            ids = self.inject_again(fault, Duration::ZERO).await;
         }
         let shares = std::mem::take(&mut fault.again);
         let Some(restart) = self.state.lock().restarts[usize::from(reboots)] else {
@@ -410,11 +416,11 @@ impl<'r> Machines<'r> {
         };
         let mut hits = Vec::new();
         for share in shares {
-            sleep(DOWN).await;
+            sleep(REPEAT_DOWNTIME).await;
             self.end(fault, &ids).await?;
             sleep(Duration::try_from_secs_f64(restart.as_secs_f64() * share).unwrap_or_default())
                 .await;
-            ids = self.strike_again(fault, restart).await;
+            ids = self.inject_again(fault, restart).await;
             if !ids.is_empty() {
                 hits.push(share);
             }
@@ -424,12 +430,12 @@ impl<'r> Machines<'r> {
     }
 
     /// A kill finds no process if it comes too early in a restart, so this keeps trying for `allowed`.
-    async fn strike_again(&self, fault: &Planned, allowed: Duration) -> Vec<FaultId> {
+    async fn inject_again(&self, fault: &Planned, allowed: Duration) -> Vec<FaultId> {
         let began = Instant::now();
         loop {
-            match self.strike(fault).await {
+            match self.inject_action(fault).await {
                 Ok(injection) => return injection.ids,
-                Err(_) if began.elapsed() < allowed => sleep(DOWN).await,
+                Err(_) if began.elapsed() < allowed => sleep(REPEAT_DOWNTIME).await,
                 Err(why) => {
                     self.run.note(format!("could not repeat {fault}: {why}"));
                     return Vec::new();
@@ -470,7 +476,7 @@ impl<'r> Machines<'r> {
     pub(crate) async fn start_servers(&self) -> Result<(), NodeError> {
         let started = self.nodes.iter().map(|node| async move {
             let listens = node.is_listening(self.port).await.unwrap_or(false);
-            if self.revive(node, !listens).await?
+            if self.ensure_running(node, !listens).await?
                 && self.state.lock().reported.insert(node.name().to_owned())
             {
                 self.run.note(format!(
@@ -485,7 +491,7 @@ impl<'r> Machines<'r> {
 }
 
 /// For a workload that is cancelled. Its script may continue, and must find the machines as they were.
-impl Drop for Machines<'_> {
+impl Drop for FaultInjector<'_> {
     fn drop(&mut self) {
         let state = std::mem::take(&mut *self.state.lock());
         if state.guards.is_empty() || Handle::try_current().is_err() {

@@ -1,4 +1,4 @@
-//! Finds the leader by asking all servers at once. Each system's module has the request itself, as a [`Probe`].
+//! Finds the leader by asking all servers at once. Each system's module has the request itself, as a [`LeaderProbe`].
 //!
 //! A paused server accepts connections and never responds, and a deposed leader may still claim its role. So a round does not need all
 //! responses, and the newest term wins. Requests outlive their round, which keeps the connections to slow servers.
@@ -10,28 +10,28 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::Trouble;
-use crate::protocol::Place;
+use super::ClientError;
+use crate::protocol::ClientConfig;
 
 /// The limit of a round.
-const ROUND_ALLOWED: Duration = Duration::from_millis(1500);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(1500);
 /// After this, a request is given up with its connection. A server that is slow to accept connections gets slower with each new one,
 /// and the connections of a machine that ends are reset, so this is long.
-pub(super) const PROBE_ALLOWED: Duration = Duration::from_secs(90);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(90);
 /// A server that has not responded for this long is probably paused.
 const OVERDUE: Duration = Duration::from_secs(1);
 /// How long a round waits for servers that probably add nothing.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// A connection on which a server reports the leader.
-pub(super) trait Probe: Sized + Send + 'static {
-    fn connect(address: &str) -> impl Future<Output = Result<Self, Trouble>> + Send;
+pub(super) trait LeaderProbe: Sized + Send + 'static {
+    fn connect(address: &str) -> impl Future<Output = Result<Self, ClientError>> + Send;
 
-    fn view(&mut self) -> impl Future<Output = Result<View, Trouble>> + Send;
+    fn view(&mut self) -> impl Future<Output = Result<ClusterView, ClientError>> + Send;
 }
 
 /// One server's view of its cluster.
-pub(super) struct View {
+pub(super) struct ClusterView {
     /// The id by which other servers name this one.
     pub(super) id: Option<String>,
     pub(super) leader: Option<Leader>,
@@ -47,16 +47,16 @@ pub(super) enum Leader {
 }
 
 /// The servers of a cluster, and the connections to them.
-pub(super) struct Survey<P> {
+pub(super) struct LeaderFinder<P> {
     /// The server of the client's own machine is the first.
-    servers: Vec<Server<P>>,
-    requests: JoinSet<(usize, Outcome<P>)>,
+    servers: Vec<ServerEntry<P>>,
+    requests: JoinSet<(usize, ProbeResult<P>)>,
 }
 
 /// The result of a request; `None` after a timeout.
-type Outcome<P> = Option<Result<(P, View), Trouble>>;
+type ProbeResult<P> = Option<Result<(P, ClusterView), ClientError>>;
 
-struct Server<P> {
+struct ServerEntry<P> {
     machine: String,
     address: String,
     /// Kept across rounds, since others may name this server while it is paused.
@@ -66,30 +66,36 @@ struct Server<P> {
     /// The time of the first request after the last response.
     silent_since: Option<Instant>,
     /// The response in this round.
-    view: Option<Result<View, Trouble>>,
+    view: Option<Result<ClusterView, ClientError>>,
 }
 
-impl<P: Probe> Survey<P> {
+impl<P: LeaderProbe> LeaderFinder<P> {
     /// Surveys the workload's port of all machines.
-    pub(super) fn new(place: &Place) -> Survey<P> {
-        Survey::of(place, |machine| place.nodes.get(machine))
+    pub(super) fn new(config: &ClientConfig) -> LeaderFinder<P> {
+        LeaderFinder::of(config, |machine| config.nodes.get(machine))
     }
 
     /// Surveys the machines for which `address` returns one.
-    pub(super) fn of<'a>(place: &Place, address: impl Fn(&str) -> Option<&'a String>) -> Survey<P> {
-        let others = place.nodes.keys().filter(|machine| **machine != place.node);
+    pub(super) fn of<'a>(
+        config: &ClientConfig,
+        address: impl Fn(&str) -> Option<&'a String>,
+    ) -> LeaderFinder<P> {
+        let others = config
+            .nodes
+            .keys()
+            .filter(|machine| **machine != config.node);
         // Machines that are no servers, such as those of sentinels, are known only by their addresses, and under several names.
-        let more = place
+        let more = config
             .addresses
             .keys()
             .filter_map(|guest| Some(guest.rsplit_once(':')?.0));
         let mut known = BTreeSet::new();
-        let servers = std::iter::once(&place.node)
+        let servers = std::iter::once(&config.node)
             .chain(others)
             .map(String::as_str)
             .chain(more)
             .filter_map(|machine| {
-                Some(Server {
+                Some(ServerEntry {
                     machine: machine.to_owned(),
                     address: address(machine)
                         .filter(|address| known.insert(*address))?
@@ -101,7 +107,7 @@ impl<P: Probe> Survey<P> {
                     view: None,
                 })
             });
-        Survey {
+        LeaderFinder {
             servers: servers.collect(),
             requests: JoinSet::new(),
         }
@@ -122,7 +128,7 @@ impl<P: Probe> Survey<P> {
     }
 
     /// Hands over the connection to the server that reports itself as the leader. Cancel safe.
-    pub(super) async fn connect_to_leader(&mut self) -> Result<P, Trouble> {
+    pub(super) async fn connect_to_leader(&mut self) -> Result<P, ClientError> {
         let leader = self.leader_soon().await;
         let mut servers = self.servers.iter_mut();
         let server = servers.find(|server| Some(&server.machine) == leader.as_ref());
@@ -130,17 +136,17 @@ impl<P: Probe> Survey<P> {
         connection.ok_or_else(|| self.no_leader())
     }
 
-    fn no_leader(&self) -> Trouble {
+    fn no_leader(&self) -> ClientError {
         let states = self.servers.iter().map(|server| match &server.view {
             Some(Ok(_)) => format!("{}: not the primary", server.machine),
-            Some(Err(trouble)) => format!("{}: {trouble}", server.machine),
+            Some(Err(error)) => format!("{}: {error}", server.machine),
             None => format!("{}: no response", server.machine),
         });
-        Trouble::NotDone(format!("found no primary ({})", mvm_text::listed(states)))
+        ClientError::NotDone(format!("found no primary ({})", mvm_text::listed(states)))
     }
 
     /// Asks all servers. Once a minority has named a leader, the others have until `patience` to contradict it.
-    async fn round(&mut self, patience: Duration) -> Option<String> {
+    async fn round(&mut self, minority_timeout: Duration) -> Option<String> {
         let began = Instant::now();
         self.ask_all(began);
         loop {
@@ -151,8 +157,8 @@ impl<P: Probe> Survey<P> {
             let mut awaited = self.servers.iter().filter(|server| server.is_asked);
             let allowed = match &leader {
                 _ if awaited.all(|server| server.is_overdue(began)) => GRACE,
-                Some(_) => patience,
-                None => ROUND_ALLOWED,
+                Some(_) => minority_timeout,
+                None => ROUND_TIMEOUT,
             };
             match timeout_at(began + allowed, self.requests.join_next()).await {
                 Ok(Some(Ok((index, outcome)))) => self.servers[index].record(outcome),
@@ -172,7 +178,7 @@ impl<P: Probe> Survey<P> {
                 server.silent_since.get_or_insert(now);
                 let request = ask(server.connection.take(), server.address.clone());
                 self.requests
-                    .spawn(async move { (index, timeout(PROBE_ALLOWED, request).await.ok()) });
+                    .spawn(async move { (index, timeout(PROBE_TIMEOUT, request).await.ok()) });
             }
         }
     }
@@ -201,7 +207,7 @@ impl<P: Probe> Survey<P> {
         counted.max_by_key(|(_, votes)| *votes)
     }
 
-    fn name<'a>(&'a self, server: &'a Server<P>, view: &'a View) -> Option<&'a String> {
+    fn name<'a>(&'a self, server: &'a ServerEntry<P>, view: &'a ClusterView) -> Option<&'a String> {
         match view.leader.as_ref()? {
             Leader::Itself => Some(&server.machine),
             Leader::Address(address) => Some(address),
@@ -220,13 +226,13 @@ impl<P: Probe> Survey<P> {
     }
 }
 
-impl<P> Server<P> {
+impl<P> ServerEntry<P> {
     fn is_overdue(&self, now: Instant) -> bool {
         self.silent_since
             .is_some_and(|since| since + OVERDUE <= now)
     }
 
-    fn record(&mut self, outcome: Outcome<P>) {
+    fn record(&mut self, outcome: ProbeResult<P>) {
         self.is_asked = false;
         let Some(response) = outcome else { return };
         self.silent_since = None;
@@ -238,9 +244,12 @@ impl<P> Server<P> {
     }
 }
 
-async fn ask<P: Probe>(kept: Option<P>, address: String) -> Result<(P, View), Trouble> {
+async fn ask<P: LeaderProbe>(
+    cached: Option<P>,
+    address: String,
+) -> Result<(P, ClusterView), ClientError> {
     // A kept connection may be from before a restart of the server.
-    if let Some(mut connection) = kept
+    if let Some(mut connection) = cached
         && let Ok(view) = connection.view().await
     {
         return Ok((connection, view));
@@ -257,28 +266,28 @@ mod tests {
     use super::*;
 
     /// A server whose address is its view: `ID LEADER TERM`, where `-` is no leader and `self` the server itself.
-    struct Scripted {
+    struct FakeProbe {
         address: String,
         requests: usize,
     }
 
-    impl Probe for Scripted {
-        async fn connect(address: &str) -> Result<Scripted, Trouble> {
+    impl LeaderProbe for FakeProbe {
+        async fn connect(address: &str) -> Result<FakeProbe, ClientError> {
             let address = address.to_owned();
             match address.as_str() {
                 "paused" => std::future::pending().await,
-                "down" => Err(Trouble::NotDone("refused".to_owned())),
-                _ => Ok(Scripted {
+                "down" => Err(ClientError::NotDone("refused".to_owned())),
+                _ => Ok(FakeProbe {
                     address,
                     requests: 0,
                 }),
             }
         }
 
-        async fn view(&mut self) -> Result<View, Trouble> {
+        async fn view(&mut self) -> Result<ClusterView, ClientError> {
             self.requests += 1;
             let words: Vec<&str> = self.address.split(' ').collect();
-            Ok(View {
+            Ok(ClusterView {
                 id: Some(words[0].to_owned()),
                 leader: match words[1] {
                     "-" => None,
@@ -290,8 +299,8 @@ mod tests {
         }
     }
 
-    fn survey(servers: &[&str]) -> Survey<Scripted> {
-        Survey::new(&Place::at(DataModel::Register, servers))
+    fn leader_finder(servers: &[&str]) -> LeaderFinder<FakeProbe> {
+        LeaderFinder::new(&ClientConfig::at(DataModel::Register, servers))
     }
 
     #[tokio::test]
@@ -307,23 +316,23 @@ mod tests {
             (["a self 0", "b self 0", "c self 0"], Some("n1")),
             (["down", "down", "down"], None),
         ] {
-            let leader = survey(&servers).leader().await;
+            let leader = leader_finder(&servers).leader().await;
             assert_eq!(leader.as_deref(), expected, "{servers:?}");
         }
     }
 
     #[tokio::test]
     async fn connections_are_kept_and_a_paused_server_is_not_awaited() {
-        let mut survey = survey(&["paused", "b self 1"]);
-        assert_eq!(survey.leader_soon().await.as_deref(), Some("n2"));
-        assert_eq!(survey.connect_to_leader().await.unwrap().requests, 2);
-        assert!(survey.servers[0].is_asked);
-        assert_eq!(survey.requests.len(), 1);
+        let mut leader_finder = leader_finder(&["paused", "b self 1"]);
+        assert_eq!(leader_finder.leader_soon().await.as_deref(), Some("n2"));
+        assert_eq!(leader_finder.connect_to_leader().await.unwrap().requests, 2);
+        assert!(leader_finder.servers[0].is_asked);
+        assert_eq!(leader_finder.requests.len(), 1);
     }
 
     #[tokio::test]
     async fn the_error_has_the_state_of_each_server() {
-        let error = survey(&["down", "b - 0"])
+        let error = leader_finder(&["down", "b - 0"])
             .connect_to_leader()
             .await
             .err()

@@ -18,7 +18,7 @@ const CLIENTS: usize = 5;
 const STEPS: usize = 3000;
 /// How many steps there are between two rounds of the judge.
 const ROUND: usize = 300;
-const ALLOWED: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
@@ -51,7 +51,7 @@ impl System {
     }
 
     /// Carries out an operation; returns its end and its answer.
-    fn does(&mut self, asked: &Asked, bug: Bug, random: &mut Rng) -> (Kind, Value) {
+    fn execute(&mut self, asked: &Asked, bug: Bug, random: &mut Rng) -> (Kind, Value) {
         let key = asked.key.clone().unwrap_or_default();
         let now_and_then = random.u32(0..20) == 0;
         if random.u32(0..50) == 0 {
@@ -123,7 +123,7 @@ impl System {
 }
 
 /// What one client waits for.
-struct Open {
+struct PendingOperation {
     asked: Asked,
     process: u64,
     answer: Option<(Kind, Value)>,
@@ -137,14 +137,14 @@ fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
     let mut generator = Generator::new(model, seed);
     let mut judge = Judge::new(settings(model));
     let mut system = System::default();
-    let mut open: Vec<Option<Open>> = (0..CLIENTS).map(|_| None).collect();
+    let mut open: Vec<Option<PendingOperation>> = (0..CLIENTS).map(|_| None).collect();
     let mut processes: Vec<u64> = (0..CLIENTS as u64).collect();
     let mut last: Option<Vec<Asked>> = None;
     for step in 0.. {
         if step % ROUND == 0
             && let Some(case) = judge.round()
         {
-            judge.learn(case.judge(ALLOWED));
+            judge.learn(case.judge(TIMEOUT));
         }
         if judge.has_convicted() {
             break;
@@ -153,7 +153,7 @@ fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
         if step == STEPS {
             last = Some(generator.last());
         }
-        let mut note = |kind, one: &Open, value: Value, error| {
+        let mut note = |kind, one: &PendingOperation, value: Value, error| {
             let event = Event {
                 index: judge.count(),
                 time: step as u64,
@@ -178,7 +178,7 @@ fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
                         None => continue,
                     },
                 };
-                let one = Open {
+                let one = PendingOperation {
                     process: processes[client],
                     is_last: last.is_some(),
                     answer: None,
@@ -189,7 +189,7 @@ fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
             }
             Some(mut one) => match one.answer.take() {
                 None => {
-                    one.answer = Some(system.does(&one.asked, bug, &mut random));
+                    one.answer = Some(system.execute(&one.asked, bug, &mut random));
                     open[client] = Some(one);
                 }
                 // The answer is lost on its way.
@@ -208,7 +208,7 @@ fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
             },
         }
     }
-    (judge.last_case().judge(ALLOWED), judge.count())
+    (judge.last_case().judge(TIMEOUT), judge.count())
 }
 
 proptest! {

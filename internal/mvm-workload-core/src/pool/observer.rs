@@ -5,24 +5,24 @@ use std::time::Duration;
 use mvm_clock::{Instant, sleep};
 
 use super::{
-    Crew, OPERATION_ALLOWED,
-    launcher::{Setback, is_unsupported, plain},
+    ClientPool, OPERATION_TIMEOUT,
+    launcher::{ClientFailure, is_unsupported, request_without_arguments},
 };
 use crate::{
-    process::Program,
-    protocol::{self, End},
+    process::ClientProcess,
+    protocol::{self, Completion},
 };
 
 /// While the leader is disturbed, a fault may be waiting for its successor.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Otherwise only the count of changes needs it, and each question costs slow machines as much as several operations.
-const GLANCE_EVERY: Duration = Duration::from_secs(2);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-impl Crew<'_> {
+impl ClientPool<'_> {
     /// Returns the leader as the observer finds it now, or else the last one that it named.
     pub(crate) async fn leader(&self, allowed: Duration) -> Option<String> {
         let now = Instant::now();
-        self.look.notify_one();
+        self.leader_wanted.notify_one();
         self.within(allowed, |state| {
             state.is_leader_unsupported || state.leader_asked >= Some(now)
         })
@@ -31,62 +31,65 @@ impl Crew<'_> {
     }
 
     /// Asks until the run ends, or until the client turns out not to support it.
-    pub(super) async fn observe(&self, mut program: Program) {
+    pub(super) async fn observe(&self, mut program: ClientProcess) {
         let client = self.launcher.observer();
         let mut machine = self.launcher.machine_of(client);
         loop {
             let began = Instant::now();
             // A machine that is cut off or paused does not learn of its successor.
-            let must_move = |state: &super::State| self.undisturbed(state, machine) != machine;
-            let line = plain(protocol::LEADER);
+            let must_move = |state: &super::PoolState| self.undisturbed(state, machine) != machine;
+            let line = request_without_arguments(protocol::LEADER);
             let answer = tokio::select! {
                 biased;
                 () = self.until(must_move) => None,
-                answer = program.ask(&line, OPERATION_ALLOWED) => Some(answer),
+                answer = program.ask(&line, OPERATION_TIMEOUT) => Some(answer),
             };
             match answer {
                 Some(Ok(answer)) if is_unsupported(&answer) => {
                     return self.change(|state| state.is_leader_unsupported = true);
                 }
                 // Its connection may be broken for good.
-                Some(Ok(answer)) if answer.end != End::Ok => {
+                Some(Ok(answer)) if answer.end != Completion::Ok => {
                     self.learn(None, began);
-                    sleep(LOOK_EVERY).await;
+                    sleep(FAILOVER_POLL_INTERVAL).await;
                 }
                 Some(Ok(answer)) => {
                     self.learn(answer.value.as_str(), began);
-                    let is_open = |state: &super::State| {
+                    let is_open = |state: &super::PoolState| {
                         state
                             .leader
                             .as_ref()
                             .is_none_or(|leader| state.disturbed.contains(leader))
                     };
                     let is_due = async {
-                        sleep(LOOK_EVERY).await;
-                        self.within(GLANCE_EVERY, is_open).await
+                        sleep(FAILOVER_POLL_INTERVAL).await;
+                        self.within(LEADER_POLL_INTERVAL, is_open).await
                     };
                     tokio::select! {
                         biased;
                         _ = is_due => {}
-                        () = self.look.notified() => {}
+                        () = self.leader_wanted.notified() => {}
                     }
                     continue;
                 }
                 Some(Err(lost)) => {
                     self.change(|state| {
-                        state.set_back(client, Setback::of(client, protocol::LEADER, &lost))
+                        state.record_failure(
+                            client,
+                            ClientFailure::of(client, protocol::LEADER, &lost),
+                        )
                     });
-                    sleep(LOOK_EVERY).await;
+                    sleep(FAILOVER_POLL_INTERVAL).await;
                 }
                 None => {}
             }
             drop(program);
-            (program, machine) = self.move_on(machine).await;
+            (program, machine) = self.reopen_observer(machine).await;
         }
     }
 
     /// Opens the observer at the next machine that lets it.
-    async fn move_on(&self, mut machine: usize) -> (Program, usize) {
+    async fn reopen_observer(&self, mut machine: usize) -> (ClientProcess, usize) {
         let client = self.launcher.observer();
         loop {
             machine = self.undisturbed(
@@ -95,14 +98,14 @@ impl Crew<'_> {
             );
             match self.launcher.open(client, machine).await {
                 Ok(program) => return (program, machine),
-                Err(setback) => self.change(|state| state.set_back(client, setback)),
+                Err(failure) => self.change(|state| state.record_failure(client, failure)),
             }
-            sleep(LOOK_EVERY).await;
+            sleep(FAILOVER_POLL_INTERVAL).await;
         }
     }
 
     /// Returns the first machine from `machine` on that no fault disturbs, or else that one.
-    fn undisturbed(&self, state: &super::State, machine: usize) -> usize {
+    fn undisturbed(&self, state: &super::PoolState, machine: usize) -> usize {
         let count = self.launcher.addresses.machines.len();
         let is_free = |machine: &usize| {
             !state

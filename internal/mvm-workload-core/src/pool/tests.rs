@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::spec::{Request, Spec, tests::spec_in};
 
-const ALLOWED: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Clients that share a file. With `FORGETS` set to true, some writes are acknowledged and not done.
 const REGISTER: &str = r#"
@@ -79,46 +79,50 @@ fn spec(kind: &str, folder: &Path) -> Spec {
     spec_in(folder, &text, Request::default()).unwrap()
 }
 
-fn launcher<'s>(spec: &'s Spec, folder: &Path) -> Launcher<'s> {
+fn launcher<'s>(spec: &'s Spec, folder: &Path) -> ClientLauncher<'s> {
     let addresses = Addresses {
         machines: vec![("n1".to_owned(), "127.0.0.1:1".to_owned())],
         ..Addresses::default()
     };
-    Launcher::new(spec, addresses, folder)
+    ClientLauncher::new(spec, addresses, folder)
 }
 
 /// Has three clients work until something is true, and then run the final reads. Returns their state and the verdict.
-async fn work(kind: &str, client: &str, until: impl Fn(&State) -> bool) -> (State, Validity) {
+async fn work(
+    kind: &str,
+    client: &str,
+    until: impl Fn(&PoolState) -> bool,
+) -> (PoolState, Validity) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("client.py"), client).unwrap();
     let (spec, began) = (spec(kind, folder.path()), Instant::now());
     let observer = launcher(&spec, folder.path())
-        .set_up(ALLOWED)
+        .set_up(TIMEOUT)
         .await
         .unwrap();
-    let crew = Crew::new(launcher(&spec, folder.path()), 1, began).unwrap();
+    let pool = ClientPool::new(launcher(&spec, folder.path()), 1, began).unwrap();
     let phases = async {
-        crew.begin();
-        crew.until(until).await;
-        if crew.state().broken.is_none() {
-            assert!(crew.read_until_converged(began, ALLOWED, ALLOWED).await);
+        pool.begin();
+        pool.until(until).await;
+        if pool.state().broken.is_none() {
+            assert!(pool.read_until_converged(began, TIMEOUT, TIMEOUT).await);
         }
     };
     tokio::select! {
         biased;
-        ended = timeout(ALLOWED, phases) => ended.unwrap(),
-        never = crew.run(observer) => match never {},
+        ended = timeout(TIMEOUT, phases) => ended.unwrap(),
+        never = pool.run(observer) => match never {},
     }
-    let refused = Crew::new(launcher(&spec, folder.path()), 1, began)
+    let refused = ClientPool::new(launcher(&spec, folder.path()), 1, began)
         .err()
         .unwrap()
         .to_string();
     assert!(refused.ends_with("at most one workload"), "{refused}");
-    let mut state = crew.state.into_inner();
+    let mut state = pool.state.into_inner();
     let judged = state
         .judge
         .last_case()
-        .check(ALLOWED, state.finals_from())
+        .check(TIMEOUT, state.finals_from())
         .judged;
     state.mark_final_reads().unwrap();
     let history = std::fs::read_to_string(folder.path().join(HISTORY)).unwrap();
@@ -133,7 +137,7 @@ async fn work(kind: &str, client: &str, until: impl Fn(&State) -> bool) -> (Stat
     (state, judged.validity)
 }
 
-fn has_worked(state: &State) -> bool {
+fn has_worked(state: &PoolState) -> bool {
     state.judge.count() > 300
 }
 
@@ -186,7 +190,7 @@ async fn stale_reads_of_a_counter_are_not_final() {
     let client = LATE_SETS
         .replace("= [value for", "= sum(value for")
         .replace("at < shown]", "at < shown)");
-    let has_retired_keys = |state: &State| state.judge.count() > 2000;
+    let has_retired_keys = |state: &PoolState| state.judge.count() > 2000;
     assert_eq!(
         work("counter, serializable", &client, has_retired_keys)
             .await
@@ -206,8 +210,8 @@ fn each_machine_gets_the_final_reads_if_it_may_be_stale() {
             spec_in(Path::new(""), &text, Request::default()).unwrap(),
             Instant::now(),
         );
-        let mut state = State::new(&spec, 1, tempfile::tempfile().unwrap(), began);
-        state.phase = Phase::Work;
+        let mut state = PoolState::new(&spec, 1, tempfile::tempfile().unwrap(), began);
+        state.phase = ClientPhase::Work;
         for client in 0..2 {
             let open = state.invoke(client).unwrap();
             state.complete(client, &open, &Answer::ok(json!([])));
@@ -280,10 +284,10 @@ async fn a_client_that_dies_or_babbles_is_named() {
 }
 
 /// Clients at work, whose operations the test itself invokes and completes.
-fn working(kind: &str) -> State {
+fn working(kind: &str) -> PoolState {
     let spec = spec(kind, Path::new(""));
-    let mut state = State::new(&spec, 1, tempfile::tempfile().unwrap(), Instant::now());
-    state.phase = Phase::Work;
+    let mut state = PoolState::new(&spec, 1, tempfile::tempfile().unwrap(), Instant::now());
+    state.phase = ClientPhase::Work;
     state
 }
 
@@ -300,13 +304,13 @@ fn each_machine_has_a_client_that_only_reads() {
             "{machines}\nworkload = {{ kind = '{kind}', client = 'etcd', port = 1, clients = {clients} }}"
         );
         let spec = spec_in(Path::new(""), &text, Request::default()).unwrap();
-        let mut state = State::new(&spec, 1, tempfile::tempfile().unwrap(), Instant::now());
-        state.phase = Phase::Work;
+        let mut state = PoolState::new(&spec, 1, tempfile::tempfile().unwrap(), Instant::now());
+        state.phase = ClientPhase::Work;
         let mut only_reads = |client: usize| {
             let reads = (0..50)
                 .filter(|_| state.invoke(client).unwrap().asked.is_read())
                 .count();
-            (reads == 50).then(|| state.seats[client].machine.clone())
+            (reads == 50).then(|| state.slots[client].machine.clone())
         };
         assert_eq!(
             String::from_iter((0..clients).filter_map(&mut only_reads)),
@@ -328,11 +332,11 @@ fn elements_that_may_be_late_are_not_lost_in_a_run_that_is_cut_short() {
         state.complete(0, &open, &Answer::ok(json!([])));
     }
     assert_eq!(
-        state.judge.late_case().unwrap().judge(ALLOWED).validity,
+        state.judge.late_case().unwrap().judge(TIMEOUT).validity,
         Validity::Invalid
     );
     assert_ne!(
-        state.judge.cut_short().judge(ALLOWED).validity,
+        state.judge.cut_short().judge(TIMEOUT).validity,
         Validity::Invalid
     );
 }
@@ -352,9 +356,9 @@ fn a_system_is_blamed_only_by_clients_that_respond() {
     let (mut state, began) = (working("register"), Instant::now());
     let open = state.invoke(0).unwrap();
     state.complete(0, &open, &Answer::ok(Json::Null));
-    state.seats[1].is_silent = true;
+    state.slots[1].is_silent = true;
     assert!(!state.lacks_only_silent_clients(began, &[]));
-    state.seats[2].is_silent = true;
+    state.slots[2].is_silent = true;
     assert!(state.lacks_only_silent_clients(began, &[]));
 }
 
@@ -365,9 +369,10 @@ fn a_system_that_serves_only_reads_makes_no_progress() {
         let since = Instant::now();
         for client in (0..3).cycle().take(60) {
             let open = state.invoke(client).unwrap();
-            let answer = match takes_changes || open.asked.is_read() {
-                true => Answer::ok(Json::Null),
-                false => Answer::fail("it is read-only"),
+            let answer = if takes_changes || open.asked.is_read() {
+                Answer::ok(Json::Null)
+            } else {
+                Answer::fail("it is read-only")
             };
             state.complete(client, &open, &answer);
         }

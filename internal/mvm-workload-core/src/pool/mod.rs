@@ -20,22 +20,22 @@ use tokio::sync::Notify;
 use self::{
     backoff::Backoff,
     launcher::is_unsupported,
-    state::{Open, Phase},
+    state::{ClientPhase, PendingOperation},
 };
 pub(crate) use self::{
-    launcher::{Addresses, Launcher, Setback, try_client},
-    state::State,
+    launcher::{Addresses, ClientFailure, ClientLauncher, try_client},
+    state::PoolState,
 };
 use crate::{
-    process::Program,
-    protocol::{Answer, End},
+    process::ClientProcess,
+    protocol::{Answer, Completion},
     record::HISTORY,
 };
 
 /// After this time, the outcome of an operation is unknown.
-const OPERATION_ALLOWED: Duration = Duration::from_secs(5);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Emptying a queue takes many operations of the system, and leases that run out.
-const DRAIN_ALLOWED: Duration = Duration::from_secs(90);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Between two operations of a client; more of them would only take longer to check.
 const PACE: Duration = Duration::from_millis(5);
 /// In a deterministic run, most operations begin at multiples of this. A virtual second of busy machines costs the host many seconds,
@@ -46,7 +46,7 @@ const SIMULATED_PACE: Duration = Duration::from_millis(200);
 const READER_ERRORS_MAX: u32 = 10;
 /// How long clients work before each round that checks what cannot be checked key by key, and how long a round may take.
 const ROUND: Duration = Duration::from_secs(1);
-const ROUND_ALLOWED: Duration = Duration::from_secs(5);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The next round waits so many times as long as the last one took, as machines need the processor, too.
 const ROUND_PAUSE: u32 = 20;
 
@@ -61,25 +61,30 @@ fn paced(pause: Duration) -> Duration {
 }
 
 /// Returns how long a check may take on the host. One that runs out of time would make a deterministic run depend on the host's load.
-pub(crate) fn check_allowed(usual: Duration) -> Duration {
-    match mvm_clock::is_simulated() {
-        true => 20 * usual,
-        false => usual,
+pub(crate) fn check_timeout(usual: Duration) -> Duration {
+    if mvm_clock::is_simulated() {
+        20 * usual
+    } else {
+        usual
     }
 }
 
 /// All clients of a run.
-pub(crate) struct Crew<'s> {
-    launcher: Launcher<'s>,
-    state: Mutex<State>,
+pub(crate) struct ClientPool<'s> {
+    launcher: ClientLauncher<'s>,
+    state: Mutex<PoolState>,
     changed: Notify,
     /// Has the observer ask at once.
-    look: Notify,
+    leader_wanted: Notify,
 }
 
-impl<'s> Crew<'s> {
+impl<'s> ClientPool<'s> {
     /// Begins the history, whose times count from `origin`.
-    pub(crate) fn new(launcher: Launcher<'s>, seed: u64, origin: Instant) -> io::Result<Crew<'s>> {
+    pub(crate) fn new(
+        launcher: ClientLauncher<'s>,
+        seed: u64,
+        origin: Instant,
+    ) -> io::Result<ClientPool<'s>> {
         // A second workload would find what the first one wrote, and report that as a violation.
         let history = File::options()
             .read(true)
@@ -93,17 +98,17 @@ impl<'s> Crew<'s> {
                 };
                 io::Error::other(format!("could not create {HISTORY}: {why}"))
             })?;
-        Ok(Crew {
-            state: Mutex::new(State::new(launcher.spec, seed, history, origin)),
+        Ok(ClientPool {
+            state: Mutex::new(PoolState::new(launcher.spec, seed, history, origin)),
             launcher,
             changed: Notify::new(),
-            look: Notify::new(),
+            leader_wanted: Notify::new(),
         })
     }
 
-    /// Runs the clients until the future is dropped. `observer` has run `setup`. The others wait for [`Crew::begin`].
+    /// Runs the clients until the future is dropped. `observer` has run `setup`. The others wait for [`ClientPool::begin`].
     #[boxed]
-    pub(crate) async fn run(&self, observer: Program) -> Infallible {
+    pub(crate) async fn run(&self, observer: ClientProcess) -> Infallible {
         let clients = (0..self.launcher.observer()).map(|client| self.client(client));
         join3(
             join_all(clients),
@@ -114,18 +119,18 @@ impl<'s> Crew<'s> {
         .2
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, PoolState> {
         self.state.lock()
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut PoolState) -> T) -> T {
         let result = change(&mut self.state());
         self.changed.notify_waiters();
         result
     }
 
     /// Waits until something is true of the clients.
-    pub(crate) async fn until(&self, is_true: impl Fn(&State) -> bool) {
+    pub(crate) async fn until(&self, is_true: impl Fn(&PoolState) -> bool) {
         loop {
             let changed = self.changed.notified();
             if is_true(&self.state()) {
@@ -136,13 +141,17 @@ impl<'s> Crew<'s> {
     }
 
     /// Waits for a while until something is true, and returns whether it is.
-    pub(crate) async fn within(&self, allowed: Duration, is_true: impl Fn(&State) -> bool) -> bool {
+    pub(crate) async fn within(
+        &self,
+        allowed: Duration,
+        is_true: impl Fn(&PoolState) -> bool,
+    ) -> bool {
         timeout(allowed, self.until(is_true)).await.is_ok()
     }
 
     /// Lets the clients begin their operations.
     pub(crate) fn begin(&self) {
-        self.change(|state| state.phase = Phase::Work);
+        self.change(|state| state.phase = ClientPhase::Work);
     }
 
     /// Notes which machines faults cut off or hold now.
@@ -161,7 +170,7 @@ impl<'s> Crew<'s> {
         self.change(|state| state.begin_final_reads(healed));
         loop {
             let done = self.state().finals_done;
-            let has_moved = |state: &State| state.finals_done > done || state.has_read_all();
+            let has_moved = |state: &PoolState| state.finals_done > done || state.has_read_all();
             if !self.within(allowed, has_moved).await {
                 return false;
             }
@@ -176,23 +185,23 @@ impl<'s> Crew<'s> {
         &self,
         healed: Instant,
         allowed: Duration,
-        late_allowed: Duration,
+        convergence_timeout: Duration,
     ) -> bool {
         let (begun, mut pause) = (Instant::now(), ROUND);
         loop {
-            let is_last = begun.elapsed() >= late_allowed;
+            let is_last = begun.elapsed() >= convergence_timeout;
             if !self.read_all(healed, allowed).await {
                 return false;
             }
             let Some(case) = self.state().judge.late_case().filter(|_| !is_last) else {
                 return true;
             };
-            let (finals_from, limit) = (self.state().finals_from(), check_allowed(ROUND_ALLOWED));
+            let (finals_from, limit) = (self.state().finals_from(), check_timeout(ROUND_TIMEOUT));
             let checked = mvm_clock::blocking(move || case.check(limit, finals_from)).await;
             if checked.is_ok_and(|checked| checked.judged.validity == Validity::Valid) {
                 return true;
             }
-            sleep(pause.min(late_allowed.saturating_sub(begun.elapsed()))).await;
+            sleep(pause.min(convergence_timeout.saturating_sub(begun.elapsed()))).await;
             // Each time, the history grows by all elements.
             pause *= 2;
         }
@@ -217,17 +226,17 @@ impl<'s> Crew<'s> {
     }
 
     /// Opens a client, and repeats that until it works.
-    async fn open(&self, client: usize, backoff: &mut Backoff) -> Program {
+    async fn open(&self, client: usize, backoff: &mut Backoff) -> ClientProcess {
         loop {
             let began = Instant::now();
             let opened = self
                 .launcher
                 .open(client, self.launcher.machine_of(client))
                 .await;
-            self.state().seats[client].is_silent = matches!(opened, Err(Setback::Silent(_)));
+            self.state().slots[client].is_silent = matches!(opened, Err(ClientFailure::Silent(_)));
             match opened {
                 Ok(program) => return program,
-                Err(setback) => self.change(|state| state.set_back(client, setback)),
+                Err(failure) => self.change(|state| state.record_failure(client, failure)),
             }
             let is_under_fault = !self.state().disturbed.is_empty();
             // Each attempt starts a process.
@@ -239,7 +248,7 @@ impl<'s> Crew<'s> {
     async fn operate(
         &self,
         client: usize,
-        program: &mut Program,
+        program: &mut ClientProcess,
         backoff: &mut Backoff,
     ) -> ControlFlow<Duration, Duration> {
         let Some(open) = self.change(|state| state.invoke(client)) else {
@@ -262,28 +271,37 @@ impl<'s> Crew<'s> {
         let is_program = matches!(self.launcher.spec.section.client, ClientPlan::Program(_));
         // One that has given up reconnecting must not count as a system that does not recover.
         let is_stuck = backoff.is_stuck()
-            || state.seats[client].reads_only
+            || state.slots[client].reads_only
                 && backoff.errors().is_multiple_of(READER_ERRORS_MAX)
                 && !is_under_fault;
-        match is_lost || is_program && (is_stuck || answer.end == End::Info) {
-            true => ControlFlow::Break(pause),
-            false => ControlFlow::Continue(pause),
+        if is_lost || is_program && (is_stuck || answer.end == Completion::Info) {
+            ControlFlow::Break(pause)
+        } else {
+            ControlFlow::Continue(pause)
         }
     }
 
     /// Returns the outcome of an operation, and whether the client gave no response.
-    async fn ask(&self, client: usize, program: &mut Program, open: &Open) -> (Answer, bool) {
+    async fn ask(
+        &self,
+        client: usize,
+        program: &mut ClientProcess,
+        open: &PendingOperation,
+    ) -> (Answer, bool) {
         let function = open.asked.function;
         let allowed = if function == Function::Drain {
-            DRAIN_ALLOWED
+            DRAIN_TIMEOUT
         } else {
-            OPERATION_ALLOWED
+            OPERATION_TIMEOUT
         };
         match program.ask(&open.asked.line(), allowed).await {
             Ok(answer) => (answer, false),
             Err(lost) => {
                 self.change(|state| {
-                    state.set_back(client, Setback::of(client, &function.to_string(), &lost))
+                    state.record_failure(
+                        client,
+                        ClientFailure::of(client, &function.to_string(), &lost),
+                    )
                 });
                 let why = lost.to_string();
                 (Answer::info(why.lines().next().unwrap_or_default()), true)
@@ -299,7 +317,7 @@ impl<'s> Crew<'s> {
             let Some(case) = self.state().judge.round() else {
                 continue;
             };
-            let (begun, limit) = (Instant::now(), check_allowed(ROUND_ALLOWED));
+            let (begun, limit) = (Instant::now(), check_timeout(ROUND_TIMEOUT));
             let judged = mvm_clock::blocking(move || case.judge(limit)).await;
             pause = match mvm_clock::is_simulated() {
                 // A check takes no virtual time, but more of the host's as the history grows.
