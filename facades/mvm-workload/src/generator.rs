@@ -13,27 +13,27 @@ use crate::kind::model_of;
 pub struct Generator(inner::Generator);
 
 impl Generator {
-    /// Operations of a kind; the same seed and the same answers make the same operations.
+    /// Creates a generator. The same seed and the same results yield the same operations.
     pub fn new(kind: WorkloadKind, seed: u64) -> Generator {
         Generator(inner::Generator::new(model_of(kind), seed))
     }
 
-    /// The accounts of a bank; none of other kinds.
+    /// Returns the account names of a bank; empty for other workloads.
     pub fn accounts(kind: WorkloadKind) -> Vec<String> {
         inner::Generator::accounts(model_of(kind))
     }
 
-    /// What a client asks next.
+    /// Returns the next operation of a client.
     pub fn next(&mut self, client: usize) -> Asked {
         self.0.next(client)
     }
 
-    /// Hears how an operation ended.
+    /// Records the outcome of an operation.
     pub fn told(&mut self, client: usize, asked: &Asked, end: Kind, answer: &Value) {
         self.0.told(client, asked, end, answer);
     }
 
-    /// What is asked when all else is over: what no client reads is not judged.
+    /// Returns the final operations. They read everything, since unread data cannot be checked.
     pub fn last(&self) -> Vec<Asked> {
         self.0.last()
     }

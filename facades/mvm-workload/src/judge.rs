@@ -35,11 +35,11 @@ same_fields! {
     done, unknown, faults, during_faults, reads_in_partitions, leader_changes
 }
 
-/// Hears every event.
+/// Collects the events of a run and checks them.
 pub struct Judge(inner::Judge);
 
 impl Judge {
-    /// A judge that has heard nothing.
+    /// Creates a checker with an empty history.
     pub fn new(options: Options) -> Judge {
         Judge(inner::Judge::new(options.into()))
     }
@@ -48,17 +48,17 @@ impl Judge {
     ///
     /// # Errors
     ///
-    /// If a client answered what no such system answers, with its words.
+    /// With a message, if the event does not fit the model or has a value of the wrong type.
     pub fn push(&mut self, event: Event) -> Result<(), String> {
         self.0.push(event)
     }
 
-    /// How many events there were.
+    /// Returns the number of events.
     pub const fn count(&self) -> u64 {
         self.0.count()
     }
 
-    /// Whether a much larger history could not be judged.
+    /// Whether a much larger history could not be checked.
     pub const fn is_full(&self) -> bool {
         self.0.is_full()
     }
@@ -68,48 +68,50 @@ impl Judge {
         self.0.events()
     }
 
-    /// Whether a broken promise is known already.
+    /// Returns whether a violation has been found.
     pub const fn has_convicted(&self) -> bool {
         self.0.has_convicted()
     }
 
-    /// What the next round judges, apart from this judge; nothing if it could find nothing new.
+    /// Returns a snapshot for the next round; `None` if a check could find nothing new.
     pub fn round(&mut self) -> Option<Case> {
         self.0.round().map(Case)
     }
 
-    /// Takes what a round found. Only a conviction counts, since it stands whatever follows.
+    /// Records the result of a round. Only a violation is kept, since no later event can undo it.
     pub fn learn(&mut self, judged: Judged) {
         self.0.learn(judged.into_core());
     }
 
-    /// What to judge when all was read once more, if an element may be missing only because it is late. Nothing if none may be.
+    /// Returns a snapshot after the final reads, to test for convergence; `None` if reads may not
+    /// be stale, or a violation is already known.
     pub fn late_case(&mut self) -> Option<Case> {
         self.0.late_case().map(Case)
     }
 
-    /// What to judge when the last event is there. This judge keeps no event: a long history takes much memory.
+    /// Returns the complete history. The events are moved out, because they take much memory.
     pub fn last_case(&mut self) -> Case {
         Case(self.0.last_case())
     }
 
-    /// The same for a run that ended before its last reads: an element that is missing may only be late.
+    /// Like [`Judge::last_case`], for a run that ended before its final reads: a missing element
+    /// may only be late.
     pub fn cut_short(&mut self) -> Case {
         Case(self.0.cut_short())
     }
 }
 
-/// A history up to some moment.
+/// A snapshot of a history, which can be checked on another thread.
 pub struct Case(inner::Case);
 
 impl Case {
-    /// Judges it as a whole, within a time limit.
+    /// Checks the history within a time limit.
     pub fn judge(self, allowed: Duration) -> Judged {
         Judged::from_core(self.0.judge(allowed))
     }
 }
 
-/// How a workload is checked.
+/// Returns the checker's options for a workload.
 pub fn options(plan: &WorkloadPlan) -> Options {
     Options {
         consistency: plan.consistency.into(),
@@ -118,21 +120,21 @@ pub fn options(plan: &WorkloadPlan) -> Options {
     }
 }
 
-/// What is known of a history.
+/// The result of checking a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
-    /// Whether a correct system may have answered so.
+    /// Whether a correct system can produce the history.
     pub validity: Validity,
-    /// Why not, in one line.
+    /// A summary in one line.
     pub reason: String,
-    /// The numbers of the events that show it.
+    /// The indexes of the events that show the violation.
     pub operations: Vec<u64>,
-    /// All of it, line by line.
+    /// The lines of the full explanation.
     pub explanation: Vec<String>,
 }
 
 impl Judged {
-    /// Nothing is known, for this reason.
+    /// Returns an unknown result with this reason.
     pub fn unknown(reason: String) -> Judged {
         Judged::from_core(inner::Judged::unknown(reason))
     }
@@ -174,33 +176,33 @@ impl From<&Verdict> for Judged {
 /// A fault that happened, on the clock of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// What.
+    /// The kind of fault.
     pub kind: FaultKind,
-    /// From when, in nanoseconds.
+    /// The start, in nanoseconds.
     pub from: u64,
-    /// Until when.
+    /// The end, in nanoseconds.
     pub to: u64,
 }
 
-/// What a run exercised.
+/// The totals of a run's operations and faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exercised {
-    /// Operations that were done.
+    /// Operations that succeeded.
     pub done: u64,
-    /// Operations of which nobody knows whether they were done.
+    /// Operations with an unknown outcome.
     pub unknown: u64,
     /// Faults that happened.
     pub faults: u64,
-    /// Operations that were open or asked during a fault.
+    /// Operations that overlap a fault.
     pub during_faults: u64,
-    /// Reads that were answered and overlap a partition.
+    /// Successful reads that overlap a partition.
     pub reads_in_partitions: u64,
-    /// How often another machine led.
+    /// The number of leader changes.
     pub leader_changes: u64,
 }
 
 impl Exercised {
-    /// Counts what clients did, and what was done to the machines meanwhile.
+    /// Counts the operations of a history and their overlap with `faults`.
     pub fn of<'e>(
         events: impl IntoIterator<Item = &'e Event>,
         faults: &[Span],
@@ -215,12 +217,13 @@ impl Exercised {
         Exercised::from_core(exercised::Exercised::of(events, &faults, leader_changes))
     }
 
-    /// Why the run proves nothing, if it does not. `asked` tells whether faults were asked for.
+    /// Returns the reason why the run proves nothing, if any. `asked` is whether faults were
+    /// requested.
     pub fn lacks(&self, asked: bool) -> Option<&'static str> {
         self.into_core().lacks(asked)
     }
 
-    /// One line for people.
+    /// Returns a summary in one line.
     pub fn words(&self) -> String {
         self.into_core().words()
     }

@@ -1,4 +1,4 @@
-//! The released way to run a workload from Rust. Its types cannot grow, so they convert to those of `spec`.
+//! Runs a workload from Rust.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,31 +15,31 @@ use serde_json::Value as Json;
 
 use crate::{clients, kind::model_of, schedule::Fault};
 
-/// What is asked for beside the topology. What is not given is as the topology says.
+/// Overrides of a topology's workload. `None` keeps the topology's value.
 #[derive(Clone, Debug, Default)]
 pub struct Order {
     /// The test's path, by which a run is repeated.
     pub test: String,
-    /// The program whose command `client` runs the clients that come with it.
+    /// The program whose command `client` runs the built-in clients.
     pub program: PathBuf,
-    /// What the system is used as.
+    /// The workload to run.
     pub kind: Option<WorkloadKind>,
-    /// From which kinds faults are drawn.
+    /// The fault kinds to draw from.
     pub faults: Option<Vec<FaultKind>>,
-    /// For how long faults are made.
+    /// The duration of the fault phase.
     pub time: Option<Duration>,
-    /// How many clients there are.
+    /// The number of clients.
     pub clients: Option<u16>,
-    /// The faults themselves, instead of drawn ones.
+    /// A fixed schedule, instead of a drawn one.
     pub schedule: Option<Vec<Fault>>,
-    /// Whether the run goes on when a promise was broken.
+    /// Whether the run continues after a violation.
     pub keep_going: bool,
 }
 
-/// Why a workload cannot be run.
+/// The reason why a workload cannot be run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The topology has none.
+    /// The topology has no workload.
     #[error(
         "could not find a workload: the topology needs a section [workload], with kind, client and port"
     )]
@@ -51,9 +51,9 @@ pub enum PlanError {
         known.join(", ")
     )]
     Client {
-        /// What was asked for.
+        /// The requested value.
         name: String,
-        /// What there is.
+        /// The built-in clients.
         known: Vec<&'static str>,
     },
     /// The client does not know this kind.
@@ -65,12 +65,12 @@ pub enum PlanError {
     Kind {
         /// The client.
         name: String,
-        /// What was asked for.
+        /// The requested value.
         kind: WorkloadKind,
-        /// What it knows.
+        /// The client's workloads.
         known: &'static [WorkloadKind],
     },
-    /// The promise is too weak to be checked.
+    /// The workload cannot be checked for so weak a consistency level.
     #[error(
         "could not check {0} for this consistency: append and set support every level, bank all except read-committed, and the others only linearizable"
     )]
@@ -84,37 +84,38 @@ pub enum PlanError {
         quoted(.name)
     )]
     Machine {
-        /// What the schedule says.
+        /// The unknown machine.
         name: String,
     },
-    /// Nobody would ask anything.
+    /// The number of clients is out of range.
     #[error("could not run a workload of {0} clients: it must be 1 to 100")]
     Clients(u16),
 }
 
-/// What is run.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The section `workload`, with what was said instead.
+    /// The section `workload`, with the overrides applied.
     pub workload: WorkloadPlan,
-    /// The section `faults`, with what was said instead.
+    /// The section `faults`, with the overrides applied.
     pub faults: FaultPlan,
-    /// The faults themselves, instead of drawn ones.
+    /// A fixed schedule, instead of a drawn one.
     pub schedule: Option<Vec<Fault>>,
     /// The test's path.
     pub test: String,
-    /// Whether the run goes on when a promise was broken.
+    /// Whether the run continues after a violation.
     pub keep_going: bool,
     topology: Topology,
     program: PathBuf,
 }
 
 impl Plan {
-    /// Puts the topology and an order together. Fault kinds that the topology rules out are left out of the run, which notes them.
+    /// Puts the topology and an order together. Fault kinds that the topology rules out are left
+    /// out of the run, which notes them.
     ///
     /// # Errors
     ///
-    /// If they ask for what cannot be.
+    /// If the resulting workload is invalid, or does not fit the topology.
     pub fn new(topology: &Topology, order: &Order) -> Result<Plan, PlanError> {
         let mut workload = topology.workload.clone().ok_or(PlanError::NoWorkload)?;
         let mut faults = topology.faults.clone();
@@ -208,7 +209,8 @@ pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scena
     Ok(mvm_workload_core::scenario(spec, name, topology))
 }
 
-/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder. Returns what was counted.
+/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run
+/// folder. Returns what was counted.
 ///
 /// # Errors
 ///

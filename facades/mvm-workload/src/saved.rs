@@ -1,4 +1,4 @@
-//! The files that a run leaves in its folder, and the released view of `workload.json`. `record` has all of that file.
+//! Reads the files that a workload leaves in the run folder.
 
 use std::path::Path;
 
@@ -9,29 +9,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::{judge::Exercised, kind::kind_of, schedule::Fault};
 
-/// The file.
+/// The content of `workload.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Saved {
-    /// Of this form.
+    /// The version of the format.
     pub version: u32,
     /// The path of the test.
     pub test: String,
     /// The run's seed.
     pub seed: u64,
-    /// What the system was used as.
+    /// The workload.
     pub kind: WorkloadKind,
-    /// How many clients there were.
+    /// The number of clients.
     pub clients: u16,
-    /// For how long faults were made, in milliseconds.
+    /// The duration of the fault phase, in milliseconds.
     pub time_ms: u64,
-    /// Whether the run was to go on when a promise was broken. Older files do not say so.
+    /// Whether the run continues after a violation. Older files lack this key.
     #[serde(default)]
     pub keep_going: bool,
     /// The faults that happened, as far as [`Fault`] has their kinds.
     pub faults: Vec<Fault>,
-    /// What was exercised, when the run was over.
+    /// The totals, once the run has ended.
     pub exercised: Option<Exercised>,
-    /// What was broken.
+    /// The kind of violation, if there was one.
     pub broken: Option<Broken>,
 }
 
@@ -43,7 +43,8 @@ impl Saved {
     ///
     /// # Errors
     ///
-    /// If there is none, or one of a later version, or of a workload that [`WorkloadKind`] does not have.
+    /// If there is none, or one of a later version, or of a workload that [`WorkloadKind`] does not
+    /// have.
     pub fn read(folder: &Path) -> Result<Saved, SavedError> {
         let record = Record::read(folder)?;
         let kind = kind_of(record.kind).ok_or_else(|| SavedError::Form {

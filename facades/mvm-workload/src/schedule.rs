@@ -1,4 +1,4 @@
-//! Schedules of the five fault kinds that were released first. Runs use the wider ones of `faults`, and these convert to and from them.
+//! Schedules of the five fault kinds that [`FaultKind`] has.
 
 use std::{fmt, time::Duration};
 
@@ -8,15 +8,15 @@ pub use mvm_workload_core::faults::Target;
 use mvm_workload_core::faults::{Action, Planned, Planner, Shape, Victim, machines_needed};
 use serde::{Deserialize, Serialize};
 
-/// What is done.
+/// The effect of a fault on its machines.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "fault")]
 pub enum Act {
     /// The machines are cut off from the others. All: each from each.
     Partition,
-    /// They stand still with their clocks.
+    /// They are paused with their clocks.
     Pause,
-    /// They stand still while their clocks go on.
+    /// They are paused while their clocks continue.
     Hang,
     /// They are killed, and started again in the end.
     Crash,
@@ -24,25 +24,25 @@ pub enum Act {
     Power,
     /// Their clocks jump.
     Jump {
-        /// How far.
+        /// The size of the jump.
         seconds: f64,
     },
-    /// Their clocks jump to and fro.
+    /// Their clocks jump back and forth.
     Strobe {
-        /// How far.
+        /// The size of the jump.
         seconds: f64,
-        /// How often, in milliseconds.
+        /// The interval between jumps, in milliseconds.
         every_ms: u64,
     },
     /// Their clocks have another speed.
     Drift {
-        /// By how many millionths.
+        /// The change of speed.
         ppm: f64,
     },
 }
 
 impl Act {
-    /// The kind that it is one of.
+    /// Returns its fault kind.
     pub const fn kind(&self) -> FaultKind {
         match self {
             Act::Partition => FaultKind::Partition,
@@ -70,14 +70,14 @@ impl Act {
 /// One fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Fault {
-    /// When, in milliseconds since the set-up was complete.
+    /// The start, in milliseconds since the set-up was complete.
     pub at_ms: u64,
-    /// For how long.
+    /// The duration.
     pub lasts_ms: u64,
-    /// What.
+    /// The kind of fault.
     #[serde(flatten)]
     pub act: Act,
-    /// Who, as it was drawn.
+    /// The rule by which the machines were chosen.
     pub target: Target,
     /// Machines by name. If empty, the machine that leads when the fault begins.
     pub machines: Vec<String>,
@@ -100,25 +100,26 @@ impl fmt::Display for Fault {
     }
 }
 
-/// From what a schedule is drawn.
+/// The parameters from which a schedule is drawn.
 #[derive(Clone, Debug)]
 pub struct Wish<'a> {
     /// The run's seed.
     pub seed: u64,
-    /// From which kinds.
+    /// The fault kinds to draw from.
     pub kinds: &'a [FaultKind],
     /// All machines.
     pub machines: &'a [String],
-    /// How far faults are apart, on average.
+    /// The average interval between faults.
     pub every: Duration,
-    /// For how long there are faults.
+    /// The duration of the fault phase.
     pub time: Duration,
-    /// Whether clients know who leads.
+    /// Whether clients can report the leader.
     pub knows_leader: bool,
 }
 
 impl Fault {
-    /// Widens it. `any` is some machine of the topology, which plays the leader if the fault names none.
+    /// Widens it. `any` is some machine of the topology, which plays the leader if the fault names
+    /// none.
     pub(crate) fn widened(&self, any: &str) -> Planned {
         let machines = if self.machines.is_empty() {
             vec![any.to_owned()]

@@ -5,12 +5,12 @@ use mvm_workload_core::{faults::Planned, shrink as inner};
 
 use crate::schedule::Fault;
 
-/// What is run.
+/// The parameters of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Case<F = Fault> {
     /// The faults, in the order in which they begin.
     pub faults: Vec<F>,
-    /// How many clients there are.
+    /// The number of clients.
     pub clients: u16,
 }
 
@@ -36,7 +36,7 @@ impl Case {
     }
 }
 
-/// The search.
+/// The state of a search for a smaller failing case.
 #[derive(Debug)]
 pub struct Search<F = Fault> {
     inner: inner::Search,
@@ -54,7 +54,7 @@ impl Search {
         }
     }
 
-    /// What to run next; nothing when the search is over.
+    /// Returns the case to run next; `None` when the search is over.
     pub fn next(&self) -> Option<&Case> {
         self.next.as_ref()
     }
@@ -64,7 +64,8 @@ impl Search {
         (&self.best, self.inner.best().1)
     }
 
-    /// Hears whether [`Search::next`] failed in the same way as the original. A run without a verdict is not told.
+    /// Records whether [`Search::next`] failed in the same way as the original. Do not call it for
+    /// a run without a verdict.
     pub fn told(&mut self, failed: bool) {
         self.inner.told(failed);
         self.next = self.inner.next().map(Case::from_core);

@@ -1,4 +1,5 @@
-//! What a run or a hunt exercised: faults by kind and target, operations by kind and outcome, and what never happened.
+//! The coverage of a run or a hunt: faults by kind and target, operations by kind and outcome, and
+//! the kinds that never happened.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -9,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::faults::Target;
 
-/// The counts. It displays as a table.
+/// Counts of faults and operations. It displays as a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// Each kind that was asked for.
+    /// Each kind that was requested.
     faults: Vec<FaultCount>,
     operations: Vec<OperationCount>,
     left_out: Vec<LeftOut>,
@@ -57,7 +58,7 @@ impl LeftOut {
 }
 
 impl Coverage {
-    /// Asks for these kinds of faults, too.
+    /// Adds fault kinds that the run is expected to inject.
     pub(crate) fn expect_faults(&mut self, kinds: &[NemesisKind], left_out: &[LeftOut]) {
         for kind in kinds {
             self.targets(*kind);
@@ -116,7 +117,7 @@ impl Coverage {
         self.operations.iter().map(|count| count.ok).sum()
     }
 
-    /// Returns the kinds that were asked for and never happened.
+    /// Returns the kinds that were requested and never happened.
     pub(crate) fn missing_faults(&self) -> Vec<NemesisKind> {
         let missing = self.faults.iter().filter(|count| count.targets.is_empty());
         missing.map(|count| count.kind).collect()

@@ -10,33 +10,33 @@ use crate::faults::FaultLayer;
 /// A fault that happened, on the clock of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// What.
+    /// The kind of fault.
     pub kind: NemesisKind,
-    /// From when, in nanoseconds.
+    /// The start, in nanoseconds.
     pub from: u64,
-    /// Until when.
+    /// The end, in nanoseconds.
     pub to: u64,
 }
 
-/// What a run exercised.
+/// The totals of a run's operations and faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exercised {
-    /// Operations that were done.
+    /// Operations that succeeded.
     pub done: u64,
-    /// Operations of which nobody knows whether they were done.
+    /// Operations with an unknown outcome.
     pub unknown: u64,
     /// Faults that happened.
     pub faults: u64,
-    /// Operations that were open or asked during a fault.
+    /// Operations that overlap a fault.
     pub during_faults: u64,
-    /// Reads that were answered and overlap a partition.
+    /// Successful reads that overlap a partition.
     pub reads_in_partitions: u64,
-    /// How often another machine led.
+    /// The number of leader changes.
     pub leader_changes: u64,
 }
 
 impl Exercised {
-    /// Counts what clients did, and what was done to the machines meanwhile.
+    /// Counts the operations of a history and their overlap with `faults`.
     pub fn of<'e>(
         events: impl IntoIterator<Item = &'e Event>,
         faults: &[Span],
@@ -68,7 +68,8 @@ impl Exercised {
         exercised
     }
 
-    /// Why the run proves nothing, if it does not. `asked` tells whether faults were asked for.
+    /// Returns the reason why the run proves nothing, if any. `asked` is whether faults were
+    /// requested.
     pub fn lacks(&self, asked: bool) -> Option<&'static str> {
         if self.done == 0 {
             return Some("no operation succeeded");
@@ -80,7 +81,7 @@ impl Exercised {
         }
     }
 
-    /// One line for people.
+    /// Returns a summary in one line.
     pub fn words(&self) -> String {
         let changed = match self.leader_changes {
             1 => "once".to_owned(),
@@ -89,7 +90,7 @@ impl Exercised {
         format!("{}; the leader changed {changed}", self.counts())
     }
 
-    /// The same for a system without a known leader.
+    /// Returns the summary without the leader changes.
     pub(crate) fn counts(&self) -> String {
         let Exercised {
             done,

@@ -13,7 +13,7 @@ pub(crate) struct FailedService {
 }
 
 impl FailedService {
-    /// Returns those of a machine since its last boot.
+    /// Returns the services of a machine that have failed since its last boot.
     pub(crate) async fn all(node: &Node) -> Vec<FailedService> {
         let mut failed = Vec::new();
         for service in &node.member().config.services {

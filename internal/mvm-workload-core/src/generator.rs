@@ -1,8 +1,8 @@
-//! What clients ask, from a seed: some keys much more often than others, each written value only once, and in the end all keys
-//! once more.
+//! Draws the operations of clients from a seed. Keys are skewed, written values are unique, and the
+//! final operations read every key.
 //!
-//! A key is given up after so many operations, and sooner if the outcome of some is unknown: those may happen at any later time,
-//! which makes a key hard to judge.
+//! A key is retired after a fixed number of operations, or sooner if several have an unknown
+//! outcome: those may take effect at any later time, which makes the key expensive to check.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -12,24 +12,24 @@ use mvm_check_core::{
     operations::{Function, Kind, Value},
 };
 
-/// What an account has at first.
+/// The initial balance of each account.
 pub const BALANCE: i64 = 100;
 const ACCOUNTS: usize = 5;
-/// A key with more unknown operations is given up.
+/// A key is retired after this many operations with an unknown outcome.
 const UNKNOWN_MAX: u32 = 8;
-/// With more elements in a queue, they are only taken out. In the end, one client must empty it soon.
+/// At this length, clients only dequeue, so that the final drain is quick.
 const QUEUED_MAX: u32 = 50;
 /// So many draws find every operation that a client supports, but for a chance of one in a billion.
 const DRAWS_MAX: usize = 200;
 
-/// An operation to be asked for.
+/// An operation for a client to invoke.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Asked {
-    /// What is asked for.
+    /// The function to invoke.
     pub function: Function,
-    /// Of which object, if there are several.
+    /// The key, if the model has several objects.
     pub key: Option<Value>,
-    /// What is given.
+    /// The argument.
     pub value: Value,
 }
 
@@ -42,14 +42,14 @@ impl Asked {
         }
     }
 
-    /// The line that a client reads, without its end.
+    /// Returns the request as a line of JSON, without the newline.
     pub fn line(&self) -> String {
         let key = self.key.as_ref().unwrap_or(&Value::Nil);
         let (function, value) = (self.function, &self.value);
         format!(r#"{{"f":"{function}","key":{key},"value":{value}}}"#)
     }
 
-    /// Whether it changes nothing, so that one without an answer was surely not done.
+    /// Returns whether it is read-only, so that a missing response can count as a failure.
     pub fn is_read(&self) -> bool {
         let reads = |part: &Value| {
             part.as_list()
@@ -83,7 +83,7 @@ struct ActiveKey {
     name: Value,
     calls: u32,
     unknown: u32,
-    /// What it had when a client saw it last.
+    /// The value that a client last observed.
     last: Value,
 }
 
@@ -104,7 +104,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Operations of a kind; the same seed and the same answers make the same operations.
+    /// Creates a generator. The same seed and the same results yield the same operations.
     pub fn new(kind: DataModel, seed: u64) -> Generator {
         let mut generator = Generator {
             kind,
@@ -124,7 +124,7 @@ impl Generator {
         generator
     }
 
-    /// The accounts of a bank; none of other kinds.
+    /// Returns the account names of a bank; empty for other workloads.
     pub fn accounts(kind: DataModel) -> Vec<String> {
         match kind {
             DataModel::Bank => (1..=ACCOUNTS).map(|number| format!("a{number}")).collect(),
@@ -154,7 +154,7 @@ impl Generator {
         }
     }
 
-    /// After how many operations a key is given up.
+    /// Returns the number of operations after which a key is retired.
     const fn calls_max(&self) -> u32 {
         match self.kind {
             DataModel::Register | DataModel::Counter => 200,
@@ -179,13 +179,13 @@ impl Generator {
         Value::Int(self.values)
     }
 
-    /// A key's place; each is chosen half as often as the one before.
+    /// Draws the index of a key. Each is half as likely as the one before.
     fn place(&mut self) -> usize {
         let last = self.keys.len() - 1;
         (0..last).find(|_| self.random.bool()).unwrap_or(last)
     }
 
-    /// What a client asks next.
+    /// Returns the next operation of a client.
     pub fn next(&mut self, client: usize) -> Asked {
         match self.kind {
             DataModel::Register => self.register(),
@@ -216,7 +216,8 @@ impl Generator {
         }
     }
 
-    /// Returns the next operation of a client that it supports, if there is one. A read is drawn again up to `redraws` times.
+    /// Returns the next operation of a client that it supports, if there is one. A read is drawn
+    /// again up to `redraws` times.
     pub(crate) fn next_supported(&mut self, client: usize, redraws: usize) -> Option<Asked> {
         for draw in 0..DRAWS_MAX {
             let asked = self.next(client);
@@ -227,7 +228,8 @@ impl Generator {
         None
     }
 
-    /// Returns the next operation of a client that only reads: mostly of keys in use or just given up, and sometimes of settled ones.
+    /// Returns the next operation of a client that only reads: mostly of keys in use or just
+    /// retired, and sometimes of settled ones.
     pub(crate) fn next_read(&mut self) -> Option<Asked> {
         let (old, recent) = (self.retired.len(), self.keys.len());
         let key = match self.random.u32(0..8) {
@@ -253,7 +255,8 @@ impl Generator {
         !self.unsupported.contains(&function)
     }
 
-    /// Stops writing to the keys in use. Otherwise the next write would hide that the last ones were lost.
+    /// Stops writing to the keys in use. Otherwise the next write would hide that the last ones
+    /// were lost.
     pub(crate) fn seal(&mut self) {
         for place in 0..self.keys.len() {
             if self.keys[place].calls > 0 && self.calls_max() < u32::MAX {
@@ -262,7 +265,8 @@ impl Generator {
         }
     }
 
-    /// Returns how long a client works under the lock that it has just acquired: mostly briefly, and sometimes longer than a lease.
+    /// Returns how long a client works under the lock that it has just acquired: mostly briefly,
+    /// and sometimes longer than a lease.
     pub(crate) fn hold(&mut self, client: usize) -> Option<Duration> {
         self.held.get(&client)?;
         Some(Duration::from_millis(match self.random.u32(0..30) {
@@ -336,7 +340,7 @@ impl Generator {
         Asked::new(Function::Transfer, None, Value::Map(transfer.into()))
     }
 
-    /// Hears how an operation ended.
+    /// Records the outcome of an operation.
     pub fn told(&mut self, client: usize, asked: &Asked, end: Kind, answer: &Value) {
         if self.kind == DataModel::Lock && asked.function == Function::Acquire && end == Kind::Ok {
             let key = asked.key.clone().unwrap_or_default();
@@ -390,7 +394,7 @@ impl Generator {
         }
     }
 
-    /// What is asked when all else is over: what no client reads is not judged.
+    /// Returns the final operations. They read everything, since unread data cannot be checked.
     pub fn last(&self) -> Vec<Asked> {
         let names = self.retired.iter();
         let names = names.chain(self.keys.iter().map(|key| &key.name)).cloned();
@@ -481,7 +485,7 @@ mod tests {
         for number in 0..100_000 {
             let asked = generator.next(0);
             let answer = match asked.function {
-                // Some are never carried out, and nobody knows.
+                // Some enqueues have an unknown outcome and never take effect.
                 Function::Enqueue if number % 10 == 0 => {
                     generator.told(0, &asked, Kind::Info, &Value::Nil);
                     continue;

@@ -1,4 +1,5 @@
-//! A hunt: many short runs of one workload, the episodes, that share a planner and add up their coverage.
+//! A hunt: many short runs of one workload, the episodes, that share a planner and add up their
+//! coverage.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +14,7 @@ use crate::{
 /// The default duration of an episode's faults: about one stretch of the planner.
 pub const EPISODE: Duration = Duration::from_secs(30);
 
-/// What the episodes of a hunt share.
+/// The state that the episodes of a hunt share.
 #[derive(Debug)]
 pub struct Hunt(Mutex<HuntState>);
 
@@ -75,7 +76,8 @@ impl Hunt {
         schedule
     }
 
-    /// Returns whether an episode should replace this leader first: all start from one checkpoint, and so with one leader.
+    /// Returns whether an episode should replace this leader first: all start from one checkpoint,
+    /// and so with one leader.
     pub(crate) fn has_led_too_often(&self, leader: &str, machines: usize) -> bool {
         let state = self.0.lock();
         let episodes: u32 = state.first_leaders.values().sum();
@@ -96,7 +98,7 @@ impl Hunt {
         self.0.lock().failovers
     }
 
-    /// Takes what an episode has covered and measured.
+    /// Adds the coverage and the failover times of an episode.
     pub(crate) fn add(&self, coverage: &Coverage, failovers: Failovers) {
         let mut state = self.0.lock();
         state.coverage.add(coverage);

@@ -1,7 +1,7 @@
-//! What the clients' history proves: judged while the run goes on, and as a whole in the end; and what the run exercised, since one
-//! in which nothing happened proves nothing.
+//! Checks the clients' history, both during the run and as a whole at its end.
 //!
-//! Registers are judged key by key, at each answer. All else is judged in rounds: each judges all events so far, apart from clients.
+//! Registers are checked key by key, at each completion. Other models are checked in rounds, each
+//! of which covers all events so far without blocking the clients.
 
 use std::{
     sync::Arc,
@@ -17,42 +17,44 @@ use mvm_check_core::{
 
 use crate::lost_writes;
 
-/// How much each moment at which a key is at rest may cost; about a twentieth of a second.
+/// The work limit of one online check of a key; about 50 ms.
 const WORK_MAX: u64 = 50_000;
-/// How many bytes a history may take until its last reads, which must fit into [`HistoryLimits`], too. Lists reach this first.
+/// The size limit of a history before its final reads, which must also fit into [`HistoryLimits`].
+/// Histories of lists reach it first.
 const BYTES_MAX: usize = 768 << 20;
 
-/// Hears every event.
+/// Collects the events of a run and checks them.
 pub struct Judge {
     settings: Settings,
-    /// For kinds that can be judged key by key.
+    /// For kinds that can be checked key by key.
     online: Option<Online>,
-    /// The events up to the last round, which shares them: clients would wait while a long history is copied.
+    /// The events up to the last round, which shares them: clients would wait while a long history
+    /// is copied.
     shared: Vec<Arc<Vec<Event>>>,
     /// The events since.
     new: Vec<Event>,
     count: u64,
-    /// About how many bytes all operations take when they are judged.
+    /// The approximate size of all operations in the checker.
     bytes: usize,
-    /// The first conviction.
+    /// The first violation.
     violation: Option<Judged>,
 }
 
-/// What is known of a history.
+/// The result of checking a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
-    /// Whether a correct system may have answered so.
+    /// Whether a correct system can produce the history.
     pub validity: Validity,
-    /// Why not, in one line.
+    /// A summary in one line.
     pub reason: String,
-    /// The numbers of the events that show it.
+    /// The indexes of the events that show the violation.
     pub operations: Vec<u64>,
-    /// All of it, line by line.
+    /// The lines of the full explanation.
     pub explanation: Vec<String>,
 }
 
 impl Judge {
-    /// A judge that has heard nothing.
+    /// Creates a checker with an empty history.
     pub fn new(settings: Settings) -> Judge {
         let by_key = match settings.model {
             DataModel::Register => Some(Model::Register),
@@ -74,7 +76,7 @@ impl Judge {
     ///
     /// # Errors
     ///
-    /// If a client answered what no such system answers, with its words.
+    /// With a message, if the event does not fit the model or has a value of the wrong type.
     pub fn push(&mut self, event: Event) -> Result<(), String> {
         if let Some(unexpected_value) = unexpected_value(self.settings.model, &event) {
             let function = event.function;
@@ -100,12 +102,12 @@ impl Judge {
         Ok(())
     }
 
-    /// How many events there were.
+    /// Returns the number of events.
     pub const fn count(&self) -> u64 {
         self.count
     }
 
-    /// Whether a much larger history could not be judged.
+    /// Whether a much larger history could not be checked.
     pub const fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
@@ -116,7 +118,7 @@ impl Judge {
         shared.chain(&self.new)
     }
 
-    /// Whether a broken promise is known already.
+    /// Returns whether a violation has been found.
     pub const fn has_convicted(&self) -> bool {
         self.violation.is_some()
     }
@@ -131,7 +133,7 @@ impl Judge {
         allows_late_reads(&self.settings)
     }
 
-    /// What the next round judges, apart from this judge; nothing if it could find nothing new.
+    /// Returns a snapshot for the next round; `None` if a check could find nothing new.
     pub fn round(&mut self) -> Option<Case> {
         if self.online.is_some() || self.has_convicted() || self.new.is_empty() {
             return None;
@@ -139,14 +141,15 @@ impl Judge {
         Some(self.case(false))
     }
 
-    /// Takes what a round found. Only a conviction counts, since it stands whatever follows.
+    /// Records the result of a round. Only a violation is kept, since no later event can undo it.
     pub fn learn(&mut self, judged: Judged) {
         if judged.validity == Validity::Invalid {
             self.violation.get_or_insert(judged);
         }
     }
 
-    /// What to judge when all was read once more, if an element may be missing only because it is late. Nothing if none may be.
+    /// Returns a snapshot after the final reads, to test for convergence; `None` if reads may not
+    /// be stale, or a violation is already known.
     pub fn late_case(&mut self) -> Option<Case> {
         if !self.allows_late_reads() || self.has_convicted() {
             return None;
@@ -154,14 +157,15 @@ impl Judge {
         Some(self.case(true))
     }
 
-    /// What to judge when the last event is there. This judge keeps no event: a long history takes much memory.
+    /// Returns the complete history. The events are moved out, because they take much memory.
     pub fn last_case(&mut self) -> Case {
         let case = self.case(true);
         self.shared.clear();
         case
     }
 
-    /// The same for a run that ended before its last reads: an element that is missing may only be late.
+    /// Like [`Judge::last_case`], for a run that ended before its final reads: a missing element
+    /// may only be late.
     pub fn cut_short(&mut self) -> Case {
         let case = self.case(false);
         self.shared.clear();
@@ -180,8 +184,8 @@ impl Judge {
     }
 }
 
-/// What an answer has that cannot be a value of the system, as all that is ever written are whole numbers: a text, for one, from a
-/// client that does not read numbers as such.
+/// Returns a part of a result that cannot have been written, since all written values are integers.
+/// A client that does not parse numbers returns strings, for example.
 fn unexpected_value(model: DataModel, event: &Event) -> Option<&Value> {
     fn is_unexpected(value: &&Value) -> bool {
         !matches!(value, Value::Nil | Value::Int(_))
@@ -211,7 +215,7 @@ fn unexpected_value(model: DataModel, event: &Event) -> Option<&Value> {
     }
 }
 
-/// A history up to some moment.
+/// A snapshot of a history, which can be checked on another thread.
 pub struct Case {
     settings: Settings,
     events: Vec<Arc<Vec<Event>>>,
@@ -221,7 +225,7 @@ pub struct Case {
 /// The result of checking a whole history.
 pub(crate) struct CheckResult {
     pub(crate) judged: Judged,
-    /// As the report draws them.
+    /// The findings in the JSON form that the report draws.
     pub(crate) findings: serde_json::Value,
     /// Of an invalid history: the number of acknowledged writes that the final reads miss.
     pub(crate) lost: u64,
@@ -242,12 +246,12 @@ impl From<Judged> for CheckResult {
 }
 
 impl Case {
-    /// Judges it as a whole, within a time limit.
+    /// Checks the history within a time limit.
     pub fn judge(self, allowed: Duration) -> Judged {
         self.check(allowed, u64::MAX).judged
     }
 
-    /// The same, with more details. The final reads begin at the event `finals_from`.
+    /// Like [`Case::judge`], with more details. The final reads begin at the event `finals_from`.
     pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> CheckResult {
         let is_marked = self.settings.has_ended && allows_late_reads(&self.settings);
         let marked_from = if is_marked { finals_from } else { u64::MAX };
@@ -293,7 +297,7 @@ fn allows_late_reads(settings: &Settings) -> bool {
 fn history(events: Vec<Arc<Vec<Event>>>, finals_from: u64) -> Result<History, PairError> {
     let mut builder = Builder::new(HistoryLimits::default());
     for events in events {
-        // Nobody shares those of the last case, so they are not copied.
+        // The events of the last snapshot are not shared, so they are not copied.
         for event in Arc::unwrap_or_clone(events) {
             builder.push(event)?;
         }
@@ -303,7 +307,7 @@ fn history(events: Vec<Arc<Vec<Event>>>, finals_from: u64) -> Result<History, Pa
 }
 
 impl Judged {
-    /// Nothing is known, for this reason.
+    /// Returns an unknown result with this reason.
     pub fn unknown(reason: String) -> Judged {
         Judged {
             validity: Validity::Unknown,
@@ -434,7 +438,7 @@ pub(crate) mod tests {
         ] {
             let case = Case {
                 settings: Settings::new(DataModel::Set),
-                // Nothing was asked.
+                // A completion without an invocation.
                 events: vec![Arc::new(vec![event(1, 1, Kind::Ok)])],
                 violation: known,
             };

@@ -1,19 +1,21 @@
-//! Workloads: clients use a cluster of virtual machines while faults happen, and their history is checked.
+//! Workloads: clients use a cluster of virtual machines while faults happen, and their history is
+//! checked.
 //!
 //! ```text
-//!  spec ──▶ run: form or restore ──▶ faults ──▶ heal and recover ──▶ final reads ──▶ check ──▶ verdict, coverage, record
-//!            │                         ▲
-//!            │                  faults::Planner (one for all episodes of a hunt)
-//!            ├── pool: operations of `generator` ══ lines of JSON ══ client processes ── forwarded ports ── machines
-//!            └── nemesis: the schedule, on the lab
+//!  spec ─▶ run: form or restore ─▶ faults ─▶ recovery ─▶ final reads ─▶ check ─▶ record
+//!           │                        ▲
+//!           │                 faults::Planner (one for all episodes of a hunt)
+//!           ├── pool: generator ══ JSON lines ══ client processes ── forwarded ports ── machines
+//!           └── nemesis: the schedule, on the lab
 //! ```
 //!
-//! The core decides and does no I/O: [`generator`] (operations), `faults` (schedules), [`judge`] and `lost_writes` (what a history shows),
-//! `coverage` (what happened), `hunt` (many runs) and [`shrink`] (the smallest schedule that still fails). The rim is in `run`, `pool`,
+//! The core decides and does no I/O: [`generator`] (operations), `faults` (schedules), [`judge`]
+//! and `lost_writes` (checks of the history), [`coverage`] and [`exercised`] (counts), `hunt` (many
+//! runs) and [`shrink`] (the smallest schedule that still fails). The rim is in `run`, `pool`,
 //! `nemesis` and `process`.
 //!
-//! No database is known here but in [`clients`]: they are programs like those of users, behind one trait.
-//! `docs/workloads.md` has their protocol.
+//! Only [`clients`] contains code for particular databases. These clients use the same protocol as
+//! users' programs; see `docs/workloads.md`.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! Counts the acknowledged writes that the final reads miss. The count heads the report of a violation; it never decides a verdict.
+//! Counts the acknowledged writes that the final reads miss. The count heads the report of a
+//! violation; it never decides a verdict.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,7 +15,8 @@ struct Access<'h> {
     value: &'h Value,
 }
 
-/// Returns the count. Operations from the event `finals_from` on are final reads; keys without one count nothing.
+/// Returns the count. Operations from the event `finals_from` on are final reads; keys without one
+/// count nothing.
 pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64) -> u64 {
     let is_final = |operation: &&Operation| {
         u64::from(operation.called) >= finals_from && operation.outcome == Outcome::Ok

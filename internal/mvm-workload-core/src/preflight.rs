@@ -1,6 +1,8 @@
-//! Tries a client before machines boot, and names its mistake. `script` finds the mistakes that are in the program's file.
+//! Tries a client before machines boot, and names its mistake. `script` finds the mistakes that are
+//! in the program's file.
 //!
-//! No server is there yet, so a correct client may fail, retry in silence or die at `open`. Time alone never rejects a client.
+//! No server is there yet, so a correct client may fail, retry in silence or die at `open`. Time
+//! alone never rejects a client.
 
 mod script;
 #[cfg(test)]
@@ -20,9 +22,10 @@ use crate::{
 
 /// A client that is silent for this long is accepted.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a client that has read its request may be silent before it is tested for buffering.
+/// The time for which a client that has read its request may be silent before it is tested for
+/// buffering.
 const SUSPICIOUS: Duration = Duration::from_millis(400);
-/// How long to wait for output that follows other output.
+/// The time to wait for output that follows other output.
 const SETTLE: Duration = Duration::from_millis(50);
 /// The interval of checks whether the client has read its input.
 const POLL: Duration = Duration::from_millis(10);
@@ -30,7 +33,7 @@ const POLL: Duration = Duration::from_millis(10);
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// Why a client cannot work. The message names the cause and the remedy.
+/// The reason why a client cannot work. The message names the cause and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PreflightError {
     #[error(transparent)]
@@ -59,7 +62,8 @@ pub(crate) enum PreflightError {
 }
 
 impl PreflightError {
-    /// Returns whether the client never got to its first request, which may be for a file that is not there yet.
+    /// Returns whether the client never got to its first request, which may be for a file that is
+    /// not there yet.
     pub(crate) const fn is_at_start(&self) -> bool {
         matches!(
             self,
@@ -68,7 +72,8 @@ impl PreflightError {
     }
 }
 
-/// Starts a client, sends `open`, and returns an error if the client cannot work. The addresses of `place` must be ports of ours.
+/// Starts a client, sends `open`, and returns an error if the client cannot work. The addresses of
+/// `place` must be ports of ours.
 ///
 /// A client that seems to buffer its output gets `open` twice, and is then started once more.
 pub(crate) async fn check(
@@ -96,7 +101,7 @@ struct Preflight<'a> {
     log: &'a Path,
     /// The request.
     open: String,
-    /// How long a silent client is watched.
+    /// The time for which a silent client is watched.
     allowed: Duration,
 }
 
@@ -114,7 +119,8 @@ impl Preflight<'_> {
     async fn try_client(&self) -> Result<(), PreflightError> {
         let mut trial = self.start(self.allowed)?;
         if trial.reads_in_silence(&self.open, SUSPICIOUS).await
-            // A client that takes a second request has finished the first one, unless it reads ahead.
+            // A client that takes a second request has finished the first one, unless it reads
+            // ahead.
             && trial.reads_in_silence(&self.open, SETTLE).await
         {
             return self.check_buffering(trial).await;
@@ -139,7 +145,8 @@ impl Preflight<'_> {
         if !trial.has_ended || responses.count() < trial.requests {
             return Ok(());
         }
-        // A slow client that reads ahead looks the same so far, but it also responds while its input is open.
+        // A slow client that reads ahead looks the same so far, but it also responds while its
+        // input is open.
         let allowed = trial.began.elapsed() * 2 + SUSPICIOUS;
         let mut control = self.start(allowed)?;
         if control.reads_in_silence(&self.open, allowed).await {
@@ -176,7 +183,8 @@ struct Trial {
 }
 
 impl Trial {
-    /// Sends a request. Returns whether the client read it, and then stayed alive and silent for `silence`.
+    /// Sends a request. Returns whether the client read it, and then stayed alive and silent for
+    /// `silence`.
     async fn reads_in_silence(&mut self, request: &str, silence: Duration) -> bool {
         self.requests += 1;
         let sent = timeout_at(self.began + self.allowed, self.program.send(request)).await;
@@ -208,7 +216,8 @@ impl Trial {
         self.program.unread_bytes() == Some(self.sent_bytes)
     }
 
-    /// The lines of the output that are not blank, with their newlines. The last one may be incomplete.
+    /// The lines of the output that are not blank, with their newlines. The last one may be
+    /// incomplete.
     fn lines(&self) -> impl Iterator<Item = &[u8]> {
         let lines = self.output.split_inclusive(|byte| *byte == b'\n');
         lines
@@ -216,13 +225,15 @@ impl Trial {
             .filter(|line| !line.is_empty())
     }
 
-    /// Whether the output has a complete line, or the start of something that cannot become a response.
+    /// Whether the output has a complete line, or the start of something that cannot become a
+    /// response.
     fn has_output(&self) -> bool {
         let first = self.lines().next();
         first.is_some_and(|line| line.ends_with(b"\n") || !line.starts_with(b"{"))
     }
 
-    /// Whether the client ended after a response without a newline. While it runs, the newline may still come.
+    /// Whether the client ended after a response without a newline. While it runs, the newline may
+    /// still come.
     fn lacks_newline(&self) -> bool {
         let mut responses =
             serde_json::Deserializer::from_slice(&self.output).into_iter::<Answer>();

@@ -1,4 +1,5 @@
-//! A client's process: requests and responses as lines, with a time limit for each. `preflight` diagnoses clients that do not work.
+//! A client's process: requests and responses as lines, with a time limit for each. `preflight`
+//! diagnoses clients that do not work.
 
 mod guest;
 
@@ -28,16 +29,16 @@ use crate::protocol::Answer;
 const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 /// The limit of a response.
 const LINE_BYTES_MAX: u64 = 64 << 20;
-/// How long a client that has closed its output may take to exit.
+/// The time for which a client that has closed its output may take to exit.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many characters of a line a message shows.
+/// The number of characters of a line that a message shows.
 const LINE_CHARS_SHOWN: usize = 300;
-/// How many lines of standard error a message shows: enough for a short Python traceback.
+/// The number of lines of standard error that a message shows: enough for a short Python traceback.
 const LOG_LINES_SHOWN: usize = 12;
-/// How much of the end of a log is searched for these lines.
+/// The length of the log's tail that is searched for these lines.
 const LOG_BYTES_READ: u64 = 64 << 10;
 
-/// Why a client could not be started.
+/// The reason why a client could not be started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
     #[error(transparent)]
@@ -48,7 +49,7 @@ pub(crate) enum StartError {
     Agent(#[from] mvm_agent::client::AgentError),
 }
 
-/// Why a request has no response.
+/// The reason why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RequestError {
     #[error("{0}")]
@@ -209,7 +210,8 @@ impl ClientProcess {
         })
     }
 
-    /// Output since the last response. It would be taken for the next response, and shift all later ones.
+    /// Output since the last response. It would be taken for the next response, and shift all later
+    /// ones.
     fn unsolicited_output(&mut self) -> Vec<u8> {
         let mut unsolicited_output = self.output.buffer().to_vec();
         let mut more = [0; LINE_CHARS_SHOWN];
@@ -251,7 +253,8 @@ impl ClientProcess {
         self.output.read_buf(output).await.unwrap_or(0)
     }
 
-    /// How many bytes of requests the client has not read yet; `None` if that is unknown.
+    /// Returns the number of request bytes that the client has not read yet; `None` if that is
+    /// unknown.
     pub(crate) fn unread_bytes(&self) -> Option<u64> {
         match &self.process {
             Process::Host { input, .. } => rustix::io::ioctl_fionread(input.as_ref()?).ok(),
@@ -396,7 +399,7 @@ for line in sys.stdin: print("{\"type\":\"ok\"}")'"#;
         assert!(text.contains("there was no request"), "{text}");
     }
 
-    /// Keeps one value, and is asked by one connection after the other.
+    /// Serves one register over HTTP, one connection at a time.
     async fn keep_a_value(listener: tokio::net::TcpListener) {
         let mut kept = "null".to_owned();
         while let Ok((stream, _)) = listener.accept().await {

@@ -1,4 +1,4 @@
-//! What the engine and a client say to each other: one JSON object a line, both ways.
+//! The protocol between the engine and a client: one JSON object per line, in both directions.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use mvm_text::quoted;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value as Json;
 
-/// Asked first of every client, with a [`ClientConfig`].
+/// The first request to every client, with a [`ClientConfig`].
 pub(crate) const OPEN: &str = "open";
-/// Asked of one client before all others work: tables, accounts.
+/// Creates tables and accounts. One client gets it before the others begin.
 pub(crate) const SETUP: &str = "setup";
-/// Asked of one client at any time: which machine leads.
+/// Requests the current leader. One client may get it at any time.
 pub(crate) const LEADER: &str = "leader";
 /// The error of a client that does not know an operation.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
@@ -30,7 +30,7 @@ pub(crate) struct Call {
     pub(crate) value: Json,
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Completion {
@@ -54,7 +54,8 @@ pub(crate) struct Answer {
     pub(crate) error: Option<String>,
 }
 
-/// Accepts any JSON value as an error, since clients pass on the codes and objects of their libraries.
+/// Accepts any JSON value as an error, since clients pass on the codes and objects of their
+/// libraries.
 fn error<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(match Json::deserialize(deserializer)? {
         Json::Null => None,
@@ -72,7 +73,7 @@ impl Answer {
         }
     }
 
-    /// It was surely not done, because the system said no: another value was there, or another holder.
+    /// A definite failure without an error, such as a failed comparison or a lock that is taken.
     pub(crate) fn no() -> Answer {
         Answer {
             end: Completion::Fail,
@@ -81,7 +82,7 @@ impl Answer {
         }
     }
 
-    /// It was surely not done, because of trouble.
+    /// A definite failure with an error.
     pub(crate) fn fail(why: impl Into<String>) -> Answer {
         Answer {
             end: Completion::Fail,
@@ -90,7 +91,7 @@ impl Answer {
         }
     }
 
-    /// Nobody knows whether it was done.
+    /// An unknown outcome.
     pub(crate) fn info(why: impl Into<String>) -> Answer {
         Answer {
             end: Completion::Info,
@@ -99,7 +100,7 @@ impl Answer {
         }
     }
 
-    /// Whether the system served it, if only by a no.
+    /// Returns whether the system processed the operation, even if it refused it.
     pub(crate) fn is_served(&self) -> bool {
         match self.end {
             Completion::Ok => true,
@@ -117,7 +118,7 @@ impl Answer {
     }
 }
 
-/// Where a client is to work, and for what.
+/// The argument of `open`: a client's addresses and workload.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ClientConfig {
     /// The client's number.
@@ -126,16 +127,18 @@ pub(crate) struct ClientConfig {
     pub(crate) node: String,
     /// The machine's port, as it is reached from the host.
     pub(crate) address: String,
-    /// The same of all machines by name.
+    /// The addresses of all machines, by name.
     pub(crate) nodes: BTreeMap<String, String>,
-    /// From the addresses that machines know of each other, with ports, to those that the host reaches.
+    /// From the addresses that machines know of each other, with ports, to those that the host
+    /// reaches.
     pub(crate) addresses: BTreeMap<String, String>,
     #[serde(deserialize_with = "kind")]
     pub(crate) kind: DataModel,
     #[serde(deserialize_with = "level")]
     pub(crate) consistency: Level,
     pub(crate) reads: Reads,
-    /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Of other kinds than a bank there are none.
+    /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Empty for
+    /// other workloads than a bank.
     pub(crate) accounts: Vec<String>,
 }
 
@@ -152,7 +155,8 @@ fn level<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Level, D::Error> 
 
 #[cfg(test)]
 impl ClientConfig {
-    /// The place of a client on `n1`, with machines `n1`, `n2` and so on at these addresses.
+    /// The configuration of a client on `n1`, with machines `n1`, `n2` and so on at these
+    /// addresses.
     pub(crate) fn at(kind: DataModel, addresses: &[&str]) -> ClientConfig {
         let names = (1..).map(|number| format!("n{number}"));
         let accounts = ["a1", "a2"].map(str::to_owned);

@@ -1,4 +1,5 @@
-//! `workload.json`: what a run did, for people, the report, `mvm-ci replay` and `mvm-ci shrink`.
+//! The files that a workload leaves in the run folder. `workload.json` records the run for the
+//! report, `mvm-ci replay` and `mvm-ci shrink`.
 //!
 //! Version 2 only adds keys, fault names and workloads to version 1, so one type reads both.
 
@@ -20,22 +21,22 @@ use crate::{
     judge::Judged,
 };
 
-/// The schedule and what belongs to it.
+/// The name of the file with a run's schedule and results.
 pub const SAVED: &str = "workload.json";
-/// The clients' history.
+/// The name of the file with the clients' history.
 pub const HISTORY: &str = "history.jsonl";
 const VERDICT: &str = "verdict.json";
 /// The version of new records.
 pub const VERSION: u32 = 2;
 
-/// The file.
+/// The content of `workload.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The version of the format.
     pub version: u32,
     /// The path of the test.
     pub test: String,
-    /// What the command line has added to that path.
+    /// The command line's additions to the test's topology.
     #[serde(default, skip_serializing_if = "is_default")]
     pub selection: Selection,
     /// The digests of its container images, which the run folder has in a file of their own.
@@ -73,34 +74,34 @@ pub struct Record {
     pub lost: Option<u64>,
 }
 
-/// How a run failed. A smaller schedule must fail in the same way.
+/// The kind of a violation. A smaller schedule must fail in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Broken {
-    /// Clients saw what no correct system shows.
+    /// No correct system produces the history.
     Safety,
-    /// Not all clients were served again when all faults were over.
+    /// The system did not recover after the faults.
     Liveness,
 }
 
-/// Why a run cannot be repeated.
+/// The reason why the record of a run cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SavedError {
     /// There is no such file, or it cannot be read.
     #[error(
         "could not read {path}: {source}; only runs of a workload that got as far as its faults have this file", path = mvm_text::quoted(path.display()))]
     Read {
-        /// The file.
+        /// The path of the file.
         path: std::path::PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// It is of another form.
+    /// The file is malformed, or of an unsupported version.
     #[error("could not read {path}: {why}", path = mvm_text::quoted(path.display()))]
     Form {
-        /// The file.
+        /// The path of the file.
         path: std::path::PathBuf,
-        /// What is wrong.
+        /// The description of the problem.
         why: String,
     },
 }
@@ -109,7 +110,7 @@ fn is_default(selection: &Selection) -> bool {
     *selection == Selection::default()
 }
 
-/// What every version has.
+/// The part that all versions share.
 #[derive(Deserialize)]
 struct Versioned {
     version: u32,
@@ -170,14 +171,14 @@ fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Erro
     WorkloadSection::kind_named(&name).ok_or_else(unknown)
 }
 
-/// Whether the judge of a run found nothing wrong, whatever its script made of that.
+/// Returns whether the history of a run was valid, regardless of its script's verdict.
 pub fn was_valid(folder: &Path) -> bool {
     let verdict = std::fs::read(folder.join(VERDICT)).unwrap_or_default();
     let verdict: Value = serde_json::from_slice(&verdict).unwrap_or_default();
     verdict["validity"] == Validity::Valid.to_string()
 }
 
-/// Writes what the judge says to where the runner adds its own verdict.
+/// Writes the checker's result to `verdict.json`, to which the runner adds its own verdict.
 pub(crate) fn write_verdict(folder: &Path, judged: &Judged, findings: &Value) -> io::Result<()> {
     let mut verdict = json!({
         "validity": judged.validity.to_string(),

@@ -24,7 +24,7 @@ pub struct Scripted {
     request: Request,
 }
 
-/// What a script says instead of the topology.
+/// A script's overrides of the topology.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Arguments {
@@ -35,7 +35,7 @@ struct Arguments {
 }
 
 impl Scripted {
-    /// What `request` says wins over what the script says.
+    /// Creates the workload. `request` overrides the script's arguments.
     pub const fn new(topology: Topology, section: WorkloadSection, request: Request) -> Scripted {
         Scripted {
             topology,

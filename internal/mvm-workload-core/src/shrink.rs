@@ -1,33 +1,35 @@
-//! The search for a small schedule that still fails. It runs nothing: it says what to run next, and is told what came of it.
+//! The search for a small schedule that still fails. It runs nothing: the caller runs each
+//! candidate and reports the outcome.
 //!
-//! Runs of real machines differ, so one run of a candidate decides nothing. Each is repeated until it is likely enough that it fails
-//! about as often as the original, or that it hardly fails at all (Wald's sequential test). Faults are removed first, many at once
-//! and then one by one; the others are moved forward and made shorter; and clients are removed. In the end, fresh runs measure how
+//! Runs of real machines differ, so one run of a candidate decides nothing. Each is repeated until
+//! it is likely enough that it fails about as often as the original, or that it hardly fails at all
+//! (Wald's sequential test). Faults are removed first, many at once and then one by one; the others
+//! are moved forward and made shorter; and clients are removed. In the end, fresh runs measure how
 //! often the result fails: the runs that got it accepted were selected for failing.
 
 use crate::faults::Planned;
 
-/// How often either answer may be wrong.
+/// The accepted probability of a wrong decision, in either direction.
 const ERROR_MAX: f64 = 0.1;
-/// A candidate that has not convinced by then is dropped.
+/// A candidate that is undecided after this many runs is rejected.
 const RUNS_MAX: u32 = 40;
-/// The original that has not failed by then is given up.
+/// The search ends if the original has not failed often enough in this many runs.
 const FIRST_RUNS_MAX: u32 = 10;
-/// How often the original must fail, before anything is tried.
+/// The number of failures of the original that are needed before candidates are tried.
 const FIRST_FAILURES: u32 = 2;
 /// Faults are not made shorter than this.
 const SHORTEST_MS: u64 = 1000;
-/// Nor is the time without any fault.
+/// Gaps between faults are not made shorter than this.
 const GAP_MS: u64 = 500;
-/// How many fresh runs measure the result.
+/// The number of fresh runs that measure the result.
 pub const MEASURED_RUNS: u32 = 10;
 
-/// What is run.
+/// The parameters of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Case {
     /// The faults, in the order in which they begin.
     pub faults: Vec<Planned>,
-    /// How many clients there are.
+    /// The number of clients.
     pub clients: u16,
 }
 
@@ -56,7 +58,7 @@ impl Case {
     }
 }
 
-/// How often a case was run.
+/// The counts of a case's runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// All runs that came to a verdict.
@@ -72,7 +74,7 @@ impl Tally {
     }
 
     fn rate(self) -> f64 {
-        // One more of each, so that few runs do not promise too much.
+        // Laplace smoothing keeps an estimate from few runs away from 0 and 1.
         f64::from(self.failed + 1) / f64::from(self.runs + 2)
     }
 }
@@ -108,12 +110,13 @@ enum ShrinkStep {
     Done,
 }
 
-/// The search.
+/// The state of a search for a smaller failing case.
 #[derive(Debug)]
 pub struct Search {
     best: Case,
     best_tally: Tally,
-    /// The original's failure rate. Candidates are compared with it, so that the rate does not sink with each accepted one.
+    /// The original's failure rate. Candidates are compared with it, so that the rate does not sink
+    /// with each accepted one.
     original: Tally,
     measured: Tally,
     candidate: Case,
@@ -141,7 +144,8 @@ impl Search {
         }
     }
 
-    /// Begins with a case that failed in a deterministic run. One run decides it and each candidate, and nothing is measured.
+    /// Begins with a case that failed in a deterministic run. One run decides it and each
+    /// candidate, and nothing is measured.
     pub fn exact(case: Case) -> Search {
         Search {
             is_exact: true,
@@ -149,7 +153,7 @@ impl Search {
         }
     }
 
-    /// What to run next; nothing when the search is over.
+    /// Returns the case to run next; `None` when the search is over.
     pub fn next(&self) -> Option<&Case> {
         (self.step != ShrinkStep::Done).then_some(&self.candidate)
     }
@@ -186,7 +190,8 @@ impl Search {
         }
     }
 
-    /// Hears whether [`Search::next`] failed in the same way as the original. A run without a verdict is not told.
+    /// Records whether [`Search::next`] failed in the same way as the original. Do not call it for
+    /// a run without a verdict.
     pub fn told(&mut self, failed: bool) {
         self.tally.add(failed);
         if self.step == ShrinkStep::Measure {
@@ -223,7 +228,7 @@ impl Search {
         }
     }
 
-    /// Chooses the step after one that was taken or refused.
+    /// Chooses the step after one that was accepted or rejected.
     fn advance(&mut self, is_accepted: bool) {
         let next = match (self.step, is_accepted) {
             (ShrinkStep::Remove { size, at }, true) => ShrinkStep::Remove { size, at },
@@ -342,7 +347,7 @@ mod tests {
         }
     }
 
-    /// Fails so often as long as it has what takes the bug to show.
+    /// Shrinks a case that fails at `rate` while it has the faults and clients that the bug needs.
     fn search(rate: f64, seed: u64) -> (Case, Tally, u32) {
         let mut random = Rng::with_seed(seed);
         let mut search = Search::new(case(9));

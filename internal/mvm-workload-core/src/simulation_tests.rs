@@ -1,4 +1,5 @@
-//! The generator and the judge against simulated registers, lists and a queue, right ones and some with planted bugs.
+//! The generator and the checker against simulated registers, lists and a queue, right ones and
+//! some with planted bugs.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::{
 
 const CLIENTS: usize = 5;
 const STEPS: usize = 3000;
-/// How many steps there are between two rounds of the judge.
+/// The number of steps between two rounds of the checker.
 const ROUND: usize = 300;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,7 +32,8 @@ enum Bug {
     DirtyWrites,
 }
 
-/// A system in one piece. What it does with an operation happens at one moment between its call and its answer.
+/// A system in one piece. What it does with an operation happens at one moment between its call and
+/// its answer.
 #[derive(Clone, Default)]
 struct System {
     values: Vec<(Value, Value)>,
@@ -50,7 +52,7 @@ impl System {
         self.values.push((key.clone(), value));
     }
 
-    /// Carries out an operation; returns its end and its answer.
+    /// Executes an operation; returns its end and its answer.
     fn execute(&mut self, asked: &Asked, bug: Bug, random: &mut Rng) -> (Kind, Value) {
         let key = asked.key.clone().unwrap_or_default();
         let now_and_then = random.u32(0..20) == 0;
@@ -122,7 +124,7 @@ impl System {
     }
 }
 
-/// What one client waits for.
+/// The open operation of a client.
 struct PendingOperation {
     asked: Asked,
     process: u64,
@@ -131,7 +133,7 @@ struct PendingOperation {
     is_last: bool,
 }
 
-/// A run that ends at the first conviction. Returns its verdict, and how many events there were.
+/// A run that ends at the first violation. Returns its verdict, and how many events there were.
 fn simulate(model: DataModel, bug: Bug, seed: u64) -> (Judged, u64) {
     let mut random = Rng::with_seed(seed);
     let mut generator = Generator::new(model, seed);

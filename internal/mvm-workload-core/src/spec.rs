@@ -1,4 +1,5 @@
-//! A workload as it is run: the topology's sections, with what a command line, a script or a saved run says instead.
+//! A workload as it is run: the topology's sections, with the overrides of a command line, a script
+//! or a saved run.
 
 use std::{ffi::OsString, path::PathBuf, sync::Arc, time::Duration};
 
@@ -21,12 +22,12 @@ use crate::{
     hunt::Hunt,
 };
 
-/// What overrides the topology.
+/// Overrides of a topology's workload.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// The test's path, by which a run is repeated.
     pub test: String,
-    /// What the command line has added to that path.
+    /// The command line's additions to the test's topology.
     pub selection: Selection,
     /// The program whose command `client` runs the built-in clients.
     pub program: PathBuf,
@@ -48,7 +49,7 @@ pub struct Request {
     pub has_script: bool,
 }
 
-/// Where the faults of a run come from.
+/// The origin of a run's schedule.
 #[derive(Clone, Debug, Default)]
 pub enum Source {
     /// The run draws them from its seed.
@@ -65,7 +66,7 @@ pub enum Source {
     },
 }
 
-/// Why a workload cannot be run.
+/// The reason why a workload cannot be run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// No built-in client has this name.
@@ -130,7 +131,7 @@ impl Spec {
     ///
     /// # Errors
     ///
-    /// If they ask for what cannot be.
+    /// If the resulting workload is invalid, or does not fit the topology.
     pub fn new(
         topology: &Topology,
         section: &WorkloadSection,
@@ -194,7 +195,8 @@ impl Spec {
         })
     }
 
-    /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed alone, not on the episodes before it.
+    /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed
+    /// alone, not on the episodes before it.
     pub(crate) fn source(&self) -> &Source {
         match &self.request.source {
             Source::Hunt(_) if mvm_clock::is_simulated() => &Source::Seed,
@@ -220,7 +222,7 @@ impl Spec {
         settings
     }
 
-    /// Returns what faults of these kinds are drawn for.
+    /// Returns the planner's input for these fault kinds.
     pub(crate) fn shape(&self, kinds: &[NemesisKind], boots_slowly: bool) -> Shape {
         Shape {
             machines: self.machines.clone(),
@@ -325,7 +327,8 @@ fn why_not(
     match kind {
         Stop | Pause | Hang | Clock | Cpu => None,
         Kill if is_wanted => None,
-        // Files in memory survive a kill, but a server without a disk may not be meant to keep anything.
+        // Files in memory survive a kill, but a server without a disk may not be meant to keep
+        // anything.
         Kill => Some(format!("{lacks}; name kill to inject it anyway")),
         _ => Some(lacks),
     }

@@ -1,4 +1,5 @@
-//! The time limits of operations. They are below the engine's, so that a client gives up before it is killed.
+//! The time limits of operations. They are below the engine's, so that a client gives up before it
+//! is killed.
 
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ impl Deadline {
         Instant::now() >= self.end
     }
 
-    /// Waits for a request. After a timeout its outcome is unknown, and the caller must drop the connection.
+    /// Waits for a request. After a timeout its outcome is unknown, and the caller must drop the
+    /// connection.
     pub(super) async fn request<T, E: Into<ClientError>>(
         self,
         request: impl Future<Output = Result<T, E>>,

@@ -1,4 +1,4 @@
-//! etcd by the JSON gateway that each server has on its usual port.
+//! The etcd client. It uses the JSON gateway on each server's client port.
 //!
 //! Transactions read all their keys at one moment, and write if none of them was written meanwhile.
 
@@ -24,7 +24,7 @@ use crate::{
 
 /// A server responds to this without asking the others.
 const HEALTH_PATH: &str = "/version";
-/// A lock whose holder is gone is free after this.
+/// The lease of a lock, after which a lost holder no longer blocks others.
 const LOCK_SECONDS: u32 = 10;
 
 pub(super) struct Etcd {
@@ -34,7 +34,7 @@ pub(super) struct Etcd {
     /// The deadline of the current operation.
     deadline: Deadline,
     config: ClientConfig,
-    /// The revision at which a lock was taken, by which it is given back.
+    /// The revision at which the lock was acquired. The release compares it.
     held: Option<String>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Etcd {
 struct VersionedKey {
     key: String,
     value: Value,
-    /// When it was written; 0 if never.
+    /// The revision of the last write; 0 if there was none.
     revision: String,
 }
 
@@ -149,7 +149,7 @@ impl Etcd {
     async fn ask(&mut self, path: &str, body: &Value) -> Result<Value, ClientError> {
         match self.http.send(path, Some(body), self.deadline).await? {
             (200, body) => Ok(body),
-            // It may have proposed the change before it lost its leader, or its patience.
+            // The server may have proposed the change before it lost its leader or timed out.
             (status, body) => {
                 let reported = body["message"].as_str().or(body["error"].as_str());
                 let reported = reported.unwrap_or("no reason given");
@@ -162,7 +162,7 @@ impl Etcd {
         let accounts = self.config.accounts.iter();
         let keys: Vec<String> = accounts.map(|name| format!("accounts/{name}")).collect();
         if !keys.is_empty() {
-            // An attempt that nobody heard of may be carried out when money has moved already.
+            // An earlier attempt with an unknown outcome may take effect after transfers began.
             let compare = keys.iter().map(|key| is_missing(key)).collect();
             let changes = keys.iter().map(|key| put(key, &json!(BALANCE))).collect();
             self.commit(compare, changes).await?;
@@ -219,7 +219,7 @@ impl Etcd {
         Ok(found.collect())
     }
 
-    /// Carries out changes if all comparisons hold; a no otherwise.
+    /// Applies `changes` if all comparisons hold. Otherwise returns [`Answer::no`].
     async fn commit(
         &mut self,
         compare: Vec<Value>,
@@ -344,7 +344,7 @@ impl Etcd {
     }
 }
 
-/// A value as it was written; nothing if there is none.
+/// Parses a stored value; null if there is none.
 fn parsed(text: &[u8]) -> Value {
     serde_json::from_slice(text).unwrap_or(Value::Null)
 }

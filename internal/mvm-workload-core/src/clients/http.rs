@@ -11,8 +11,9 @@ const BODY_BYTES_MAX: usize = 64 << 20;
 /// A server, and the connection to it while there is one.
 pub(super) struct JsonClient {
     address: String,
-    /// A harmless path to request first on each connection. A forwarded port also accepts connections while its server is down or
-    /// paused, and each change that is sent there would end as `info`.
+    /// A harmless path to request first on each connection. A forwarded port also accepts
+    /// connections while its server is down or paused, and each change that is sent there would end
+    /// as `info`.
     health_path: &'static str,
     connection: Option<Connection>,
 }
@@ -26,7 +27,8 @@ impl JsonClient {
         }
     }
 
-    /// Sends a POST with a body, or a GET without one, and returns the response's status and body. Only a success keeps the connection.
+    /// Sends a POST with a body, or a GET without one, and returns the response's status and body.
+    /// Only a success keeps the connection.
     pub(super) async fn send(
         &mut self,
         path: &str,

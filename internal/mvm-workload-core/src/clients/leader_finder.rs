@@ -1,7 +1,9 @@
-//! Finds the leader by asking all servers at once. Each system's module has the request itself, as a [`LeaderProbe`].
+//! Finds the leader by asking all servers at once. Each system's module has the request itself, as
+//! a [`LeaderProbe`].
 //!
-//! A paused server accepts connections and never responds, and a deposed leader may still claim its role. So a round does not need all
-//! responses, and the newest term wins. Requests outlive their round, which keeps the connections to slow servers.
+//! A paused server accepts connections and never responds, and a deposed leader may still claim its
+//! role. So a round does not need all responses, and the newest term wins. Requests outlive their
+//! round, which keeps the connections to slow servers.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,12 +17,13 @@ use crate::protocol::ClientConfig;
 
 /// The limit of a round.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1500);
-/// After this, a request is given up with its connection. A server that is slow to accept connections gets slower with each new one,
-/// and the connections of a machine that ends are reset, so this is long.
+/// After this, a request is given up with its connection. A server that is slow to accept
+/// connections gets slower with each new one, and the connections of a machine that ends are reset,
+/// so this is long.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(90);
 /// A server that has not responded for this long is probably paused.
 const OVERDUE: Duration = Duration::from_secs(1);
-/// How long a round waits for servers that probably add nothing.
+/// The time that a round waits for servers that probably add nothing.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// A connection on which a server reports the leader.
@@ -84,7 +87,8 @@ impl<P: LeaderProbe> LeaderFinder<P> {
             .nodes
             .keys()
             .filter(|machine| **machine != config.node);
-        // Machines that are no servers, such as those of sentinels, are known only by their addresses, and under several names.
+        // Machines that are no servers, such as those of sentinels, are known only by their
+        // addresses, and under several names.
         let more = config
             .addresses
             .keys()
@@ -122,7 +126,7 @@ impl<P: LeaderProbe> LeaderFinder<P> {
         self.round(OVERDUE).await
     }
 
-    /// The same for an operation, which cannot wait long for a second opinion.
+    /// Like [`Self::leader`], with a shorter wait for servers that may disagree.
     pub(super) async fn leader_soon(&mut self) -> Option<String> {
         self.round(GRACE).await
     }
@@ -145,7 +149,8 @@ impl<P: LeaderProbe> LeaderFinder<P> {
         ClientError::NotDone(format!("found no primary ({})", mvm_text::listed(states)))
     }
 
-    /// Asks all servers. Once a minority has named a leader, the others have until `patience` to contradict it.
+    /// Asks all servers. Once a minority has named a leader, the others have until
+    /// `minority_timeout` to contradict it.
     async fn round(&mut self, minority_timeout: Duration) -> Option<String> {
         let began = Instant::now();
         self.ask_all(began);
@@ -183,7 +188,8 @@ impl<P: LeaderProbe> LeaderFinder<P> {
         }
     }
 
-    /// The leader of the newest term that has one, and how many servers name it. A tie goes to the client's own server.
+    /// The leader of the newest term that has one, and how many servers name it. A tie goes to the
+    /// client's own server.
     fn tally(&self) -> Option<(String, usize)> {
         let views = || {
             let servers = self.servers.iter();
@@ -191,7 +197,8 @@ impl<P: LeaderProbe> LeaderFinder<P> {
         };
         let with_leader = views().filter(|(_, view)| view.leader.is_some());
         let term = with_leader.map(|(_, view)| view.term).max()?;
-        // A single server that is cut off raises its term in vain. A majority in a later term has deposed the leader.
+        // A single server that is cut off raises its term in vain. A majority in a later term has
+        // deposed the leader.
         if self.is_majority(views().filter(|(_, view)| view.term > term).count()) {
             return None;
         }
@@ -265,7 +272,8 @@ mod tests {
 
     use super::*;
 
-    /// A server whose address is its view: `ID LEADER TERM`, where `-` is no leader and `self` the server itself.
+    /// A server whose address is its view: `ID LEADER TERM`, where `-` is no leader and `self` the
+    /// server itself.
     struct FakeProbe {
         address: String,
         requests: usize,

@@ -97,7 +97,7 @@ impl Mock {
         Mock::start(Wire::Postgres, script).await
     }
 
-    /// How many connections the server has accepted.
+    /// Returns the number of connections that the server has accepted.
     pub(super) fn connections(&self) -> usize {
         self.connections.load(Ordering::SeqCst)
     }

@@ -1,8 +1,9 @@
-//! The clients that come with mvm-ci. Each is a program by the protocol of `docs/workloads.md`, as those of users are:
-//! `mvm-ci client NAME` runs one on standard input and output.
+//! The clients that come with mvm-ci. Each follows the protocol of `docs/workloads.md`. `mvm-ci
+//! client NAME` runs one on standard input and output.
 //!
-//! None repeats an operation. After an error, the outcome of a change that was sent is unknown, unless the system reports that it did
-//! nothing. A client then drops its connection, and connects again at its next operation.
+//! None repeats an operation. After an error, the outcome of a change that was sent is unknown,
+//! unless the system reports that it did nothing. A client then drops its connection, and connects
+//! again at its next operation.
 
 mod deadline;
 mod etcd;
@@ -38,18 +39,18 @@ pub(crate) fn models(name: &str) -> Option<&'static [DataModel]> {
     })
 }
 
-/// Whether the system of a client gives an element of a queue out again if it does not hear that it was taken.
+/// Whether the client's queue redelivers an element whose acknowledgement was lost.
 pub(crate) fn may_deliver_again(name: &str) -> bool {
     name == "queue"
 }
 
-/// Why an operation has no result.
+/// The error of an operation, classified by whether it can have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum ClientError {
-    /// It was surely not done.
+    /// The operation did not take effect.
     #[error("{0}")]
     NotDone(String),
-    /// It was not done because the server chose another transaction, as a healthy one does.
+    /// The server aborted it in favour of another transaction, as a healthy server may.
     #[error("{0}")]
     Conflict(String),
     /// The outcome is unknown.
@@ -71,7 +72,7 @@ impl ClientError {
         ClientError::Unknown(error.to_string())
     }
 
-    /// The same for an operation that changes nothing.
+    /// Reclassifies the error of a read-only operation, whose outcome is never unknown.
     fn of_read(self) -> ClientError {
         match self {
             ClientError::Unknown(why) => ClientError::NotDone(why),
@@ -91,20 +92,21 @@ fn is_read(call: &Call) -> bool {
     call.f == "read" || call.f == "txn" && parts.all(|part| part[0] == "r")
 }
 
-/// A database as its clients use it.
+/// A built-in client of one database.
 trait Client {
     /// Creates a client without connecting.
     fn new(config: ClientConfig) -> Self;
 
-    /// Carries out one operation, and connects first if needed. `open` only checks that the system responds.
+    /// Executes one operation, and connects first if needed. `open` only checks that the system
+    /// responds.
     async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError>;
 }
 
-/// Is a client until standard input ends.
+/// Runs the built-in client `name` until standard input ends.
 ///
 /// # Errors
 ///
-/// If there is none of this name, or standard input or output fails.
+/// If no client has this name, or standard input or output fails.
 #[boxed(?Send)]
 pub async fn serve(name: &str) -> std::io::Result<()> {
     match name {

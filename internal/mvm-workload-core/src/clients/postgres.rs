@@ -1,6 +1,6 @@
 //! PostgreSQL: the server that is not a standby, as the user and in the database `postgres`.
 //!
-//! The isolation level is the one that the verdict is against.
+//! Transactions use the isolation level that the history is checked for.
 
 #[cfg(test)]
 mod tests;
@@ -34,7 +34,7 @@ const TABLES: &str = "
 const TIMELINE: &str = "select left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 pub(super) struct Postgres {
-    /// The primary, until it is in trouble.
+    /// The connection to the primary, which is dropped after an error.
     connection: Option<Connection>,
     /// The server of the client's machine, for local reads.
     local: Option<Connection>,
@@ -54,17 +54,20 @@ impl From<Error> for ClientError {
 /// Classifies an error of the server by its SQLSTATE.
 fn classify_sqlstate(code: &str, message: &str) -> ClientError {
     let why = format!("{code}: {message}");
-    match was_rolled_back(code) {
+    if !was_rolled_back(code) {
+        ClientError::Unknown(why)
+    } else if code.starts_with("40") {
         // Class 40 has serialization failures and deadlocks.
-        true if code.starts_with("40") => ClientError::Conflict(why),
-        true => ClientError::NotDone(why),
-        false => ClientError::Unknown(why),
+        ClientError::Conflict(why)
+    } else {
+        ClientError::NotDone(why)
     }
 }
 
-/// Whether an error means that the transaction was rolled back. Others may come after it was committed here and not yet elsewhere.
+/// Whether an error means that the transaction was rolled back. Others may come after it was
+/// committed here and not yet elsewhere.
 fn was_rolled_back(code: &str) -> bool {
-    // "Statement completion unknown", which replicated systems answer that speak this protocol.
+    // "Statement completion unknown", which PostgreSQL-compatible replicated systems return.
     const UNKNOWN: &str = "40003";
     let classes = ["22", "23", "25", "40", "42"];
     code != UNKNOWN && classes.iter().any(|class| code.starts_with(*class))
@@ -110,10 +113,11 @@ impl LeaderProbe for Connection {
     async fn view(&mut self) -> Result<ClusterView, ClientError> {
         self.deadline = Deadline::after(PROBE_TIMEOUT);
         let is_primary = first(&self.rows("select pg_is_in_recovery()").await?) == Some("f");
-        let timeline = match is_primary {
+        let timeline = if is_primary {
             // Other systems that speak this protocol have no timelines.
-            true => self.rows(TIMELINE).await.unwrap_or_default(),
-            false => Rows::new(),
+            self.rows(TIMELINE).await.unwrap_or_default()
+        } else {
+            Rows::new()
         };
         let term = first(&timeline).and_then(|digits| u64::from_str_radix(digits, 16).ok());
         Ok(ClusterView {
@@ -140,8 +144,9 @@ impl Connection {
         Ok(rows.map(Iterator::collect).collect())
     }
 
-    /// Runs a query that commits. If its wait for the standby is cancelled, the server reports success, and warns that the commit
-    /// may not be replicated. That warning has no code of its own, and may be translated, so any warning makes the outcome unknown.
+    /// Runs a query that commits. If its wait for the standby is cancelled, the server reports
+    /// success, and warns that the commit may not be replicated. That warning has no code of its
+    /// own, and may be translated, so any warning makes the outcome unknown.
     async fn commit(&self, query: &str) -> Result<Rows, ClientError> {
         let take_warning = || self.warning.lock().take();
         take_warning();

@@ -1,4 +1,4 @@
-//! The job queue of mvm-ci: an element is a job, and who takes it out reports that it is done.
+//! The client of mvm-ci's job queue. An element is a job, and a dequeue claims and finishes one.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use crate::protocol::{self, Answer, Call, ClientConfig};
 /// A node responds to this without asking the others.
 const HEALTH_PATH: &str = "/health";
 const ELEMENT: &str = "element";
-/// Jobs of workers that are gone are given out again after their lease.
+/// Jobs of workers that are gone are redelivered after their lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// No element is given up because its workers were lost. Nodes refuse a job that asks for more.
+/// The highest limit that nodes accept, so that no job fails because its workers were lost.
 const LOSSES_MAX: u32 = 100;
 
 pub(super) struct Queue {
@@ -101,11 +101,11 @@ impl Queue {
         }
     }
 
-    /// Takes an element out; nothing if there is none.
+    /// Dequeues an element; `None` if none is ready.
     async fn take(&mut self) -> Result<Option<Value>, ClientError> {
         let worker = format!("client-{}", self.config.client);
         let claim = json!({ "worker": worker, "slots": 1, "kinds": [ELEMENT], "start": true });
-        // Without its report, a job that was claimed is given out again.
+        // Without its report, a job that was claimed is redelivered.
         let claimed = self.ask("/api/v1/claims", Some(&claim)).await;
         let claimed = claimed.map_err(ClientError::of_read)?;
         let claim = &claimed["claims"][0];
@@ -114,14 +114,14 @@ impl Queue {
         };
         let report = json!({ "report": "succeeded", "result": null });
         let report = json!({ "token": claim["token"], "report": report });
-        // If nobody hears that it is done, it comes again: delivered it was.
+        // The element counts as delivered. If this report is lost, it is delivered again.
         let _ = self
             .ask(&format!("/api/v1/jobs/{id}/finish"), Some(&report))
             .await;
         Ok(Some(claim["payload"].clone()))
     }
 
-    /// Takes an element out, or waits for those that others hold; nothing if the queue is empty.
+    /// Dequeues an element, or waits for those that others hold; `None` if the queue is empty.
     async fn take_or_wait(&mut self) -> Result<Option<Option<Value>>, ClientError> {
         if let Some(element) = self.take().await? {
             return Ok(Some(Some(element)));
@@ -145,7 +145,8 @@ impl Queue {
                 Ok(Some(element)) => all.extend(element),
                 Ok(None) => return Ok(all.into()),
                 Err(error) if all.is_empty() => return Err(error),
-                // Only this response has the elements so far. Jobs of a claim without a response are given out again.
+                // Only this response has the elements so far. Jobs of a claim without a response
+                // are redelivered.
                 Err(_) => sleep(LEASE_POLL_INTERVAL).await,
             }
         }

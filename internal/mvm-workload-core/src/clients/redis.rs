@@ -1,7 +1,7 @@
-//! Redis, and its sentinels if clients can reach them: they say who is the master, as clients of Redis ask them.
+//! The Redis client. If sentinels are reachable, it asks them for the master.
 //!
-//! A history must not have commands that a library repeats. A plain connection of the `redis` crate sends each once, and once lost it stays
-//! lost.
+//! A history must not have commands that a library repeats. A plain connection of the `redis` crate
+//! sends each once, and once lost it stays lost.
 
 #[cfg(test)]
 mod tests;
@@ -29,8 +29,9 @@ const QUEUE: &str = "queue";
 /// It has one write, and nothing after that can fail.
 const CAS: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
                    redis.call('set', KEYS[1], ARGV[2]) return 1";
-/// The errors with which a server refuses a command before it runs. Proxies and replicated variants of Redis send others, such as
-/// `TIMEOUT` or a plain `ERR`, for commands that may still take effect.
+/// The errors with which a server refuses a command before it runs. Proxies and replicated variants
+/// of Redis send others, such as `TIMEOUT` or a plain `ERR`, for commands that may still take
+/// effect.
 const REFUSALS: &[&str] = &[
     "BUSY",
     "LOADING",
@@ -103,7 +104,8 @@ impl Client for Redis {
         // An error drops the connection.
         let answer = server.execute(call, self.config.kind).await?;
         if call.f == "read" && !is_local {
-            // A master that becomes a replica refuses writes, but a client that only reads would never notice.
+            // A master that becomes a replica refuses writes, but a client that only reads would
+            // never notice.
             server.expect_master().await?;
         }
         *self.cached(is_local) = Some(server);
@@ -260,7 +262,8 @@ impl LeaderProbe for Sentinel {
                 .and_then(|master| master.get(name))
                 .map_or("", String::as_str)
         };
-        // The list of the sentinel that leads a failover has the new epoch with the old address until the failover ends.
+        // The list of the sentinel that leads a failover has the new epoch with the old address
+        // until the failover ends.
         let request = ["SENTINEL", "get-master-addr-by-name", field("name")];
         let address: Option<Vec<String>> = self.0.ask(&request).await?;
         Ok(ClusterView {

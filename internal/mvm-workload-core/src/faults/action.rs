@@ -1,4 +1,4 @@
-//! What a fault of a schedule does, and the faults of the lab that it consists of.
+//! The actions of scheduled faults, and their translation into faults of the lab.
 
 use std::{fmt, time::Duration};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// About ten full frames: with a longer queue, a slow link would only be a delayed one.
 const QUEUE_BYTES: u32 = 16 << 10;
 
-/// What a fault does to its machines. The names in files include those of version 1.
+/// The effect of a fault on its machines. The names in files include those of version 1.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "fault")]
 pub enum Action {
@@ -47,7 +47,7 @@ pub enum Action {
     Stop,
     /// Kills the machines.
     Crash,
-    /// Their disks stall for so long before, so that writes are in flight.
+    /// Cuts their power. Their disks stall first, so that writes are in flight.
     Power {
         /// The duration of the stall.
         #[serde(default)]
@@ -86,7 +86,8 @@ pub enum Action {
     },
     /// Holds back all responses of their disks.
     DiskStall,
-    /// Ends with a restart of the machine, whose file system may have become read-only.
+    /// Fails writes and flushes. Ends with a restart of the machine, whose file system may have
+    /// become read-only.
     DiskErrors {
         /// The probability of each failure.
         probability: f64,
@@ -107,7 +108,7 @@ pub enum Action {
     },
 }
 
-/// How a fault bears on others.
+/// The class of a fault, which decides the faults that it can overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultLayer {
     /// It cuts links. A second cut would replace it.
@@ -333,7 +334,8 @@ fn on_disks(victims: &[Victim], fault: impl Fn(String, String) -> Fault) -> Vec<
     victims.iter().flat_map(of).collect()
 }
 
-/// Forms a bridge or a ring of `servers` alone. The lab would count all machines, and might leave the servers connected.
+/// Forms a bridge or a ring of `servers` alone. The lab would count all machines, and might leave
+/// the servers connected.
 pub(crate) fn among(fault: Fault, servers: &[String]) -> Vec<Fault> {
     match fault {
         Fault::Network {
@@ -351,7 +353,7 @@ pub(crate) fn among(fault: Fault, servers: &[String]) -> Vec<Fault> {
         } => {
             let (count, majority) = (servers.len(), servers.len() / 2 + 1);
             let cuts = servers.iter().enumerate().flat_map(|(place, receiver)| {
-                // It hears a majority that has itself in the middle.
+                // Each server receives from the majority that is centred on it.
                 let unheard = servers
                     .iter()
                     .cycle()

@@ -63,7 +63,8 @@ impl<'p> Burst<'p> {
         self.faults.last_mut().expect("a fault was just added")
     }
 
-    /// Aims a fault that is alone: it outlasts the leader's lease, or sometimes returns during the recovery.
+    /// Aims a fault that is alone: it outlasts the leader's lease, or sometimes returns during the
+    /// recovery.
     pub(super) fn intensify_last(&mut self) {
         let repeats = self.planner.random.u32(0..3) == 0;
         let Some(fault) = self.faults.last_mut() else {

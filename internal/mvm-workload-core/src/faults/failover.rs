@@ -1,15 +1,16 @@
-//! How long to wait for a failover, from those that were seen. Some systems have none.
+//! Derives the failover timeout from observed failovers. Some systems never fail over.
 
 use std::time::Duration;
 
-/// The first wait lasts so many times the average distance of faults: 30 s by default, which outlasts the usual leases.
+/// The first wait lasts so many times the average distance of faults: 30 s by default, which
+/// outlasts the usual leases.
 const FIRST_WAIT: u32 = 6;
 
-/// What is known of a system's failovers.
+/// The observed failovers of a system.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Failovers {
     longest: Option<Duration>,
-    /// How many waits have ended without one since the last.
+    /// The number of waits that have timed out since the last failover.
     missed: u32,
 }
 

@@ -1,7 +1,9 @@
-//! Schedules of faults as data, and the planner that draws them from a seed. `nemesis` injects them.
+//! Schedules of faults as data, and the planner that draws them from a seed. `nemesis` injects
+//! them.
 //!
-//! Times are on the schedule's own clock, which stops whenever the run waits for the system: for a restart, a failover, or the
-//! first successful change after a fault. So a schedule means the same on a quick and on a slow host.
+//! Times are on the schedule's own clock, which stops whenever the run waits for the system: for a
+//! restart, a failover, or the first successful change after a fault. So a schedule means the same
+//! on a quick and on a slow host.
 
 mod action;
 mod burst;

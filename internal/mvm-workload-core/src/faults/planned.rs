@@ -9,7 +9,7 @@ use super::{Action, FaultLayer, Target};
 /// One fault of a schedule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Planned {
-    /// When it begins, on the schedule's clock.
+    /// The start, on the schedule's clock.
     pub at_ms: u64,
     /// The duration.
     pub lasts_ms: u64,
@@ -20,16 +20,19 @@ pub struct Planned {
     pub target: Target,
     /// The machines that it hits.
     pub machines: Vec<String>,
-    /// The machine that leads when the fault begins. If another one does, the two change places in `machines`.
+    /// The machine that leads when the fault begins. If another one does, the two change places in
+    /// `machines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// Whether the schedule's clock stops until other machines have taken over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_failover: bool,
-    /// Whether the schedule's clock stops at its end until its servers are back, so that other faults last through their recovery.
+    /// Whether the schedule's clock stops at its end until its servers are back, so that other
+    /// faults last through their recovery.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_restarted: bool,
-    /// Repeats the fault during the recovery from it, each time after this share of a measured restart.
+    /// Repeats the fault during the recovery from it, each time after this share of a measured
+    /// restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub again: Vec<f64>,
 }
@@ -40,7 +43,8 @@ impl Planned {
         self.at_ms.saturating_add(self.lasts_ms)
     }
 
-    /// Leaves out machines that it did not hit, in a topology with `count` machines, so that it counts as what it was.
+    /// Leaves out machines that it did not hit, in a topology with `count` machines, so that it
+    /// counts as what it was.
     pub(crate) fn narrow(&mut self, missed: &[String], count: usize) {
         let hit = Vec::from_iter(
             self.machines

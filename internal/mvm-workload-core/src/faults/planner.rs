@@ -1,8 +1,9 @@
 //! Draws schedules that cover the fault kinds, their targets, and the windows in which bugs live.
 //!
-//! A schedule is a sequence of bursts with short gaps, in stretches of 20 to 30 s. A stretch has either one kind, because faults hide
-//! each other's bugs, or overlapping kinds, because other bugs need two faults. Every choice takes the least used candidate, which
-//! is drawing without replacement.
+//! A schedule is a sequence of bursts with short gaps, in stretches of 20 to 30 s. A stretch has
+//! either one kind, because faults hide each other's bugs, or overlapping kinds, because other bugs
+//! need two faults. Every choice takes the least used candidate, which is drawing without
+//! replacement.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -12,10 +13,10 @@ use mvm_lab_core::fault::NemesisKind;
 use super::{FaultLayer, Planned, Target, burst::Burst, windows::Window};
 
 const STRETCH_MS: RangeInclusive<u64> = 20_000..=30_000;
-/// A slow boot takes about as long as so many other faults, and is drawn as much more rarely.
+/// The cost of a slow boot, in ordinary faults. It is drawn less often by this factor.
 const SLOW_BOOT_COST: u32 = 6;
 
-/// What a planner draws faults for.
+/// The cluster and the fault kinds that a planner draws schedules for.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// The names of the servers.
@@ -28,12 +29,13 @@ pub struct Shape {
     pub boots_slowly: bool,
 }
 
-/// What each candidate has cost so far.
+/// The accumulated cost of each candidate.
 #[derive(Debug)]
 struct UsageCounts<T>(BTreeMap<T, u32>);
 
 impl<T: Copy + Ord> UsageCounts<T> {
-    /// Draws the candidate that will have cost least afterwards. With equal costs, none repeats before all were drawn.
+    /// Draws the candidate that will have cost least afterwards. With equal costs, none repeats
+    /// before all were drawn.
     fn draw(
         &mut self,
         random: &mut Rng,
@@ -169,8 +171,8 @@ impl Planner {
         }
     }
 
-    /// Draws up to two degradations, a cut and an outage from `kinds`, which begin one after the other. The outage ends first, so that
-    /// the others also meet machines that run.
+    /// Draws up to two degradations, a cut and an outage from `kinds`, which begin one after the
+    /// other. The outage ends first, so that the others also meet machines that run.
     fn overlap(&mut self, kinds: &[NemesisKind]) -> Vec<Planned> {
         let of = |layer, kinds: &[NemesisKind]| {
             Vec::from_iter(
@@ -235,7 +237,7 @@ impl Planner {
         }));
     }
 
-    /// Draws one of `candidates` that was asked for.
+    /// Draws one of `candidates` that was requested.
     pub(super) fn kind(&mut self, candidates: &[NemesisKind]) -> Option<NemesisKind> {
         let asked = candidates
             .iter()

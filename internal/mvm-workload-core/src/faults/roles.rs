@@ -1,16 +1,18 @@
-//! Which machine plays each part of a schedule: a fault that was meant for the leader hits the current one.
+//! Maps the machines of a schedule to those of a run: a fault that was meant for the leader hits
+//! the current one.
 
 use std::collections::BTreeMap;
 
 use super::{FaultLayer, Planned, Target};
 
-/// A permutation of the machines, from their names in a schedule to those in this run. It changes as little as it can, so that two
-/// faults for the same machine stay together.
+/// A permutation of the machines, from their names in a schedule to those in this run. It changes
+/// as little as it can, so that two faults for the same machine stay together.
 #[derive(Debug, Default)]
 pub(crate) struct Roles(BTreeMap<String, String>);
 
 impl Roles {
-    /// Returns `fault` with the machines that it hits now, while `leader` leads and `active` faults are in force.
+    /// Returns `fault` with the machines that it hits now, while `leader` leads and `active` faults
+    /// are in force.
     pub(crate) fn cast(
         &mut self,
         fault: &Planned,
@@ -44,7 +46,8 @@ impl Roles {
         self.0.get(part).map_or(part, String::as_str).to_owned()
     }
 
-    /// Gives `part` to `machine`, unless that takes a part from a machine in the middle of its fault.
+    /// Gives `part` to `machine`, unless that takes a part from a machine in the middle of its
+    /// fault.
     fn assign(&mut self, part: &str, machine: &str, active: &[&Planned]) {
         let before = self.player(part);
         let severe = active

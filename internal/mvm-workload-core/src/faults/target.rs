@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Who is hit, in the field's words.
+/// The rule by which a fault chooses its machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
@@ -14,7 +14,7 @@ pub enum Target {
     Majority,
     /// The leader at that moment.
     Leader,
-    /// All.
+    /// All machines.
     All,
 }
 

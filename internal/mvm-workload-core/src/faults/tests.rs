@@ -1,4 +1,4 @@
-//! What every schedule has, whatever its seed, and how a schedule follows the leader.
+//! Properties of all schedules, and the retargeting of faults to the current leader.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -46,8 +46,9 @@ impl Window {
         Window::Straggler,
     ];
 
-    /// Returns the fewest machines that it needs, and the candidates for its first and second fault. Two windows need a cut, because a
-    /// leader that was only paused finds the news of its successor waiting for it.
+    /// Returns the fewest machines that it needs, and the candidates for its first and second
+    /// fault. Two windows need a cut, because a leader that was only paused finds the news of its
+    /// successor waiting for it.
     const fn needs(
         self,
     ) -> (

@@ -1,4 +1,5 @@
-//! Does the faults of a schedule to the lab, starts servers again after them, and always ends with everything healed.
+//! Injects the faults of a schedule into the lab, starts servers again after them, and always ends
+//! with everything healed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,9 +24,10 @@ use crate::{
     faults::{Action, Planned, Victim, among},
 };
 
-/// A server that takes longer to listen, and longer than twice any before it, may be waiting for its peers.
+/// A server that takes longer to listen, and longer than twice any before it, may be waiting for
+/// its peers.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between a fault that is repeated and the next start.
+/// The pause between a fault that is repeated and the next start.
 const REPEAT_DOWNTIME: Duration = Duration::from_millis(50);
 
 /// The faults of the lab that one of a schedule has put in force.
@@ -37,10 +39,11 @@ pub(super) struct Injection {
     pub(super) error: Option<String>,
 }
 
-/// The machines of a run under faults.
+/// Injects and reverts faults on the servers of a run.
 pub(crate) struct FaultInjector<'r> {
     run: &'r Run,
-    /// Those that run the system under test. Others, such as a load balancer, get no faults of their own.
+    /// Those that run the system under test. Others, such as a load balancer, get no faults of
+    /// their own.
     nodes: Vec<&'r Arc<Node>>,
     port: u16,
     boots_slowly: bool,
@@ -55,14 +58,16 @@ pub(crate) struct FaultInjector<'r> {
 struct InjectorState {
     /// There are none while all is healed.
     guards: Vec<Guard>,
-    /// Machines whose start has not ended. If it was cut short, they are on and lack files and services.
+    /// Machines whose start has not ended. If it was cut short, they are on and lack files and
+    /// services.
     starting: BTreeSet<String>,
     /// Machines whose clock is behind after a pause.
     paused: BTreeSet<String>,
     damaged: BTreeSet<String>,
-    /// Machines whose server has been reported as not running. One that keeps exiting is reported once per recovery.
+    /// Machines whose server has been reported as not running. One that keeps exiting is reported
+    /// once per recovery.
     reported: BTreeSet<String>,
-    /// How long the last servers took to listen again, after a kill and after a boot.
+    /// The time that the last servers took to listen again, after a kill and after a boot.
     restarts: [Option<Duration>; 2],
     longest_restart: Duration,
 }
@@ -102,7 +107,8 @@ impl<'r> FaultInjector<'r> {
                 }
                 (_, server) => server.as_ref().ok()?,
             };
-            // A daemon that has left its service comes back with its machine, unless it was the script that started it.
+            // A daemon that has left its service comes back with its machine, unless it was the
+            // script that started it.
             let may_stay_down = has_script && !choice.named.contains(&kind);
             let why = match (kind, server.service.is_some()) {
                 (Kill | DiskFull, false) => "does not run in the foreground of a service or unit",
@@ -130,7 +136,8 @@ impl<'r> FaultInjector<'r> {
         machines.find_map(|name| self.wrong_server(name, self.server(name)?))
     }
 
-    /// The same after the faults. Either server may have started late, or another may have won the port after a restart.
+    /// The same after the faults. Either server may have started late, or another may have won the
+    /// port after a restart.
     #[boxed]
     pub(crate) async fn wrong_server_now(&self) -> Option<String> {
         let nodes = self.nodes.iter();
@@ -192,7 +199,8 @@ impl<'r> FaultInjector<'r> {
         self.state.lock().longest_restart
     }
 
-    /// Injects a fault. If that fails on some machines, it is in force on the others; it is an error if it fails on all.
+    /// Injects a fault. If that fails on some machines, it is in force on the others; it is an
+    /// error if it fails on all.
     pub(super) async fn inject(&self, fault: &Planned) -> Result<Injection, String> {
         self.prepare_for(fault);
         if let Action::Corrupt { .. } = fault.action {
@@ -245,7 +253,8 @@ impl<'r> FaultInjector<'r> {
         .await
     }
 
-    /// Damages a file that the server has open now, and crashes its machine, so that it must read the file again.
+    /// Damages a file that the server has open now, and crashes its machine, so that it must read
+    /// the file again.
     async fn corrupt(&self, fault: &Planned) -> Result<Injection, String> {
         let mut damage = Vec::new();
         for mut victim in self.victims(fault) {
@@ -335,7 +344,8 @@ impl<'r> FaultInjector<'r> {
         Ok(())
     }
 
-    /// Starts a machine that is off and sets its clock after a pause. With `and_server`, starts its server, and returns whether it had to.
+    /// Starts a machine that is off and sets its clock after a pause. With `and_server`, starts its
+    /// server, and returns whether it had to.
     async fn ensure_running(&self, node: &Node, and_server: bool) -> Result<bool, NodeError> {
         if !node.is_on().await {
             self.state.lock().starting.insert(node.name().to_owned());
@@ -354,7 +364,8 @@ impl<'r> FaultInjector<'r> {
         }
     }
 
-    /// Waits until the server of a machine listens again after `fault`, and measures how long that took.
+    /// Waits until the server of a machine listens again after `fault`, and measures how long that
+    /// took.
     pub(super) async fn await_server(&self, fault: &Planned, machine: &str) {
         if !fault.action.ends_server() {
             return;
@@ -369,7 +380,8 @@ impl<'r> FaultInjector<'r> {
         });
         while !node.is_listening(self.port).await.unwrap_or(false) {
             if began.elapsed() > allowed {
-                // It takes this long at least. Not more than the first wait, or waits for a server that is gone would keep doubling.
+                // It takes this long at least. Not more than the first wait, or waits for a server
+                // that is gone would keep doubling.
                 let mut state = self.state.lock();
                 state.longest_restart = state
                     .longest_restart
@@ -386,15 +398,16 @@ impl<'r> FaultInjector<'r> {
         state.longest_restart = state.longest_restart.max(began.elapsed());
     }
 
-    /// Hits the machines of a fault again while they recover, once for each of its shares. Keeps only the shares that hit, and returns
-    /// the faults of the lab that are in force.
+    /// Hits the machines of a fault again while they recover, once for each of its shares. Keeps
+    /// only the shares that hit, and returns the faults of the lab that are in force.
     pub(super) async fn repeat(
         &self,
         fault: &mut Planned,
         mut ids: Vec<FaultId>,
     ) -> Outcome<Vec<FaultId>> {
         let reboots = fault.action.reboots();
-        // Data and other faults change the time of a restart, so it is measured now, unless that is slow and it is known.
+        // Data and other faults change the time of a restart, so it is measured now, unless that is
+        // slow and it is known.
         let is_known = self.state.lock().restarts[usize::from(reboots)].is_some();
         if !(reboots && self.boots_slowly && is_known) {
             self.end(fault, &ids).await?;
@@ -429,7 +442,8 @@ impl<'r> FaultInjector<'r> {
         Ok(ids)
     }
 
-    /// A kill finds no process if it comes too early in a restart, so this keeps trying for `allowed`.
+    /// A kill finds no process if it comes too early in a restart, so this keeps trying for
+    /// `allowed`.
     async fn inject_again(&self, fault: &Planned, allowed: Duration) -> Vec<FaultId> {
         let began = Instant::now();
         loop {
@@ -490,7 +504,8 @@ impl<'r> FaultInjector<'r> {
     }
 }
 
-/// For a workload that is cancelled. Its script may continue, and must find the machines as they were.
+/// For a workload that is cancelled. Its script may continue, and must find the machines as they
+/// were.
 impl Drop for FaultInjector<'_> {
     fn drop(&mut self) {
         let state = std::mem::take(&mut *self.state.lock());

@@ -1,4 +1,5 @@
-//! Injects a schedule. `timeline` decides when each fault begins and ends, and `injector` does it to the lab.
+//! Injects a schedule. `timeline` decides when each fault begins and ends, and `injector` applies
+//! it to the lab.
 
 mod injector;
 mod position;

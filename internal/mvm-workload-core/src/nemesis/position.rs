@@ -15,7 +15,7 @@ pub(crate) struct SchedulePosition {
     pub(super) clock: ScheduleClock,
 }
 
-/// What the schedule's clock does.
+/// The state of the schedule's clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum ScheduleClock {
     #[default]

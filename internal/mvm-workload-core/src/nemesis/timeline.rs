@@ -1,7 +1,8 @@
 //! Runs a schedule on its own clock, which stops while the run waits for the system.
 //!
-//! One task begins the faults in their order. Faults end beside it, because a restart may take long and the other machines can be
-//! hit meanwhile. A fault that collides with one in force is moved, with all that follow it.
+//! One task begins the faults in their order. Faults end beside it, because a restart may take long
+//! and the other machines can be hit meanwhile. A fault that collides with one in force is moved,
+//! with all that follow it.
 
 use std::{collections::VecDeque, path::Path, time::Duration};
 
@@ -30,11 +31,12 @@ use crate::{
     record::Record,
 };
 
-/// How long a burst waits for the system to make progress, once all servers are back. Then it must recover as at the end.
+/// The time that a burst waits for the system to make progress, once all servers are back. Then it
+/// must recover as at the end.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How far a schedule got.
+/// The reason why the injection of a schedule returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScheduleOutcome {
     Done,
@@ -74,7 +76,7 @@ pub(crate) struct Nemesis<'a> {
     position: watch::Sender<SchedulePosition>,
 }
 
-/// The way to the faults that are ending.
+/// The queue of the task that ends faults.
 struct EndingQueue<'a> {
     sender: mpsc::UnboundedSender<ActiveFault>,
     /// A machine is in here once for each fault that is still ending on it.
@@ -144,7 +146,8 @@ impl<'a> Nemesis<'a> {
         self.postpone(self.now_ms);
     }
 
-    /// Injects the faults that were added, and lets clients work until `time` at least. No fault is in force afterwards.
+    /// Injects the faults that were added, and lets clients work until `time` at least. No fault is
+    /// in force afterwards.
     #[boxed]
     pub(crate) async fn work(&mut self, time: Duration) -> Outcome<ScheduleOutcome> {
         self.time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -233,7 +236,8 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Begins the first fault of the queue, or moves it. Returns why the schedule cannot continue, if it cannot.
+    /// Begins the first fault of the queue, or moves it. Returns why the schedule cannot continue,
+    /// if it cannot.
     async fn begin_next(
         &mut self,
         endings: &EndingQueue<'_>,
@@ -306,8 +310,8 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Waits for a successful change after the last fault, and for the leader that made it. A fault on a system that does nothing
-    /// tests nothing.
+    /// Waits for a successful change after the last fault, and for the leader that made it. A fault
+    /// on a system that does nothing tests nothing.
     async fn await_progress(&self, endings: &EndingQueue<'_>) -> bool {
         self.publish_position(ScheduleClock::WaitsFor("the system to make progress"));
         let since = self.last_end;
@@ -324,7 +328,8 @@ impl<'a> Nemesis<'a> {
         true
     }
 
-    /// Waits until a machine that is not among `machines` leads, if clients know that, and a change has succeeded at one.
+    /// Waits until a machine that is not among `machines` leads, if clients know that, and a change
+    /// has succeeded at one.
     async fn await_failover(&mut self, machines: &[String]) {
         self.publish_position(ScheduleClock::WaitsFor("a failover"));
         let began = Instant::now();
@@ -339,7 +344,8 @@ impl<'a> Nemesis<'a> {
         let waited = self
             .pool
             .within(self.failovers.allowed(self.every), has_taken_over);
-        // Without a known leader, the fault may have hit a follower, and a quick success says nothing about failovers.
+        // Without a known leader, the fault may have hit a follower, and a quick success is no
+        // evidence about failovers.
         if let Some(has_happened) = self.unless_stopped(waited).await
             && (leader.is_some() || !has_happened)
         {
@@ -410,7 +416,8 @@ impl<'a> Nemesis<'a> {
             .set_disturbed(severe.flat_map(|fault| fault.machines.clone()).collect());
     }
 
-    /// Takes the leader out with a fault of `kind` until another machine leads, before clients begin.
+    /// Takes the leader out with a fault of `kind` until another machine leads, before clients
+    /// begin.
     pub(crate) async fn change_leader(&mut self, kind: NemesisKind, leader: &str) -> Outcome {
         let action = match kind {
             NemesisKind::Partition => Action::Partition,

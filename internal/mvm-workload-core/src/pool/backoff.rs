@@ -1,4 +1,4 @@
-//! How long a client waits after an attempt that was not served.
+//! A client's backoff after failed attempts.
 
 use std::time::Duration;
 
@@ -7,17 +7,20 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const QUICK_MAX: Duration = Duration::from_millis(320);
 /// An attempt that fails after this time has probably timed out.
 const SLOW_ATTEMPT: Duration = Duration::from_secs(2);
-/// Clients that time out and reconnect at once can keep a slow server from ever recovering, which is not what a run tests.
+/// Clients that time out and reconnect at once can keep a slow server from ever recovering, which
+/// is not what a run tests.
 const SLOW_MAX: Duration = Duration::from_secs(20);
 
-/// A client that has only errors for so long while no fault is in force may have given up reconnecting.
+/// A client that has only errors for so long while no fault is in force may have given up
+/// reconnecting.
 const STUCK_AFTER: Duration = Duration::from_secs(12);
 
-/// The errors of one client since it was last served.
+/// The errors of one client since its last success.
 pub(super) struct Backoff {
     errors: u32,
     timeouts: u32,
-    /// The time that its process has spent on these errors and their pauses while no fault was in force.
+    /// The time that its process has spent on these errors and their pauses while no fault was in
+    /// force.
     failing: Duration,
     random: fastrand::Rng,
 }
@@ -50,7 +53,8 @@ impl Backoff {
         self.failing >= STUCK_AFTER
     }
 
-    /// Counts an attempt that failed after `took`, and returns the pause. Under a fault, a timeout is no sign of overload.
+    /// Counts an attempt that failed after `took`, and returns the pause. Under a fault, a timeout
+    /// is no sign of overload.
     pub(super) fn after(&mut self, took: Duration, is_under_fault: bool) -> Duration {
         let pause = self.pause(took, is_under_fault);
         if !is_under_fault {

@@ -1,4 +1,5 @@
-//! Starts client processes, and runs the operations that are not part of the history: `open`, `setup` and probes.
+//! Starts client processes, and runs the operations that are not part of the history: `open`,
+//! `setup` and probes.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +28,7 @@ use crate::{
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// In a deterministic run, all clients start on one slow processor.
 const SIMULATED_OPEN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two attempts to prepare the system.
+/// The pause between two attempts to prepare the system.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A cluster that does not serve reads by then is checkpointed as it is.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +40,8 @@ pub(crate) struct Addresses {
     pub(crate) machines: Vec<(String, String)>,
     /// From the addresses that machines know of each other to those on the host.
     pub(crate) by_guest: BTreeMap<String, String>,
-    /// The machine in which the clients of a deterministic run have these addresses, instead of the host.
+    /// The machine in which the clients of a deterministic run have these addresses, instead of the
+    /// host.
     pub(crate) valid_in: Option<Arc<ClientMachine>>,
 }
 
@@ -60,14 +62,14 @@ impl Addresses {
     }
 }
 
-/// Why a client got no further.
+/// The reason why a client cannot continue.
 #[derive(Clone, Debug)]
 pub(crate) enum ClientFailure {
     /// It reported an error of the system.
     Refused(String),
-    /// It did not respond, which says little about the system.
+    /// It did not respond, which is little evidence about the system.
     Silent(String),
-    /// Its process ended by itself. What it reported before still counts.
+    /// Its process ended by itself. Its earlier results remain valid.
     Died(String),
     /// It does not follow the protocol, so nothing that it reported counts.
     Broken(String),
@@ -168,7 +170,8 @@ impl<'s> ClientLauncher<'s> {
             None => OPEN_TIMEOUT,
         };
         match program.ask(&line.to_string(), allowed).await {
-            // A new process of a built-in client would give up the connections that a slow server is still accepting.
+            // A new process of a built-in client would give up the connections that a slow server
+            // is still accepting.
             Ok(answer) if answer.end == Completion::Ok || is_built_in => Ok(program),
             Ok(answer) => Err(ClientFailure::Refused(answer.why())),
             Err(lost) => Err(ClientFailure::of(client, protocol::OPEN, &lost)),
@@ -190,7 +193,8 @@ impl<'s> ClientLauncher<'s> {
         done.unwrap_or(Err(ClientFailure::Refused(last)))
     }
 
-    /// Waits for a while until each machine serves a read, which shows that it has joined the cluster.
+    /// Waits for a while until each machine serves a read, which shows that it has joined the
+    /// cluster.
     #[boxed]
     pub(crate) async fn probe(&self, allowed: Duration) -> Result<(), ClientFailure> {
         let Some(read) = Asked::read(self.spec.section.kind, Value::text("k0")) else {
@@ -206,7 +210,8 @@ impl<'s> ClientLauncher<'s> {
         probed.map_or(Ok(()), |probed| probed.map(drop))
     }
 
-    /// Repeats an operation until it succeeds or is unsupported. `last` has the latest error meanwhile.
+    /// Repeats an operation until it succeeds or is unsupported. `last` has the latest error
+    /// meanwhile.
     async fn retry_until_ok(
         &self,
         machine: usize,

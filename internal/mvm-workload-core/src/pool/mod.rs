@@ -1,4 +1,5 @@
-//! The clients of a run. Each invokes one operation after the other; one more, the observer, asks who leads.
+//! The clients of a run. Each invokes one operation after the other; one more, the observer, polls
+//! for the leader.
 
 mod backoff;
 mod launcher;
@@ -36,23 +37,26 @@ use crate::{
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Emptying a queue takes many operations of the system, and leases that run out.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(90);
-/// Between two operations of a client; more of them would only take longer to check.
+/// The pause between two operations of a client; more of them would only take longer to check.
 const PACE: Duration = Duration::from_millis(5);
-/// In a deterministic run, most operations begin at multiples of this. A virtual second of busy machines costs the host many seconds,
-/// and operations that begin together still overlap.
+/// In a deterministic run, most operations begin at multiples of this. A virtual second of busy
+/// machines costs the host many seconds, and operations that begin together still overlap.
 const SIMULATED_PACE: Duration = Duration::from_millis(200);
-/// A program that only reads is started again after so many errors in a row while no fault is in force. It may not reconnect by
-/// itself, and never has the unknown outcome after which the others are started again.
+/// A program that only reads is started again after so many errors in a row while no fault is in
+/// force. It may not reconnect by itself, and never has the unknown outcome after which the others
+/// are started again.
 const READER_ERRORS_MAX: u32 = 10;
-/// How long clients work before each round that checks what cannot be checked key by key, and how long a round may take.
+/// The shortest interval between rounds, which check models that have no online checker.
 const ROUND: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
-/// The next round waits so many times as long as the last one took, as machines need the processor, too.
+/// The next round waits so many times as long as the last one took, as machines need the processor,
+/// too.
 const ROUND_PAUSE: u32 = 20;
 
 /// Returns the pause before a client's next operation, which is at least `pause`.
 fn paced(pause: Duration) -> Duration {
-    // Every third one follows at once. Otherwise no read would come soon enough after a write to see a replica lag.
+    // Every third one follows at once. Otherwise no read would come soon enough after a write to
+    // see a replica lag.
     if mvm_clock::seeded_number().is_none_or(|number| number % 3 == 0) {
         return pause;
     }
@@ -60,7 +64,8 @@ fn paced(pause: Duration) -> Duration {
     pause + SIMULATED_PACE - Duration::from_nanos_u128(late)
 }
 
-/// Returns how long a check may take on the host. One that runs out of time would make a deterministic run depend on the host's load.
+/// Returns how long a check may take on the host. One that runs out of time would make a
+/// deterministic run depend on the host's load.
 pub(crate) fn check_timeout(usual: Duration) -> Duration {
     if mvm_clock::is_simulated() {
         20 * usual
@@ -74,7 +79,7 @@ pub(crate) struct ClientPool<'s> {
     launcher: ClientLauncher<'s>,
     state: Mutex<PoolState>,
     changed: Notify,
-    /// Has the observer ask at once.
+    /// Wakes the observer for an immediate poll.
     leader_wanted: Notify,
 }
 
@@ -106,7 +111,8 @@ impl<'s> ClientPool<'s> {
         })
     }
 
-    /// Runs the clients until the future is dropped. `observer` has run `setup`. The others wait for [`ClientPool::begin`].
+    /// Runs the clients until the future is dropped. `observer` has run `setup`. The others wait
+    /// for [`ClientPool::begin`].
     #[boxed]
     pub(crate) async fn run(&self, observer: ClientProcess) -> Infallible {
         let clients = (0..self.launcher.observer()).map(|client| self.client(client));
@@ -129,7 +135,7 @@ impl<'s> ClientPool<'s> {
         result
     }
 
-    /// Waits until something is true of the clients.
+    /// Waits until `is_true` holds.
     pub(crate) async fn until(&self, is_true: impl Fn(&PoolState) -> bool) {
         loop {
             let changed = self.changed.notified();
@@ -140,7 +146,7 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Waits for a while until something is true, and returns whether it is.
+    /// Waits up to `allowed` until `is_true` holds, and returns whether it does.
     pub(crate) async fn within(
         &self,
         allowed: Duration,
@@ -159,13 +165,14 @@ impl<'s> ClientPool<'s> {
         self.change(|state| state.disturbed = machines);
     }
 
-    /// Has clients write to other keys from now on, so that reads can show what a fault did to these.
+    /// Has clients write to other keys from now on, so that reads can show what a fault did to
+    /// these.
     pub(crate) fn seal(&self) {
         self.state().generator.seal();
     }
 
-    /// Runs the final reads, preferably by clients that were served since `healed`. Gives up, and returns false, if none succeeds
-    /// for `allowed`.
+    /// Runs the final reads, preferably by clients that have succeeded since `healed`. Gives up,
+    /// and returns false, if none succeeds for `allowed`.
     pub(crate) async fn read_all(&self, healed: Instant, allowed: Duration) -> bool {
         self.change(|state| state.begin_final_reads(healed));
         loop {
@@ -180,7 +187,8 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Repeats the final reads while they miss writes that may only be late, for `late_allowed` at most.
+    /// Repeats the final reads while they miss writes that may only be late, for
+    /// `convergence_timeout` at most.
     pub(crate) async fn read_until_converged(
         &self,
         healed: Instant,
@@ -207,7 +215,7 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Is one client until the run ends.
+    /// Runs one client until the run ends.
     async fn client(&self, client: usize) -> Infallible {
         let mut backoff = Backoff::new(client);
         loop {
@@ -244,7 +252,8 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Runs one operation, if it is the client's turn. Returns the pause until the next, and breaks if the client must start again.
+    /// Runs one operation, if it is the client's turn. Returns the pause until the next, and breaks
+    /// if the client must start again.
     async fn operate(
         &self,
         client: usize,
@@ -267,7 +276,8 @@ impl<'s> ClientPool<'s> {
         }
         let is_under_fault = !state.disturbed.is_empty();
         let pause = backoff.after(began.elapsed(), is_under_fault);
-        // Programs may rely on a new start after an unknown outcome, to drop a connection whose response is still to come.
+        // Programs may rely on a new start after an unknown outcome, to drop a connection whose
+        // response is still to come.
         let is_program = matches!(self.launcher.spec.section.client, ClientPlan::Program(_));
         // One that has given up reconnecting must not count as a system that does not recover.
         let is_stuck = backoff.is_stuck()
@@ -309,7 +319,7 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Checks what cannot be checked key by key, every now and then.
+    /// Periodically checks the whole history of a model that has no online checker.
     async fn check_in_rounds(&self) -> Infallible {
         let mut pause = ROUND;
         loop {
@@ -319,10 +329,11 @@ impl<'s> ClientPool<'s> {
             };
             let (begun, limit) = (Instant::now(), check_timeout(ROUND_TIMEOUT));
             let judged = mvm_clock::blocking(move || case.judge(limit)).await;
-            pause = match mvm_clock::is_simulated() {
+            pause = if mvm_clock::is_simulated() {
                 // A check takes no virtual time, but more of the host's as the history grows.
-                true => pause + pause / 4,
-                false => ROUND.max(begun.elapsed() * ROUND_PAUSE),
+                pause + pause / 4
+            } else {
+                ROUND.max(begun.elapsed() * ROUND_PAUSE)
             };
             if let Ok(judged) = judged {
                 self.change(|state| state.judge.learn(judged));

@@ -15,7 +15,8 @@ use crate::{
 
 /// While the leader is disturbed, a fault may be waiting for its successor.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Otherwise only the count of changes needs it, and each question costs slow machines as much as several operations.
+/// Otherwise only the count of changes needs it, and each question costs slow machines as much as
+/// several operations.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl ClientPool<'_> {

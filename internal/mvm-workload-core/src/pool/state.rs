@@ -1,4 +1,5 @@
-//! What the clients of a run have done so far: it chooses their operations, records the history, and knows which clients succeed.
+//! The shared state of a run's clients. It chooses their operations, records the history, and
+//! tracks which clients succeed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -25,7 +26,7 @@ pub(super) enum ClientPhase {
     /// Clients open, and wait.
     Ready,
     Work,
-    /// Clients that were served since `healed` take the final operations that are `left`.
+    /// Clients that have succeeded since `healed` take the final operations that are `left`.
     Final {
         left: VecDeque<FinalRead>,
         healed: Instant,
@@ -41,13 +42,13 @@ pub(super) struct ClientSlot {
     pub(super) reads_only: bool,
     /// As in Jepsen, a client continues as another process after an unknown outcome.
     process: u64,
-    /// When its last operation that was served began.
+    /// The start of its last operation that the system processed.
     served: Option<Instant>,
-    /// When its last acknowledged change began.
+    /// The start of its last acknowledged change.
     changed: Option<Instant>,
     /// Whether there is no operation for it that it supports.
     is_idle: bool,
-    /// The last reason why it was not served.
+    /// The message of its last failure.
     last_error: String,
     /// Whether it did not respond to its last `open`.
     pub(super) is_silent: bool,
@@ -69,7 +70,7 @@ pub(crate) struct PoolState {
     open: [usize; 2],
     /// The first event of the latest round of final reads, and its offset in the file.
     finals_from: Option<(u64, u64)>,
-    /// How many final operations have succeeded.
+    /// The number of final operations that have succeeded.
     pub(super) finals_done: u64,
     history: File,
     /// The origin of the history's times.
@@ -78,9 +79,9 @@ pub(crate) struct PoolState {
     pub(crate) coverage: Coverage,
     /// The last error of each operation.
     pub(crate) errors: BTreeMap<String, String>,
-    /// Why nothing that the clients reported counts.
+    /// An error that invalidates the whole history.
     pub(crate) broken: Option<String>,
-    /// How the first client ended by itself.
+    /// The description of the first unexpected exit of a client.
     pub(crate) died: Option<String>,
     /// The last machine that the observer named.
     pub(crate) leader: Option<String>,
@@ -137,7 +138,8 @@ impl PoolState {
         }
     }
 
-    /// Chooses the next operation of a client and records its invocation, unless the client must wait.
+    /// Chooses the next operation of a client and records its invocation, unless the client must
+    /// wait.
     pub(super) fn invoke(&mut self, client: usize) -> Option<PendingOperation> {
         let ((asked, machine), is_final) = match self.phase {
             ClientPhase::Ready => return None,
@@ -157,7 +159,8 @@ impl PoolState {
 
     fn next_work(&mut self, client: usize) -> Option<Asked> {
         let slot = &self.slots[client];
-        // Where another client reads, one that waits for a read could have had a write in flight instead.
+        // If another client reads, one that waits for a read could have had a write in flight
+        // instead.
         let has_reader = self
             .slots
             .iter()
@@ -176,7 +179,8 @@ impl PoolState {
         asked
     }
 
-    /// Begins a round of final reads. Where reads may be stale, each machine that serves must have converged, and so gets all of them.
+    /// Begins a round of final reads. Where reads may be stale, each machine that serves must have
+    /// converged, and so gets all of them.
     pub(super) fn begin_final_reads(&mut self, healed: Instant) {
         let served = self.slots.iter().filter(|slot| slot.served >= Some(healed));
         let mut machines = BTreeSet::from_iter(served.map(|slot| Some(slot.machine.clone())));
@@ -221,13 +225,14 @@ impl PoolState {
         left.remove(place)
     }
 
-    /// Returns the first event of the latest round of final reads; there is none with this number before they begin.
+    /// Returns the first event of the latest round of final reads; there is none with this number
+    /// before they begin.
     pub(crate) fn finals_from(&self) -> u64 {
         self.finals_from.map_or(u64::MAX, |(event, _)| event)
     }
 
-    /// Marks the latest round of final reads in the file, so that `mvm-ci check` takes the same reads as final. Only now is it
-    /// known that no other round follows.
+    /// Marks the latest round of final reads in the file, so that `mvm-ci check` takes the same
+    /// reads as final. Only now is it known that no other round follows.
     pub(crate) fn mark_final_reads(&mut self) -> io::Result<()> {
         let Some((_, offset)) = self.finals_from else {
             return Ok(());
@@ -284,7 +289,7 @@ impl PoolState {
         }
     }
 
-    /// Notes why a client got no further.
+    /// Records the failure of a client.
     pub(super) fn record_failure(&mut self, client: usize, failure: ClientFailure) {
         match failure {
             ClientFailure::Died(why) => _ = self.died.get_or_insert(why),
@@ -360,8 +365,9 @@ impl PoolState {
         self.slots.iter().any(|slot| slot.changed.is_some())
     }
 
-    /// Returns whether a change that began at `since` or later was acknowledged, at a machine that is not among `except`. If no change
-    /// ever was, any operation counts: such a run proves nothing, which the verdict says.
+    /// Returns whether a change that began at `since` or later was acknowledged, at a machine that
+    /// is not among `except`. If no change ever was, any operation counts: such a run proves
+    /// nothing, which the verdict reports.
     pub(crate) fn makes_progress(&self, since: Instant, except: &[String]) -> bool {
         let has_changed = self.has_changed();
         let mut slots = self
@@ -390,12 +396,14 @@ impl PoolState {
         slots.filter(move |slot| !slot.is_idle && slot.served < Some(since))
     }
 
-    /// Returns whether each client has succeeded since then, except those of the machines in `except`.
+    /// Returns whether each client has succeeded since then, except those of the machines in
+    /// `except`.
     pub(crate) fn serves_all(&self, since: Instant, except: &[String]) -> bool {
         self.unserved_slots(since, except).next().is_none()
     }
 
-    /// Returns the machines with a client that was not served since then, each with its last error.
+    /// Returns the machines with a client that has had no success after `since`, each with its last
+    /// error.
     pub(crate) fn unserved(&self, since: Instant, except: &[String]) -> BTreeMap<String, String> {
         let slots = self.unserved_slots(since, except);
         slots
@@ -403,7 +411,8 @@ impl PoolState {
             .collect()
     }
 
-    /// Returns whether some clients have no success, and all of them hang in `open`. The fault may be theirs.
+    /// Returns whether some clients have no success, and all of them hang in `open`. The fault may
+    /// be theirs.
     pub(crate) fn lacks_only_silent_clients(&self, since: Instant, except: &[String]) -> bool {
         !self.serves_all(since, except)
             && self

@@ -1,4 +1,5 @@
-//! Real client processes, and no machines: a register in a file, right and with a planted bug, and clients that are none.
+//! Real client processes, and no machines: a register in a file, right and with a planted bug, and
+//! clients that are none.
 
 use std::path::Path;
 
@@ -9,7 +10,8 @@ use crate::spec::{Request, Spec, tests::spec_in};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Clients that share a file. With `FORGETS` set to true, some writes are acknowledged and not done.
+/// Clients that share a file. With `FORGETS` set to true, some writes are acknowledged and not
+/// done.
 const REGISTER: &str = r#"
 import fcntl, json, sys
 
@@ -70,7 +72,8 @@ for line in sys.stdin:
     print(json.dumps(answer), flush=True)
 "#;
 
-/// Three clients of one machine that are `client.py` in a folder. A consistency level may follow the kind.
+/// Three clients of one machine that are `client.py` in a folder. A consistency level may follow
+/// the kind.
 fn spec(kind: &str, folder: &Path) -> Spec {
     let (kind, level) = kind.split_once(", ").unwrap_or((kind, "linearizable"));
     let text = format!(
@@ -87,7 +90,8 @@ fn launcher<'s>(spec: &'s Spec, folder: &Path) -> ClientLauncher<'s> {
     ClientLauncher::new(spec, addresses, folder)
 }
 
-/// Has three clients work until something is true, and then run the final reads. Returns their state and the verdict.
+/// Has three clients work until something is true, and then run the final reads. Returns their
+/// state and the verdict.
 async fn work(
     kind: &str,
     client: &str,

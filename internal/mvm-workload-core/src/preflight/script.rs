@@ -1,4 +1,5 @@
-//! Finds the reason why a program did not start in its file. The system's own error is often misleading: "no such file" for a CRLF.
+//! Finds the reason why a program did not start in its file. The system's own error is often
+//! misleading: "no such file" for a CRLF.
 
 use std::{
     env,

@@ -1,4 +1,5 @@
-//! Brings up the cluster of a run: from the checkpoint of an earlier run, or by forming it and taking that checkpoint.
+//! Brings up the cluster of a run: from the checkpoint of an earlier run, or by forming it and
+//! taking that checkpoint.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -32,7 +33,7 @@ const QUICK_START: Duration = Duration::from_secs(12);
 pub(super) struct RunningCluster<'r> {
     run: &'r Run,
     pub(super) addresses: Addresses,
-    /// How long it took to form on this host.
+    /// The time that it took to form on this host.
     pub(super) first_start: Duration,
     /// Whether a restart of a machine costs as much time as several other faults.
     pub(super) boots_slowly: bool,
@@ -59,11 +60,12 @@ impl<'r> RunningCluster<'r> {
         is_restored: bool,
     ) -> Outcome<RunningCluster<'r>> {
         let clients = ClientMachine::start(run).await?.map(Arc::new);
-        // Virtual time says nothing about this host.
+        // Virtual time is no evidence about this host.
         let cache = Cache::for_user().ok().filter(|_| clients.is_none());
         let starts = || cache.as_ref().map(Durations::of_first_starts);
         let first_start = if is_restored {
-            // If the test has moved since, its first start is not known, and may have taken all that it was allowed.
+            // If the test has moved since, its first start is not known, and may have taken all
+            // that it was allowed.
             let known = starts().map(|starts| starts.expected(&spec.request.test));
             known
                 .filter(|known| *known < Duration::MAX)
@@ -92,7 +94,8 @@ impl<'r> RunningCluster<'r> {
         })
     }
 
-    /// Returns `failure` of a cluster that never served. If it came from a checkpoint, that may be the cause, and is removed.
+    /// Returns `failure` of a cluster that never served. If it came from a checkpoint, that may be
+    /// the cause, and is removed.
     pub(super) fn did_not_serve(&self, failure: Failure) -> Failure {
         let Some(inputs) = &self.restored else {
             return failure;

@@ -1,4 +1,4 @@
-//! What a workload adds to the key of its cluster's checkpoint: all that decides what `setup` does.
+//! A workload's part of the key of its cluster's checkpoint: all inputs of `setup`.
 
 use std::{
     collections::BTreeSet,
@@ -36,7 +36,8 @@ pub(super) fn of(spec: &Spec) -> String {
     .to_string()
 }
 
-/// Returns the files that a command names, and the schemas and files of their types in its folder, which it may import.
+/// Returns the files that a command names, and the schemas and files of their types in its folder,
+/// which it may import.
 fn sources(command: &[String], folder: &Path) -> BTreeSet<PathBuf> {
     let named = command.iter().map(|word| folder.join(word));
     let named = Vec::from_iter(named.filter(|path| path.is_file()));

@@ -30,7 +30,7 @@ use crate::{
 
 /// The end of a run that proved something.
 pub(crate) enum RunResult {
-    /// With what was counted.
+    /// The run passed, with these counts.
     Passed(Json),
     Violation(Broken, String),
 }
@@ -61,8 +61,8 @@ pub fn scenario(spec: Spec, name: String, topology: Topology) -> Scenario {
     }
 }
 
-/// Starts one client without any machine, to see whether it follows the protocol. Returns a warning if it does not start and
-/// the script may yet provide what it lacks.
+/// Starts one client without any machine, to see whether it follows the protocol. Returns a warning
+/// if it does not start and the script may yet provide what it lacks.
 ///
 /// # Errors
 ///
@@ -75,8 +75,8 @@ pub async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
     }
 }
 
-/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run folder.
-/// Returns the counts of the run.
+/// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run
+/// folder. Returns the counts of the run.
 ///
 /// # Errors
 ///
@@ -144,7 +144,7 @@ fn setup_failure(spec: &Spec, failure: ClientFailure) -> Failure {
     })
 }
 
-/// Returns a failure that says nothing about the system.
+/// Returns a failure that is no evidence about the system.
 pub(crate) fn unknown(message: impl Into<String>) -> Failure {
     Failure {
         verdict: Verdict::Unknown,

@@ -32,12 +32,13 @@ const LEADER_CHANGE_KINDS: [NemesisKind; 7] = {
     use NemesisKind::{Crash, Hang, Kill, Partition, Pause, Power, Stop};
     [Partition, Stop, Hang, Pause, Kill, Crash, Power]
 };
-/// How many times kinds that could not be injected are drawn again.
+/// The number of times that kinds that could not be injected are drawn again.
 const CATCH_UPS: u32 = 3;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the recovery, for operations that have never succeeded.
 const SUCCESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the final reads may go without a success, in a system that has recovered and in one that has not.
+/// The time for which the final reads may go without a success, in a system that has recovered and
+/// in one that has not.
 const FINAL_TIMEOUT: [Duration; 2] = [Duration::from_secs(180), Duration::from_secs(12)];
 
 pub(super) struct RunPhases<'a> {
@@ -47,7 +48,7 @@ pub(super) struct RunPhases<'a> {
     pool: &'a ClientPool<'a>,
     recovery: Recovery<'a>,
     nemesis: Nemesis<'a>,
-    /// The kinds that were asked for and can happen.
+    /// The kinds that were requested and can happen.
     kinds: Vec<NemesisKind>,
     left_out: Vec<LeftOut>,
 }
@@ -174,7 +175,8 @@ impl<'a> RunPhases<'a> {
         Err(self.cluster.did_not_serve(failure))
     }
 
-    /// Replaces the leader of the checkpoint, if the hunt has had enough of it or the original run did.
+    /// Replaces the leader of the checkpoint, if it has led too many episodes or the original run
+    /// replaced it.
     async fn choose_leader(&mut self) -> Outcome {
         let Some(mut leader) = self.pool.leader(LEADER_TIMEOUT).await else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Boots the machines and waits for the workload's port, but not for a server that has already failed.
+//! Boots the machines and waits for the workload's port, but not for a server that has already
+//! failed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,14 +17,15 @@ use tokio::sync::watch;
 use super::{status::with_logged_status, unknown};
 use crate::{failed_service::FailedService, spec::Spec};
 
-/// After this time, the status says what the last attempt to connect found.
+/// After this time, the status shows the result of the last attempt to connect.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The machines that have booted and do not listen yet, with what was last seen.
 type ClosedPorts<'r> = watch::Sender<BTreeMap<&'r str, String>>;
 
-/// Each machine's time for its port begins when it has booted. One note names all machines that are still awaited.
+/// Each machine's time for its port begins when it has booted. One note names all machines that are
+/// still awaited.
 pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
     let (port, allowed) = (spec.section.port, spec.section.setup);
     let routers = run.lab.routers().map(|router| start_if_off(router));
@@ -45,7 +47,8 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
         format!("waiting up to {allowed} for port {port} of {machines}{seen}")
     };
     with_logged_status(run, text, try_join_all(started)).await?;
-    // A server may listen long before its cluster can fail over. A script has waited for what it needs.
+    // A server may listen long before its cluster can fail over. A script has waited for what it
+    // needs.
     let checked = spec
         .servers(run)
         .into_iter()
@@ -61,7 +64,8 @@ async fn start_if_off(node: &Node) -> Outcome {
     Ok(())
 }
 
-/// Starts a machine that is no server. Faults must not begin while a one-shot container still sets the system up.
+/// Starts a machine that is no server. Faults must not begin while a one-shot container still sets
+/// the system up.
 async fn start_other(node: &Node) -> Outcome {
     start_if_off(node).await?;
     if node
@@ -144,7 +148,8 @@ pub(super) async fn unless_a_service_fails<T>(
     failed_service(run, spec).await.map_or(done, Err)
 }
 
-/// Finds a service of the topology that ended with an error. If another server has its port, a run would test that one.
+/// Finds a service of the topology that ended with an error. If another server has its port, a run
+/// would test that one.
 pub(super) async fn failed_service(run: &Run, spec: &Spec) -> Option<Failure> {
     // A script or Rust code may have killed it, or expect its end.
     if spec.request.has_script || spec.request.is_prepared {

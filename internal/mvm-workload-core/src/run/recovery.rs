@@ -1,4 +1,5 @@
-//! Waits for the system to serve again after its faults, and decides who is to blame if it does not.
+//! Waits for the system to serve again after its faults, and decides whether a timeout is a
+//! violation.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -16,20 +17,21 @@ use crate::{
     pool::{ClientPool, PoolState},
 };
 
-/// The wait of a run whose verdict is decided, which only prepares the final reads. It is at least twice the longest restart.
+/// The wait of a run whose verdict is decided, which only prepares the final reads. It is at least
+/// twice the longest restart.
 const DECIDED_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two attempts to start servers that have ended.
+/// The pause between two attempts to start servers that have ended.
 const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
-/// A machine may be overloaded if it wanted a processor for more than this share of the time. Three such machines on two processors
-/// wait for only a third of it.
+/// A machine may be overloaded if it wanted a processor for more than this share of the time. Three
+/// such machines on two processors wait for only a third of it.
 const OVERLOAD_SHARE: f64 = 0.8;
 
-/// Why the steps of a run ended early.
+/// The reason why the steps of a run ended early.
 pub(super) enum PhaseError {
     NotRecovered(String),
     /// The system did not recover, and the host or a client may be the cause.
     Inconclusive(String),
-    /// The lab had trouble.
+    /// The lab itself failed.
     Lab(Failure),
 }
 

@@ -1,4 +1,4 @@
-//! Says what a run waits for, and what it had seen if it is interrupted.
+//! Reports the status of a waiting run, and the partial results of an interrupted one.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) async fn with_status<T>(text: impl Fn() -> String, wait: impl Future<
     }
 }
 
-/// Awaits `wait`, which ends after `allowed` at the latest, and says `what` it waits for.
+/// Awaits `wait`, which ends after `allowed` at the latest, and reports `what` it waits for.
 pub(super) async fn with_wait_status<T>(
     run: &Run,
     allowed: Duration,

@@ -20,7 +20,7 @@ use crate::{
     spec::{Source, Spec},
 };
 
-/// How long the check of the whole history may take.
+/// The time limit for checking the whole history.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// A replay of a run that ended early lets clients work for so much longer.
 const AFTERWARDS_MS: u64 = 3000;
@@ -108,7 +108,8 @@ fn excerpt(explanation: &[String]) -> String {
 async fn check(pool: &ClientPool<'_>, ended: &Result<(), PhaseError>) -> CheckResult {
     let (case, finals_from) = {
         let mut state = pool.state();
-        // If the lab or the host kept the system from recovering, what the final reads miss may only be late.
+        // If the lab or the host kept the system from recovering, what the final reads miss may
+        // only be late.
         let is_final =
             state.has_read_all() && matches!(ended, Ok(()) | Err(PhaseError::NotRecovered(_)));
         if is_final
@@ -129,7 +130,8 @@ async fn check(pool: &ClientPool<'_>, ended: &Result<(), PhaseError>) -> CheckRe
     checked.unwrap_or_else(|error| Judged::unknown(format!("the checker failed: {error}")).into())
 }
 
-/// Returns how the system failed, if it did, or why that is unknown. `checked` gets the words of the verdict.
+/// Returns how the system failed, if it did, or why that is unknown. `checked` gets the words of
+/// the verdict.
 fn decide(
     state: &PoolState,
     checked: &mut CheckResult,
