@@ -1,10 +1,10 @@
 //! Per-module resource limits, which the operator sets in a file.
 //!
 //! ```toml
-//! [default]                    # of modules that are not named; what is left out is as without a file
+//! [default]                    # for unlisted modules; omitted keys keep their defaults
 //! memory_mib = 256
 //!
-//! [modules.crawler]            # what is left out is as in `default`
+//! [modules.crawler]            # omitted keys come from `default`
 //! memory_mib = 64              # of one workflow
 //! instructions = 1_000_000_000 # between two commands
 //! journal_mib = 4              # of one workflow
@@ -124,7 +124,7 @@ struct Section {
 }
 
 impl Limits {
-    /// The same for all.
+    /// Applies the same limits to all modules.
     pub const fn all(default: ModuleLimits) -> Self {
         Self {
             default,
@@ -132,7 +132,7 @@ impl Limits {
         }
     }
 
-    /// Reads a file; what it leaves out is as in `otherwise`.
+    /// Reads a file; omitted keys come from `otherwise`.
     pub fn read(path: &Path, otherwise: ModuleLimits) -> Result<Self, BadLimits> {
         let shown = path.display().to_string();
         let text = mvm_text::read(path).map_err(|source| BadLimits::Unread {
@@ -164,7 +164,7 @@ impl Limits {
         all.filter_map(|limits| limits.runs).max()
     }
 
-    /// Those of a module.
+    /// Returns the limits of a module.
     pub fn of(&self, module: &str) -> ModuleLimits {
         self.modules.get(module).copied().unwrap_or(self.default)
     }
@@ -207,7 +207,7 @@ impl Section {
     }
 }
 
-/// How many workflows of each module run, and how many more may.
+/// Counts the running workflows of each module against the module's limit.
 #[derive(Debug, Default)]
 pub struct Room {
     limits: Limits,
@@ -218,7 +218,7 @@ pub struct Room {
 // The released API is unwind safe, and parking_lot's locks do not imply that.
 impl std::panic::RefUnwindSafe for Room {}
 
-/// A run of a module. Dropped, it has ended.
+/// Counts as one run of a module until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Run {
     room: Arc<Room>,
@@ -248,14 +248,14 @@ impl Room {
         }
     }
 
-    /// How many more workflows of a module may run; nothing, if there is no limit.
+    /// Returns how many more workflows of a module may run, or `None` if there is no limit.
     pub fn left(&self, module: &str) -> Option<u32> {
         let runs = self.limits.of(module).runs?;
         let running = self.running.lock().get(module).copied().unwrap_or(0);
         Some(runs.saturating_sub(running))
     }
 
-    /// The modules of which no more may run.
+    /// Returns the modules that are at their limit.
     pub fn full(&self) -> Vec<String> {
         let modules: Vec<String> = self.running.lock().keys().cloned().collect();
         let is_full = |module: &String| self.left(module) == Some(0);
