@@ -286,10 +286,12 @@ pub fn is_name(text: &str) -> bool {
         && text != ".."
 }
 
+#[cfg(feature = "engine")]
 pub(crate) fn init_of(workflow: &str) -> String {
     format!("{INIT}{workflow}")
 }
 
+#[cfg(feature = "engine")]
 pub(crate) fn run_of(workflow: &str) -> String {
     format!("{RUN}{workflow}")
 }
