@@ -1,5 +1,5 @@
 //! The leader's side of a request to join: whether a data directory may become a member, and the
-//! membership changes that make it a voter. The requesting side is in [`crate::members`].
+//! membership changes that make it a voter. The requesting side is in [`super::members`].
 //!
 //! Any host can claim a node's number. The leader therefore admits only the directory that answers
 //! at its own address for that number, and only while the member that it replaces shows no activity.

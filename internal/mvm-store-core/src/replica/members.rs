@@ -2,7 +2,7 @@
 //!
 //! A member is a number and a data directory ([`Incarnation`]). Who lost its disk is taken out by the others, as long as they are a
 //! majority without it, and comes in again as a new one: its earlier votes no longer count. The leader's
-//! side of that is in [`crate::admit`].
+//! side of that is in [`super::admit`].
 //!
 //! Raft changes the voters in two steps, with a joint membership between them that needs a majority of the old voters and of the new
 //! ones. The request that began a change may be gone before the second step, so every leader finishes what it finds.

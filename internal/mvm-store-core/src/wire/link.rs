@@ -204,7 +204,7 @@ impl Link {
     /// Whether an empty message can be left out, because the other node has just answered and gets more entries next.
     ///
     /// Raft sends one after each commit, and the next entries wait for its answer: that doubles the round trips under load.
-    /// Reads do not rest on these answers ([`crate::lead`]).
+    /// Reads do not rest on these answers (`replica::lead`).
     async fn entries_follow(&self, before: Option<LogId>) -> bool {
         let has_answered = self.accepted.is_some_and(|at| at.elapsed() < JUST_HEARD);
         let proposed = self.links.log.wait_proposed(self.matched);
