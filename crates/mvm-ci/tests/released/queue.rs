@@ -94,8 +94,8 @@ async fn replicate(folder: &Path) {
     follower.close().await;
     leader.close().await;
     match leader.ended().await {
-        Ended::Stopped => {}
-        ended @ (Ended::Failed(_) | Ended::Hangs(_) | Ended::Damaged(_)) => panic!("{ended:?}"),
+        Ended::Failed(reason) => assert!(reason.ends_with("closed"), "{reason}"),
+        ended @ (Ended::Stopped | Ended::Hangs(_) | Ended::Damaged(_)) => panic!("{ended:?}"),
     }
 }
 
