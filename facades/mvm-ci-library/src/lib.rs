@@ -33,20 +33,42 @@ pub mod exit_codes {
 pub mod scenarios {
     use std::path::Path;
 
-    use mvm_lab::{scenario::Scenario, topology::Topology};
+    use mvm_lab::{
+        scenario::{Preparation, Scenario},
+        topology::Topology,
+    };
 
     /// Installs `program` on the machines that ask for `mvm-ci`.
     pub fn bring_program(topology: &mut Topology, program: &Path) {
-        mvm_selftest::bring_program(topology, program);
+        let mut internal = topology.clone().into();
+        mvm_selftest::bring_program(&mut internal, program);
+        topology.image = Topology::from(internal).image;
     }
 
     /// Returns the scenario that `mvm-ci demo` shows.
     pub fn demo(program: &Path) -> Scenario {
-        mvm_selftest::demo(program)
+        released(mvm_selftest::demo(program))
     }
 
     /// Returns every scenario. `program` is the mvm-ci that runs in the machines.
     pub fn all(program: &Path) -> Vec<Scenario> {
         mvm_selftest::all(program)
+            .into_iter()
+            .map(released)
+            .collect()
+    }
+
+    /// A released preparation is a plain function, so each one has to be named here.
+    fn released(mut scenario: mvm_lab_core::scenario::Scenario) -> Scenario {
+        let formed = scenario
+            .prepare
+            .take_if(|it| it.name == mvm_selftest::formed().name);
+        Scenario {
+            prepare: formed.map(|it| Preparation {
+                name: it.name,
+                run: |run| (mvm_selftest::formed().run)(run.as_ref()),
+            }),
+            ..scenario.try_into().expect("it has no other preparation")
+        }
     }
 }

@@ -3,12 +3,12 @@
 use std::{path::PathBuf, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use mvm_fault_core::FaultChoice;
+use mvm_fault_core::{FaultChoice, NemesisKind};
 use mvm_lab::{
     scenario::{Failure, Outcome, Run, Scenario},
     topology::{FaultKind, FaultPlan, Topology, WorkloadKind, WorkloadPlan},
 };
-use mvm_lab_core::topology::WorkloadSection;
+
 use mvm_text::{listed, quoted};
 use mvm_workload_core::spec::{Request, Source, Spec, SpecError};
 use serde_json::Value as Json;
@@ -107,6 +107,8 @@ pub struct Plan {
     pub keep_going: bool,
     topology: Topology,
     program: PathBuf,
+    /// Whether the order replaces the fault kinds, including those that `faults` cannot hold.
+    replaces_faults: bool,
 }
 
 impl Plan {
@@ -136,12 +138,16 @@ impl Plan {
             keep_going: order.keep_going,
             topology: topology.clone(),
             program: order.program.clone(),
+            replaces_faults: order.faults.is_some(),
         };
-        plan.workload.at_least_once = plan.spec(false)?.settings().at_least_once;
+        if let Ok(spec) = plan.spec(false)? {
+            plan.workload.at_least_once = spec.settings().at_least_once;
+        }
         Ok(plan)
     }
 
-    fn spec(&self, is_prepared: bool) -> Result<Spec, PlanError> {
+    /// The inner error has no released form, so it is reported when the plan runs.
+    fn spec(&self, is_prepared: bool) -> Result<Result<Spec, SpecError>, PlanError> {
         let order = Order {
             test: self.test.clone(),
             program: self.program.clone(),
@@ -149,13 +155,26 @@ impl Plan {
             keep_going: self.keep_going,
             ..Order::default()
         };
-        let section = WorkloadSection::from_released(&self.workload, &self.faults);
+        let mut topology = internal_topology(Topology {
+            workload: Some(self.workload.clone()),
+            faults: self.faults.clone(),
+            ..self.topology.clone()
+        });
+        if self.replaces_faults {
+            topology.faults = self.faults.clone().into();
+            topology.faults.kinds.named.clear();
+        }
         let kind = self.workload.kind;
         let request = Request {
             is_prepared,
             ..order.request(&self.topology)
         };
-        Spec::new(&self.topology, &section, request).map_err(|error| match error {
+        let error = match Spec::new(&topology, request) {
+            Ok(spec) => return Ok(Ok(spec)),
+            Err(error) => error,
+        };
+        Err(match error {
+            SpecError::NoWorkload => PlanError::NoWorkload,
             SpecError::Client(name) => PlanError::Client {
                 name,
                 known: clients::NAMES.to_vec(),
@@ -168,9 +187,26 @@ impl Plan {
             SpecError::Reads(_) => PlanError::Reads(kind),
             SpecError::Machine(name) => PlanError::Machine { name },
             SpecError::Clients(clients) => PlanError::Clients(clients),
-            SpecError::Impossible(_) => unreachable!("a plan requires no fault kind"),
+            SpecError::Impossible(_) | SpecError::Servers(_) => return Ok(Err(error)),
         })
     }
+}
+
+/// Converts a topology with the released rules: the number of clients does not grow with the
+/// machines, and a released fault kind that cannot happen is left out with a note.
+pub(crate) fn internal_topology(topology: Topology) -> mvm_topology::Topology {
+    let clients = topology.workload.as_ref().map(|plan| plan.clients);
+    let mut topology = mvm_topology::Topology::from(topology);
+    if let Some(section) = &mut topology.workload {
+        section.clients = clients;
+    }
+    let released = Vec::from_iter(FaultKind::ALL.iter().copied().map(NemesisKind::from));
+    topology
+        .faults
+        .kinds
+        .named
+        .retain(|kind| !released.contains(kind));
+    topology
 }
 
 impl Order {
@@ -205,8 +241,22 @@ impl Order {
 ///
 /// If it cannot be run.
 pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scenario, PlanError> {
-    let spec = Plan::new(&topology, order)?.spec(false)?;
-    Ok(mvm_workload_core::scenario(spec, name, topology))
+    Ok(match Plan::new(&topology, order)?.spec(false)? {
+        Ok(spec) => {
+            let scenario = mvm_workload_core::scenario(spec, name, topology.clone().into());
+            Scenario {
+                topology,
+                ..scenario.try_into().expect("it has no preparation")
+            }
+        }
+        Err(error) => Scenario {
+            name: name.into(),
+            about: "a workload that cannot run".into(),
+            topology,
+            prepare: None,
+            run: Box::new(move |_| Box::pin(std::future::ready(Err(Failure::trouble(&error))))),
+        },
+    })
 }
 
 /// Runs a workload on the machines of a lab, and leaves history, schedule and verdict in the run
@@ -219,5 +269,6 @@ pub fn scenario(name: String, topology: Topology, order: &Order) -> Result<Scena
 pub async fn run(run: &Run, plan: &Plan) -> Outcome<Json> {
     // The caller may have prepared the machines in ways that no checkpoint's key knows of.
     let spec = plan.spec(true).map_err(|error| Failure::trouble(&error))?;
-    mvm_workload_core::run(run, &spec).await
+    let spec = spec.map_err(|error| Failure::trouble(&error))?;
+    mvm_workload_core::run(run.as_ref(), &spec).await
 }

@@ -7,10 +7,10 @@ use mvm_lab::{
     script::{Workload, WorkloadFuture},
     topology::Topology,
 };
-use mvm_lab_core::topology::WorkloadSection;
+use mvm_lab_core::script::Workload as _;
 use serde_json::Value as Json;
 
-use crate::plan::{Order, Plan, PlanError};
+use crate::plan::{Order, Plan, PlanError, internal_topology};
 
 /// The workload of a topology for its script.
 pub struct Scripted(mvm_workload_core::Scripted);
@@ -27,21 +27,20 @@ impl Scripted {
     /// If the topology and `order` do not make a valid [`Plan`].
     pub fn new(topology: Topology, order: Order) -> Result<Scripted, PlanError> {
         Plan::new(&topology, &order)?;
-        let workload = topology.workload.as_ref().ok_or(PlanError::NoWorkload)?;
-        let section = WorkloadSection::from_released(workload, &topology.faults);
         let request = order.request(&topology);
         Ok(Scripted(mvm_workload_core::Scripted::new(
-            topology, section, request,
+            internal_topology(topology),
+            request,
         )))
     }
 }
 
 impl Workload for Scripted {
     fn run<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
-        self.0.run(on, arguments)
+        self.0.run(on.as_ref(), arguments)
     }
 
     fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
-        self.0.run_for_script(on, arguments)
+        self.0.run_for_script(on.as_ref(), arguments)
     }
 }

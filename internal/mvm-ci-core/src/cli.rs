@@ -430,7 +430,7 @@ fn codes(table: &[(u8, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
-    use mvm_lab_core::topology::{Definition, Selection, WorkloadSection};
+    use mvm_topology::{Definition, Selection, WorkloadSection};
 
     use super::*;
 
@@ -440,7 +440,11 @@ mod tests {
         let text = format!("[machines.a]\n[workload]\nport = 1\nclient = 'etcd'\n{lines}");
         std::fs::write(folder.path().join("topology.toml"), text).unwrap();
         let test = Definition::read(folder.path(), &Selection::default());
-        Ok(test.map_err(|error| error.to_string())?.workload.unwrap())
+        Ok(test
+            .map_err(|error| error.to_string())?
+            .topology
+            .workload
+            .unwrap())
     }
 
     #[test]

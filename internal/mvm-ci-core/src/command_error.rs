@@ -18,12 +18,12 @@ use mvm_lab_core::{
     sandbox::SandboxError,
     script::{PythonError, ScriptError},
     simulation::{OriginalError, SimulationError},
-    topology::{FileError, TopologyError},
     warm::WarmError,
 };
 use mvm_machine::{cache::CacheError, kernel::KernelError};
 use mvm_node_core::{ServeError, auth::TokenFileError, config::ConfigError};
 use mvm_report::ReportError;
+use mvm_topology::{FileError, TopologyError};
 use mvm_workload_core::{record::SavedError, spec::SpecError};
 
 use crate::exit_codes::{self, FAILED, INTERRUPTED, UNFIT, UNKNOWN, USAGE};

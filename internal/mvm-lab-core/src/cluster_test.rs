@@ -19,6 +19,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
+use mvm_topology::IntoTopology;
 use tokio::runtime::{self, Handle, Runtime};
 
 use crate::{
@@ -29,9 +30,7 @@ use crate::{
     run_folder::shell_line,
     runner::{Report, RunOptions, run_steps, with_seed},
     scenario::{Failure, Outcome, Run},
-    script::topology_file,
     seed::Seed,
-    topology::{FileError, Topology},
     verdict::Verdict,
 };
 
@@ -46,29 +45,6 @@ const SHUTDOWN_ALLOWED: Duration = Duration::from_millis(500);
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// How many tests may have machines.
 static UNDER_WAY: AtomicUsize = AtomicUsize::new(0);
-
-/// What [`test_cluster`] takes for a topology: a [`Topology`], or the path of a topology file or of a folder that has a
-/// `topology.toml`.
-pub trait IntoTopology {
-    /// Returns the topology; reads it if this is a path.
-    ///
-    /// # Errors
-    ///
-    /// If there is no such file, or it is not a topology.
-    fn into_topology(self) -> Result<Topology, FileError>;
-}
-
-impl IntoTopology for Topology {
-    fn into_topology(self) -> Result<Topology, FileError> {
-        Ok(self)
-    }
-}
-
-impl<P: AsRef<Path>> IntoTopology for P {
-    fn into_topology(self) -> Result<Topology, FileError> {
-        Topology::read(&topology_file(self.as_ref()))
-    }
-}
 
 /// Runs `steps` on the machines of a topology, as `mvm-ci test` runs a scenario: with a run folder and a verdict. The
 /// machines are off at first.

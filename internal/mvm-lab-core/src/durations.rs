@@ -17,12 +17,6 @@ impl Durations {
         Durations::at(cache.root().join("durations-by-test.json"))
     }
 
-    /// Reads how long the clusters of workloads took to form. A run that starts from a checkpoint cannot measure that.
-    #[doc(hidden)]
-    pub fn of_first_starts(cache: &Cache) -> Durations {
-        Durations::at(cache.root().join("first-starts-by-test.json"))
-    }
-
     fn at(path: PathBuf) -> Durations {
         let known = std::fs::read(&path)
             .ok()
@@ -59,4 +53,9 @@ impl Durations {
         file.persist(&self.path).map_err(|error| error.error)?;
         Ok(())
     }
+}
+
+/// Reads how long the clusters of workloads took to form. A run that starts from a checkpoint cannot measure that.
+pub fn of_first_starts(cache: &Cache) -> Durations {
+    Durations::at(cache.root().join("first-starts-by-test.json"))
 }

@@ -22,11 +22,9 @@ use mvm_machine::{
     pool::Pool,
     snapshot::Unfrozen,
 };
+use mvm_topology::{ImageContents, ImageKind, Topology, TopologyError};
 
-use crate::{
-    container::images::{self, Freshness},
-    topology::{ImageContents, ImageKind, Topology, TopologyError},
-};
+use crate::container::images::{self, Freshness};
 
 /// Which accelerator to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -188,7 +186,10 @@ impl Environment {
         let containers = self.containers.iter();
         containers
             .filter_map(|(contents, image)| {
-                Some((contents.container()?.image, image.digest.clone()))
+                Some((
+                    contents.container.as_ref()?.image.clone(),
+                    image.digest.clone(),
+                ))
             })
             .collect()
     }
@@ -248,7 +249,7 @@ fn prepare_files(
             &mut resolved,
         )?);
         leases.extend(image.leases(&cache));
-        if let Some(container) = contents.container() {
+        if let Some(container) = &contents.container {
             containers.insert(contents.clone(), Arc::clone(&resolved[&container.image].0));
         }
         images.insert(contents, image);
@@ -323,10 +324,10 @@ fn build(
     boot_timeout: Duration,
     resolved: &mut Resolved,
 ) -> Result<Image, UnfitError> {
-    let mut image = match (contents.container(), contents.kind) {
+    let mut image = match (contents.container.as_ref(), contents.kind) {
         (Some(container), _) => {
             if !resolved.contains_key(&container.image) {
-                let obtained = images::obtain(cache, &container, Freshness::Cached);
+                let obtained = images::obtain(cache, container, Freshness::Cached);
                 let (image, root) =
                     obtained.map_err(|error| UnfitError::Thread(io::Error::other(error)))?;
                 resolved.insert(container.image.clone(), (Arc::new(image), root));
@@ -358,11 +359,7 @@ fn build(
     for (host, guest) in &contents.renamed_programs {
         image = image.program_as(host, guest);
     }
-    for package in contents
-        .packages
-        .iter()
-        .filter(|_| !contents.is_container())
-    {
+    for package in &contents.packages {
         image = image.package(package);
     }
     Ok(image.boot_allowed(boot_timeout).build(cache)?)

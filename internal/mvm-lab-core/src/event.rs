@@ -3,7 +3,6 @@
 //! Reports are not a trait: each is a function of these events (`report`).
 
 use std::{
-    cell::RefCell,
     fs::File,
     io::Write,
     path::Path,
@@ -266,6 +265,9 @@ pub struct Stamped {
     /// What happened.
     #[serde(flatten)]
     pub event: Event,
+    /// The faults that begin and end with it, and the seed.
+    #[serde(flatten)]
+    pub details: Details,
 }
 
 /// A fault, and the id that [`Lab::revert`](crate::lab::Lab::revert) takes.
@@ -278,11 +280,10 @@ pub struct Injected {
     pub fault: Fault,
 }
 
-/// Values that an event carries besides the fields of its [`Event`], which are fixed because programs match on them.
+/// Values that events of several kinds carry.
 ///
 /// In JSON, they are more keys of the event's line: `id`, `fault`, `ends` and `seed`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Details {
     /// The fault that comes into force with this event.
     #[serde(flatten)]
@@ -293,27 +294,6 @@ pub struct Details {
     /// The run's seed, in its first event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
-}
-
-thread_local! {
-    /// The details of the event that this thread is passing to listeners.
-    static CURRENT: RefCell<Details> = RefCell::default();
-}
-
-impl Details {
-    /// Returns the details of the event that the calling [`Listener`] was called with. Elsewhere they are empty.
-    pub fn current() -> Details {
-        CURRENT.with_borrow(Details::clone)
-    }
-}
-
-/// An event as a line of JSON has it.
-#[derive(Serialize)]
-pub(crate) struct Detailed<'a> {
-    #[serde(flatten)]
-    pub(crate) stamped: &'a Stamped,
-    #[serde(flatten)]
-    pub(crate) details: &'a Details,
 }
 
 /// Called with each event, in order, from whichever thread records it.
@@ -438,21 +418,16 @@ impl Recorder {
         let stamped = Stamped {
             at_ms: precise_ms(self.origin.elapsed()),
             event,
+            details,
         };
-        let detailed = Detailed {
-            stamped: &stamped,
-            details: &details,
-        };
-        let mut line = serde_json::to_vec(&detailed).expect("events serialize");
+        let mut line = serde_json::to_vec(&stamped).expect("events serialize");
         line.push(b'\n');
         if let Err(error) = sinks.file.write_all(&line) {
             tracing::warn!(%error, "could not write to the event file");
         }
-        let outer = CURRENT.replace(details);
         for listener in &mut sinks.listeners {
             listener(&stamped);
         }
-        CURRENT.set(outer);
     }
 }
 

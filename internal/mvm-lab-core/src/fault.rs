@@ -19,8 +19,7 @@ use std::collections::BTreeSet;
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 pub use mvm_fault_core::{
-    Directions, Fault, FaultChoice, FaultId, FaultKind, InvalidFault, JitterShape, NemesisKind,
-    NetworkFault,
+    Directions, Fault, FaultChoice, FaultId, InvalidFault, JitterShape, NemesisKind, NetworkFault,
 };
 use mvm_text::{listed, quoted};
 
@@ -114,6 +113,11 @@ impl Lab {
         // One machine that fails must not keep the others from it.
         let reverted = join_all(self.nodes_and_routers().map(|node| node.revert(id))).await;
         Ok(reverted.into_iter().collect::<Result<(), NodeError>>()?)
+    }
+
+    /// Ends a fault without waiting, if it is one of the network and has not ended.
+    pub fn revert_network(&self, id: FaultId) -> Result<(), NetworkError> {
+        self.network().revert(id)
     }
 
     /// Returns the faults that are in force, oldest first. A power loss is listed once for each machine that is still off.

@@ -86,7 +86,6 @@ impl Run {
     /// started machines itself.
     ///
     /// A workload calls this first, and outside of any step: if the calling script has to start again, the workload is dropped here.
-    #[doc(hidden)]
     #[boxed]
     pub async fn restore_formed(&self, inputs: &str) -> Outcome<bool> {
         Ok(match self.formed.take_phase() {
@@ -106,7 +105,6 @@ impl Run {
     /// # Errors
     ///
     /// If a machine did not continue after the checkpoint.
-    #[doc(hidden)]
     #[boxed]
     pub async fn keep_formed(&self, inputs: &str) -> Outcome {
         match self.formed.take_phase() {
@@ -122,7 +120,6 @@ impl Run {
     }
 
     /// Keeps later runs from using the checkpoint that this run has restored or taken. The machines stay as they are.
-    #[doc(hidden)]
     pub fn forget_formed(&self, inputs: &str) {
         let used = lock(&self.formed.used).take_if(|(used, _)| used == inputs);
         if let Some((_, pointer)) = used {

@@ -5,8 +5,6 @@
 
 use mvm_machine::console::{Console, OpenConsole};
 
-/// The service by which it comes.
-pub(crate) const JOURNAL: &str = "journal";
 /// Prints it as [`as_on_console`] reads it.
 pub(crate) const COMMAND: &str =
     "/usr/bin/journalctl --follow --lines=all --boot --output=short-precise";

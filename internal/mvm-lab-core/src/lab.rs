@@ -23,12 +23,12 @@ use mvm_machine::{
     data_disk::{self, DataDisk, DataDiskError},
     machine::{Gateway, MachineSpec, Memory, Nic},
 };
+use mvm_topology::{MachineConfig, Member, MemoryPlan, Topology, TopologyError};
 use tokio::{
     sync::{Mutex, Notify, Semaphore},
     task::JoinSet,
 };
 
-pub use crate::node::StartBy;
 use crate::{
     checkpoint::content::Checkpoint,
     container::Contained,
@@ -42,8 +42,9 @@ use crate::{
     scratch,
     seed::Seed,
     storage,
-    topology::{MachineConfig, Member, MemoryPlan, Topology, TopologyError},
 };
+
+pub use crate::node::StartBy;
 
 /// Why a lab could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -331,11 +332,11 @@ fn resumed_at_once() -> usize {
 fn kind(member: &Member, memory: MemoryPlan) -> String {
     let services = member.config.services.iter();
     let mut services: Vec<_> = services.map(|service| service.command.join(" ")).collect();
-    if let Some(container) = member.config.container() {
+    if let Some(container) = &member.config.container {
         services.extend(
-            [container.image]
+            [container.image.clone()]
                 .into_iter()
-                .chain(container.command.into_iter().flatten()),
+                .chain(container.command.iter().flatten().cloned()),
         );
     }
     let (mib, image) = (member.config.memory_mib, member.image.kind);
@@ -420,7 +421,13 @@ fn node(
             .cards
             .iter()
             .map(|card| Nic { mtu: card.mtu })
-            .chain(member.config.public_network().map(|_| Nic::default()))
+            .chain(
+                member
+                    .config
+                    .public_network
+                    .as_ref()
+                    .map(|_| Nic::default()),
+            )
             .collect(),
         gateway: member.config.gateway.then_some(Gateway),
         data_disk,
@@ -434,10 +441,12 @@ fn node(
     };
     let container = member
         .config
-        .container()
+        .container
+        .as_ref()
         .zip(environment.container(&member.image));
     Ok(Node {
-        container: container.map(|(config, image)| Contained::new(config, Arc::clone(image))),
+        container: container
+            .map(|(config, image)| Contained::new(config.clone(), Arc::clone(image))),
         member,
         common: Arc::clone(common),
         spec: StdMutex::new(spec),

@@ -6,10 +6,7 @@
 //!
 //! In a plain test function, [`test_cluster`] does all of this in one call.
 
-pub mod topology;
-
 pub mod checkpoint;
-#[doc(hidden)]
 pub mod container;
 pub mod control;
 pub mod environment;
@@ -23,20 +20,16 @@ pub mod wait;
 
 pub mod durations;
 pub mod event;
-#[doc(hidden)]
 pub mod interrupts;
 pub mod report;
 pub mod run_folder;
 pub mod runner;
-#[doc(hidden)]
 pub mod sandbox;
 pub mod scenario;
 pub mod scratch;
 pub mod script;
 pub mod seed;
-#[doc(hidden)]
 pub mod simulation;
-#[doc(hidden)]
 pub mod starvation;
 pub mod storage;
 pub mod verdict;
@@ -52,7 +45,7 @@ mod lock;
 mod prepared;
 mod shared;
 
-pub use cluster_test::{IntoTopology, test_cluster};
+pub use cluster_test::test_cluster;
 pub use host_memory::MemoryError;
 pub use mvm_agent::client::{AgentError, ExitStatus, Forward, Output};
 pub use mvm_disk::{PowerLoss, choose};

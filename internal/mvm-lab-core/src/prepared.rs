@@ -4,13 +4,13 @@
 //! otherwise. Whatever is wrong with a checkpoint, the run goes on without it.
 
 use mvm_machine::cache::{CacheError, ContentKey, Workspace};
+use mvm_topology::{MemoryPlan, Topology};
 
 use crate::{
     checkpoint::{self, CHECKPOINTS, CheckpointError, WallClock},
     event::Event,
     runner::Stage,
     scenario::{Failure, Outcome, Preparation, Run},
-    topology::{MemoryPlan, Topology},
 };
 
 /// Returns a lab that was prepared: restored if it can be, else prepared now and, if that can be, kept for later.

@@ -10,6 +10,7 @@ use async_recursion::async_recursion as boxed;
 use mvm_clock::Instant;
 use mvm_machine::stepping::Conductor;
 use mvm_text::quoted;
+use mvm_topology::Topology;
 
 use crate::{
     background::Background,
@@ -24,7 +25,6 @@ use crate::{
     scenario::{Failure, Outcome, Preparation, Run, Scenario},
     seed::{SEED_VARIABLE, Seed, SeedError},
     simulation::{Plan, Witness},
-    topology::Topology,
     verdict::Verdict,
 };
 
@@ -142,7 +142,7 @@ pub(crate) async fn run_with(
 }
 
 /// [`run`] for steps whose future is not boxed and need not be `Send`.
-pub(crate) async fn run_steps(
+pub async fn run_steps(
     name: &str,
     topology: &Topology,
     preparation: Option<&Preparation>,
@@ -444,12 +444,12 @@ impl Stage<'_> {
             });
         });
         Ok(Run {
-            lab,
+            lab: Arc::new(lab),
             folder: self.folder.clone(),
-            control: control.ok(),
+            control: control.ok().map(Arc::new),
             recorder: self.recorder.clone(),
-            background: Background::default(),
-            formed: Formed::new(self.scenario),
+            background: Arc::new(Background::default()),
+            formed: Arc::new(Formed::new(self.scenario)),
             witness: self.witness.cloned(),
         })
     }

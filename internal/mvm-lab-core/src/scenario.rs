@@ -3,6 +3,7 @@
 use std::{borrow::Cow, error::Error, future::Future, pin::Pin, sync::Arc};
 
 use mvm_clock::Instant;
+use mvm_topology::Topology;
 
 use crate::{
     background::Background,
@@ -15,7 +16,6 @@ use crate::{
     node::{Node, NodeError},
     run_folder::RunFolder,
     simulation::Witness,
-    topology::Topology,
     verdict::Verdict,
     wait::WaitError,
 };
@@ -124,22 +124,23 @@ pub struct Preparation {
     /// The checkpoint's name: what the machines are when it is done, such as "formed".
     pub name: &'static str,
     /// How they become that.
-    pub run: for<'a> fn(&'a Run) -> ScenarioFuture<'a>,
+    pub run: Steps,
 }
 
-/// A scenario under way.
+/// A scenario under way. Clones share the machines, and must not outlive the steps.
+#[derive(Clone)]
 pub struct Run {
     /// What a scenario leaves running: it is there to be looked at with the machines that stay. It ends before them, also when the
     /// run is dropped.
-    pub(crate) background: Background,
+    pub(crate) background: Arc<Background>,
     /// The machines and the network.
-    pub lab: Lab,
+    pub lab: Arc<Lab>,
     /// Where it leaves its files.
     pub folder: RunFolder,
     /// Where other processes ask for it, if it could be opened.
-    pub control: Option<Control>,
+    pub control: Option<Arc<Control>>,
     pub(crate) recorder: Recorder,
-    pub(crate) formed: Formed,
+    pub(crate) formed: Arc<Formed>,
     /// Only a deterministic run has one.
     pub(crate) witness: Option<Witness>,
 }

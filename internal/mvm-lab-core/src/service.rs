@@ -4,10 +4,8 @@
 //! service is followed on where its log ends, by this lab or by a fork.
 
 use std::{
-    collections::BTreeMap,
     fs::File,
-    io,
-    io::Write,
+    io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -19,47 +17,13 @@ use mvm_agent::client::{
 use mvm_clock::Watched;
 use mvm_machine::console::{Console, LineSplitter};
 use mvm_text::{listed, quoted};
+use mvm_topology::ServiceSpec;
 use tokio::task::JoinHandle;
 
 use crate::{
     event::{Event, Line, Recorder, ServiceState},
     journal::Hearing,
 };
-
-/// What to run in a machine.
-#[derive(Clone, Debug)]
-pub struct ServiceSpec {
-    /// The name, for messages and for the log file.
-    pub name: String,
-    /// The program and its arguments.
-    pub command: Vec<String>,
-    /// Its environment, beside the agent's own.
-    pub environment: BTreeMap<String, String>,
-    /// When it is started.
-    pub start: ServiceStart,
-}
-
-impl ServiceSpec {
-    /// A program with its arguments, started with its machine.
-    pub fn new<'a>(name: &str, command: impl IntoIterator<Item = &'a str>) -> ServiceSpec {
-        ServiceSpec {
-            name: name.to_owned(),
-            command: command.into_iter().map(str::to_owned).collect(),
-            environment: BTreeMap::new(),
-            start: ServiceStart::WithMachine,
-        }
-    }
-}
-
-/// When a service is started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ServiceStart {
-    /// Whenever its machine starts.
-    #[default]
-    WithMachine,
-    /// By [`Node::start_service`](crate::node::Node::start_service) alone.
-    WhenAsked,
-}
 
 /// Why a service could not be handled.
 #[derive(Debug, thiserror::Error)]

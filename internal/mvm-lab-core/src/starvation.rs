@@ -45,6 +45,7 @@ pub struct Meter<'r> {
 }
 
 impl<'r> Meter<'r> {
+    /// Starts measuring.
     pub async fn start(lab: &'r Lab) -> Meter<'r> {
         let (times, now) = (times(lab, |_| true).await, Instant::now());
         Meter {

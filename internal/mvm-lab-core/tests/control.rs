@@ -21,10 +21,10 @@ use mvm_lab_core::{
     report::{self, Colours},
     runner::{self, RunOptions, Stay},
     scenario::{Failure, Outcome, Run, Scenario},
-    topology::{MachineConfig, Topology},
     verdict::Verdict,
 };
 use mvm_machine::console::Said;
+use mvm_topology::{MachineConfig, Topology};
 use support::{ALLOWED, signal};
 use tokio::sync::oneshot;
 

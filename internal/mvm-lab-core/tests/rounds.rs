@@ -21,9 +21,9 @@ use mvm_lab_core::{
     ensure,
     lab::Lab,
     scenario::{Failure, Outcome, Run},
-    topology::MemoryPlan,
 };
 use mvm_machine::cache::Cache;
+use mvm_topology::MemoryPlan;
 
 /// Enough to tell a leak from a beginning; a soak says how many in [`ROUNDS_VARIABLE`].
 const ROUNDS: usize = 6;

@@ -10,12 +10,11 @@ use mvm_lab_core::{
     lab::Lab,
     node::Node,
     scenario::{Failure, Outcome, Preparation, Run, Scenario, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{MachineConfig, Topology},
     verdict::Verdict,
     wait::{self, Seen},
 };
 use mvm_text::listed;
+use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -137,10 +136,10 @@ pub(super) fn topology(program: &Path, names: &[&str]) -> Topology {
 }
 
 /// All machines up, a node in each, one leader on whom all agree.
-pub(super) fn formed() -> Preparation {
+pub fn formed() -> Preparation {
     Preparation {
         name: "formed",
-        run: |run| -> ScenarioFuture<'_> { Box::pin(form(run)) },
+        run: Box::new(|run| -> ScenarioFuture<'_> { Box::pin(form(run)) }),
     }
 }
 

@@ -72,11 +72,10 @@ mod tests {
     use std::time::Duration;
 
     use mvm_lab_core::{
-        service::ServiceSpec,
         test_cluster,
-        topology::{MachineConfig, Topology},
         wait::{self, Seen},
     };
+    use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 
     use super::*;
 

@@ -9,10 +9,10 @@ use mvm_lab_core::{
     ensure,
     node::Node,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    service::{ServiceSpec, ServiceStart},
     wait,
 };
 use mvm_text::quoted;
+use mvm_topology::{ServiceSpec, ServiceStart};
 
 use super::{
     api,

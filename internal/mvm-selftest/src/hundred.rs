@@ -6,9 +6,9 @@ use mvm_lab_core::{
     ensure,
     lab::Lab,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    topology::{MachineConfig, Topology},
 };
 use mvm_text::listed;
+use mvm_topology::{MachineConfig, Topology};
 
 const MACHINES: usize = 100;
 const MEMORY_MIB: u32 = 128;

@@ -6,10 +6,10 @@ use std::path::Path;
 use mvm_lab_core::{
     ensure,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    topology::{GuestContent, GuestFile},
     wait::Seen,
 };
 use mvm_text::listed;
+use mvm_topology::{GuestContent, GuestFile};
 use serde_json::{Value, json};
 
 use super::{
@@ -34,6 +34,7 @@ pub(super) fn scenario(program: &Path) -> Scenario {
         let secret = GuestFile {
             content: GuestContent::Text(format!("WHERE=on {}\n", machine.name)),
             mode: 0o600,
+            keep_changes: false,
         };
         machine.provision.files.insert(SECRETS.into(), secret);
         for service in &mut machine.services {

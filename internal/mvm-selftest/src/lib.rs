@@ -34,7 +34,10 @@ mod writes;
 
 use std::path::Path;
 
-use mvm_lab_core::{scenario::Scenario, topology::Topology};
+use mvm_lab_core::scenario::Scenario;
+use mvm_topology::Topology;
+
+pub use self::cluster_nodes::formed;
 
 /// Brings this very program to the machines of a topology that asks for `mvm-ci`.
 pub fn bring_program(topology: &mut Topology, program: &Path) {

@@ -6,10 +6,9 @@ use mvm_lab_core::{
     ensure,
     lab::Lab,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{MachineConfig, Topology},
 };
 use mvm_text::quoted;
+use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 use tokio::task::JoinSet;
 
 /// The page's text: a fetch that succeeds must have fetched this.

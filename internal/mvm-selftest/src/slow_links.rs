@@ -10,9 +10,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use mvm_lab_core::{
     ensure,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    topology::ImageKind,
     wait::Seen,
 };
+use mvm_topology::ImageKind;
 use tokio::sync::Mutex;
 
 use super::{

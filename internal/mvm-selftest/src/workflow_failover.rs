@@ -12,11 +12,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use mvm_lab_core::{
     ensure,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    service::ServiceSpec,
-    topology::MachineConfig,
     wait::Seen,
 };
 use mvm_text::quoted;
+use mvm_topology::{MachineConfig, ServiceSpec};
 use serde_json::json;
 
 use super::{

@@ -6,8 +6,8 @@ use mvm_check_core::{
     checkers::{DataModel, Level},
     operations::Value,
 };
-use mvm_lab_core::topology::{Reads, WorkloadSection};
 use mvm_text::quoted;
+use mvm_topology::{Reads, WorkloadSection};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value as Json;
 

@@ -6,11 +6,8 @@
 use std::{collections::BTreeMap, io, path::Path};
 
 use mvm_check_core::checkers::{DataModel, Validity};
-use mvm_lab_core::{
-    container::images,
-    fault::NemesisKind,
-    topology::{Selection, WorkloadSection},
-};
+use mvm_lab_core::{container::images, fault::NemesisKind};
+use mvm_topology::{Selection, WorkloadSection};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Value, json};
 

@@ -6,9 +6,9 @@ use mvm_lab_core::{
     fault::FaultChoice,
     scenario::{Outcome, Run},
     script::{Workload, WorkloadFuture},
-    topology::{Topology, WorkloadPlan, WorkloadSection},
 };
 use mvm_text::{duration, listed, quoted};
+use mvm_topology::{Topology, WorkloadSection};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -20,7 +20,6 @@ use crate::{
 /// The workload of a topology for its script.
 pub struct Scripted {
     topology: Topology,
-    section: WorkloadSection,
     request: Request,
 }
 
@@ -36,12 +35,8 @@ struct Arguments {
 
 impl Scripted {
     /// Creates the workload. `request` overrides the script's arguments.
-    pub const fn new(topology: Topology, section: WorkloadSection, request: Request) -> Scripted {
-        Scripted {
-            topology,
-            section,
-            request,
-        }
+    pub const fn new(topology: Topology, request: Request) -> Scripted {
+        Scripted { topology, request }
     }
 
     fn spec(&self, arguments: Json) -> Result<Spec, String> {
@@ -49,7 +44,7 @@ impl Scripted {
             serde_json::from_value(arguments).map_err(|error| error.to_string())?;
         let time = given.seconds.map(Duration::try_from_secs_f64).transpose();
         let time = time.map_err(|error| error.to_string())?;
-        let time = time.map(|time| duration::within(time, WorkloadPlan::TIME));
+        let time = time.map(|time| duration::within(time, WorkloadSection::TIME));
         let time = time.transpose().map_err(|error| format!("time: {error}"))?;
         let kind = given.kind.map(|name| {
             let known = listed(WorkloadSection::KIND_NAMES);
@@ -72,7 +67,7 @@ impl Scripted {
             has_script: true,
             ..self.request.clone()
         };
-        Spec::new(&self.topology, &self.section, request).map_err(|error| error.to_string())
+        Spec::new(&self.topology, request).map_err(|error| error.to_string())
     }
 
     async fn run_to_end(&self, on: &Run, arguments: Json) -> Outcome<RunResult> {
@@ -104,8 +99,8 @@ mod tests {
     #[test]
     fn a_script_takes_the_values_of_the_topology() {
         let text = "machines.a = {}\nworkload = { kind = 'set', client = 'etcd', port = 1 }";
-        let (topology, section) = Topology::parse_with_workload(text, "t.toml".as_ref()).unwrap();
-        let scripted = Scripted::new(topology, section.unwrap(), Request::default());
+        let topology = Topology::parse(text, "t.toml".as_ref()).unwrap();
+        let scripted = Scripted::new(topology, Request::default());
         assert!(
             scripted
                 .spec(json!({ "seconds": 86_400, "kind": "counter", "faults": ["hang"] }))

@@ -11,9 +11,11 @@ use mvm_lab_core::{
     fault::{FaultChoice, NemesisKind},
     node::Node,
     scenario::Run,
-    topology::{ClientPlan, MachineConfig, Reads, Selection, Topology, WorkloadSection},
 };
 use mvm_text::{listed, quoted};
+use mvm_topology::{
+    ClientPlan, FaultSection, MachineConfig, Reads, Selection, Topology, WorkloadSection,
+};
 
 use crate::{
     clients,
@@ -69,6 +71,11 @@ pub enum Source {
 /// The reason why a workload cannot be run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
+    /// The topology has no workload.
+    #[error(
+        "could not find a workload: the topology needs a section [workload], with kind, client and port"
+    )]
+    NoWorkload,
     /// No built-in client has this name.
     #[error(
         "could not find the client {}: there are {}; a client of your own is a program = [...]",
@@ -102,6 +109,9 @@ pub enum SpecError {
     /// The schedule names a machine that is not a server.
     #[error("could not use the schedule: it names {}, and the topology has no such machine", quoted(.0))]
     Machine(String),
+    /// None of the servers is a machine of the topology.
+    #[error("could not find any of the workload's servers: {}", listed(.0))]
+    Servers(Vec<String>),
     /// The number of clients is out of range.
     #[error("could not run a workload of {0} clients: it must be 1 to 100")]
     Clients(u16),
@@ -113,8 +123,10 @@ pub enum SpecError {
 /// A workload that can be run.
 #[derive(Clone, Debug)]
 pub struct Spec {
-    /// With the request applied, and without the fault kinds that the topology rules out.
+    /// With the request applied.
     pub(crate) section: WorkloadSection,
+    /// With the request applied, and without the kinds that the topology rules out.
+    pub(crate) faults: FaultSection,
     pub(crate) request: Request,
     pub(crate) clients: u16,
     /// The client's program and its arguments.
@@ -132,19 +144,15 @@ impl Spec {
     /// # Errors
     ///
     /// If the resulting workload is invalid, or does not fit the topology.
-    pub fn new(
-        topology: &Topology,
-        section: &WorkloadSection,
-        request: Request,
-    ) -> Result<Spec, SpecError> {
+    pub fn new(topology: &Topology, request: Request) -> Result<Spec, SpecError> {
+        let section = topology.workload.as_ref().ok_or(SpecError::NoWorkload)?;
+        let mut faults = topology.faults.clone();
+        faults.kinds = request.faults.clone().unwrap_or(faults.kinds);
         let mut section = WorkloadSection {
             kind: request.kind.unwrap_or(section.kind),
             time: request.time.unwrap_or(section.time),
             clients: request.clients.or(section.clients),
-            faults: request
-                .faults
-                .clone()
-                .unwrap_or_else(|| section.faults.clone()),
+
             ..section.clone()
         };
         let mut machines = Vec::from_iter(
@@ -153,7 +161,10 @@ impl Spec {
                 .map(|machine| machine.name.clone()),
         );
         machines.sort();
-        let (kind, consistency) = (section.kind, consistency_of(&section));
+        if machines.is_empty() && !section.servers.is_empty() {
+            return Err(SpecError::Servers(section.servers));
+        }
+        let (kind, consistency) = (section.kind, section.consistency);
         let clients = section.clients_among(machines.len());
         if !(1..=100).contains(&clients) {
             return Err(SpecError::Clients(clients));
@@ -168,15 +179,17 @@ impl Spec {
         }
         let command = command(&mut section, &request)?;
         let left_out = match &request.source {
-            Source::Seed | Source::Hunt(_) => leave_out(&mut section, topology)?,
-            Source::Replay { faults, .. } => {
-                let mut names = faults.iter().flat_map(|fault| &fault.machines);
+            Source::Seed | Source::Hunt(_) => leave_out(&mut faults.kinds, &section, topology)?,
+            Source::Replay {
+                faults: schedule, ..
+            } => {
+                let mut names = schedule.iter().flat_map(|fault| &fault.machines);
                 if let Some(name) = names.find(|name| !machines.contains(name)) {
                     return Err(SpecError::Machine(name.clone()));
                 }
-                section.faults =
-                    FaultChoice::if_possible(faults.iter().map(|fault| fault.action.kind()));
-                section.faults.named.clone_from(&section.faults.kinds);
+                faults.kinds =
+                    FaultChoice::if_possible(schedule.iter().map(|fault| fault.action.kind()));
+                faults.kinds.named.clone_from(&faults.kinds.kinds);
                 Vec::new()
             }
         };
@@ -185,6 +198,7 @@ impl Spec {
             .any(|machine| has_root_disk(machine, topology));
         Ok(Spec {
             section,
+            faults,
             request,
             clients,
             command,
@@ -227,15 +241,10 @@ impl Spec {
         Shape {
             machines: self.machines.clone(),
             kinds: kinds.to_vec(),
-            every: self.section.every.min(self.section.time),
+            every: self.faults.every.min(self.section.time),
             boots_slowly,
         }
     }
-}
-
-/// Returns the level that the topology names.
-pub(crate) fn consistency_of(section: &WorkloadSection) -> Level {
-    Level::named(&section.consistency.to_string()).expect("the checker has every level")
 }
 
 fn level(kind: DataModel, consistency: Level) -> Option<Level> {
@@ -249,13 +258,8 @@ fn level(kind: DataModel, consistency: Level) -> Option<Level> {
 }
 
 fn levels(kind: DataModel) -> impl Iterator<Item = Level> {
-    let all = [
-        Level::Linearizable,
-        Level::Serializable,
-        Level::SnapshotIsolation,
-        Level::ReadCommitted,
-    ];
-    all.into_iter()
+    WorkloadSection::LEVELS
+        .into_iter()
         .filter(move |consistency| level(kind, *consistency).is_some())
 }
 
@@ -279,11 +283,12 @@ fn command(section: &mut WorkloadSection, request: &Request) -> Result<Vec<OsStr
 
 /// Removes the kinds that the topology rules out, and returns them.
 fn leave_out(
-    section: &mut WorkloadSection,
+    choice: &mut FaultChoice,
+    section: &WorkloadSection,
     topology: &Topology,
 ) -> Result<Vec<LeftOut>, SpecError> {
     let servers = servers(topology, section);
-    let choice = &mut section.faults;
+
     let is_all = choice.kinds == NemesisKind::ALL;
     let ruled_out = |kind: &NemesisKind| {
         let is_wanted = is_all || choice.named.contains(kind);
@@ -350,7 +355,7 @@ fn has_links(servers: &[&MachineConfig]) -> bool {
 }
 
 fn has_root_disk(machine: &MachineConfig, topology: &Topology) -> bool {
-    machine.container().is_some() || machine.image.unwrap_or(topology.image.kind).has_root_disk()
+    machine.container.is_some() || machine.image.unwrap_or(topology.image.kind).has_root_disk()
 }
 
 #[cfg(test)]
@@ -360,9 +365,8 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn spec_in(folder: &Path, text: &str, request: Request) -> Result<Spec, String> {
-        let (topology, section) =
-            Topology::parse_with_workload(text, &folder.join("topology.toml")).unwrap();
-        Spec::new(&topology, &section.unwrap(), request).map_err(|error| error.to_string())
+        let topology = Topology::parse(text, &folder.join("topology.toml")).unwrap();
+        Spec::new(&topology, request).map_err(|error| error.to_string())
     }
 
     fn spec(machines: &str, workload: &str) -> Result<Spec, String> {
@@ -380,7 +384,7 @@ pub(crate) mod tests {
         };
         let alone = of("machines.a = {}", "").unwrap();
         assert_eq!(
-            listed(&alone.section.faults.kinds),
+            listed(&alone.faults.kinds.kinds),
             "stop, pause, hang, clock, cpu"
         );
         assert_eq!(alone.left_out.len(), FaultChoice::default().kinds.len() - 5);
@@ -405,7 +409,7 @@ pub(crate) mod tests {
         );
         let three = "machines = { a.data_disk = true, b.image = 'debian', c.disks_mib = [8] }";
         assert_eq!(
-            of(three, "kinds = ['all']").unwrap().section.faults.kinds,
+            of(three, "kinds = ['all']").unwrap().faults.kinds.kinds,
             NemesisKind::ALL
         );
     }
@@ -490,7 +494,7 @@ pub(crate) mod tests {
                 ..Request::default()
             };
             let spec = spec_in(Path::new(""), &text, request).unwrap();
-            assert_eq!(listed(spec.section.faults.kinds), expected, "{disk}");
+            assert_eq!(listed(spec.faults.kinds.kinds), expected, "{disk}");
         }
     }
 }

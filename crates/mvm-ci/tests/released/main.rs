@@ -6,8 +6,11 @@
 
 mod check;
 mod cli;
+#[path = "../../../../tests/released/rust/forwards.rs"]
+mod forwards;
 mod lab;
 mod moved;
 mod node;
 mod queue;
+mod rust_tests;
 mod workload;

@@ -4,10 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use mvm_gateway::Allowed;
-use mvm_lab_core::{
-    container::images::Source,
-    topology::{Container, Selection},
-};
+use mvm_lab_core::container::images::Source;
+use mvm_topology::{Container, Selection};
 
 use super::{AcceleratorArg, NetworkArg};
 use crate::exit_codes::RUN_EXIT_CODES;

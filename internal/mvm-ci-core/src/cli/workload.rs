@@ -7,14 +7,12 @@ use clap::{
     builder::{PossibleValue, PossibleValuesParser},
 };
 use mvm_check_core::checkers::DataModel;
-use mvm_lab_core::{
-    fault::{FaultChoice, NemesisKind},
-    topology::{WorkloadPlan, WorkloadSection},
-};
+use mvm_lab_core::fault::{FaultChoice, NemesisKind};
 use mvm_text::{
     duration::{self, DurationError},
     listed, quoted,
 };
+use mvm_topology::WorkloadSection;
 use mvm_workload_core::clients;
 
 use super::{RunArgs, value::Choice};
@@ -150,7 +148,7 @@ pub(crate) struct FaultsConflict(String);
 exit_code!(USAGE for FaultsConflict);
 
 fn time(text: &str) -> Result<Duration, DurationError> {
-    duration::within(duration::parse(text)?, WorkloadPlan::TIME)
+    duration::within(duration::parse(text)?, WorkloadSection::TIME)
 }
 
 /// In place of a run folder: the latest run that failed.

@@ -13,9 +13,9 @@ use mvm_lab_core::{
     lab::StartBy,
     runner::{Report, RunOptions},
     simulation::{self, Original, Plan, RECORD},
-    topology::{Selection, WorkloadSection},
 };
 use mvm_text::{duration::show, quoted};
+use mvm_topology::{Selection, WorkloadSection};
 use mvm_workload_core::{
     faults::Planned,
     spec::{Request, Source},

@@ -10,10 +10,10 @@ use mvm_lab_core::{
     container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
     storage,
-    topology::{Container, ImageKind},
 };
 use mvm_machine::cache::{Cache, Entry, Freed};
 use mvm_text::counted;
+use mvm_topology::{Container, ImageKind};
 use serde_json::json;
 
 use super::workload;
@@ -54,8 +54,8 @@ fn ready(image: &ReadyImage) -> String {
         true => "cached",
         false => "built",
     };
-    let kind = match (image.contents.container(), image.contents.kind) {
-        (Some(container), _) => container.image,
+    let kind = match (image.contents.container.as_ref(), image.contents.kind) {
+        (Some(container), _) => container.image.clone(),
         (None, ImageKind::Minimal) => "minimal".to_owned(),
         (None, ImageKind::Debian) => format!("Debian {}", image.contents.suite),
     };
@@ -119,7 +119,7 @@ async fn pull(arguments: PullArgs) -> CommandResult<ExitCode> {
             Container::new(from_here(&source)?.to_string()),
         );
         let pulled = tokio::task::spawn_blocking(move || {
-            images::obtain(&cache, &container, Freshness::Newest)
+            images::obtain(&cache, &(&container).into(), Freshness::Newest)
         });
         let (image, _root) = pulled.await??;
         writeln!(std::io::stdout(), "{}  {source}", image.digest)?;

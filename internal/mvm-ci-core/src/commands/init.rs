@@ -7,11 +7,9 @@ use std::{
     process::ExitCode,
 };
 
-use mvm_lab_core::{
-    run_folder::shell_line,
-    script::{SCRIPT_FILE, TOPOLOGY_FILE},
-};
+use mvm_lab_core::run_folder::shell_line;
 use mvm_text::{listed, quoted};
+use mvm_topology::{SCRIPT_FILE, TOPOLOGY_FILE};
 
 use super::run;
 use crate::{

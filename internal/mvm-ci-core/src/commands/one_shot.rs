@@ -12,10 +12,9 @@ use mvm_lab_core::{
     runner::{self, RunOptions},
     scenario::{Failure, Outcome, Run, Scenario},
     scratch,
-    service::ServiceStart,
-    topology::{Container, MachineConfig, Topology},
     verdict::Verdict,
 };
+use mvm_topology::{Container, MachineConfig, ServiceStart, Topology};
 
 use super::{attach, image::from_here, live, run::accelerator};
 use crate::{

@@ -12,9 +12,9 @@ use mvm_lab_core::{
     script,
     seed::Seed,
     simulation::Original,
-    topology::Selection,
 };
 use mvm_text::quoted;
+use mvm_topology::Selection;
 use mvm_workload_core::{
     record::{Record, SavedError},
     spec::{Request, Source},

@@ -54,7 +54,8 @@ async fn start(run: &Run) -> Outcome {
         for (host, guest) in node
             .member()
             .config
-            .container()
+            .container
+            .clone()
             .unwrap_or_default()
             .published_ports()
         {

@@ -11,16 +11,16 @@ use mvm_lab_core::{
     container,
     scenario::{Failure, Scenario},
     script::{self, ScriptTest, Workload},
-    topology::{Definition, Selection},
     verdict::Verdict,
 };
 use mvm_selftest::bring_program;
 use mvm_text::listed;
+use mvm_topology::{Definition, Selection};
 use mvm_workload_core::{
     Scripted, clients,
     hunt::EPISODE,
     record::HISTORY,
-    spec::{Request, Source, Spec},
+    spec::{Request, Source, Spec, SpecError},
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -41,9 +41,7 @@ exit_code!(UNKNOWN for BadClient);
 
 /// Flags ask for a workload, but the test has none.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "could not find a workload: the topology needs a section [workload], with kind, client and port"
-)]
+#[error("{}", SpecError::NoWorkload)]
 pub(super) struct NoWorkload;
 
 impl From<NoWorkload> for CommandError {
@@ -117,7 +115,7 @@ impl Test {
             test.topology
                 .machines
                 .iter()
-                .filter_map(|machine| Some(machine.container()?.image)),
+                .filter_map(|machine| Some(machine.container.as_ref()?.image.clone())),
         );
         for image in images
             .iter()
@@ -145,13 +143,13 @@ impl Test {
                 .filter(|file| file.is_file())
                 .cloned(),
         );
-        let Some(section) = test.workload.clone() else {
+        let Some(section) = &topology.workload else {
             if needs_workload {
                 return Err(NoWorkload.into());
             }
             let mut machines = topology.machines.iter();
             let are_containers =
-                machines.all(|machine| machine.container().is_some() || machine.is_nat_router());
+                machines.all(|machine| machine.container.is_some() || machine.is_nat_router());
             let scenario = match are_containers && !has_script && topology.script.path.is_none() {
                 true => container::scenario(name, topology),
                 false => ScriptTest::of(test)?.scenario(),
@@ -168,15 +166,14 @@ impl Test {
             request.time.get_or_insert(section.time.min(EPISODE));
         }
         let recipe = Some(Recipe::of(path, &request));
-        let spec = Spec::new(&topology, &section, request.clone())?;
+        let spec = Spec::new(&topology, request.clone())?;
         let scenario = if request.has_script {
             let is_asked_for = needs_workload
                 || request.faults.is_some()
                 || request.time.is_some()
                 || request.kind.is_some()
                 || request.clients.is_some();
-            let workload: Arc<dyn Workload> =
-                Arc::new(Scripted::new(topology.clone(), section, request));
+            let workload: Arc<dyn Workload> = Arc::new(Scripted::new(topology.clone(), request));
             let scenario = ScriptTest::of(test)?.scenario_with(Some(workload));
             if is_asked_for {
                 requiring_workload(scenario)

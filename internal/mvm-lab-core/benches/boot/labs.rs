@@ -10,10 +10,9 @@ use mvm_lab_core::{
     event::{Event, Stamped},
     runner::{self, RunOptions},
     scenario::{Outcome, Preparation, Run, Scenario, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{MachineConfig, Topology},
     verdict::Verdict,
 };
+use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 
 use super::print;
 
@@ -111,7 +110,7 @@ pub(crate) async fn live() {
         topology: Topology::new(machines.clone().collect()),
         prepare: Some(Preparation {
             name: "talking",
-            run: |run| -> ScenarioFuture<'_> { Box::pin(start(run)) },
+            run: Box::new(|run| -> ScenarioFuture<'_> { Box::pin(start(run)) }),
         }),
         run: Box::new(|run| -> ScenarioFuture<'_> { Box::pin(all_hear(run)) }),
     };

@@ -21,11 +21,10 @@ use std::{
 use mvm_lab_core::{
     runner::{self, RunOptions},
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{ImageContents, MachineConfig, SegmentConfig, Topology},
     verdict::Verdict,
 };
 use mvm_machine::machine::Mtu;
+use mvm_topology::{ImageContents, MachineConfig, SegmentConfig, ServiceSpec, Topology};
 
 /// Where a child's QEMU finds `vde_switch`, and how a child is told to measure.
 const MTU: &str = "MVM_BENCH_MTU";

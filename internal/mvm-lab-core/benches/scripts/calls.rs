@@ -14,8 +14,8 @@ use mvm_lab_core::{
     lab::StartBy,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     script::ScriptTest,
-    topology::ImageKind,
 };
+use mvm_topology::ImageKind;
 use serde::Deserialize;
 
 use super::{BOOT_ALLOWED, Kind, print, run};

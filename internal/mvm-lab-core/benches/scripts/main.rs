@@ -23,9 +23,9 @@ use mvm_lab_core::{
     lab::StartBy,
     runner::{self, RunOptions},
     scenario::Scenario,
-    topology::{ImageContents, ImageKind, MachineConfig, Topology},
     verdict::Verdict,
 };
+use mvm_topology::{ImageContents, ImageKind, MachineConfig, Topology};
 use serde_json::json;
 
 /// A Debian that boots cold, under an emulator, beside two others.

@@ -9,7 +9,6 @@ use mvm_lab_core::{
     event::{Event, Way},
     lab::StartBy,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    topology::ImageKind,
 };
 use mvm_machine::{
     cache::{Cache, Shelf},
@@ -17,6 +16,7 @@ use mvm_machine::{
     image::IMAGES,
     snapshot::SNAPSHOTS,
 };
+use mvm_topology::ImageKind;
 
 use super::{Kind, print, run};
 

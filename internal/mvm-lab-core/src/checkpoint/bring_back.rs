@@ -9,6 +9,7 @@ use mvm_machine::{
     machine::{Loaded, MachineSpec, Memory, SavedState},
     qmp::StateMemory,
 };
+use mvm_topology::MemoryPlan;
 
 use super::{
     Checkpoint, CheckpointError, WallClock,
@@ -19,7 +20,6 @@ use crate::{
     lab::Lab,
     lock::lock,
     node::{Node, copy_memory},
-    topology::MemoryPlan,
 };
 
 /// Loading takes a tenth of a second; a loaded host may need a hundred times that, and one that boots slowly more.

@@ -39,18 +39,19 @@ use mvm_machine::{
     qmp::QmpError,
     snapshot::{StaleError, sealed},
 };
+use mvm_topology::{MemoryPlan, Topology};
 use serde_json::Value;
 
-pub use self::content::Checkpoint;
 use self::content::Content;
-pub use crate::storage::CHECKPOINTS;
 use crate::{
     environment::Environment,
     lab::{Lab, LabError},
     lock::lock,
     node::NodeError,
-    topology::{MemoryPlan, Topology},
 };
+
+pub use self::content::Checkpoint;
+pub use crate::storage::CHECKPOINTS;
 
 /// What a guest's wall clock shows after it came back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -466,7 +467,35 @@ fn check_host_time() -> Result<(), CheckpointError> {
 
 #[cfg(test)]
 mod tests {
+    use mvm_topology::{Container, LinkPlan, MachineConfig, MachineRole};
+
     use super::*;
+
+    #[test]
+    fn machines_linked_otherwise_have_other_checkpoints() {
+        let mesh = Topology::new(["node1", "node2", "node3"].map(MachineConfig::new).into());
+        let line = mesh.clone().linked(LinkPlan::Line);
+        assert_eq!(topology_key(&mesh), topology_key(&mesh.clone()));
+        assert_ne!(topology_key(&mesh), topology_key(&line));
+    }
+
+    #[test]
+    fn the_key_covers_the_settings_of_machines() {
+        let text = "machines.a.files.'/data/a'.text = ''";
+        let plain = Topology::parse(text, "t.toml".as_ref()).unwrap();
+        let changes: [fn(&mut MachineConfig); 5] = [
+            |it| it.container = Some(Container::new("redis")),
+            |it| it.data_disk_mib = Some(64),
+            |it| it.public_network = Some(mvm_gateway::Policy::default()),
+            |it| it.role = MachineRole::NatRouter,
+            |it| it.provision.files.get_mut("/data/a").unwrap().keep_changes = true,
+        ];
+        for change in changes {
+            let mut changed = plain.clone();
+            change(&mut changed.machines[0]);
+            assert_ne!(topology_key(&plain), topology_key(&changed));
+        }
+    }
 
     #[track_caller]
     fn check(source: StaleError, expected: bool) {

@@ -14,9 +14,8 @@ use mvm_machine::{
     files::FileError,
 };
 use mvm_text::quoted;
+use mvm_topology::{Container, Content};
 use tar::{Builder, EntryType, Header};
-
-use crate::topology::{Container, container::Content};
 
 /// What the file system of the private disk takes for a folder or a file, at least.
 const BLOCK_BYTES: u64 = 4096;

@@ -13,14 +13,13 @@ use mvm_machine::{
     container::{ROOTS, Root, RootError},
     status::Status,
 };
-pub use mvm_oci::{Image, Source};
 use mvm_oci::{Options, SourceError, Store};
 use mvm_text::listed;
+use mvm_topology::{Build, ContainerImage};
 
-use crate::{
-    lock::lock,
-    topology::{Container, container::Build},
-};
+use crate::lock::lock;
+
+pub use mvm_oci::{Image, Source};
 
 /// The file of a run folder that has the digest of each image, by its name.
 pub const DIGESTS: &str = "images.json";
@@ -31,21 +30,34 @@ const LOG_EVERY: Duration = Duration::from_secs(5);
 /// An image could not be obtained.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
+    /// The name is not valid.
     #[error(transparent)]
     Name(#[from] SourceError),
+    /// The image could not be found or pulled.
     #[error(transparent)]
     Pull(#[from] mvm_oci::Error),
+    /// A compose file builds the image, and it does not exist yet.
     #[error(
         "{place}: the image {image} is not built, and mvm-ci builds none. Run `docker compose build` first, or set `image` to archive:FILE or oci:DIR"
     )]
-    NotBuilt { place: String, image: String },
+    NotBuilt {
+        /// The file and line.
+        place: String,
+        /// The name of the image.
+        image: String,
+    },
+    /// An image of a compose file could not be found or pulled.
     #[error("{place}: {source}")]
     At {
+        /// The file and line.
         place: String,
+        /// The cause.
         source: mvm_oci::Error,
     },
+    /// Its root file system could not be imported.
     #[error(transparent)]
     Root(#[from] RootError),
+    /// The runtime for pulling did not start.
     #[error("could not start the thread that pulls images: {0}")]
     Runtime(#[source] io::Error),
 }
@@ -68,14 +80,16 @@ impl ImageError {
 /// Whether a name that was resolved before is resolved again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
+    /// Uses the earlier result.
     Cached,
+    /// Queries the source again.
     Newest,
 }
 
 /// Finds the image of a container and its root in the cache, or pulls it. Blocks.
 pub fn obtain(
     cache: &Cache,
-    container: &Container,
+    container: &ContainerImage,
     freshness: Freshness,
 ) -> Result<(Image, Root), ImageError> {
     let source: Source = container.image.parse()?;
@@ -117,7 +131,7 @@ pub fn obtain(
     Ok((image, root))
 }
 
-fn explain(error: mvm_oci::Error, container: &Container) -> ImageError {
+fn explain(error: mvm_oci::Error, container: &ContainerImage) -> ImageError {
     let Some(place) = container.place.clone() else {
         return error.into();
     };

@@ -1,6 +1,6 @@
 //! Container machines on the host's side: their images, what their agent is told, and when they are ready.
 //!
-//! [`crate::topology::Container`] describes one, and `mvm_agent::container` runs it in the guest.
+//! [`mvm_topology::Container`] describes one, and `mvm_agent::container` runs it in the guest.
 
 mod copies;
 pub mod images;
@@ -22,6 +22,7 @@ use mvm_agent::{
 };
 use mvm_machine::data_disk::DataDisk;
 use mvm_oci::Image;
+use mvm_topology::Container;
 use tokio::sync::Mutex;
 
 pub use self::verdict::scenario;
@@ -29,7 +30,6 @@ pub(crate) use self::{
     copies::{archive, content_key},
     start::{Ordering, complaint},
 };
-use crate::topology::Container;
 
 /// Returns the shell line that runs a machine's entrypoint on the shell's own streams. On a terminal, it takes the shell's place.
 pub fn entrypoint_line(has_terminal: bool) -> String {

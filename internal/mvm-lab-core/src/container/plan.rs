@@ -6,11 +6,7 @@ use mvm_agent::container::{Mount, Plan, Process, Source};
 use mvm_machine::cache::ContentKey;
 use mvm_oci::Config;
 use mvm_text::quoted;
-
-use crate::topology::{
-    Container, MachineConfig,
-    container::{self, Content},
-};
+use mvm_topology::{Container, Content, MachineConfig};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -178,14 +174,14 @@ fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
                 name: None,
                 is_empty: false,
             };
-            all.push(container::Mount {
+            all.push(mvm_topology::Mount {
                 target,
                 read_only: false,
                 content,
             });
         }
     }
-    let convert = |mount: &container::Mount| Mount {
+    let convert = |mount: &mvm_topology::Mount| Mount {
         target: absolute(&mount.target),
         read_only: mount.read_only,
         source: match mount.content {
@@ -210,7 +206,7 @@ fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
 }
 
 /// Names a mount's folder on the private disk.
-pub(super) fn key(container: &Container, mount: &container::Mount) -> String {
+pub(super) fn key(container: &Container, mount: &mvm_topology::Mount) -> String {
     let key = match &mount.content {
         Content::Volume {
             name: Some(name), ..

@@ -10,6 +10,7 @@ use mvm_agent::{
 use mvm_clock::sleep;
 use mvm_machine::status::Status;
 use mvm_text::duration::show;
+use mvm_topology::{Container, Hook};
 
 use super::{
     Contained,
@@ -19,7 +20,6 @@ use super::{
 use crate::{
     node::{Node, NodeError},
     run_folder::shell_line,
-    topology::{Container, container::Hook},
     wait::WaitError,
 };
 
@@ -78,7 +78,6 @@ impl Node {
     }
 
     /// Returns whether the machine runs a container that has a health check.
-    #[doc(hidden)]
     pub fn has_health_check(&self) -> bool {
         self.container
             .as_ref()
@@ -327,7 +326,6 @@ impl Node {
     }
 
     /// Returns the end of the entrypoint's log, as the end of a message.
-    #[doc(hidden)]
     pub fn last_output(&self) -> String {
         let log = std::fs::read(self.service_log(Container::SERVICE)).unwrap_or_default();
         let log = String::from_utf8_lossy(&log[log.len().saturating_sub(LINES_SHOWN * 400)..]);

@@ -16,6 +16,7 @@ use mvm_agent::{
     container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP},
 };
 use mvm_clock::{Instant, on_host, sleep};
+use mvm_topology::{Condition, Container, Content, Hook, Mount, hosts, shared_names};
 use tokio::sync::mpsc;
 
 use super::{Contained, copies, plan};
@@ -23,11 +24,6 @@ use crate::{
     event::Event,
     node::{Common, Node, NodeError, START},
     run_folder::shell_line,
-    topology::{
-        Condition, Container,
-        container::{Content, Hook, Mount, shared_names},
-        hosts,
-    },
     wait::POLL_INTERVAL,
 };
 

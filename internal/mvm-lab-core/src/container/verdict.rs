@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::try_join_all;
 use mvm_text::listed;
+use mvm_topology::Topology;
 
 use super::{Ordering, ready::Readiness};
 use crate::{
     event::Event,
     node::Node,
     scenario::{Failure, Outcome, Run, Scenario},
-    topology::Topology,
     verdict::Verdict,
 };
 

@@ -6,12 +6,9 @@ use mvm_machine::{
     cache::{Cache, ContentKey},
     files::FileError,
 };
+use mvm_topology::{GuestContent, MachineConfig, Topology};
 
-use crate::{
-    container::content_key,
-    node::Common,
-    topology::{GuestContent, MachineConfig, Topology},
-};
+use crate::{container::content_key, node::Common};
 
 /// This program, even if its file has been replaced.
 const PROGRAM: &str = "/proc/self/exe";
@@ -39,16 +36,17 @@ pub(super) fn cluster_key(
             .key(&machine_key(cache, member.config.clone())?);
         if let Some((container, image)) = member
             .config
-            .container()
+            .container
+            .as_ref()
             .zip(environment.container(&member.image))
         {
             let (left_out, bytes_max) = (
-                common.left_out_of(&container),
+                common.left_out_of(container),
                 member.data_disk_bytes().unwrap_or_default(),
             );
             key = key
                 .text(&image.digest)
-                .key(&content_key(cache, &container, &left_out, bytes_max)?);
+                .key(&content_key(cache, container, &left_out, bytes_max)?);
         }
     }
     if let Some(script) = script {
@@ -63,10 +61,9 @@ fn machine_key(cache: &Cache, mut config: MachineConfig) -> Result<ContentKey, F
             *path = cache.file_key(path)?.as_str().into();
         }
     }
-    if let Some(mut container) = config.container() {
+    if let Some(container) = &mut config.container {
         // A replay has the same image under its digest, and a comment moves its line.
         (container.digest, container.place) = (None, None);
-        config.set_container(container);
     }
     let key = ContentKey::of("machine");
     // Debug format: a key in the cache.

@@ -39,8 +39,7 @@ impl Network {
     }
 
     /// Ends a fault, if it is one of the network and has not ended.
-    #[doc(hidden)]
-    pub fn revert(&self, id: FaultId) -> Result<(), NetworkError> {
+    pub(crate) fn revert(&self, id: FaultId) -> Result<(), NetworkError> {
         self.shared.revert(id)
     }
 

@@ -39,25 +39,20 @@ use std::{
     },
 };
 
+use disturbance::Undo;
+use flap::Flapping;
 use mvm_fabric::{
     AttachError, ChangeError, Link, LinkError, Links, Scope, Stopped, Switch, SwitchOptions, Vlan,
 };
 use mvm_fault_core::FaultId;
 use mvm_machine::{descriptors, stepping::Conductor};
-
-use crate::{
-    event::Recorder,
-    ledger::Ledger,
-    lock::lock,
-    seed::Seed,
-    topology::{Member, SegmentConfig},
-};
-use disturbance::Undo;
-use flap::Flapping;
-pub(crate) use state::LinkSetting;
+use mvm_topology::{LinkPlan, Member, PlanError, SegmentConfig};
 use wiring::{Place, Way, Wiring};
 
-pub use crate::topology::{LinkPlan, PlanError, Region, Regions};
+use crate::{event::Recorder, ledger::Ledger, lock::lock, seed::Seed};
+
+pub(crate) use state::LinkSetting;
+
 pub use capture::Capture;
 pub use directions::Directions;
 pub use disturbance::Disturbance;

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
+use mvm_topology::{MachineConfig, Regions, Topology};
 use tokio::time::timeout;
 
 use super::*;
-use crate::{
-    event::Event,
-    topology::{MachineConfig, Topology},
-};
+use crate::event::Event;
 
 mod reverting;
 

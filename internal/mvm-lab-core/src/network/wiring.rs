@@ -77,8 +77,7 @@ impl Wiring {
             .iter()
             .map(|(machine, _)| self.names[*machine].as_str())
             .collect();
-        let resolved = plan
-            .resolve(&names)
+        let resolved = mvm_topology::resolve_links(plan, &names)
             .map_err(|source| ConnectError::Plan { segment, source })?;
         for (one, (from, from_port)) in on_it.iter().enumerate() {
             for (other, (to, to_port)) in

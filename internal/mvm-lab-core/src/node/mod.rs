@@ -37,13 +37,26 @@ use mvm_machine::{
     qmp::{QmpError, QmpEvent},
 };
 use mvm_text::quoted;
+use mvm_topology::{Container, JOURNAL, Member, MemoryPlan, ServiceSpec};
 use rustix::process::Signal;
 use tokio::{
     sync::{Mutex, Notify, Semaphore, broadcast},
     task::JoinSet,
 };
 
-#[doc(hidden)]
+use crate::{
+    container::Contained,
+    environment::Environment,
+    event::{Event, MachineState, Recorder},
+    ledger::Subject,
+    lock::lock,
+    network::Network,
+    run_folder::RunFolder,
+    service::{Place, Service, ServiceError},
+    shared,
+    wait::{self, Seen},
+};
+
 pub use self::server::Server;
 pub use self::{
     error::NodeError,
@@ -56,20 +69,6 @@ pub(crate) use self::{
     error::START,
     faults::{Faults, Hit, Limiter, SavedFaults, Still, inject},
     start::copy_memory,
-};
-use crate::{
-    container::Contained,
-    environment::Environment,
-    event::{Event, MachineState, Recorder},
-    journal::JOURNAL,
-    ledger::Subject,
-    lock::lock,
-    network::Network,
-    run_folder::RunFolder,
-    service::{Place, Service, ServiceError, ServiceSpec},
-    shared,
-    topology::{Container, Member, MemoryPlan},
-    wait::{self, Seen},
 };
 
 /// How long a command of a scenario may take unless it says otherwise.
@@ -475,7 +474,6 @@ impl Node {
     }
 
     /// In a deterministic run, returns for how much virtual time the machine has executed instructions, unless it is off or starting.
-    #[doc(hidden)]
     pub fn virtual_processor_time(&self) -> Option<Duration> {
         let machine = self
             .machine

@@ -3,12 +3,10 @@
 use std::{fs::File, io::Read as _};
 
 use mvm_agent::client::AgentError;
+use mvm_topology::{GuestContent, GuestFile, ServiceSpec};
 
 use super::{Node, NodeError};
-use crate::{
-    service::{ServiceError, ServiceSpec},
-    topology::{GuestContent, GuestFile},
-};
+use crate::service::ServiceError;
 
 /// Linux reads no more of a script's first line.
 const FIRST_LINE_BYTES: u64 = 256;
@@ -31,7 +29,7 @@ impl Node {
 }
 
 fn defect(file: &GuestFile) -> Option<&'static str> {
-    if file.permissions() & 0o111 == 0 {
+    if file.mode & 0o111 == 0 {
         return Some(r#"is not executable; give the file mode = "0755" in the topology"#);
     }
     let mut bytes = Vec::new();
@@ -58,7 +56,12 @@ mod tests {
     fn only_real_defects_are_named() {
         let of = |text: &str, mode| {
             let content = GuestContent::Text(text.to_owned());
-            defect(&GuestFile { content, mode }).unwrap_or("none")
+            defect(&GuestFile {
+                content,
+                mode,
+                keep_changes: false,
+            })
+            .unwrap_or("none")
         };
         assert!(of("#!/bin/sh\n", 0o644).contains("not executable"));
         assert!(of("#!/bin/sh\r\n", 0o755).contains("CRLF"));

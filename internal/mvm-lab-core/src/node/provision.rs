@@ -5,14 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mvm_agent::client::Output;
 use mvm_machine::data_disk::DataDisk;
+use mvm_topology::{GuestContent, GuestFile, JOURNAL, MachineConfig, ServiceSpec, router_commands};
 
 use super::{COMMAND_TIMEOUT, Node, NodeError, units::aliases};
-use crate::{
-    journal::{self, JOURNAL},
-    run_folder::shell_line,
-    service::{Service, ServiceSpec},
-    topology::{ADDED_PATH, GuestContent, GuestFile, MachineConfig, router_commands},
-};
+use crate::{journal, run_folder::shell_line, service::Service};
 
 /// Where units of the machine's own go.
 const UNITS: &str = "/etc/systemd/system";
@@ -32,7 +28,7 @@ const JOURNALCTL: &str = "/usr/local/bin/journalctl";
 /// A file at the top of the machine's disk. It exists once the files that keep changes are written.
 const WRITTEN_MARK: &str = ".mvm-ci-files-written";
 
-/// The state of a machine's files that keep changes ([`GuestFile::KEEP_CHANGES`]).
+/// The state of a machine's files that keep changes ([`GuestFile::keep_changes`]).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeptFiles {
     /// The machine has no such file.
@@ -44,7 +40,7 @@ enum KeptFiles {
 
 impl KeptFiles {
     fn leaves_alone(self, file: &GuestFile) -> bool {
-        self == KeptFiles::Written && file.keeps_changes()
+        self == KeptFiles::Written && file.keep_changes
     }
 }
 
@@ -126,7 +122,7 @@ impl Node {
     /// Asks the disk, not the node: a first start may be cut short, and a checkpoint may bring back a disk that was never used.
     async fn kept_files(&self) -> Result<KeptFiles, NodeError> {
         let mut files = self.member.config.provision.files.values();
-        if !files.any(GuestFile::keeps_changes) {
+        if !files.any(|file| file.keep_changes) {
             return Ok(KeptFiles::None);
         }
         // Unlike `test -e`, a listing fails if the disk cannot be read.
@@ -169,9 +165,7 @@ impl Node {
 
     async fn put_files(&self, kept: KeptFiles) -> Result<(), NodeError> {
         let files = self.member.config.provision.files.iter();
-        for (path, file) in
-            files.filter(|(path, file)| *path != ADDED_PATH && !kept.leaves_alone(file))
-        {
+        for (path, file) in files.filter(|(_, file)| !kept.leaves_alone(file)) {
             let content = match &file.content {
                 GuestContent::Text(text) => text.clone().into_bytes(),
                 GuestContent::Host(host) => {
@@ -183,7 +177,7 @@ impl Node {
                     })?
                 }
             };
-            self.put(path, file.permissions(), &content).await?;
+            self.put(path, file.mode, &content).await?;
         }
         Ok(())
     }
@@ -225,7 +219,7 @@ impl Node {
         let commands = owners.flat_map(|(path, owner)| {
             let owner = ["chown", "--", &owner.to_string(), path].map(str::to_owned);
             // A change of the owner clears these bits (chown(2)).
-            let mode = files.get(path).map(GuestFile::permissions);
+            let mode = files.get(path).map(|file| file.mode);
             let mode = mode.filter(|mode| mode & SET_ID_BITS != 0);
             let mode =
                 mode.map(|mode| ["chmod", "--", &format!("{mode:o}"), path].map(str::to_owned));
@@ -239,7 +233,11 @@ impl Node {
         let cards = self.member.config.routes.iter();
         let routes = cards.flat_map(|(card, routes)| routes.iter().map(move |route| (card, route)));
         let commands = routes.map(|(card, route)| {
-            let family = if route.is_ipv6() { "-6" } else { "-4" };
+            let family = if mvm_topology::is_ipv6_route(route) {
+                "-6"
+            } else {
+                "-4"
+            };
             format!("ip {family} route replace {route} dev {card}")
         });
         self.run_all(&commands.collect::<Vec<_>>()).await

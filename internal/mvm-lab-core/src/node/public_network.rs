@@ -15,27 +15,27 @@ use crate::{container::renamed_stand_in, lock::lock};
 impl Node {
     /// Starts a new gateway, if the machine has one, and returns the machine's end of its socket.
     pub(super) fn plug_into_gateway(&self) -> Result<Option<OwnedFd>, NodeError> {
-        let Some(policy) = self.member.config.public_network() else {
+        let Some(policy) = &self.member.config.public_network else {
             return Ok(None);
         };
         let connection = Connection::new().map_err(|error| self.gateway_error(&error))?;
-        self.start_gateway(policy, connection.switch_end)?;
+        self.start_gateway(policy.clone(), connection.switch_end)?;
         Ok(Some(connection.machine_end))
     }
 
     /// Starts a new gateway, if the machine has one, on the last socket of a machine from the warm pool.
     pub(super) fn adopt_gateway(&self, ends: &mut Vec<OwnedFd>) -> Result<(), NodeError> {
-        if let Some(policy) = self.member.config.public_network()
+        if let Some(policy) = &self.member.config.public_network
             && let Some(end) = ends.pop()
         {
-            self.start_gateway(policy, end)?;
+            self.start_gateway(policy.clone(), end)?;
         }
         Ok(())
     }
 
     /// Adds the interface and the name server, if the machine has the public network.
     pub(super) fn add_public_network(&self, identity: &mut Identity) {
-        if self.member.config.public_network().is_none() {
+        if self.member.config.public_network.is_none() {
             return;
         }
         let interface = Interface {

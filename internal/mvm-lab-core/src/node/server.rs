@@ -22,9 +22,7 @@ const SETTLING_ALLOWED: Duration = Duration::from_secs(120);
 const RESTART_DELAY_AWAITED_SECONDS: f64 = 10.0;
 
 /// The server that listens on a port; see [`Node::server`].
-#[doc(hidden)]
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Server {
     /// Selects all of its processes and no others, for `Fault::Kill` and `Fault::StopProcess`.
     pub process: String,
@@ -45,7 +43,6 @@ impl Node {
     /// # Errors
     ///
     /// If no process listens there, with the ports that do listen; if the machine is off, paused or hanging.
-    #[doc(hidden)]
     #[boxed]
     pub async fn server(&self, port: u16) -> Result<Server, NodeError> {
         let services = self.service_groups().await?;
@@ -84,7 +81,6 @@ impl Node {
     /// # Errors
     ///
     /// If the service cannot be started; if the machine is off, paused or hanging.
-    #[doc(hidden)]
     #[boxed]
     pub async fn start_server(&self, server: &Server) -> Result<bool, NodeError> {
         self.awake_agent()?;
@@ -116,7 +112,6 @@ impl Node {
     /// # Errors
     ///
     /// If the machine is off, paused or hanging.
-    #[doc(hidden)]
     #[boxed]
     pub async fn is_listening(&self, port: u16) -> Result<bool, NodeError> {
         let agent = self.awake_agent()?;

@@ -18,14 +18,13 @@ use mvm_machine::{
     pool::Warm,
     snapshot::{Obtained, Snapshot, SnapshotError},
 };
+use mvm_topology::{Container, MemoryPlan, ServiceStart};
 
 use super::{Node, NodeError, error::START};
 use crate::{
     container,
     event::{Event, MachineState, Way, precise_ms},
     lock::lock,
-    service::ServiceStart,
-    topology::{Container, MemoryPlan},
 };
 
 /// How machines come up that were not running before.

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde::Serialize;
 
-use crate::event::{Detailed, Details, Listener};
+use crate::event::{Listener, Stamped};
 
 /// Writes each event to `output` as one line of JSON, versioned by the first.
 pub fn json_lines(output: impl Write + Send + 'static) -> Listener {
@@ -21,14 +21,12 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     test: Option<&'a str>,
     #[serde(flatten)]
-    event: Detailed<'a>,
+    event: &'a Stamped,
 }
 
 fn lines(test: Option<String>, mut output: impl Write + Send + 'static) -> Listener {
-    Box::new(move |stamped| {
+    Box::new(move |event| {
         let test = test.as_deref();
-        let details = &Details::current();
-        let event = Detailed { stamped, details };
         let mut line = serde_json::to_vec(&Line { test, event }).expect("events serialize");
         line.push(b'\n');
         // A reader that has gone away (a broken pipe) does not end the run.

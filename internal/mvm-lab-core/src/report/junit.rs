@@ -116,7 +116,7 @@ fn headline(message: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Stamped;
+    use crate::event::{Details, Stamped};
 
     fn step(name: &str, outcome: StepOutcome) -> Event {
         Event::StepEnded {
@@ -144,6 +144,7 @@ mod tests {
                 listener(&Stamped {
                     at_ms: 0.0,
                     event: event.clone(),
+                    details: Details::default(),
                 });
             }
         }

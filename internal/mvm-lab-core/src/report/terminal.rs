@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, io::Write, time::Duration};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use mvm_topology::JOURNAL;
 
 use crate::{
     event::{Event, Listener, LogLevel, MachineState, ServiceState, Stamped, StepOutcome},
-    journal::JOURNAL,
     run_folder::shell_line,
     verdict::Verdict,
 };

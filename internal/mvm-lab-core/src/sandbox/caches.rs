@@ -15,6 +15,7 @@ use crate::lock::lock;
 
 /// A named cache.
 pub struct CacheDisk {
+    /// The name of the cache.
     pub name: String,
     /// It need not exist, and must be on the file system of the current directory.
     pub file: PathBuf,

@@ -25,9 +25,9 @@ use mvm_agent::{
 use mvm_clock::{sleep, timeout};
 use mvm_disk::{Chain, Layer};
 use mvm_machine::{accelerator::Accelerator, cache::Lease, data_disk::DataDisk};
+use mvm_topology::{Container, Content, Hook, MachineConfig, Mount, ServiceStart, Topology};
 use rustix::process::Signal;
 
-pub use self::caches::CacheDisk;
 use crate::{
     container::{self, images::ImageError},
     environment::{Environment, EnvironmentOptions, UnfitError},
@@ -38,13 +38,10 @@ use crate::{
     node::Node,
     run_folder::RunFolder,
     seed::Seed,
-    service::ServiceStart,
-    topology::{
-        Container, MachineConfig, Topology,
-        container::{Content, Hook, Mount},
-    },
     wait::POLL_INTERVAL,
 };
+
+pub use self::caches::CacheDisk;
 
 const SCRIPT: &str = include_str!("guest.sh");
 /// For unpacking or packing a whole disk under emulation.
@@ -72,15 +69,21 @@ fn trouble(error: impl Display) -> SandboxError {
 pub struct Plan {
     /// Its name, size and network.
     pub machine: MachineConfig,
+    /// The size of the private disk.
     pub disk_mib: u32,
+    /// The container image.
     pub image: String,
+    /// The program and its arguments.
     pub command: Vec<String>,
+    /// The command's environment variables.
     pub environment: BTreeMap<String, String>,
     /// The command's working directory.
     pub workspace: String,
     /// A folder of the host, which is moved into the workspace.
     pub source: Option<PathBuf>,
+    /// The caches to mount.
     pub caches: Vec<CacheDisk>,
+    /// Whether emulation is refused.
     pub require_kvm: bool,
 }
 

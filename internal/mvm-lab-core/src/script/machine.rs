@@ -15,6 +15,7 @@ use mvm_clock::Instant;
 use mvm_fault_core::Fault;
 use mvm_machine::qmp::QmpEvent;
 use mvm_text::duration::show;
+use mvm_topology::dependencies;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, OwnedMutexGuard, broadcast, watch};
 
@@ -28,7 +29,6 @@ use crate::{
     lock::lock,
     node::{Node, NodeError},
     run_folder::shell_line,
-    topology::container::dependencies,
     wait::{POLL_INTERVAL, Seen},
 };
 

@@ -36,21 +36,17 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use mvm_topology::{Definition, FileError, SCRIPT_FILE, Selection, TOPOLOGY_FILE, Topology};
 use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-pub use self::python::PythonError;
 use self::python::Task;
 use crate::{
     lock::lock,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    topology::{Definition, FileError, Selection, Topology},
 };
 
-/// The topology's file in a folder.
-pub const TOPOLOGY_FILE: &str = "topology.toml";
-/// The script's file in a folder.
-pub const SCRIPT_FILE: &str = "test.py";
+pub use self::python::PythonError;
 
 /// Why there is nothing to run.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +74,6 @@ pub trait Workload: Send + Sync {
 
     /// [`Workload::run`] as a script calls it. A violation may be returned as `{"violation": "safety" or "liveness", "message": ...}`, from
     /// which the script gets an exception of that class.
-    #[doc(hidden)]
     fn run_for_script<'a>(&'a self, run: &'a Run, arguments: Value) -> WorkloadFuture<'a> {
         self.run(run, arguments)
     }
@@ -110,7 +105,6 @@ impl ScriptTest {
     }
 
     /// [`ScriptTest::load`] for a test that has been read.
-    #[doc(hidden)]
     pub fn of(
         Definition {
             name,
@@ -174,7 +168,6 @@ impl Prompt {
     }
 
     /// [`Prompt::load`] for a test that has been read.
-    #[doc(hidden)]
     pub fn of(
         Definition {
             name,
@@ -214,14 +207,4 @@ impl Prompt {
 /// The topology's file that a path names: itself, or that of a folder. It may be a compose file.
 pub fn topology_file(path: &Path) -> PathBuf {
     Definition::file(path)
-}
-
-/// Reads the topology of a test; returns it with the test's name and where its script would be.
-///
-/// # Errors
-///
-/// If the topology is not there or is wrong, with its line.
-pub fn read(path: &Path) -> Result<(String, Topology, PathBuf), FileError> {
-    let test = Definition::read(path, &Selection::default())?;
-    Ok((test.name, test.topology, test.script))
 }

@@ -48,7 +48,6 @@ pub struct Plan {
 
 /// Why a deterministic run did not begin or conclude.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SimulationError {
     /// The test or a flag asks for something that depends on the host.
     #[error("could not run deterministically: {0}")]
@@ -58,14 +57,22 @@ pub enum SimulationError {
         "could not run deterministically with {}: {why}\n  put Debian's QEMU, or another one that is built with modules, first in PATH",
         .qemu.display()
     )]
-    Qemu { qemu: PathBuf, why: String },
+    Qemu {
+        /// The program.
+        qemu: PathBuf,
+        /// The reason.
+        why: String,
+    },
     /// A signal came before the run had a folder.
     #[error("stopped by {0}")]
     Interrupted(Interrupt),
+    /// The host cannot run a lab.
     #[error(transparent)]
     Unfit(#[from] UnfitError),
+    /// The run's thread did not start.
     #[error("could not start the thread of a deterministic run: {0}")]
     Thread(#[source] io::Error),
+    /// The run could not begin or conclude.
     #[error(transparent)]
     Run(#[from] RunError),
 }

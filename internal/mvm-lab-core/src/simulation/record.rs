@@ -84,6 +84,7 @@ impl Original {
         Ok(Some(Original { record, steps }))
     }
 
+    /// Returns the run's seed.
     pub const fn seed(&self) -> Seed {
         Seed(self.record.seed)
     }

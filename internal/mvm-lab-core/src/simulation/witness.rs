@@ -16,6 +16,7 @@ use mvm_machine::{
     image::Image,
     stepping::{Conductor, Trace},
 };
+use mvm_topology::{GuestContent, Topology};
 
 use super::{
     Plan,
@@ -31,7 +32,6 @@ use crate::{
     run_folder::{RunFolder, RunFolderError},
     scenario::{Failure, Outcome},
     seed::Seed,
-    topology::{GuestContent, Topology},
     verdict::Verdict,
 };
 
@@ -192,7 +192,7 @@ impl Witness {
     /// Records what containers get from the host beside their images.
     pub(crate) async fn note_containers(&self, common: &Common) -> Outcome {
         for (name, member) in &common.members {
-            let Some(container) = member.config.container() else {
+            let Some(container) = member.config.container.clone() else {
                 continue;
             };
             let variables = (&member.config.provision.environment, &container.environment);

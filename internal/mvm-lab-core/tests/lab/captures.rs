@@ -7,8 +7,8 @@ use mvm_lab_core::{
     ensure,
     network::Cause,
     scenario::{Outcome, Run, ScenarioFuture},
-    topology::{MachineConfig, Topology},
 };
+use mvm_topology::{MachineConfig, Topology};
 
 use crate::support::{self, ALLOWED};
 

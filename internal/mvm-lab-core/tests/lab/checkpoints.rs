@@ -10,9 +10,8 @@ use mvm_lab_core::{
     ensure,
     lab::Lab,
     scenario::{Failure, Outcome, Preparation, Run, Scenario, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{MachineConfig, MemoryPlan, Topology},
 };
+use mvm_topology::{MachineConfig, MemoryPlan, ServiceSpec, Topology};
 
 use crate::support::{ALLOWED, check_scenario, two_machines};
 
@@ -136,7 +135,7 @@ fn shared_memory() {
 }
 
 async fn forks_do_not_see_each_other(run: &Run) -> Outcome {
-    let lab = &run.lab;
+    let lab = &*run.lab;
     lab.start_all().await?;
     heard(lab, 20).await?;
     lab.node("node2")
@@ -258,7 +257,7 @@ fn prepared_scenario() -> Scenario {
     Scenario {
         prepare: Some(Preparation {
             name: "marked",
-            run: |run| {
+            run: Box::new(|run| {
                 Box::pin(async {
                     PREPARED.fetch_add(1, Ordering::Relaxed);
                     run.lab.start_all().await?;
@@ -268,7 +267,7 @@ fn prepared_scenario() -> Scenario {
                         .await?;
                     Ok(())
                 })
-            },
+            }),
         }),
         topology: Topology::new(vec![MachineConfig::new("prepared")]),
         ..scenario("prepared", MemoryPlan::Shared, |run| {

@@ -14,9 +14,8 @@ use mvm_lab_core::{
     ensure,
     lab::Lab,
     scenario::{Failure, Outcome, Run},
-    service::ServiceSpec,
-    topology::MemoryPlan,
 };
+use mvm_topology::{MemoryPlan, ServiceSpec};
 
 use crate::support::{self, ALLOWED};
 

@@ -10,10 +10,10 @@ use mvm_lab_core::{
     ensure,
     node::{Node, NodeError},
     scenario::{Outcome, Run, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{
-        GuestContent, GuestFile, ImageContents, ImageKind, MachineConfig, Provision, Topology,
-    },
+};
+use mvm_topology::{
+    GuestContent, GuestFile, ImageContents, ImageKind, MachineConfig, Provision, ServiceSpec,
+    Topology,
 };
 
 use crate::support;
@@ -43,6 +43,7 @@ fn topology() -> Topology {
     let file = |text: &str| GuestFile {
         content: GuestContent::Text(text.to_owned()),
         mode: 0o640,
+        keep_changes: false,
     };
     // What systemd reads is below /etc on both.
     machines[0].provision.files = BTreeMap::from([(

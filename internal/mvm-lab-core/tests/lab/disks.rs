@@ -14,8 +14,8 @@ use mvm_lab_core::{
     ensure,
     node::{Errors, Node, NodeError},
     scenario::{Outcome, Run},
-    topology::MemoryPlan,
 };
+use mvm_topology::MemoryPlan;
 
 use crate::support::{ALLOWED, check, signal, two_machines};
 

@@ -16,10 +16,9 @@ use mvm_lab_core::{
     fault::{Fault, FaultError, FaultId, NetworkFault},
     node::{Node, NodeError},
     scenario::{Outcome, Run},
-    service::{ServiceSpec, ServiceStart},
-    topology::{MemoryPlan, Topology},
     wait::Seen,
 };
+use mvm_topology::{MemoryPlan, ServiceSpec, ServiceStart, Topology};
 
 use crate::support::{ALLOWED, check, two_machines};
 

@@ -4,9 +4,8 @@ use mvm_lab_core::{
     ensure,
     node::Node,
     scenario::{Failure, Outcome, Run, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{ImageContents, MachineConfig, Topology},
 };
+use mvm_topology::{ImageContents, MachineConfig, ServiceSpec, Topology};
 
 use crate::support::{self, ALLOWED};
 

@@ -14,10 +14,11 @@ use mvm_lab_core::{
     report::{self, Colours},
     runner::{self, RunOptions},
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    script::{self, ScriptTest, Workload, WorkloadFuture},
+    script::{ScriptTest, Workload, WorkloadFuture},
     verdict::Verdict,
     wait::Seen,
 };
+use mvm_topology::IntoTopology;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -101,7 +102,7 @@ impl Test {
         let scenario = Scenario {
             name: self.name.into(),
             about: "a test".into(),
-            topology: script::read(self.folder.path()).unwrap().1,
+            topology: self.folder.path().into_topology().unwrap(),
             prepare: None,
             run: Box::new(steps),
         };

@@ -9,10 +9,9 @@ use mvm_lab_core::{
     checkpoint::WallClock,
     ensure,
     scenario::{Outcome, Run, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{MachineConfig, Topology},
     wait::{self, Seen},
 };
+use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 use crate::support::{self, ALLOWED};

@@ -1,8 +1,7 @@
 //! Files of the topology that keep the guest's changes across crashes, power losses and checkpoints.
 
-use mvm_lab_core::{
-    checkpoint::WallClock, ensure, node::Node, scenario::Outcome, test_cluster, topology::Topology,
-};
+use mvm_lab_core::{checkpoint::WallClock, ensure, node::Node, scenario::Outcome, test_cluster};
+use mvm_topology::Topology;
 
 /// A machine with two files in `folder` that keep changes, and one that does not.
 fn topology(machine: &str, folder: &str) -> Topology {

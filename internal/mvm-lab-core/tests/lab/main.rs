@@ -19,8 +19,6 @@ mod network;
 mod pages;
 mod power;
 mod public_network;
-#[path = "../../../../tests/released/rust/forwards.rs"]
-mod released;
 mod scripts;
 mod segments;
 mod servers;

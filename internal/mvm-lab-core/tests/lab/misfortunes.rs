@@ -20,9 +20,9 @@ use mvm_lab_core::{
     lab::Lab,
     node::NodeError,
     scenario::{Failure, Outcome, Run},
-    topology::{MachineConfig, MemoryPlan, Topology},
 };
 use mvm_machine::{cache::Cache, snapshot::sealed};
+use mvm_topology::{MachineConfig, MemoryPlan, Topology};
 
 use crate::support::{ALLOWED, check, signal, two_machines};
 

@@ -16,9 +16,8 @@ use mvm_lab_core::{
     checkpoint::WallClock,
     ensure,
     scenario::{Outcome, Run},
-    service::ServiceSpec,
-    topology::{GuestContent, GuestFile, MachineConfig, NatKind, Topology},
 };
+use mvm_topology::{GuestContent, GuestFile, MachineConfig, NatKind, ServiceSpec, Topology};
 
 use crate::support::{self, ALLOWED};
 
@@ -37,6 +36,7 @@ fn topology() -> Topology {
     let script = GuestFile {
         content: GuestContent::Text(include_str!("nat/udp.pl").to_owned()),
         mode: 0o644,
+        keep_changes: false,
     };
     let machines = [("server", 1), ("alice", 2), ("bob", 3), ("carol", 4)];
     let [mut server, alice, mut bob, carol] = machines.map(|(name, segment)| {

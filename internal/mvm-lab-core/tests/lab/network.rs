@@ -9,10 +9,10 @@ use mvm_lab_core::{
     checkpoint::WallClock,
     ensure,
     lab::Lab,
-    network::{Cause, LinkPlan, Network, Regions},
+    network::{Cause, Network},
     scenario::{Failure, Outcome, Run, ScenarioFuture},
-    topology::{MachineConfig, Topology},
 };
+use mvm_topology::{LinkPlan, MachineConfig, Regions, Topology};
 
 use crate::support::{self, ALLOWED};
 

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use mvm_lab_core::{
     ensure,
-    network::{LinkPlan, Regions},
     scenario::{Outcome, Run},
-    topology::{MachineConfig, Topology},
     verdict::Verdict,
 };
+use mvm_topology::{LinkPlan, MachineConfig, Regions, Topology};
 
 use crate::{scripts::run_texts, support};
 

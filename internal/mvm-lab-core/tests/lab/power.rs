@@ -15,10 +15,9 @@ use mvm_lab_core::{
     choose, ensure,
     lab::Lab,
     scenario::{Outcome, Run},
-    service::ServiceSpec,
-    topology::{MachineConfig, MemoryPlan, Topology},
     wait::{self, Seen},
 };
+use mvm_topology::{MachineConfig, MemoryPlan, ServiceSpec, Topology};
 
 use crate::support::{ALLOWED, check, two_machines};
 

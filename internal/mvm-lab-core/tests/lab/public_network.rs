@@ -6,8 +6,8 @@ use mvm_gateway::Policy;
 use mvm_lab_core::{
     checkpoint::WallClock,
     scenario::{Outcome, Run, ScenarioFuture},
-    topology::{MachineConfig, MemoryPlan, Topology},
 };
+use mvm_topology::{MachineConfig, MemoryPlan, Topology};
 
 use crate::support::{self, ALLOWED};
 

@@ -7,9 +7,9 @@ use mvm_lab_core::{
     ensure,
     network::Cause,
     scenario::{Outcome, Run, ScenarioFuture},
-    topology::{MachineConfig, Route, SegmentConfig, Topology},
 };
 use mvm_machine::machine::Mtu;
+use mvm_topology::{MachineConfig, Route, SegmentConfig, Topology};
 use tokio::{io::AsyncWriteExt, net::TcpListener};
 
 use crate::support::{self, ALLOWED};

@@ -6,9 +6,8 @@ use mvm_lab_core::{
     ensure,
     node::Node,
     scenario::{Outcome, Run, ScenarioFuture},
-    service::ServiceSpec,
-    topology::{MachineConfig, Topology},
 };
+use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

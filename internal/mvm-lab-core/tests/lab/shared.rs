@@ -13,8 +13,8 @@ use mvm_lab_core::{
     ensure,
     node::Node,
     scenario::{Outcome, Run, ScenarioFuture},
-    topology::MemoryPlan,
 };
+use mvm_topology::MemoryPlan;
 
 use crate::support::{self, check, two_machines};
 

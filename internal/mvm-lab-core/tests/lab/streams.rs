@@ -3,9 +3,8 @@
 use mvm_lab_core::{
     ensure,
     scenario::{Outcome, Run},
-    service::ServiceSpec,
-    topology::{MachineConfig, Topology},
 };
+use mvm_topology::{MachineConfig, ServiceSpec, Topology};
 
 use crate::support::{ALLOWED, check};
 

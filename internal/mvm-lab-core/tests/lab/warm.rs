@@ -11,10 +11,10 @@ use mvm_lab_core::{
     event::{Event, Way},
     runner::{self, RunOptions},
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    topology::MemoryPlan,
     verdict::Verdict,
     warm,
 };
+use mvm_topology::MemoryPlan;
 
 use crate::support::{ALLOWED, two_machines};
 

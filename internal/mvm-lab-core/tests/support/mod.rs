@@ -15,9 +15,9 @@ use mvm_lab_core::{
     report::{self, Colours},
     runner::{self, RunOptions},
     scenario::{Run, Scenario, ScenarioFuture},
-    topology::{MachineConfig, MemoryPlan, Topology},
     verdict::Verdict,
 };
+use mvm_topology::{MachineConfig, MemoryPlan, Topology};
 
 /// Only a hang takes this long.
 pub(crate) const ALLOWED: Duration = Duration::from_secs(30);

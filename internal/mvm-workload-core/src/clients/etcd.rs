@@ -7,7 +7,7 @@ mod tests;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_check_core::checkers::DataModel;
-use mvm_lab_core::topology::Reads;
+use mvm_topology::Reads;
 use serde_json::{Map, Value, json};
 
 use super::{

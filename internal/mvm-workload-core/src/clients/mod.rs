@@ -17,8 +17,8 @@ mod redis;
 
 use async_recursion::async_recursion as boxed;
 use mvm_check_core::checkers::DataModel;
-use mvm_lab_core::topology::Reads;
 use mvm_text::quoted;
+use mvm_topology::Reads;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use self::deadline::Deadline;

@@ -514,7 +514,7 @@ impl Drop for FaultInjector<'_> {
         }
         for id in self.own_faults() {
             // Without its lab, there is no network to heal.
-            let _ = self.run.network().revert(id);
+            let _ = self.run.lab.revert_network(id);
         }
         let nodes = self
             .nodes

@@ -13,7 +13,8 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_check_core::operations::Value;
 use mvm_clock::{sleep, timeout};
-use mvm_lab_core::{simulation::ClientMachine, topology::ClientPlan};
+use mvm_lab_core::simulation::ClientMachine;
+use mvm_topology::ClientPlan;
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
     preflight,
     process::{ClientProcess, RequestError},
     protocol::{self, Answer, ClientConfig, Completion},
-    spec::{Spec, consistency_of},
+    spec::Spec,
 };
 
 /// The limit of `open` and `setup`.
@@ -135,7 +136,7 @@ impl<'s> ClientLauncher<'s> {
             nodes: self.addresses.machines.iter().cloned().collect(),
             addresses: self.addresses.by_guest.clone(),
             kind: section.kind,
-            consistency: consistency_of(section),
+            consistency: section.consistency,
             reads: section.reads,
             accounts: Generator::accounts(section.kind),
         }

@@ -14,7 +14,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, join3};
 use mvm_check_core::{checkers::Validity, operations::Function};
 use mvm_clock::{Instant, sleep, timeout};
-use mvm_lab_core::topology::ClientPlan;
+use mvm_topology::ClientPlan;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -23,14 +23,15 @@ use self::{
     launcher::is_unsupported,
     state::{ClientPhase, PendingOperation},
 };
-pub(crate) use self::{
-    launcher::{Addresses, ClientFailure, ClientLauncher, try_client},
-    state::PoolState,
-};
 use crate::{
     process::ClientProcess,
     protocol::{Answer, Completion},
     record::HISTORY,
+};
+
+pub(crate) use self::{
+    launcher::{Addresses, ClientFailure, ClientLauncher, try_client},
+    state::PoolState,
 };
 
 /// After this time, the outcome of an operation is unknown.

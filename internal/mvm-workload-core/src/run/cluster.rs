@@ -11,8 +11,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::{TryFutureExt as _, future::join_all};
 use mvm_clock::Instant;
 use mvm_lab_core::{
-    Forward,
-    durations::Durations,
+    Forward, durations,
     scenario::{Failure, Outcome, Run},
     simulation::ClientMachine,
 };
@@ -62,7 +61,7 @@ impl<'r> RunningCluster<'r> {
         let clients = ClientMachine::start(run).await?.map(Arc::new);
         // Virtual time is no evidence about this host.
         let cache = Cache::for_user().ok().filter(|_| clients.is_none());
-        let starts = || cache.as_ref().map(Durations::of_first_starts);
+        let starts = || cache.as_ref().map(durations::of_first_starts);
         let first_start = if is_restored {
             // If the test has moved since, its first start is not known, and may have taken all
             // that it was allowed.
@@ -156,7 +155,7 @@ async fn forward(
             };
             let address = forward.local_addr().to_string();
             let known = node.member().cards.iter().map(|card| card.ipv4.to_string());
-            let container = node.member().config.container().unwrap_or_default();
+            let container = node.member().config.container.clone().unwrap_or_default();
             for guest in known
                 .chain([node.name().to_owned()])
                 .chain(container.names().cloned())

@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_lab_core::topology::ClientPlan;
 use mvm_machine::cache::Cache;
+use mvm_topology::ClientPlan;
 
 use crate::spec::Spec;
 

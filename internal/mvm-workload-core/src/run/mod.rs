@@ -14,10 +14,10 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::join;
 use mvm_lab_core::{
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    topology::{ClientPlan, Topology},
     verdict::Verdict,
 };
 use mvm_text::{counted, duration::show};
+use mvm_topology::{ClientPlan, Topology};
 use serde_json::Value as Json;
 
 use self::{cluster::RunningCluster, phases::RunPhases, status::InterruptReporter};

@@ -61,7 +61,7 @@ impl<'a> RunPhases<'a> {
         pool: &'a ClientPool<'a>,
         machines: &'a FaultInjector<'a>,
     ) -> Outcome<RunPhases<'a>> {
-        let (section, mut choice) = (&spec.section, spec.section.faults.clone());
+        let (section, mut choice) = (&spec.section, spec.faults.kinds.clone());
         let ruled_out = machines.ruled_out(&choice, spec.request.has_script);
         LeftOut::apply(&ruled_out, &mut choice)
             .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
@@ -83,7 +83,7 @@ impl<'a> RunPhases<'a> {
             broken: None,
             lost: None,
         };
-        let mut nemesis = Nemesis::new(run, pool, machines, section.every, record);
+        let mut nemesis = Nemesis::new(run, pool, machines, spec.faults.every, record);
         if let Source::Hunt(hunt) = spec.source() {
             nemesis.failovers = hunt.failovers();
         }
@@ -97,7 +97,7 @@ impl<'a> RunPhases<'a> {
                 pool,
                 machines,
                 spec.request.has_script,
-                section.recovery.max(2 * cluster.first_start),
+                spec.faults.recovery.max(2 * cluster.first_start),
             ),
             nemesis,
             kinds: choice.kinds,

@@ -9,9 +9,9 @@ use mvm_lab_core::{
     AgentError,
     node::{Node, NodeError},
     scenario::{Failure, Outcome, Run},
-    topology::Container,
 };
 use mvm_text::{duration::show, listed};
+use mvm_topology::Container;
 use tokio::sync::watch;
 
 use super::{status::with_logged_status, unknown};
@@ -71,8 +71,9 @@ async fn start_other(node: &Node) -> Outcome {
     if node
         .member()
         .config
-        .container()
-        .is_some_and(|container| container.is_one_shot())
+        .container
+        .as_ref()
+        .is_some_and(|container| container.is_one_shot)
     {
         node.wait_until_healthy().await?;
     }
@@ -87,7 +88,7 @@ async fn start<'r>(
 ) -> Outcome {
     start_if_off(node).await?;
     let (name, began) = (node.name(), Instant::now());
-    let is_container = node.member().config.container().is_some();
+    let is_container = node.member().config.container.is_some();
     let mut seen = String::new();
     while seen.is_empty() || began.elapsed() < allowed {
         if is_container

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use mvm_check_core::checkers::Validity;
-use mvm_lab_core::{
-    scenario::{Failure, Outcome, Run},
-    topology::Reads,
-};
+use mvm_lab_core::scenario::{Failure, Outcome, Run};
 use mvm_text::{counted, listed};
+use mvm_topology::Reads;
 use serde_json::json;
 
 use super::{RunResult, recovery::PhaseError, unknown};

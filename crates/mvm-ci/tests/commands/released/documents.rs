@@ -1,7 +1,7 @@
 //! The HTTP interface and the file of topologies, by the documents that describe them: names, types, defaults, and what must be
 //! given. Bounds of numbers and lengths are not compared.
 
-use mvm_lab_core::topology::file_schema;
+use mvm_topology::file_schema;
 use serde_json::{Value, json};
 
 use crate::node::Node;

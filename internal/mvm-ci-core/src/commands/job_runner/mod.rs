@@ -18,9 +18,9 @@ use mvm_job::{
 use mvm_lab_core::{
     ExitStatus,
     sandbox::{self, CacheDisk, Plan, Sandbox, SandboxError},
-    topology::MachineConfig,
 };
 use mvm_text::{counted, duration::show};
+use mvm_topology::MachineConfig;
 use tokio::{
     net::lookup_host,
     process::Command,

@@ -116,7 +116,6 @@ impl Node {
     /// # Errors
     ///
     /// If the machine is off, paused or hanging.
-    #[doc(hidden)]
     #[boxed]
     pub async fn resync_clock(&self) -> Result<(), NodeError> {
         self.awake_agent()?;

@@ -98,7 +98,6 @@ impl Node {
     }
 
     /// Returns the names that [`Node::disk`] and disk faults take, one for each disk.
-    #[doc(hidden)]
     pub fn disk_names(&self) -> Vec<String> {
         let spec = self.next_spec();
         spec.named_disks().map(|(name, ..)| name).collect()

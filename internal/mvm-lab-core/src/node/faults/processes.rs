@@ -6,11 +6,11 @@ use async_recursion::async_recursion as boxed;
 use mvm_agent::fault::{Answer, Order, ProcessId, Selector, Signal};
 use mvm_fault_core::Fault;
 use mvm_text::{counted, listed, quoted};
+use mvm_topology::JOURNAL;
 
 use super::state::MachineSetting;
 use crate::{
     event::Injected,
-    journal::JOURNAL,
     ledger::Subject,
     lock::lock,
     node::{Node, NodeError},

@@ -6,7 +6,7 @@ use std::sync::{
     mpsc,
 };
 
-use mvm_lab_core::topology::Reads;
+use mvm_topology::Reads;
 
 use super::{
     super::{

@@ -1,0 +1,217 @@
+//! The released form of the sections `workload` and `faults`.
+
+use std::{path::PathBuf, time::Duration};
+
+use mvm_check_core::checkers::{DataModel, Level};
+use mvm_fault_core::{FaultChoice, NemesisKind};
+use mvm_topology as internal;
+use serde::{Deserialize, Serialize};
+
+use crate::topology::{ClientPlan, FaultKind, Promise, Reads, WorkloadKind};
+
+const MODELS: [(WorkloadKind, DataModel); 6] = [
+    (WorkloadKind::Register, DataModel::Register),
+    (WorkloadKind::Set, DataModel::Set),
+    (WorkloadKind::Append, DataModel::Append),
+    (WorkloadKind::Bank, DataModel::Bank),
+    (WorkloadKind::Queue, DataModel::Queue),
+    (WorkloadKind::Lock, DataModel::Lock),
+];
+const LEVELS: [(Promise, Level); 4] = [
+    (Promise::Linearizable, Level::Linearizable),
+    (Promise::Serializable, Level::Serializable),
+    (Promise::SnapshotIsolation, Level::SnapshotIsolation),
+    (Promise::ReadCommitted, Level::ReadCommitted),
+];
+const FAULTS: [(FaultKind, NemesisKind); 5] = [
+    (FaultKind::Partition, NemesisKind::Partition),
+    (FaultKind::Pause, NemesisKind::Pause),
+    (FaultKind::Power, NemesisKind::Power),
+    (FaultKind::Clock, NemesisKind::Clock),
+    (FaultKind::Crash, NemesisKind::Crash),
+];
+/// The value of [`WorkloadPlan::clients`] for a file that does not set it.
+const CLIENTS_DEFAULT: u16 = 10;
+
+/// The section `workload`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkloadPlan {
+    /// What the system is used as.
+    pub kind: WorkloadKind,
+    /// Who uses it.
+    pub client: ClientPlan,
+    /// The port of the machines that clients use.
+    pub port: u16,
+    /// More ports that clients can reach.
+    pub ports: Vec<u16>,
+    /// What the verdict is against.
+    pub consistency: Promise,
+    /// Which server answers reads.
+    pub reads: Reads,
+    /// Whether a queue may deliver an element more than once.
+    pub at_least_once: bool,
+    /// How many clients there are in all.
+    pub clients: u16,
+    /// For how long faults are made.
+    pub time: Duration,
+    /// How long machines may take to listen, and then to serve every client.
+    pub setup: Duration,
+    /// The topology's folder, in which programs are started.
+    pub folder: PathBuf,
+}
+
+/// The section `faults`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FaultPlan {
+    /// From which each run draws its own; none if it is empty.
+    pub kinds: Vec<FaultKind>,
+    /// How far faults are apart, on average.
+    pub every: Duration,
+    /// How soon all clients must be served again when all faults are over.
+    pub recovery: Duration,
+}
+
+impl Default for FaultPlan {
+    fn default() -> FaultPlan {
+        FaultPlan {
+            kinds: FaultKind::ALL.to_vec(),
+            every: Duration::from_secs(5),
+            recovery: Duration::from_secs(120),
+        }
+    }
+}
+
+impl From<WorkloadPlan> for internal::WorkloadSection {
+    fn from(plan: WorkloadPlan) -> Self {
+        Self {
+            kind: widen(&MODELS, plan.kind),
+            client: plan.client,
+            port: plan.port,
+            ports: plan.ports,
+            consistency: widen(&LEVELS, plan.consistency),
+            reads: plan.reads,
+            at_least_once: plan.at_least_once,
+            clients: (plan.clients != CLIENTS_DEFAULT).then_some(plan.clients),
+            time: plan.time,
+            setup: plan.setup,
+            folder: plan.folder,
+            servers: Vec::new(),
+        }
+    }
+}
+
+impl From<FaultPlan> for internal::FaultSection {
+    fn from(plan: FaultPlan) -> Self {
+        Self {
+            kinds: widen_kinds(&plan.kinds),
+            every: plan.every,
+            recovery: plan.recovery,
+        }
+    }
+}
+
+/// Returns `None` for a model that was not released. `mvm-workload` refuses such a topology.
+pub(super) fn released_workload(section: internal::WorkloadSection) -> Option<WorkloadPlan> {
+    Some(WorkloadPlan {
+        kind: narrow(&MODELS, section.kind)?,
+        consistency: narrow(&LEVELS, section.consistency)?,
+        clients: section.clients.unwrap_or(CLIENTS_DEFAULT),
+        client: section.client,
+        port: section.port,
+        ports: section.ports,
+        reads: section.reads,
+        at_least_once: section.at_least_once,
+        time: section.time,
+        setup: section.setup,
+        folder: section.folder,
+    })
+}
+
+pub(super) fn released_faults(section: &internal::FaultSection) -> FaultPlan {
+    FaultPlan {
+        kinds: narrow_kinds(&section.kinds),
+        every: section.every,
+        recovery: section.recovery,
+    }
+}
+
+/// The settings that [`WorkloadPlan`] and [`FaultPlan`] cannot hold.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct WorkloadExtras {
+    servers: Vec<String>,
+    /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
+    clients: Option<u16>,
+    /// The chosen kinds and the named ones, unless they follow from [`FaultPlan::kinds`].
+    faults: Option<(Vec<NemesisKind>, Vec<NemesisKind>)>,
+}
+
+impl WorkloadExtras {
+    pub(super) fn of(topology: &internal::Topology) -> Option<WorkloadExtras> {
+        let mut extras = WorkloadExtras::default();
+        if let Some(section) = &topology.workload {
+            extras.servers.clone_from(&section.servers);
+            extras.clients = section.clients.filter(|count| *count == CLIENTS_DEFAULT);
+        }
+        let choice = &topology.faults.kinds;
+        if widen_kinds(&narrow_kinds(choice)) != *choice {
+            extras.faults = Some((choice.kinds.clone(), choice.named.clone()));
+        }
+        (extras != WorkloadExtras::default()).then_some(extras)
+    }
+
+    /// Adds the settings to a converted topology. If the program has edited the fault kinds, they
+    /// replace those of the file, except for named kinds that the program could not see. A list
+    /// that it has cleared disables all faults.
+    pub(super) fn apply(self, topology: &mut internal::Topology) {
+        if let Some(section) = &mut topology.workload {
+            section.servers = self.servers;
+            section.clients = section.clients.or(self.clients);
+        }
+        let Some((kinds, named)) = self.faults else {
+            return;
+        };
+        let (original, choice) = (FaultChoice { kinds, named }, &mut topology.faults.kinds);
+        if widen_kinds(&narrow_kinds(&original)) == *choice {
+            *choice = original;
+        } else if !choice.kinds.is_empty() {
+            let hidden = original
+                .named
+                .iter()
+                .filter(|kind| narrow(&FAULTS, **kind).is_none());
+            for list in [&mut choice.kinds, &mut choice.named] {
+                list.extend(hidden.clone());
+                list.sort();
+                list.dedup();
+            }
+        }
+    }
+}
+
+fn widen_kinds(kinds: &[FaultKind]) -> FaultChoice {
+    if kinds == FaultKind::ALL {
+        return FaultChoice::default();
+    }
+    let mut choice = FaultChoice::if_possible(kinds.iter().map(|kind| widen(&FAULTS, *kind)));
+    choice.named.clone_from(&choice.kinds);
+    choice
+}
+
+fn narrow_kinds(choice: &FaultChoice) -> Vec<FaultKind> {
+    if *choice == FaultChoice::default() {
+        return FaultKind::ALL.to_vec();
+    }
+    choice
+        .kinds
+        .iter()
+        .filter_map(|kind| narrow(&FAULTS, *kind))
+        .collect()
+}
+
+fn widen<Old: PartialEq, New: Copy>(table: &[(Old, New)], old: Old) -> New {
+    let row = table.iter().find(|row| row.0 == old);
+    row.expect("each released variant is listed").1
+}
+
+fn narrow<Old: Copy, New: PartialEq>(table: &[(Old, New)], new: New) -> Option<Old> {
+    Some(table.iter().find(|row| row.1 == new)?.0)
+}

@@ -1,0 +1,168 @@
+//! Turns a compose project into a topology: a machine for each replica of a service, and a segment for each network.
+//!
+//! `mvm-compose` has read the files, and has refused what no machine can do.
+
+mod extension;
+mod mounts;
+mod networks;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use mvm_compose::{Error, Options, Place, Problem, Project};
+
+use self::{extension::ProjectExtension, networks::Networks};
+use crate::{
+    definition::{Definition, SCRIPT_FILE, Selection},
+    error::TopologyError,
+    file::{FileError, FilePlace, workload::WorkloadTable},
+    limits::MACHINES_MAX,
+    topology::Topology,
+};
+
+/// The machines of each service.
+type Machines = BTreeMap<String, Vec<String>>;
+
+/// Returns whether a file is named like a compose file.
+pub(super) fn is_compose(path: &Path) -> bool {
+    !path.is_dir() && mvm_compose::find(path).is_some()
+}
+
+pub(super) fn read(files: Vec<PathBuf>, selection: &Selection) -> Result<Definition, FileError> {
+    let mut options = Options::new(files);
+    if !selection.profiles.is_empty() {
+        options.profiles.clone_from(&selection.profiles);
+    }
+    options.env_files.clone_from(&selection.env_files);
+    mvm_compose::load(&options)
+        .and_then(|project| define(&project, selection))
+        .map_err(file_error)
+}
+
+fn define(project: &Project, selection: &Selection) -> Result<Definition, Error> {
+    let file = Place {
+        file: project.files.first().cloned().unwrap_or_default(),
+        line: 0,
+    };
+    let settings: ProjectExtension = extension::read(project.extension.as_ref())?;
+    let machines = machine_names(project, &file)?;
+    let mut warnings = project.warnings.clone();
+    mounts::check(project, &mut warnings)?;
+    let networks = Networks::new(project, &machines)?;
+    let mut topology = Topology::new(Vec::new());
+    for service in &project.services {
+        let size = extension::read(service.extension.as_ref())?;
+        let of_service =
+            service::machines(project, service, &size, &settings, &machines, &networks);
+        topology.machines.extend(of_service);
+    }
+    topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);
+    topology.faults = (&settings.faults).into();
+    topology.script = settings.script.into();
+    topology.find_host_files(&project.directory);
+    topology.members().map_err(|error| {
+        place_of(&error, project, &machines)
+            .unwrap_or(&file)
+            .problem(&error)
+    })?;
+
+    let place = project
+        .extension
+        .as_ref()
+        .map_or(&file, |extension| &extension.place);
+    let workload = WorkloadTable::section(settings.workload, selection, &project.directory);
+    let mut workload = workload.map_err(|problem| place.problem(problem))?;
+    if let Some(workload) = &mut workload {
+        workload
+            .choose_servers(&topology.machines, &machines)
+            .map_err(|problem| place.problem(problem))?;
+    }
+    topology.workload = workload;
+    let script = project.directory.join(
+        topology
+            .script
+            .path
+            .as_deref()
+            .unwrap_or(Path::new(SCRIPT_FILE)),
+    );
+    let has_script = script.is_file();
+    topology.change_containers(|container| container.lacks_shared_folder = !has_script);
+    Ok(Definition {
+        name: project.name.clone(),
+        topology,
+        script,
+        warnings: warnings.iter().map(Problem::to_string).collect(),
+    })
+}
+
+/// Names a machine as its service, or `SERVICE-1` and up. A name that no machine can have is changed, and stays one of its host names.
+fn machine_names(project: &Project, file: &Place) -> Result<Machines, Problem> {
+    let count: u64 = project
+        .services
+        .iter()
+        .map(|service| u64::from(service.replicas))
+        .sum();
+    if !(1..=MACHINES_MAX as u64).contains(&count) {
+        return Err(file.problem(format_args!(
+            "the services have {count} replicas in all; they must have 1 to {MACHINES_MAX}"
+        )));
+    }
+    let names = project.services.iter().map(|service| {
+        let plain = service.name.replace('.', "-");
+        let plain = plain.trim_end_matches(['-', '_']);
+        let name = match plain.starts_with(|first: char| first.is_ascii_alphabetic()) {
+            true => plain.to_owned(),
+            false => format!("service-{plain}"),
+        };
+        let machines = match service.replicas {
+            1 => vec![name],
+            count => (1..=count)
+                .map(|number| format!("{name}-{number}"))
+                .collect(),
+        };
+        (service.name.clone(), machines)
+    });
+    Ok(names.collect())
+}
+
+/// Finds the service that an error of the topology is about.
+fn place_of<'p>(
+    error: &TopologyError,
+    project: &'p Project,
+    machines: &Machines,
+) -> Option<&'p Place> {
+    let machine = error.places().into_iter().next()?.into_iter().nth(1)?;
+    let mut services = project.services.iter();
+    Some(
+        &services
+            .find(|service| machines[&service.name].contains(&machine))?
+            .place,
+    )
+}
+
+/// The released error has one place, so all further problems are part of its text.
+fn file_error(error: Error) -> FileError {
+    let mut problems = error.problems.iter();
+    let Some(first) = problems.next() else {
+        unreachable!("an error has a problem");
+    };
+    let text = [first.text.clone()].into_iter().chain(first.remedy.clone());
+    let lines = [Vec::from_iter(text).join(". ")]
+        .into_iter()
+        .chain(problems.map(Problem::to_string));
+    let (path, problem) = (first.place.file.clone(), Vec::from_iter(lines).join("\n"));
+    FileError::Form {
+        place: FilePlace {
+            path,
+            line: first.place.line,
+            key: String::new(),
+        },
+        problem,
+        suggestion: None,
+    }
+}

@@ -1,0 +1,185 @@
+//! Compose files as topologies, and what a container machine cannot have.
+
+use super::*;
+use crate::{Container, WorkloadSection, hosts};
+
+fn read_with(text: &str, selection: &Selection) -> Result<Definition, String> {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(
+        folder.path().join("compose.yaml"),
+        format!("name: shop\n{text}"),
+    )
+    .unwrap();
+    let read = Definition::read(folder.path(), selection);
+    read.map_err(|error| {
+        error
+            .to_string()
+            .replace(&format!("{}/", folder.path().display()), "")
+    })
+}
+
+fn read(text: &str) -> Result<Definition, String> {
+    read_with(text, &Selection::default())
+}
+
+#[test]
+fn each_replica_is_a_machine_of_its_size() {
+    let test = read(
+        "x-mvm-ci: { cpus: 2 }
+services:
+  db.main: { image: a, mem_limit: 512m }
+  9lives: { image: a, deploy: { replicas: 2 } }
+  big: { image: a, mem_limit: 1g, x-mvm-ci: { memory_mib: 300, cpus: 3 } }",
+    );
+    let machines = test.unwrap().topology.machines;
+    let sizes = Vec::from_iter(
+        machines
+            .iter()
+            .map(|machine| (machine.name.as_str(), machine.memory_mib, machine.cpus)),
+    );
+    let usual = Container::MEMORY_MIB;
+    assert_eq!(
+        sizes,
+        [
+            ("db-main", 640, 2),
+            ("service-9lives-1", usual, 2),
+            ("service-9lives-2", usual, 2),
+            ("big", 300, 3)
+        ]
+    );
+}
+
+#[test]
+fn a_service_has_all_its_names_on_its_networks() {
+    let test = read(
+        "services:
+  db: { image: a, hostname: pg, networks: { back: { aliases: [primary] } } }
+  api: { image: a, networks: [back, front], links: ['db:old'] }
+  web: { image: a, networks: [front] }
+networks: { back: {}, front: {} }",
+    );
+    let members = test.unwrap().topology.members().unwrap();
+    let find = |machine: &str, name: &str| {
+        let mut lines = hosts(&members[machine], &members).into_iter();
+        lines
+            .find(|(_, known)| known == name)
+            .map(|(address, _)| address)
+    };
+    let db = Some(members["db"].cards[0].ipv4.into());
+    for name in ["db", "pg", "primary", "old", "shop-db-1", "db.shop_back"] {
+        assert_eq!(find("api", name), db, "{name}");
+    }
+    assert_eq!((find("web", "primary"), find("web", "db")), (None, None));
+    assert_ne!(find("web", "api"), find("db", "api"));
+}
+
+#[test]
+fn flags_give_a_workload_whose_servers_are_services() {
+    let text = "services:
+  etcd: { image: a, scale: 2, depends_on: { init: { condition: service_completed_successfully } } }
+  init: { image: a }
+  proxy: { image: a }";
+    let servers = |named: &[&str]| {
+        let selection = Selection {
+            kind: WorkloadSection::kind_named("register"),
+            client: Some("etcd".to_owned()),
+            servers: named.iter().map(ToString::to_string).collect(),
+            ..Selection::default()
+        };
+        let test = read_with(text, &selection)?;
+        let workload = test.topology.workload.as_ref().unwrap();
+        assert_eq!(workload.port, 2379);
+        let servers = test
+            .topology
+            .machines
+            .into_iter()
+            .filter(|machine| workload.is_server(machine));
+        Ok::<_, String>(Vec::from_iter(servers.map(|machine| machine.name)).join(" "))
+    };
+    assert_eq!(servers(&[]).unwrap(), "etcd-1 etcd-2 proxy");
+    assert_eq!(servers(&["etcd"]).unwrap(), "etcd-1 etcd-2");
+    assert!(
+        servers(&["etc"])
+            .unwrap_err()
+            .contains("could not find the server \"etc\"")
+    );
+}
+
+#[test]
+fn what_machines_cannot_do_is_refused_with_its_line() {
+    for (text, expected) in [
+        (
+            "services:\n  a:\n    image: a\n    network_mode: host",
+            "compose.yaml:5: ",
+        ),
+        (
+            "services:\n  a: { image: a, volumes: ['/proc:/host'] }",
+            "compose.yaml:3: could not mount \"/proc\"",
+        ),
+        (
+            "services:\n  a: { image: a, volumes: ['./x:/x'] }\n  b: { image: a, volumes: ['./x:/x'] }",
+            "would share the empty folder",
+        ),
+        (
+            "services:\n  a: { image: a, x-mvm-ci: { memory_mb: 1 } }",
+            "did you mean \"memory_mib\"",
+        ),
+        (
+            "services:\n  a: { image: a, x-mvm-ci: { memory_mib: 1 } }",
+            "compose.yaml:3: machine a has 1 MiB",
+        ),
+        (
+            "services:\n  a: { image: a, scale: 4000000 }",
+            "they must have 1 to 250",
+        ),
+        ("services:\n  a: { image: 'A B' }", "cannot have the image"),
+        (
+            "services:\n  a: { image: a, networks: { default: { ipv4_address: 10.0.0.2 } } }",
+            "needs a network with a subnet",
+        ),
+    ] {
+        let error = read(text).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn copies_that_replace_a_shared_folder_get_a_warning() {
+    let test = read(
+        "services:\n  a: { image: a, volumes: ['./out:/x'] }\n  b: { image: a, volumes: ['./out/certs:/x'] }",
+    );
+    let warnings = test.unwrap().warnings;
+    assert!(
+        matches!(&warnings[..], [one] if one.contains("b and a each get their own copy")),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn a_topology_file_refuses_what_no_container_can_have() {
+    for (table, expected) in [
+        ("image = 'debain'", "did you mean \"debian\""),
+        (
+            "container.init = true",
+            "t.toml:2: machines.a.container: this key needs a container image",
+        ),
+        (
+            "image = 'x:1'\npackages = ['curl']",
+            "a container has only what its image has",
+        ),
+        (
+            "image = 'x:1'\ncontainer.depends_on.a = 'healthy'",
+            "the dependencies form a cycle",
+        ),
+        (
+            "image = 'x:1'\ncontainer.ulimits.nofiles = 1",
+            "did you mean \"nofile\"",
+        ),
+        ("data_disk_mib = 1", "t.toml:2: machines.a.data_disk_mib"),
+    ] {
+        let error = Topology::parse(&format!("[machines.a]\n{table}"), Path::new("t.toml"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

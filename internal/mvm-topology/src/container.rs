@@ -1,0 +1,253 @@
+//! A machine that runs a container image, as a topology describes it. The lab runs it.
+
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
+
+use mvm_agent::container::Options;
+use serde::{Deserialize, Serialize};
+
+/// What a machine runs instead of a minimal or Debian image. Fields that are `None` have the image's value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Container {
+    /// A name such as `postgres:17`, `oci:DIR` or `archive:FILE`.
+    pub image: String,
+    /// Replaces the image's entrypoint, and drops its command.
+    pub entrypoint: Option<Vec<String>>,
+    /// Replaces the image's command.
+    pub command: Option<Vec<String>>,
+    /// `USER` or `USER:GROUP`, by name or number.
+    pub user: Option<String>,
+    /// The entrypoint's working directory.
+    pub working_dir: Option<String>,
+    /// The machines that it waits for before its entrypoint first starts.
+    pub depends_on: BTreeMap<String, Condition>,
+    /// The image that `image` named in an earlier run.
+    pub digest: Option<String>,
+    /// Where a compose file names the image.
+    pub place: Option<String>,
+    /// Whether a compose file builds the image.
+    pub build: Build,
+    /// `None` removes a variable of the image.
+    pub environment: BTreeMap<String, Option<String>>,
+    /// The user's supplementary groups.
+    pub groups: Vec<String>,
+    /// The host name, if it is not the machine's name.
+    pub hostname: Option<String>,
+    /// The domain of the host name.
+    pub domain: Option<String>,
+    /// More names of the machine, each for one segment or for all.
+    pub names: Vec<(String, Option<u8>)>,
+    /// Names that only this machine knows, each with another machine.
+    pub links: Vec<(String, String)>,
+    /// Additional lines of its hosts file.
+    pub hosts: Vec<(IpAddr, String)>,
+    /// Whether its network is that of Compose: it begins at `eth0`, and has only the names on its own segments.
+    pub is_of_compose: bool,
+    /// The ports that it is declared to listen on.
+    pub ports: Vec<Port>,
+    /// Its volumes, copies and temporary file systems.
+    pub mounts: Vec<Mount>,
+    /// Whether `/tmp/shared` is missing, which an entrypoint that clears `/tmp` would stumble over.
+    pub lacks_shared_folder: bool,
+    /// Whether it is the machine of a job.
+    #[serde(default)]
+    pub is_sandbox: bool,
+    /// Overrides the image's health check.
+    pub health: Health,
+    /// The signal that stops the entrypoint.
+    pub stop_signal: Option<String>,
+    /// The time between that signal and `SIGKILL`.
+    pub stop_grace: Option<Duration>,
+    /// The settings that the agent applies.
+    pub options: Options,
+    /// Commands that run after the entrypoint has started.
+    pub post_start: Vec<Hook>,
+    /// Whether it must exit with 0.
+    pub is_one_shot: bool,
+    /// Whether it runs only at the machine's first start.
+    pub runs_once: bool,
+}
+
+/// What a container waits for in another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Condition {
+    /// The entrypoint was started.
+    Started,
+    /// The health check has passed.
+    Healthy,
+    /// The entrypoint has exited with 0.
+    Completed,
+}
+
+/// Whether a compose file builds the image.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Build {
+    /// The image is only pulled.
+    #[default]
+    No,
+    /// Under a name that a registry may have too.
+    Named,
+    /// Under a name that Compose makes up. An image of this name in a registry is someone else's.
+    Unnamed,
+}
+
+/// A declared port of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Port {
+    /// The port in the machine.
+    pub number: u16,
+    /// Whether the protocol is UDP instead of TCP.
+    pub is_udp: bool,
+    /// The host's port under `mvm-ci up`; 0 for any.
+    pub published: Option<u16>,
+}
+
+/// A file or folder that is mounted in a container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mount {
+    /// The path in the container.
+    pub target: String,
+    /// Whether writes are refused.
+    pub read_only: bool,
+    /// The source.
+    pub content: Content,
+}
+
+/// The source of a mount.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    /// A folder on the machine's private disk.
+    Volume {
+        /// `None` for an anonymous volume.
+        name: Option<String>,
+        /// Whether it starts without the image's files at the target.
+        is_empty: bool,
+    },
+    /// A copy of a file or folder of the host.
+    Host(PathBuf),
+    /// A folder that the host lacks, and that Compose would create there.
+    NewFolder(PathBuf),
+    /// A file with inline content.
+    Text {
+        /// The content.
+        text: String,
+        /// The permission bits.
+        mode: u32,
+        /// The ids of the user and the group.
+        owner: (u32, u32),
+    },
+    /// A tmpfs.
+    Memory {
+        /// The size limit.
+        bytes: Option<u64>,
+        /// The permission bits.
+        mode: Option<u32>,
+    },
+}
+
+/// Overrides the image's health check.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Health {
+    /// An empty one disables the check.
+    pub command: Option<Vec<String>>,
+    /// The time between checks.
+    pub interval: Option<Duration>,
+    /// The time limit of one check.
+    pub timeout: Option<Duration>,
+    /// The initial period in which failures do not count.
+    pub start_period: Option<Duration>,
+    /// The time between checks in that period.
+    pub start_interval: Option<Duration>,
+    /// The number of consecutive failures that make it unhealthy.
+    pub retries: Option<u32>,
+}
+
+/// A command beside the entrypoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hook {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// Overrides the container's user.
+    pub user: Option<String>,
+    /// Overrides the container's working directory.
+    pub working_dir: Option<String>,
+    /// Additional environment variables.
+    pub environment: BTreeMap<String, String>,
+}
+
+impl Container {
+    /// The name of the service that runs the entrypoint.
+    pub const SERVICE: &str = "main";
+    /// The default memory of its machine in files: enough for a JVM.
+    pub const MEMORY_MIB: u32 = 1024;
+
+    /// Runs an image as it is.
+    pub fn new(image: impl Into<String>) -> Container {
+        Container {
+            image: image.into(),
+            ..Container::default()
+        }
+    }
+
+    /// Mounts a copy of a file or folder of the host, which is made at the machine's first start and never written back.
+    #[must_use]
+    pub fn with_copy(mut self, host: impl Into<PathBuf>, target: impl Into<String>) -> Container {
+        self.mounts.push(Mount {
+            target: target.into(),
+            read_only: false,
+            content: Content::Host(host.into()),
+        });
+        self
+    }
+
+    /// Runs the entrypoint under a PID 1 that reaps orphans and forwards signals.
+    #[must_use]
+    pub fn with_init(mut self) -> Container {
+        self.options.init = true;
+        self
+    }
+
+    /// Returns the TCP ports that a compose file publishes: the host's, or 0 for any, and the machine's.
+    pub fn published_ports(&self) -> Vec<(u16, u16)> {
+        let ports = self.ports.iter().filter(|port| !port.is_udp);
+        ports
+            .filter_map(|port| Some((port.published?, port.number)))
+            .collect()
+    }
+
+    /// Returns whether it may exit with 0 although it is not known to be one-shot. Ports and a health check are signs of a server.
+    pub fn may_complete(&self) -> bool {
+        self.ports.is_empty() && self.health.command.as_ref().is_none_or(Vec::is_empty)
+    }
+
+    /// Returns its names beside the machine's own.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.hostname
+            .iter()
+            .chain(self.names.iter().map(|(name, _)| name))
+    }
+}
+
+/// The part of a [`Container`] that identifies its image.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ContainerImage {
+    /// See [`Container::image`].
+    pub image: String,
+    /// See [`Container::digest`].
+    pub digest: Option<String>,
+    /// See [`Container::place`].
+    pub place: Option<String>,
+    /// See [`Container::build`].
+    pub build: Build,
+}
+
+impl From<&Container> for ContainerImage {
+    fn from(container: &Container) -> ContainerImage {
+        ContainerImage {
+            image: container.image.clone(),
+            digest: container.digest.clone(),
+            place: container.place.clone(),
+            build: container.build,
+        }
+    }
+}

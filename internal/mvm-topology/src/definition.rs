@@ -1,0 +1,49 @@
+//! A test as its files and the command line define it. `load` reads one from a path.
+
+use std::path::PathBuf;
+
+use mvm_check_core::checkers::DataModel;
+use serde::{Deserialize, Serialize};
+
+use crate::topology::Topology;
+
+/// The topology's file in a folder.
+pub const TOPOLOGY_FILE: &str = "topology.toml";
+
+/// The script's file in a folder.
+pub const SCRIPT_FILE: &str = "test.py";
+
+/// What a command line adds to the path of a test.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Selection {
+    /// Compose files. They follow a path that is one, and replace those of a folder.
+    pub files: Vec<PathBuf>,
+    /// The active Compose profiles.
+    pub profiles: Vec<String>,
+    /// Files with variables for the compose files.
+    pub env_files: Vec<PathBuf>,
+    /// Overrides the workload's kind.
+    #[serde(skip)]
+    pub kind: Option<DataModel>,
+    /// Overrides the workload's client.
+    pub client: Option<String>,
+    /// Overrides the workload's port.
+    pub port: Option<u16>,
+    /// Overrides the workload's servers, unless it is empty.
+    pub servers: Vec<String>,
+}
+
+/// A test as its files define it.
+#[derive(Clone, Debug)]
+pub struct Definition {
+    /// The name of its folder, file or compose project.
+    pub name: String,
+    /// Its machines and workload.
+    pub topology: Topology,
+
+    /// Where its script is, if it has one.
+    pub script: PathBuf,
+    /// What may not work as it does with Docker Compose.
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,502 @@
+//! A topology as a TOML file: its shape, and errors that lead to the line. `docs/topology.md` tells people about it.
+//!
+//! Only the file's form is checked here; whether its machines make a topology is [`Topology::members`]' to say, which
+//! reading ends with.
+
+mod container;
+mod group;
+mod host_files;
+mod machine;
+mod nat;
+mod place;
+#[cfg(test)]
+mod tests;
+pub(crate) mod workload;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use mvm_machine::machine::Mtu;
+use mvm_text::{listed, quoted};
+use schemars::{JsonSchema, Schema, schema_for};
+use serde::{Deserialize, Deserializer, de::Error as _};
+
+use self::{
+    group::{Group, TemplateError},
+    machine::{KindWord, MachineTable},
+    nat::NatWord,
+};
+use crate::{
+    definition::Selection,
+    error::TopologyError,
+    file::workload::{FaultTable, WorkloadTable},
+    image::ImageContents,
+    links::{LinkPlan, Region, Regions},
+    machine::MachineConfig,
+    suggestion::nearest,
+    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
+};
+
+pub use self::place::FilePlace;
+
+/// Why a file is no topology.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// It could not be read.
+    #[error("could not read the topology {}: {source}", quoted(.path.display()))]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// It is no TOML, or says something that no topology says.
+    #[error("{place}: {problem}{}", asked(.suggestion))]
+    Form {
+        /// Where.
+        place: FilePlace,
+        /// What is wrong.
+        problem: String,
+        /// What may be meant.
+        suggestion: Option<String>,
+    },
+    /// Its machines make no topology.
+    #[error("{place}: {source}{}", asked(.suggestion))]
+    Topology {
+        /// Where.
+        place: FilePlace,
+        /// Why.
+        source: Box<TopologyError>,
+        /// What may be meant.
+        suggestion: Option<String>,
+    },
+    /// A file of the host that a machine is to have cannot be read.
+    #[error(
+        "{place}: could not read the host's file {}: {source}{}",
+        quoted(.path.display()),
+        asked(.suggestion)
+    )]
+    HostFile {
+        /// Where.
+        place: FilePlace,
+        /// The host's file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+        /// What may be meant.
+        suggestion: Option<String>,
+    },
+}
+
+fn asked(suggestion: &Option<String>) -> String {
+    let asked = suggestion
+        .as_ref()
+        .map(|word| format!("; did you mean {}?", quoted(word)));
+    asked.unwrap_or_default()
+}
+
+impl Topology {
+    pub(crate) fn read_toml(path: &Path, selection: &Selection) -> Result<Topology, FileError> {
+        let text = mvm_text::read(path).map_err(|source| FileError::Read {
+            path: path.to_owned(),
+            source,
+        })?;
+        Topology::parse_toml(&text, path, selection)
+    }
+
+    /// Reads a topology from TOML; `path` is what errors say of where it comes from.
+    ///
+    /// # Errors
+    ///
+    /// If it is no topology: with the line and the key where that can be told.
+    pub fn parse(text: &str, path: &Path) -> Result<Topology, FileError> {
+        Topology::parse_toml(text, path, &Selection::default())
+    }
+
+    fn parse_toml(text: &str, path: &Path, selection: &Selection) -> Result<Topology, FileError> {
+        let deserializer = toml::Deserializer::parse(text)
+            .map_err(|error| form_error(text, path, String::new(), &error))?;
+        let mut file: TopologyFile =
+            serde_path_to_error::deserialize(deserializer).map_err(|error| {
+                let key = match error.path().to_string() {
+                    root if root == "." => String::new(),
+                    key => key,
+                };
+                form_error(text, path, key, error.inner())
+            })?;
+        let folder = path.parent().unwrap_or(Path::new(""));
+        let refused_at = |keys: &[&str], problem: String| FileError::Form {
+            place: FilePlace::of(
+                text,
+                path,
+                &[keys.iter().map(ToString::to_string).collect()],
+            ),
+            problem,
+            suggestion: None,
+        };
+        for (name, table) in &file.machines {
+            if let Some((key, problem)) = table.ineffective_key() {
+                return Err(refused_at(&["machines", name, key], problem.to_owned()));
+            }
+        }
+        let workload = WorkloadTable::section(file.workload.take(), selection, folder);
+        let mut workload = workload.map_err(|problem| refused_at(&["workload"], problem))?;
+        let (groups, nat_keys) = (file.groups(), file.nat_keys());
+        let mut topology = Topology::from(file);
+        for keys in nat_keys {
+            topology = keys.apply(topology, text, path)?;
+        }
+        let refused = |source: TopologyError| FileError::Topology {
+            place: FilePlace::of(text, path, &source.places()),
+            suggestion: source.suggestion(),
+            source: Box::new(source),
+        };
+        if !groups.is_empty() {
+            let members = topology.members().map_err(refused)?;
+            let rendered = groups
+                .iter()
+                .try_for_each(|group| group.render(&mut topology.machines, &members));
+            rendered.map_err(|TemplateError { keys, problem }| FileError::Form {
+                place: FilePlace::of(text, path, &[keys]),
+                problem,
+                suggestion: None,
+            })?;
+        }
+        topology.find_host_files(folder);
+        if let Some(workload) = &mut workload {
+            let groups = groups.into_iter().map(|group| (group.name, group.machines));
+            let chosen = workload.choose_servers(&topology.machines, &groups.collect());
+            chosen.map_err(|problem| refused_at(&["workload", "servers"], problem))?;
+        }
+        topology.workload = workload;
+        topology.members().map_err(refused)?;
+        host_files::check(&topology, text, path)?;
+        Ok(topology)
+    }
+}
+
+/// The shape of the file as a JSON schema (draft 2020-12), for editors.
+pub fn file_schema() -> Schema {
+    schema_for!(TopologyFile)
+}
+
+fn form_error(text: &str, path: &Path, key: String, error: &toml::de::Error) -> FileError {
+    let start = error.span().map_or(0, |span| span.start);
+    let place = FilePlace::at(text, path, start, key);
+    let problem = error.message().trim().replace('\n', ", ");
+    let problem = problem.trim_end_matches(", expected nothing").to_owned();
+    FileError::Form {
+        place,
+        suggestion: suggestion(&problem).or_else(|| quoted_mode(&problem, &text[start..])),
+        problem,
+    }
+}
+
+/// The word that a file's mode is to be: TOML has no number that begins like one.
+fn quoted_mode(problem: &str, told: &str) -> Option<String> {
+    let digits = told.split(|letter: char| !letter.is_ascii_digit());
+    let is_mode = problem.starts_with("unexpected leading zero");
+    is_mode.then(|| digits.take(1).collect())
+}
+
+/// The expected word that an unknown one is most like, as serde tells both: the first word in backquotes is unknown.
+pub(crate) fn suggestion(problem: &str) -> Option<String> {
+    if !problem.starts_with("unknown ") {
+        return None;
+    }
+    let mut words = problem.split('`').skip(1).step_by(2);
+    let unknown = words.next()?;
+    nearest(unknown, words)
+}
+
+/// The machines, network and test of an mvm-ci lab.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(title = "Topology of mvm-ci")]
+#[serde(deny_unknown_fields)]
+struct TopologyFile {
+    /// The machines by host name. They are numbered from 1 in the order of their names.
+    machines: BTreeMap<String, MachineTable>,
+    /// Settings of network segments, by number (1 to 254).
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, SegmentTable>")]
+    segments: BTreeMap<SegmentKey, SegmentTable>,
+    /// The image that machines boot.
+    #[serde(default)]
+    image: ImageTable,
+    /// Whether machines share memory pages.
+    #[serde(default)]
+    memory: MemoryWord,
+    /// The time limit for a machine to boot, such as "90s". Default: 180s.
+    #[serde(default, deserialize_with = "duration_or_none")]
+    #[schemars(with = "Option<String>")]
+    boot_timeout: Option<Duration>,
+    /// The test that `mvm-ci test` runs.
+    #[serde(default)]
+    script: ScriptTable,
+    /// The workload to run against the machines.
+    #[serde(default)]
+    workload: Option<WorkloadTable>,
+    /// The faults to inject during the workload.
+    #[serde(default)]
+    faults: FaultTable,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum MemoryWord {
+    /// Machines share identical memory pages.
+    #[default]
+    Shared,
+    /// Each machine has its own memory, which makes checkpoints faster.
+    Own,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[serde(expecting = "a table such as { kind = \"debian\" }")]
+struct ImageTable {
+    /// The image kind of machines that do not set `image`.
+    kind: KindWord,
+    /// The suite of a Debian image. Default: bookworm.
+    suite: Option<String>,
+    /// Kernel modules to load at boot.
+    modules: Vec<String>,
+    /// Host programs to include with their libraries, by name or by path relative to this file; "mvm-ci" is the running program.
+    programs: Vec<String>,
+    /// Packages to include: copied from the host for minimal machines, installed from the suite for Debian machines.
+    packages: Vec<String>,
+    /// Whether the image includes iptables, ip6tables, nft, tc and their kernel modules.
+    firewall: bool,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[serde(expecting = "a table such as { path = \"test.py\" }")]
+pub(crate) struct ScriptTable {
+    /// The script's path, relative to this file. Default: test.py in a test folder, NAME.py beside NAME.toml.
+    path: Option<PathBuf>,
+    /// The time limit for the whole script, such as "10m". Default: 1h.
+    #[serde(deserialize_with = "duration_or_none")]
+    #[schemars(with = "Option<String>")]
+    timeout: Option<Duration>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[serde(expecting = "a table such as { links = \"ring\" }")]
+struct SegmentTable {
+    /// The MTU: bytes after the Ethernet header, from 1280 to 65535. Default: 1500.
+    #[serde(deserialize_with = "mtu")]
+    #[schemars(with = "u16", range(min = 1280))]
+    mtu: Mtu,
+    /// Which machines are linked.
+    links: LinksWord,
+    /// Puts the segment behind a NAT of this kind. The topology gets the machine routerNUMBER for it.
+    nat: Option<NatWord>,
+    /// The segment on the public side of the NAT. Default: 1.
+    #[schemars(range(min = 1, max = 254))]
+    outer_segment: Option<u8>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[serde(expecting = "a word such as \"ring\", or { star = { centre = \"MACHINE\" } }")]
+enum LinksWord {
+    #[default]
+    FullMesh,
+    Ring,
+    Line,
+    Star {
+        centre: String,
+    },
+    Regions(#[schemars(with = "RegionsTable")] KnownRegions),
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RegionsTable {
+    /// The machines of each region, by its name.
+    machines: BTreeMap<String, Vec<String>>,
+    /// Round trips between regions; pairs that are not listed have no delay.
+    round_trips: Vec<RoundTrip>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RoundTrip {
+    /// Two regions.
+    between: [String; 2],
+    /// The round-trip time, such as "80ms".
+    #[serde(deserialize_with = "duration")]
+    #[schemars(with = "String")]
+    time: Duration,
+}
+
+/// A segment's number; TOML's keys are words.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SegmentKey(u8);
+
+impl<'de> Deserialize<'de> for SegmentKey {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SegmentKey, D::Error> {
+        let key = String::deserialize(deserializer)?;
+        let number = key.parse().map_err(|_| {
+            D::Error::custom(format!(
+                "{} is not the number of a segment: it must be 1 to 254",
+                quoted(&key)
+            ))
+        })?;
+        Ok(SegmentKey(number))
+    }
+}
+
+/// Reads a time such as `"30ms"` or `"1m 30s"`.
+pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    let text = String::deserialize(deserializer).map_err(|_| {
+        D::Error::custom("a duration is a string with a unit, such as \"30s\" or \"5m\"")
+    })?;
+    mvm_text::duration::parse(&text).map_err(D::Error::custom)
+}
+
+fn mtu<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Mtu, D::Error> {
+    Mtu::new(u64::deserialize(deserializer)?).map_err(D::Error::custom)
+}
+
+pub(crate) fn duration_or_none<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Duration>, D::Error> {
+    duration(deserializer).map(Some)
+}
+
+impl TopologyFile {
+    fn groups(&self) -> Vec<Group> {
+        let tables = self.machines.iter();
+        tables
+            .filter_map(|(name, table)| Some(Group::new(name, table.count?)))
+            .collect()
+    }
+}
+
+impl From<TopologyFile> for Topology {
+    /// The strings of groups are still templates, and NAT routers are missing.
+    fn from(file: TopologyFile) -> Topology {
+        let machines = file.machines.into_iter().flat_map(|(name, table)| {
+            let names = match table.count {
+                Some(count) => Group::new(&name, count).machines,
+                None => vec![name.clone()],
+            };
+            let machine = table.named(name);
+            names.into_iter().map(move |name| MachineConfig {
+                name,
+                ..machine.clone()
+            })
+        });
+        let mut topology = Topology::new(machines.collect());
+        let segments = file.segments.into_iter();
+        topology.segments = segments
+            .map(|(key, segment)| (key.0, segment.into()))
+            .collect();
+        topology.image = file.image.into();
+        topology.memory = match file.memory {
+            MemoryWord::Shared => MemoryPlan::Shared,
+            MemoryWord::Own => MemoryPlan::Own,
+        };
+        topology.boot_timeout = file.boot_timeout.unwrap_or(topology.boot_timeout);
+        topology.faults = (&file.faults).into();
+        topology.script = file.script.into();
+        topology
+    }
+}
+
+impl From<ScriptTable> for ScriptPlan {
+    fn from(script: ScriptTable) -> ScriptPlan {
+        ScriptPlan {
+            path: script.path,
+            timeout: script.timeout.unwrap_or(ScriptPlan::default().timeout),
+        }
+    }
+}
+
+impl From<ImageTable> for ImageContents {
+    fn from(image: ImageTable) -> ImageContents {
+        let usual = ImageContents::default();
+        ImageContents {
+            kind: image.kind.into(),
+            suite: image.suite.unwrap_or(usual.suite),
+            modules: image.modules,
+            programs: image.programs,
+            renamed_programs: Vec::new(),
+            container: None,
+            packages: image.packages,
+            firewall: image.firewall,
+        }
+    }
+}
+
+impl From<SegmentTable> for SegmentConfig {
+    fn from(segment: SegmentTable) -> SegmentConfig {
+        SegmentConfig {
+            mtu: segment.mtu,
+            links: segment.links.into(),
+        }
+    }
+}
+
+impl From<LinksWord> for LinkPlan {
+    fn from(links: LinksWord) -> LinkPlan {
+        match links {
+            LinksWord::FullMesh => LinkPlan::FullMesh,
+            LinksWord::Ring => LinkPlan::Ring,
+            LinksWord::Line => LinkPlan::Line,
+            LinksWord::Star { centre } => LinkPlan::Star { centre },
+            LinksWord::Regions(KnownRegions(regions)) => LinkPlan::Regions(regions),
+        }
+    }
+}
+
+/// Regions whose round trips are between them.
+#[derive(Deserialize)]
+#[serde(try_from = "RegionsTable")]
+struct KnownRegions(Regions);
+
+impl TryFrom<RegionsTable> for KnownRegions {
+    type Error = String;
+
+    /// Pairs that nothing is said about are next to one another.
+    fn try_from(table: RegionsTable) -> Result<KnownRegions, String> {
+        let names: Vec<&String> = table.machines.keys().collect();
+        let mut round_trips = vec![vec![Duration::ZERO; names.len()]; names.len()];
+        let mut told = BTreeSet::new();
+        for RoundTrip { between, time } in &table.round_trips {
+            let place = |region: &String| {
+                let found = names.iter().position(|name| *name == region);
+                found.ok_or_else(|| {
+                    format!(
+                        "there is no region {}, there are {}",
+                        quoted(region),
+                        listed(&names)
+                    )
+                })
+            };
+            let (one, other) = (place(&between[0])?, place(&between[1])?);
+            if !told.insert((one.min(other), one.max(other))) {
+                return Err(format!(
+                    "the round trip between {} and {} is given twice",
+                    between[0], between[1]
+                ));
+            }
+            round_trips[one][other] = *time;
+            round_trips[other][one] = *time;
+        }
+        let regions = table.machines.into_iter();
+        Ok(KnownRegions(Regions {
+            regions: regions
+                .map(|(name, machines)| Region { name, machines })
+                .collect(),
+            round_trips,
+        }))
+    }
+}

@@ -1,0 +1,344 @@
+//! Groups: a machine's table with a `count` stands for several machines, and its strings are templates.
+//!
+//! Tables without a count are never templates, so their braces keep their meaning.
+
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
+};
+
+use minijinja::{
+    Environment, Error, ErrorKind, UndefinedBehavior, Value, context, syntax::SyntaxConfig,
+};
+use serde::Serialize;
+
+use crate::{machine::MachineConfig, member::Member, provision::GuestContent};
+
+/// The instructions that one template may run: plenty for nested loops over the largest group.
+const FUEL: u64 = 5_000_000;
+
+/// The machines of one table, in the order of their numbers.
+pub(super) struct Group {
+    pub(super) name: String,
+    pub(super) machines: Vec<String>,
+}
+
+/// A string of a group is no template, or uses a variable that does not exist.
+pub(super) struct TemplateError {
+    /// The path of the string in the file.
+    pub(super) keys: Vec<String>,
+    pub(super) problem: String,
+}
+
+/// What templates know of a machine.
+#[derive(Serialize)]
+struct Variables<'a> {
+    name: &'a str,
+    number: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<String>,
+}
+
+impl Group {
+    pub(super) fn new(name: &str, count: u8) -> Group {
+        let machines = (1..=count).map(|number| format!("{name}{number}"));
+        Group {
+            name: name.to_owned(),
+            machines: machines.collect(),
+        }
+    }
+
+    /// Replaces the templates in those of `machines` that belong to this group.
+    pub(super) fn render(
+        &self,
+        machines: &mut [MachineConfig],
+        members: &BTreeMap<String, Member>,
+    ) -> Result<(), TemplateError> {
+        let engine = engine();
+        let group = self.machines.iter().zip(1..).map(|(name, number)| {
+            let address = members[name].cards.first();
+            let address = address.map(|card| card.ipv4.to_string());
+            Value::from_serialize(Variables {
+                name,
+                number,
+                address,
+            })
+        });
+        let group = Vec::from_iter(group);
+        for machine in machines {
+            let Some(place) = self.machines.iter().position(|name| *name == machine.name) else {
+                continue;
+            };
+            let mut peers = group.clone();
+            let own = peers.remove(place);
+            let variables = context! { members => group, peers => peers, ..own };
+            render_strings(machine, |text| {
+                // The engine panics at some templates, such as one that reverses an empty list.
+                catch_unwind(AssertUnwindSafe(|| engine.render_str(text, &variables)))
+                    .unwrap_or_else(|_| Err(ErrorKind::InvalidOperation.into()))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn engine() -> Environment<'static> {
+    // Jinja's own comments would swallow the `${#array}` of a shell script.
+    let syntax = SyntaxConfig::builder()
+        .comment_delimiters("{%#", "#%}")
+        .build();
+    let mut engine = Environment::new();
+    engine.set_syntax(syntax.expect("the delimiters differ"));
+    engine.set_undefined_behavior(UndefinedBehavior::Strict);
+    engine.set_keep_trailing_newline(true);
+    engine.set_fuel(Some(FUEL));
+    engine.add_filter("join_as", join_as);
+    engine
+}
+
+/// `members | join_as("{name}={address}", " ")`
+fn join_as(machines: Vec<Value>, pattern: &str, separator: Option<&str>) -> Result<String, Error> {
+    if pattern.contains("{{") {
+        let problem = "the pattern of join_as has single braces, as in {name}";
+        return Err(Error::new(ErrorKind::InvalidOperation, problem));
+    }
+    let write = |machine: &Value| {
+        let (mut written, mut rest) = (String::new(), pattern);
+        while let Some((before, after)) = rest.split_once('{') {
+            written += before;
+            let is_word = |word: &str| {
+                let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
+                word.starts_with(char::is_alphabetic) && word.chars().all(is_letter)
+            };
+            let field = after
+                .split_once('}')
+                .filter(|(word, _)| is_word(word.trim()));
+            // Other braces are text, as in JSON and in a shell's `${HOME}`.
+            let Some((field, after)) = field.filter(|_| !before.ends_with('$')) else {
+                written.push('{');
+                rest = after;
+                continue;
+            };
+            let field = field.trim();
+            let value = machine.get_attr(field)?;
+            if value.is_undefined() {
+                let problem = format!("{{{field}}} is undefined");
+                return Err(Error::new(ErrorKind::UndefinedError, problem));
+            }
+            written += &value.to_string();
+            rest = after;
+        }
+        Ok(written + rest)
+    };
+    let written: Result<Vec<String>, Error> = machines.iter().map(write).collect();
+    Ok(written?.join(separator.unwrap_or(",")))
+}
+
+/// Replaces the strings of a machine's files, units, commands and environment.
+fn render_strings(
+    machine: &mut MachineConfig,
+    render: impl Fn(&str) -> Result<String, Error>,
+) -> Result<(), TemplateError> {
+    let name = &machine.name;
+    let replace = |text: &mut String, keys: &[&str]| {
+        *text = render(text).map_err(|error| TemplateError {
+            keys: Vec::from_iter(
+                ["machines", name]
+                    .iter()
+                    .chain(keys)
+                    .map(ToString::to_string),
+            ),
+            problem: explain(&error, text),
+        })?;
+        Ok(())
+    };
+    let provision = &mut machine.provision;
+    for (path, file) in &mut provision.files {
+        match &mut file.content {
+            GuestContent::Text(text) => replace(text, &["files", path, "text"])?,
+            GuestContent::Host(host) => {
+                let mut text = host.to_string_lossy().into_owned();
+                replace(&mut text, &["files", path, "host"])?;
+                *host = PathBuf::from(text);
+            }
+        }
+    }
+    for (unit, text) in &mut provision.units {
+        replace(text, &["units", unit])?;
+    }
+    for (variable, text) in &mut provision.environment {
+        replace(text, &["environment", variable])?;
+    }
+    for service in &mut machine.services {
+        for word in &mut service.command {
+            replace(word, &["services", &service.name, "command"])?;
+        }
+        for (variable, text) in &mut service.environment {
+            replace(text, &["services", &service.name, "environment", variable])?;
+        }
+    }
+    if let Some(container) = &mut machine.container {
+        let commands = [
+            ("entrypoint", &mut container.entrypoint),
+            ("command", &mut container.command),
+            ("healthcheck", &mut container.health.command),
+        ];
+        for (key, command) in commands {
+            for word in command.iter_mut().flatten() {
+                replace(word, &["container", key])?;
+            }
+        }
+        for (name, _) in &mut container.names {
+            replace(name, &["container", "names"])?;
+        }
+    }
+    Ok(())
+}
+
+fn explain(error: &Error, template: &str) -> String {
+    let line = template
+        .lines()
+        .nth(error.line().unwrap_or(1).saturating_sub(1));
+    let what = error
+        .detail()
+        .map_or_else(|| error.kind().to_string(), str::to_owned);
+    let hint = match error.kind() {
+        ErrorKind::UndefinedError => {
+            "; a machine has name, number and address, and its group has members and peers"
+        }
+        ErrorKind::SyntaxError => "; to keep braces, put them between {% raw %} and {% endraw %}",
+        _ => "",
+    };
+    let line = mvm_text::quoted(line.unwrap_or_default());
+    format!("could not fill in the template {line}: {what}{hint}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use expect_test::{Expect, expect};
+
+    use super::*;
+    use crate::Topology;
+
+    fn parse(text: &str) -> Result<Topology, String> {
+        Topology::parse(text, Path::new("t.toml")).map_err(|error| error.to_string())
+    }
+
+    /// Checks what the second machine of a group of three makes of a template. One machine sorts before the group.
+    #[track_caller]
+    fn check(template: &str, expected: Expect) {
+        let text =
+            format!("[machines.a]\n[machines.db]\ncount = 3\nfiles.'/f'.text = '''{template}'''");
+        let rendered = parse(&text).map(|topology| {
+            let members = topology.members().unwrap();
+            match &members["db2"].config.provision.files["/f"].content {
+                GuestContent::Text(text) => text.clone(),
+                GuestContent::Host(_) => unreachable!(),
+            }
+        });
+        expected.assert_eq(&rendered.unwrap_or_else(|error| error));
+    }
+
+    #[test]
+    fn templates_know_the_machine_and_its_group() {
+        check(
+            "{{ name }} {{number}} {{ address }}",
+            expect!["db2 2 192.168.1.3"],
+        );
+        check(
+            r#"{{ members | join_as("{number}={name}") }}"#,
+            expect!["1=db1,2=db2,3=db3"],
+        );
+        check(
+            r#"{{ peers | join_as('{"a": "{address}"}', ' ') }}"#,
+            expect![[r#"{"a": "192.168.1.2"} {"a": "192.168.1.4"}"#]],
+        );
+        check(
+            "{% if number > 1 %}follow {{ members[0].name }}{% endif %}",
+            expect!["follow db1"],
+        );
+    }
+
+    #[test]
+    fn a_misspelt_pattern_is_never_taken_for_text() {
+        for pattern in ["{ip_address}", "{ipv4}", "{ ip }", "{{name}}", "{{ name }}"] {
+            let text = format!(
+                "[machines.n]\ncount = 1\nenvironment.A = \"{{{{ members | join_as('{pattern}') }}}}\""
+            );
+            assert!(
+                parse(&text).unwrap_err().contains("could not fill in"),
+                "{pattern}"
+            );
+        }
+        check(
+            "{{ peers | join_as('${HOME}/{ name }') }}",
+            expect!["${HOME}/db1,${HOME}/db3"],
+        );
+    }
+
+    #[test]
+    fn other_text_stays() {
+        check(
+            "${#list[@]} $name {name} <&> {% raw %}{{.Id}}{% endraw %}\n",
+            expect![[r"
+            ${#list[@]} $name {name} <&> {{.Id}}
+        "]],
+        );
+        let topology = parse("[machines.a]\nenvironment.A = '{{ name }} {% x'").unwrap();
+        assert_eq!(
+            topology.machines[0].provision.environment["A"],
+            "{{ name }} {% x"
+        );
+    }
+
+    #[test]
+    fn units_commands_and_environments_are_templates() {
+        let text = "[machines.n]\ncount = 1\nimage = 'debian'\nenvironment.A = '{{ name }}'\nunits.'a.service'.Service.ExecStart = '{{ name }}'\n\
+                    services.s = { command = ['a', '{{ name }}'], environment.B = '{{ name }}' }";
+        let machine = parse(text).unwrap().machines.remove(0);
+        let (provision, service) = (&machine.provision, &machine.services[0]);
+        assert_eq!(provision.units["a.service"], "[Service]\nExecStart=n1\n");
+        assert_eq!(
+            [
+                &provision.environment["A"],
+                &service.command[1],
+                &service.environment["B"]
+            ],
+            ["n1"; 3]
+        );
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_their_line() {
+        check(
+            "a\nb={{ nmae }}",
+            expect![[
+                r#"t.toml:4: machines.db.files./f.text: could not fill in the template "b={{ nmae }}": undefined value; a machine has name, number and address, and its group has members and peers"#
+            ]],
+        );
+        check(
+            "{{.Id}}",
+            expect![[
+                r#"t.toml:4: machines.db.files./f.text: could not fill in the template "{{.Id}}": unexpected `.`; to keep braces, put them between {% raw %} and {% endraw %}"#
+            ]],
+        );
+        check(
+            "{{ peers | join_as('{ip}') }}",
+            expect![[
+                r#"t.toml:4: machines.db.files./f.text: could not fill in the template "{{ peers | join_as('{ip}') }}": {ip} is undefined; a machine has name, number and address, and its group has members and peers"#
+            ]],
+        );
+        let refused = |text| parse(text).unwrap_err();
+        expect!["t.toml:2: machines.n.count: count 0 is out of range (1 to 250)"]
+            .assert_eq(&refused("[machines.n]\ncount = 0"));
+        expect!["t.toml:3: machines.n.memory_mib: machine n1 has 1 MiB of memory; it must have at least 96 MiB"].assert_eq(&refused("[machines.n]\ncount = 2\nmemory_mib = 1"));
+        expect![[r#"t.toml:3: machines.n2: the machine name "n2" is used twice"#]]
+            .assert_eq(&refused("[machines.n]\ncount = 2\n[machines.n2]"));
+        expect![[r#"t.toml:3: machines.n.files./k.host: could not read the host's file "n1.pem": No such file or directory (os error 2)"#]].assert_eq(&refused(
+            "[machines.n]\ncount = 2\nfiles.'/k'.host = '{{ name }}.pem'",
+        ));
+    }
+}

@@ -1,0 +1,310 @@
+//! The sections `workload` and `faults` of topology files and compose files.
+
+use std::{ops::RangeInclusive, path::Path, time::Duration};
+
+use mvm_check_core::checkers::{DataModel, Level};
+use mvm_fault_core::{FaultChoice, NemesisKind, UnknownKind};
+use mvm_text::{duration::within, listed, quoted};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, de::Error as _};
+
+use super::duration;
+use crate::{
+    definition::Selection,
+    workload::{CLIENTS, ClientPlan, FaultSection, Reads, WorkloadSection},
+};
+
+const TIME_DEFAULT: Duration = Duration::from_secs(60);
+const SETUP_DEFAULT: Duration = Duration::from_secs(300);
+/// The ports on which the systems of the built-in clients listen by default.
+const PORTS: [(&str, u16); 4] = [
+    ("etcd", 2379),
+    ("redis", 6379),
+    ("postgres", 5432),
+    ("queue", 3020),
+];
+const EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
+
+/// The `faults` section.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[serde(expecting = "a table such as { kinds = [\"partition\"], every = \"5s\" }")]
+pub(crate) struct FaultTable {
+    /// The fault kinds to inject; [] for none. Default: ["default"].
+    #[serde(deserialize_with = "kinds")]
+    #[schemars(with = "Option<Vec<KindWord>>")]
+    kinds: Option<FaultChoice>,
+    /// The average time from one burst of faults to the next. Default: 5s.
+    #[serde(deserialize_with = "every")]
+    #[schemars(with = "Option<String>")]
+    every: Option<Duration>,
+    /// The time limit for every client to succeed again after the faults; at least twice the first start and twice the slowest restart. Default: 2m.
+    #[serde(deserialize_with = "time")]
+    #[schemars(with = "Option<String>")]
+    recovery: Option<Duration>,
+}
+
+/// A fault kind, or a group of them.
+#[derive(JsonSchema)]
+#[schemars(untagged)]
+#[expect(dead_code, reason = "it only describes the schema")]
+enum KindWord {
+    Kind(NemesisKind),
+    Group(#[schemars(extend("enum" = ["default", "all"]))] String),
+}
+
+impl From<&FaultTable> for FaultSection {
+    fn from(table: &FaultTable) -> FaultSection {
+        let usual = FaultSection::default();
+
+        FaultSection {
+            kinds: table.kinds.clone().unwrap_or(usual.kinds),
+            every: table.every.unwrap_or(usual.every),
+            recovery: table.recovery.unwrap_or(usual.recovery),
+        }
+    }
+}
+
+/// The `workload` section.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[serde(expecting = "a table such as { kind = \"register\", client = \"etcd\", port = 2379 }")]
+pub(crate) struct WorkloadTable {
+    /// The workload to run.
+    #[serde(default, deserialize_with = "kind")]
+    #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES), !default)]
+    kind: Option<DataModel>,
+    /// A client that comes with mvm-ci: etcd, redis, postgres or queue.
+    client: Option<String>,
+    /// A client of your own: a program and its arguments, started in the folder of this file.
+    #[serde(default)]
+    program: Vec<String>,
+    /// The port of the machines that clients use. Default: the usual one of a built-in client's system.
+    port: Option<u16>,
+    /// The machines or groups that clients use and that faults hit. Default: all but one-shot containers.
+    #[serde(default)]
+    servers: Vec<String>,
+    /// More ports that clients can reach.
+    #[serde(default)]
+    ports: Vec<u16>,
+    /// The consistency level that the history is checked for.
+    #[serde(default, deserialize_with = "consistency")]
+    #[schemars(with = "LevelWord", extend("default" = "linearizable"))]
+    consistency: Option<Level>,
+    /// Which server answers reads.
+    #[serde(default)]
+    reads: Reads,
+    /// Whether a queue may deliver an element more than once.
+    #[serde(default)]
+    at_least_once: bool,
+    /// The number of clients, from 1 to 100. Default: 10, or two per machine if that is more.
+    #[serde(default, deserialize_with = "clients")]
+    #[schemars(range(min = 1, max = 100))]
+    clients: Option<u16>,
+    /// The duration of the fault phase. Default: 60s.
+    #[serde(default, deserialize_with = "time")]
+    #[schemars(with = "Option<String>")]
+    time: Option<Duration>,
+    /// The time limit for machines to listen, and then to respond to every client. Default: 5m.
+    #[serde(default, deserialize_with = "time")]
+    #[schemars(with = "Option<String>")]
+    setup: Option<Duration>,
+}
+
+impl WorkloadTable {
+    /// Joins a file's section, if it has one, with what the command line says instead.
+    pub(crate) fn section(
+        table: Option<WorkloadTable>,
+        selection: &Selection,
+
+        folder: &Path,
+    ) -> Result<Option<WorkloadSection>, String> {
+        let Some(table) =
+            table.or_else(|| selection.client.as_ref().map(|_| WorkloadTable::default()))
+        else {
+            return Ok(None);
+        };
+        let client = match (&selection.client, table.client, table.program.is_empty()) {
+            (_, Some(_), false) => {
+                return Err("client and program are mutually exclusive".to_owned());
+            }
+            (Some(name), ..) => ClientPlan::BuiltIn(name.clone()),
+            (None, Some(name), true) => ClientPlan::BuiltIn(name),
+            (None, None, false) => ClientPlan::Program(table.program),
+            (None, None, true) => {
+                return Err(
+                    "client is missing: client = \"etcd\", or program = [\"python3\", \"client.py\"]"
+                        .to_owned(),
+                );
+            }
+        };
+        let kind = selection.kind.or(table.kind);
+        let kind = kind
+            .ok_or("the workload's kind is missing: kind = \"register\", or --workload register")?;
+        let usual_port = PORTS
+            .into_iter()
+            .find(|(name, _)| client == ClientPlan::BuiltIn((*name).to_owned()));
+        let port = selection
+            .port
+            .or(table.port)
+            .or(usual_port.map(|(_, port)| port));
+        let port = port.ok_or("the workload's port is missing; only the clients etcd, redis, postgres and queue have a default")?;
+        if port == 0 || table.ports.contains(&0) {
+            return Err("0 is not a port: it must be 1 to 65535".to_owned());
+        }
+        Ok(Some(WorkloadSection {
+            kind,
+            client,
+            port,
+            ports: table.ports,
+            servers: match selection.servers.is_empty() {
+                true => table.servers,
+                false => selection.servers.clone(),
+            },
+            consistency: table.consistency.unwrap_or(Level::Linearizable),
+            reads: table.reads,
+            at_least_once: table.at_least_once,
+            clients: table.clients,
+            time: table.time.unwrap_or(TIME_DEFAULT),
+            setup: table.setup.unwrap_or(SETUP_DEFAULT),
+            folder: folder.to_owned(),
+        }))
+    }
+}
+
+fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<DataModel>, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
+    WorkloadSection::kind_named(&name)
+        .map(Some)
+        .ok_or_else(unknown)
+}
+
+fn kinds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<FaultChoice>, D::Error> {
+    let choice = FaultChoice::parse(&Vec::<String>::deserialize(deserializer)?);
+    let unknown = |UnknownKind(word)| D::Error::unknown_variant(&word, FaultChoice::WORDS);
+    choice.map(Some).map_err(unknown)
+}
+
+fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {
+    let clients = u16::deserialize(deserializer)?;
+    match CLIENTS.contains(&clients) {
+        true => Ok(Some(clients)),
+        false => Err(D::Error::custom(format!(
+            "the workload has {clients} clients; it must have {} to {}",
+            CLIENTS.start(),
+            CLIENTS.end()
+        ))),
+    }
+}
+
+fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    let time = within(duration(deserializer)?, WorkloadSection::TIME);
+    time.map(Some).map_err(D::Error::custom)
+}
+
+fn every<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    let every = within(duration(deserializer)?, EVERY);
+    every.map(Some).map_err(D::Error::custom)
+}
+
+/// The consistency level that a system guarantees, from the strongest to the weakest.
+#[derive(JsonSchema)]
+#[schemars(rename = "ConsistencyLevel", rename_all = "kebab-case")]
+#[expect(dead_code, reason = "it only describes the schema")]
+enum LevelWord {
+    /// One order of all operations that respects real time; also strict-serializable.
+    Linearizable,
+    /// The same as linearizable.
+    StrictSerializable,
+    /// One order of all transactions.
+    Serializable,
+    /// Each transaction reads from a snapshot.
+    SnapshotIsolation,
+    /// Transactions read only committed data.
+    ReadCommitted,
+}
+
+/// The error suggests no level, because the most similar name is often that of a weaker check.
+fn consistency<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Level>, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    let alias = (name == "strict-serializable").then_some(Level::Linearizable);
+    let mut levels = WorkloadSection::LEVELS.into_iter();
+    let level = levels.find(|level| level.to_string() == name).or(alias);
+    level.map(Some).ok_or_else(|| {
+        D::Error::custom(format!(
+            "{} is not a consistency level; from the strongest to the weakest, they are \
+             strict-serializable or {}",
+            quoted(&name),
+            listed(WorkloadSection::LEVELS)
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::Topology;
+
+    fn parse(text: &str) -> Result<Topology, String> {
+        let text = format!("[machines.n1]\n{text}");
+        Topology::parse(&text, Path::new("t/topology.toml")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_smallest_workload_has_the_usual_values() {
+        let text = "[workload]\nkind = \"register\"\nclient = \"etcd\"\nport = 2379\n";
+        let topology = parse(text).unwrap();
+        let plan = topology.workload.unwrap();
+        assert_eq!(
+            (plan.clients_among(1), plan.time),
+            (10, Duration::from_secs(60))
+        );
+        assert_eq!(plan.client, ClientPlan::BuiltIn("etcd".to_owned()));
+        assert_eq!(plan.folder, Path::new("t"));
+        assert_eq!(topology.faults, FaultSection::default());
+    }
+
+    #[test]
+    fn mistakes_are_told_with_their_place() {
+        let workload = "[workload]\nkind = \"register\"\nport = 1\n";
+        for (text, line, why) in [
+            (
+                "[workload]\nkind = \"registre\"\n",
+                3,
+                "did you mean \"register\"?",
+            ),
+            (workload, 2, "client is missing"),
+            (
+                &format!("{workload}client = \"etcd\"\nclients = 0\n"),
+                6,
+                "the workload has 0 clients; it must have 1 to 100",
+            ),
+            (
+                &format!("{workload}client = \"etcd\"\ntime = \"0s\"\n"),
+                6,
+                "0s is out of range: it must be 1s to 1d",
+            ),
+            (
+                &format!("{workload}client = \"etcd\"\nclint = 1\n"),
+                6,
+                "unknown field `clint`",
+            ),
+            (
+                "[faults]\nkinds = [\"fire\"]\n",
+                3,
+                "unknown variant `fire`",
+            ),
+            ("[faults]\nevery = \"5\"\n", 3, "is not a duration"),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(why), "{error}");
+            assert!(
+                error.starts_with(&format!("t/topology.toml:{line}:")),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The description of a test: machines, images, segments, NAT routers and the workload.
+//!
+//! A [`Topology`] is built in code, or read from a TOML file or a compose file.
+//! [`Topology::members`] validates it and numbers its machines from 1 in the order of their names,
+//! as the NixOS test driver does. `mvm-lab-core` starts them.
+//!
+//! This crate is internal and is no interface for users.
+
+#![forbid(unsafe_code)]
+
+mod card;
+mod compose;
+mod container;
+mod definition;
+mod error;
+mod file;
+mod hosts;
+mod image;
+mod limits;
+mod links;
+mod load;
+mod machine;
+mod member;
+mod nat;
+mod provision;
+mod route;
+mod service;
+mod suggestion;
+mod topology;
+mod validate;
+mod workload;
+
+pub use self::{
+    card::{Card, CardAddress, CardAddressError},
+    container::{Build, Condition, Container, ContainerImage, Content, Health, Hook, Mount, Port},
+    definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
+    error::TopologyError,
+    file::{FileError, FilePlace, file_schema},
+    hosts::{hosts, shared_names},
+    image::{ImageContents, ImageKind},
+    links::{LinkPlan, PlanError, Region, Regions, Resolved, resolve_links},
+    load::IntoTopology,
+    machine::{MachineConfig, MachineRole},
+    member::Member,
+    nat::{NatError, NatKind, router_commands},
+    provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},
+    route::{Route, RouteError, is_ipv6_route},
+    service::{JOURNAL, ServiceSpec, ServiceStart},
+    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
+    validate::container::dependencies,
+    workload::{ClientPlan, FaultSection, Reads, WorkloadSection},
+};

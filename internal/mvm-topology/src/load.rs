@@ -1,0 +1,137 @@
+//! What a path names as a test: a topology file or compose files, a workload and a script.
+
+use std::path::{Path, PathBuf};
+
+use crate::{
+    compose,
+    definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
+    file::{FileError, FilePlace},
+    topology::{Topology, absolute},
+};
+
+impl Topology {
+    /// Reads a topology from a TOML file, or from a compose file.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such file, or it is no topology: with the line and the key where that can be told.
+    pub fn read(path: &Path) -> Result<Topology, FileError> {
+        let selection = Selection::default();
+        if compose::is_compose(path) {
+            Ok(Definition::read(path, &selection)?.topology)
+        } else {
+            Topology::read_toml(path, &selection)
+        }
+    }
+}
+
+impl Definition {
+    /// Reads the test at a path.
+    ///
+    /// # Errors
+    ///
+    /// If a file is missing or wrong, with its line.
+    pub fn read(path: &Path, selection: &Selection) -> Result<Definition, FileError> {
+        let path = test_at(path);
+        let mut files = compose_files(path).unwrap_or_default();
+        let file = Definition::file(path);
+        let has_flags = !(selection.files.is_empty()
+            && selection.profiles.is_empty()
+            && selection.env_files.is_empty());
+        if !selection.files.is_empty() && (path.is_dir() || !files.is_empty()) {
+            files.retain(|_| !path.is_dir());
+            files.extend_from_slice(&selection.files);
+        }
+        if !files.is_empty() {
+            return compose::read(files, selection);
+        }
+        let topology = Topology::read_toml(&file, selection)?;
+        if has_flags {
+            return Err(FileError::Form {
+                place: FilePlace {
+                    path: file,
+                    line: 0,
+                    key: String::new(),
+                },
+                problem: "--file, --profile and --env-file are only for compose files".to_owned(),
+                suggestion: None,
+            });
+        }
+        let script = match &topology.script.path {
+            Some(told) => file.with_file_name("").join(told),
+            None if path.is_dir() => path.join(SCRIPT_FILE),
+            None => path.with_extension("py"),
+        };
+        Ok(Definition {
+            name: name_of(path),
+            topology,
+            script: absolute(&script),
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Returns the topology file or the first compose file that a path names: itself, or that of a folder.
+    pub fn file(path: &Path) -> PathBuf {
+        let path = test_at(path);
+        match compose_files(path).and_then(|files| files.into_iter().next()) {
+            Some(file) => file,
+            None if path.is_dir() => path.join(TOPOLOGY_FILE),
+            None => path.with_extension("toml"),
+        }
+    }
+}
+
+/// A folder's topology file comes before its compose files.
+fn compose_files(path: &Path) -> Option<Vec<PathBuf>> {
+    mvm_compose::find(path).filter(|_| !path.join(TOPOLOGY_FILE).exists())
+}
+
+/// The test that a path names: one of the two files of a folder's test stands for the folder.
+fn test_at(path: &Path) -> &Path {
+    let folder = match path.parent() {
+        Some(folder) if folder.as_os_str().is_empty() => Path::new("."),
+        folder => folder.unwrap_or(path),
+    };
+    let is_one = path.ends_with(TOPOLOGY_FILE) || path.ends_with(SCRIPT_FILE);
+    let has_topology = || {
+        folder.join(TOPOLOGY_FILE).is_file()
+            || path.ends_with(SCRIPT_FILE) && compose_files(folder).is_some()
+    };
+    match is_one && folder.join(SCRIPT_FILE).is_file() && has_topology() {
+        true => folder,
+        false => path,
+    }
+}
+
+fn name_of(path: &Path) -> String {
+    let absolute = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let name = absolute.file_stem().unwrap_or_default().to_string_lossy();
+    let plain = |character: char| match character {
+        'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' | '.' => character,
+        _ => '_',
+    };
+    name.chars().map(plain).collect()
+}
+
+/// A [`Topology`], or the path of a topology file or of a folder that has a
+/// `topology.toml`.
+pub trait IntoTopology {
+    /// Returns the topology; reads it if this is a path.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such file, or it is not a topology.
+    fn into_topology(self) -> Result<Topology, FileError>;
+}
+
+impl IntoTopology for Topology {
+    fn into_topology(self) -> Result<Topology, FileError> {
+        Ok(self)
+    }
+}
+
+impl<P: AsRef<Path>> IntoTopology for P {
+    fn into_topology(self) -> Result<Topology, FileError> {
+        Topology::read(&Definition::file(self.as_ref()))
+    }
+}
