@@ -6,11 +6,11 @@ use std::{cell::RefCell, path::Path};
 use mvm_lab_core::event as internal;
 use serde::Serialize;
 
-use crate::fault::FaultId;
+use crate::fault::{Fault, FaultId};
 
 pub use mvm_lab_core::event::{
-    EVENTS_VERSION, Event, Injected, Line, LineListener, LogLevel, MachineState, ServiceState,
-    StepOutcome, Way,
+    EVENTS_VERSION, Event, Line, LineListener, LogLevel, MachineState, ServiceState, StepOutcome,
+    Way,
 };
 
 /// An event and when it happened on the run's clock.
@@ -21,6 +21,32 @@ pub struct Stamped {
     /// What happened.
     #[serde(flatten)]
     pub event: Event,
+}
+
+/// A fault, and the id that [`Lab::revert`](crate::lab::Lab::revert) takes.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Injected {
+    /// The id.
+    pub id: FaultId,
+    /// The fault. A partition that the lab has chosen names its machines.
+    pub fault: Fault,
+}
+
+impl Injected {
+    pub(crate) fn from_internal(injected: internal::Injected) -> Injected {
+        Injected {
+            id: injected.id,
+            fault: injected.fault.into(),
+        }
+    }
+
+    fn into_internal(self) -> internal::Injected {
+        internal::Injected {
+            id: self.id,
+            fault: self.fault.into(),
+        }
+    }
 }
 
 /// Values that an event carries besides the fields of its [`Event`], which are fixed because programs match on them.
@@ -89,6 +115,7 @@ pub(crate) fn internal_listener(mut listener: Listener) -> internal::Listener {
             details,
         } = stamped.clone();
         let internal::Details { begins, ends, seed } = details;
+        let begins = begins.map(Injected::from_internal);
         let outer = CURRENT.replace(Details { begins, ends, seed });
         listener(&Stamped { at_ms, event });
         CURRENT.set(outer);
@@ -98,6 +125,7 @@ pub(crate) fn internal_listener(mut listener: Listener) -> internal::Listener {
 pub(crate) fn released_listener(mut listener: internal::Listener) -> Listener {
     Box::new(move |stamped| {
         let Details { begins, ends, seed } = Details::current();
+        let begins = begins.map(Injected::into_internal);
         listener(&internal::Stamped {
             at_ms: stamped.at_ms,
             event: stamped.event.clone(),

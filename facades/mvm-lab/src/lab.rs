@@ -76,7 +76,7 @@ impl Lab {
     ///
     /// If the fault is not valid or has nothing to act on. Nothing is changed then.
     pub async fn inject(&self, fault: impl Into<Fault>) -> Result<FaultId, FaultError> {
-        self.inner.inject(fault).await
+        self.inner.inject(fault.into()).await
     }
 
     /// Ends one fault, and leaves all others in force. Reverting a crash or a power loss starts its machines.
@@ -94,7 +94,8 @@ impl Lab {
 
     /// Returns the faults that are in force, oldest first. A power loss is listed once for each machine that is still off.
     pub fn faults(&self) -> Vec<Injected> {
-        self.inner.faults()
+        let faults = self.inner.faults().into_iter();
+        faults.map(Injected::from_internal).collect()
     }
 
     /// Has every running machine greet every other machine once, and tells who was heard.

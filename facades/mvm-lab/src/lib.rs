@@ -37,7 +37,9 @@ pub mod fault {
     pub use mvm_fault::{
         Directions, Fault, FaultId, FaultKind, InvalidFault, JitterShape, NetworkFault,
     };
-    pub use mvm_lab_core::fault::{FaultError, Injected};
+    pub use mvm_lab_core::fault::FaultError;
+
+    pub use crate::event::Injected;
 }
 
 /// Probes of the connectivity between machines.

@@ -1,9 +1,8 @@
-//! The [`Fault`] enum, with the target, kind, valid values and wording of each variant.
+//! The [`Fault`] enum, with the target, valid values and wording of each variant.
 //!
 //! Faults of the network are in `network`. No code reads the wording back.
 
 use std::{
-    convert::Infallible,
     fmt::{self, Display, Formatter},
     slice,
     time::Duration,
@@ -14,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    FaultKind, InvalidFault, NetworkFault, range, seconds,
+    InvalidFault, NetworkFault, range, seconds,
     words::{percent, within},
 };
 
@@ -122,10 +121,6 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         by: Option<u64>,
     },
-    /// Stands in for `#[non_exhaustive]`, with which the compiler could not check that the lab handles every variant.
-    #[doc(hidden)]
-    #[serde(skip)]
-    NonExhaustive(Infallible),
 }
 
 impl Fault {
@@ -154,35 +149,6 @@ impl Fault {
             | Fault::DiskFull { machine, .. }
             | Fault::CorruptFiles { machine, .. }
             | Fault::TruncateFiles { machine, .. } => slice::from_ref(machine),
-            Fault::NonExhaustive(never) => match *never {},
-        }
-    }
-
-    /// Returns the kind that topologies and flags name this fault by, if they have one for it.
-    pub fn kind(&self) -> Option<FaultKind> {
-        match self {
-            Fault::Network { fault, .. } => fault.kind(),
-            Fault::Unplug { .. } => Some(FaultKind::Partition),
-            Fault::Crash { .. } => Some(FaultKind::Crash),
-            Fault::PowerLoss { .. } => Some(FaultKind::Power),
-            Fault::Pause { .. } | Fault::Hang { .. } => Some(FaultKind::Pause),
-            Fault::ClockJump { .. } | Fault::ClockDrift { .. } | Fault::ClockStrobe { .. } => {
-                Some(FaultKind::Clock)
-            }
-            Fault::CpuLimit { .. }
-            | Fault::MemoryPressure { .. }
-            | Fault::Kill { .. }
-            | Fault::StopProcess { .. }
-            | Fault::RestartService { .. }
-            | Fault::DiskErrors { .. }
-            | Fault::DiskSlow { .. }
-            | Fault::DiskStall { .. }
-            | Fault::DiskLie { .. }
-            | Fault::DiskFlipBits { .. }
-            | Fault::DiskFull { .. }
-            | Fault::CorruptFiles { .. }
-            | Fault::TruncateFiles { .. } => None,
-            Fault::NonExhaustive(never) => match *never {},
         }
     }
 
@@ -244,7 +210,6 @@ impl Fault {
             | Fault::DiskStall { .. }
             | Fault::DiskLie { .. }
             | Fault::DiskFull { .. } => Ok(()),
-            Fault::NonExhaustive(never) => match *never {},
         }
     }
 }
@@ -337,7 +302,6 @@ fn describe(fault: &Fault, out: &mut Formatter<'_>) -> fmt::Result {
                 write!(out, " by {}", counted(by, "byte", "bytes"))
             })
         }
-        Fault::NonExhaustive(never) => match *never {},
     }
 }
 

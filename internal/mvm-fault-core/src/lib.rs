@@ -5,18 +5,16 @@
 #![forbid(unsafe_code)]
 
 mod fault;
-mod kind;
 mod nemesis;
 mod network;
 mod range;
-mod seconds;
+pub mod seconds;
 #[cfg(test)]
 mod tests;
 mod words;
 
 pub use self::{
     fault::{Fault, FaultId, PowerLoss},
-    kind::{FaultKind, UnknownFaultKind},
     nemesis::{FaultChoice, NemesisKind, UnknownKind},
     network::{Directions, JitterShape, NetworkFault},
     range::{FLAP_PHASE_MIN, InvalidFault, MTU_BYTES},

@@ -6,14 +6,10 @@ use mvm_text::{listed, quoted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::FaultKind;
-
 macro_rules! kinds {
     ($($(#[doc = $about:literal])+ $variant:ident = $name:literal,)*) => {
-        /// A kind of fault that a workload injects. [`FaultKind`] has the first five that were released, and cannot grow.
-        #[doc(hidden)]
+        /// A kind of fault that a workload injects.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-        #[schemars(description = "A kind of fault that a workload injects.")]
         pub enum NemesisKind {
             $($(#[doc = $about])+ #[serde(rename = $name)] $variant,)*
         }
@@ -94,24 +90,6 @@ impl NemesisKind {
         use NemesisKind::{Corrupt, DiskErrors, DiskFull, DiskLie};
         !matches!(self, DiskErrors | DiskFull | Corrupt | DiskLie)
     }
-
-    /// Returns the released kind of the same name.
-    pub fn released(self) -> Option<FaultKind> {
-        let mut kinds = FaultKind::ALL.iter().copied();
-        kinds.find(|kind| NemesisKind::from(*kind) == self)
-    }
-}
-
-impl From<FaultKind> for NemesisKind {
-    fn from(kind: FaultKind) -> NemesisKind {
-        match kind {
-            FaultKind::Partition => NemesisKind::Partition,
-            FaultKind::Pause => NemesisKind::Pause,
-            FaultKind::Power => NemesisKind::Power,
-            FaultKind::Clock => NemesisKind::Clock,
-            FaultKind::Crash => NemesisKind::Crash,
-        }
-    }
 }
 
 impl fmt::Display for NemesisKind {
@@ -121,7 +99,6 @@ impl fmt::Display for NemesisKind {
 }
 
 /// The kinds that a list of words asks for.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultChoice {
     /// All of them, in the order of the manual.
@@ -131,7 +108,6 @@ pub struct FaultChoice {
 }
 
 /// A word is not a fault kind.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is not a fault kind; the kinds are {}", quoted(.0), listed(FaultChoice::WORDS))]
 pub struct UnknownKind(pub String);

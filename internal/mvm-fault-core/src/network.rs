@@ -1,7 +1,6 @@
-//! Faults of the links between machines, with the kind, valid values and wording of each.
+//! Faults of the links between machines, with the valid values and wording of each.
 
 use std::{
-    convert::Infallible,
     fmt::{self, Display, Formatter},
     time::Duration,
 };
@@ -10,7 +9,7 @@ use mvm_text::duration::show;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{FaultKind, InvalidFault, range, seconds, words::percent};
+use crate::{InvalidFault, range, seconds, words::percent};
 
 /// A cut or an impairment of links.
 ///
@@ -104,10 +103,6 @@ pub enum NetworkFault {
     },
     /// Drops frames whose payload is larger than `bytes`.
     Mtu { directions: Directions, bytes: u32 },
-    /// Stands in for `#[non_exhaustive]`, with which the compiler could not check that the lab handles every variant.
-    #[doc(hidden)]
-    #[serde(skip)]
-    NonExhaustive(Infallible),
 }
 
 /// The directions that an impairment applies to.
@@ -142,30 +137,6 @@ pub enum JitterShape {
 }
 
 impl NetworkFault {
-    pub(crate) fn kind(&self) -> Option<FaultKind> {
-        match self {
-            NetworkFault::Cut { .. }
-            | NetworkFault::OneWay { .. }
-            | NetworkFault::Isolate { .. }
-            | NetworkFault::Flap { .. }
-            | NetworkFault::Partition { .. }
-            | NetworkFault::Halves
-            | NetworkFault::Bridge { .. }
-            | NetworkFault::BridgeBetween { .. }
-            | NetworkFault::MajoritiesRing
-            | NetworkFault::RandomMinority => Some(FaultKind::Partition),
-            NetworkFault::Delay { .. }
-            | NetworkFault::Loss { .. }
-            | NetworkFault::BurstLoss { .. }
-            | NetworkFault::Duplicate { .. }
-            | NetworkFault::Corrupt { .. }
-            | NetworkFault::Reorder { .. }
-            | NetworkFault::Rate { .. }
-            | NetworkFault::Mtu { .. } => None,
-            NetworkFault::NonExhaustive(never) => match *never {},
-        }
-    }
-
     pub(crate) fn validate(&self) -> Result<(), InvalidFault> {
         match self {
             NetworkFault::Isolate { machines } => range::not_empty("machine", machines),
@@ -208,7 +179,6 @@ impl NetworkFault {
             | NetworkFault::Bridge { .. }
             | NetworkFault::MajoritiesRing
             | NetworkFault::RandomMinority => Ok(()),
-            NetworkFault::NonExhaustive(never) => match *never {},
         }
     }
 }
@@ -299,7 +269,6 @@ impl Display for NetworkFault {
             NetworkFault::Mtu { directions, bytes } => {
                 write!(out, "MTU {bytes} bytes {directions}")
             }
-            NetworkFault::NonExhaustive(never) => match *never {},
         }
     }
 }

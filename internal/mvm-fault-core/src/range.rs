@@ -7,10 +7,8 @@ use mvm_text::duration::show;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The shortest phase of a link that flaps: the resolution of tokio's timers.
-#[doc(hidden)]
 pub const FLAP_PHASE_MIN: Duration = Duration::from_millis(1);
 /// From what every IPv4 host must accept (RFC 791, section 3.2) to the largest IPv4 packet.
-#[doc(hidden)]
 pub const MTU_BYTES: RangeInclusive<u32> = 68..=65_535;
 
 pub(crate) const FLAP_PHASE: RangeInclusive<Duration> = FLAP_PHASE_MIN..=DAY.saturating_mul(366);

@@ -272,7 +272,6 @@ pub struct Stamped {
 
 /// A fault, and the id that [`Lab::revert`](crate::lab::Lab::revert) takes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Injected {
     /// The id.
     pub id: FaultId,

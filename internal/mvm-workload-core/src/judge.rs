@@ -9,9 +9,10 @@ use std::{
 };
 
 use mvm_check_core::{
-    checkers::{Analysis, DataModel, Level, Limits, Model, Online, Settings, Validity, analyze},
+    checkers::{Analysis, DataModel, Level, Limits, Online, Settings, Validity, analyze},
     operations::{
         Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
+        mark_final_reads,
     },
 };
 
@@ -56,14 +57,9 @@ pub struct Judged {
 impl Judge {
     /// Creates a checker with an empty history.
     pub fn new(settings: Settings) -> Judge {
-        let by_key = match settings.model {
-            DataModel::Register => Some(Model::Register),
-            DataModel::Kv => Some(Model::Kv),
-            _ => None,
-        };
         Judge {
+            online: Online::new(settings.model, WORK_MAX).ok(),
             settings,
-            online: by_key.and_then(|model| Online::new(model, WORK_MAX).ok()),
             shared: Vec::new(),
             new: Vec::new(),
             count: 0,
@@ -302,7 +298,7 @@ fn history(events: Vec<Arc<Vec<Event>>>, finals_from: u64) -> Result<History, Pa
             builder.push(event)?;
         }
     }
-    builder.mark_final(finals_from);
+    mark_final_reads(&mut builder, finals_from);
     Ok(builder.finish())
 }
 

@@ -18,24 +18,24 @@ use std::{
 };
 
 use mvm_check_core::{
-    checkers::{Limits, Model, Options, Validity, check},
-    operations::{History, HistoryLimits, read},
+    checkers::{DataModel, Limits, Settings, Validity, analyze},
+    operations::{History, HistoryLimits, Value, read},
 };
 use serde_json::json;
 
 /// What is measured, by its path from the folder of recorded histories.
-const SINGLE: [(&str, Model); 8] = [
-    ("kv/c50-ok.txt", Model::Kv),
-    ("scale/cas5-1k-p10.jsonl.gz", Model::Register),
-    ("scale/cas5-10k-p10.jsonl.gz", Model::Register),
+const SINGLE: [(&str, DataModel); 8] = [
+    ("kv/c50-ok.txt", DataModel::Kv),
+    ("scale/cas5-1k-p10.jsonl.gz", DataModel::Register),
+    ("scale/cas5-10k-p10.jsonl.gz", DataModel::Register),
     (
         "../trials/histories/cas-10k-unknown-outcomes.jsonl.gz",
-        Model::Register,
+        DataModel::Register,
     ),
-    ("scale/reg-u-1k-p10.jsonl.gz", Model::Register),
-    ("scale/reg-u-1k-p10-stale.jsonl.gz", Model::Register),
-    ("scale/reg-u-10k-p10.jsonl.gz", Model::Register),
-    ("scale/reg-u-10k-p10-stale.jsonl.gz", Model::Register),
+    ("scale/reg-u-1k-p10.jsonl.gz", DataModel::Register),
+    ("scale/reg-u-1k-p10-stale.jsonl.gz", DataModel::Register),
+    ("scale/reg-u-10k-p10.jsonl.gz", DataModel::Register),
+    ("scale/reg-u-10k-p10-stale.jsonl.gz", DataModel::Register),
 ];
 /// For each of these, and for the transactions.
 const GOAL_MS: f64 = 2000.0;
@@ -53,7 +53,7 @@ fn main() {
     let count = if whole { 100_000 } else { 1000 };
     let text = transactions(count);
     let (history, _) = read(text.as_bytes(), HistoryLimits::default()).unwrap();
-    let took = judge(&history, Model::Append, Validity::Valid);
+    let took = judge(&history, DataModel::Append, Validity::Valid);
     print(
         &format!("{count} transactions on lists"),
         took,
@@ -75,7 +75,7 @@ fn recorded(folder: &Path) {
         .collect();
     let twice = logs.iter().chain(&logs);
     let took = twice
-        .map(|(log, expected)| judge(log, Model::Register, *expected))
+        .map(|(log, expected)| judge(log, DataModel::Register, *expected))
         .sum();
     print("etcd, 100 histories", took, Some(106.0));
     for (name, model) in SINGLE {
@@ -116,17 +116,14 @@ fn load(path: &Path) -> History {
     read(&bytes[..], HistoryLimits::default()).unwrap().0
 }
 
-fn judge(history: &History, model: Model, expected: Validity) -> Duration {
+fn judge(history: &History, model: DataModel, expected: Validity) -> Duration {
+    let mut settings = Settings::new(model);
+    settings.initial = matches!(model, DataModel::Register | DataModel::Kv).then_some(Value::Nil);
     let begun = Instant::now();
     let limits = Limits::new(&|| Duration::MAX);
-    let verdict = check(history, Options::new(model), &limits).unwrap();
+    let verdict = analyze(history, &settings, &limits).unwrap();
     let took = begun.elapsed();
-    assert_eq!(
-        verdict.validity(),
-        expected,
-        "{:?}",
-        verdict.findings.first()
-    );
+    assert_eq!(verdict.validity(), expected, "{}", verdict.summary());
     took
 }
 

@@ -40,8 +40,27 @@ pub(super) struct Levels {
 }
 
 impl Analysis {
+    /// Returns the number of operations that were checked.
+    pub const fn operation_count(&self) -> usize {
+        self.operations
+    }
+
+    /// Returns the number of anomalies, including those that were only counted.
+    pub fn anomaly_count(&self) -> usize {
+        self.totals.iter().map(|(_, count)| count).sum()
+    }
+
+    /// Returns the parts of the history that could not be decided.
+    pub fn doubts(&self) -> &[Doubt] {
+        &self.doubts
+    }
+
+    /// Returns possible problems of the history's file.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// Returns remarks that do not change the verdict, such as what unknown outcomes may hide.
-    #[doc(hidden)]
     pub fn notes(&self) -> &[String] {
         &self.notes
     }
@@ -64,7 +83,6 @@ impl Analysis {
     }
 
     /// The place of each event that shows an anomaly, among the events of the clients.
-    #[doc(hidden)]
     pub fn events(&self) -> BTreeSet<u32> {
         let witnesses = self
             .anomalies

@@ -82,7 +82,7 @@ pub fn analyze(
     if let Some(error) = of_another_model(history, settings) {
         return Err(error);
     }
-    let mut analysis = with_and_without_keys(history, settings, limits)
+    let mut analysis = analyze_unvalidated(history, settings, limits)
         .map_err(|error| located(error, history, model))?;
     let has_success = history
         .operations
@@ -159,8 +159,9 @@ fn located(error: CheckError, history: &History, model: DataModel) -> AnalysisEr
     }
 }
 
-/// Checks both readings of a history whose pairs may be keys.
-pub(super) fn with_and_without_keys(
+/// Like [`analyze()`], but does not validate that the model fits the level and the history, or that
+/// any operation succeeded. If pairs may be keys, both readings are checked.
+pub fn analyze_unvalidated(
     history: &History,
     settings: &Settings,
     limits: &Limits<'_>,

@@ -47,12 +47,9 @@ mod transactions;
 // The result.
 mod analysis;
 mod anomalies;
+mod error;
 mod json;
 mod text;
-
-// The types of the first interface.
-mod models;
-mod released;
 mod verdict;
 
 #[cfg(test)]
@@ -60,12 +57,12 @@ mod tests;
 
 pub use self::{
     analysis::Analysis,
-    analyze::{AnalysisError, analyze},
+    analyze::{AnalysisError, analyze, analyze_unvalidated},
+    error::CheckError,
     limits::Limits,
-    models::{Consistency, ConsistencyLevel, Model, UnknownLevel, WorkloadKind},
     names::NameError,
     registers::{Online, OnlineError},
-    released::{CheckError, Options, check},
     settings::{DataModel, Level, Settings},
-    verdict::{Doubt, Finding, Validity, Verdict},
+    text::Paragraph,
+    verdict::{Doubt, Validity},
 };

@@ -97,14 +97,6 @@ impl Builder {
         }
     }
 
-    /// Marks the operations that were invoked at this event or later as final reads, as `final?` does in a file.
-    #[doc(hidden)]
-    pub fn mark_final(&mut self, from: u64) {
-        for (operation, source) in self.operations.iter().zip(&mut self.sources) {
-            source.is_final |= u64::from(operation.called) >= from;
-        }
-    }
-
     /// Adds the next event. The pairs of its maps are sorted, so that maps are compared by content.
     pub fn push(&mut self, event: Event) -> Result<(), PairError> {
         let node = event.node.map(|node| self.nodes.share(node.as_bytes()).1);
@@ -285,5 +277,12 @@ impl Display for Call {
             Some(name) => formatter.write_str(&atom::excerpt(name.as_bytes())),
             None => self.function.fmt(formatter),
         }
+    }
+}
+
+/// Marks the operations that were invoked at this event or later as final reads, as `final?` does in a file.
+pub fn mark_final_reads(builder: &mut Builder, from: u64) {
+    for (operation, source) in builder.operations.iter().zip(&mut builder.sources) {
+        source.is_final |= u64::from(operation.called) >= from;
     }
 }

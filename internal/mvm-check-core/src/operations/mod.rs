@@ -32,7 +32,7 @@ mod window;
 
 pub(crate) use self::source::{Dialect, Position, Source};
 pub use self::{
-    builder::{Builder, HistoryLimits, PairError},
+    builder::{Builder, HistoryLimits, PairError, mark_final_reads},
     event::{Event, Function, Kind},
     history::{History, Operation, Outcome},
     options::{FailedCas, Keys, ReadOptions},

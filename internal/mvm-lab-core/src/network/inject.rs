@@ -183,7 +183,6 @@ impl Network {
                 min: *MTU_BYTES.start(),
                 max: *MTU_BYTES.end(),
             }),
-            NetworkFault::NonExhaustive(never) => match *never {},
         }
     }
 

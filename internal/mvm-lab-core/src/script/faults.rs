@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use mvm_fault_core::{Fault, FaultId, FaultKind};
+use mvm_fault_core::{Fault, FaultId};
 use serde_json::{Value, json};
 
 use super::{
@@ -21,7 +21,7 @@ impl Session<'_> {
         let names: BTreeSet<&String> = fault.machines().iter().collect();
         let machines = names.into_iter().map(|name| self.machine(name));
         let machines: Vec<_> = machines.collect::<Result<_, _>>()?;
-        let ends_machines = matches!(fault.kind(), Some(FaultKind::Crash | FaultKind::Power));
+        let ends_machines = matches!(fault, Fault::Crash { .. } | Fault::PowerLoss { .. });
         let mut turns = Vec::new();
         for machine in &machines {
             if ends_machines {

@@ -1,5 +1,5 @@
 //! Checks registers and strings as events come. Histories of other models are checked again from their beginning, by
-//! [`crate::checkers::check`].
+//! [`crate::checkers::analyze()`].
 //!
 //! Each time that no operation on a key is open, what happened since the last such moment is checked, and all but the last few
 //! operations are forgotten. A key that is never at rest is checked in the end. The first value is null, and a cas that fails
@@ -13,8 +13,10 @@ use super::{
     object::{EMPTY, Object, Step, written},
     search::{Bounds, Found, Search},
 };
-use crate::checkers::{Analysis, CheckError, Level, Limits, Model, Verdict};
-use crate::operations::{Event, Kind, Operation, Outcome, PairError, Position, Source, Value};
+use crate::checkers::{Analysis, CheckError, DataModel, Level, Limits};
+use crate::operations::{
+    Event, Function, Kind, Operation, Outcome, PairError, Position, Source, Value,
+};
 
 /// So many checked operations of a key are kept at least, to explain a later violation.
 const REMEMBERED: usize = 16;
@@ -32,26 +34,24 @@ pub enum OnlineError {
 
 /// A checker that takes events as they come.
 pub struct Online {
-    model: Model,
+    model: DataModel,
+    functions: [Function; 3],
     bounds: Bounds,
     keys: HashMap<Value, Key>,
     /// By process, the key and the place of its open operation.
     open: HashMap<u64, (Value, usize)>,
     events: u32,
     analysis: Analysis,
-    /// The same in words.
-    verdict: Verdict,
 }
 
 impl Online {
     /// A checker of registers or strings. `work` bounds what each moment of rest may cost; a million takes about a second.
-    pub fn new(model: Model, work: u64) -> Result<Online, CheckError> {
-        match model {
-            Model::Register | Model::Kv => {}
-            Model::Set | Model::Queue | Model::Lock | Model::Bank | Model::Append => {
-                return Err(CheckError::Online);
-            }
-        }
+    pub fn new(model: DataModel, work: u64) -> Result<Online, CheckError> {
+        let functions = match model {
+            DataModel::Register => [Function::Read, Function::Write, Function::Cas],
+            DataModel::Kv => [Function::Get, Function::Put, Function::Append],
+            _ => return Err(CheckError::Online),
+        };
         let bounds = Bounds {
             optional: u32::MAX,
             work,
@@ -59,12 +59,12 @@ impl Online {
         };
         Ok(Online {
             model,
+            functions,
             bounds,
             keys: HashMap::new(),
             open: HashMap::new(),
             events: 0,
             analysis: Analysis::default(),
-            verdict: Verdict::default(),
         })
     }
 
@@ -83,29 +83,23 @@ impl Online {
         }
     }
 
-    /// What is known so far. An invalid verdict stays one, whatever follows.
-    pub const fn verdict_so_far(&self) -> &Verdict {
-        &self.verdict
-    }
-
-    /// [`Online::verdict_so_far`], with the operations that show its findings.
-    #[doc(hidden)]
+    /// Returns the result so far. No later event makes an invalid result valid.
     pub const fn analysis_so_far(&self) -> &Analysis {
         &self.analysis
     }
 
     /// Checks what is left. An operation without a completion has an unknown outcome.
-    pub fn finish(mut self) -> Result<Verdict, CheckError> {
+    pub fn finish(mut self) -> Result<Analysis, CheckError> {
         let mut keys: Vec<&mut Key> = self.keys.values_mut().collect();
         keys.sort_by_key(|key| key.operations.get(key.checked).map(|first| first.called));
         for key in keys {
             key.check(&mut self.analysis)?;
         }
-        Ok(Verdict::from(&self.analysis))
+        Ok(self.analysis)
     }
 
     fn invoke(&mut self, event: Event) -> Result<(), OnlineError> {
-        if !self.model.functions().contains(&event.function) {
+        if !self.functions.contains(&event.function) {
             return Err(OnlineError::Check(CheckError::Function {
                 function: event.function.as_str(),
                 event: self.events,
@@ -117,7 +111,7 @@ impl Online {
         let invocation = position(&event);
         let name = event.key.unwrap_or_default();
         let key = self.keys.entry(name.clone()).or_insert_with(|| {
-            let object = Object::new(name.clone(), self.model == Model::Kv, &Value::Nil);
+            let object = Object::new(name.clone(), self.model == DataModel::Kv, &Value::Nil);
             Key::new(object, self.bounds)
         });
         key.open += 1;
@@ -161,13 +155,7 @@ impl Online {
         if key.open > 0 {
             return Ok(());
         }
-        let was_decided = key.is_decided;
-        key.check(&mut self.analysis)?;
-        if key.is_decided != was_decided {
-            self.verdict = Verdict::from(&self.analysis);
-        }
-        self.verdict.operations = self.analysis.operations;
-        Ok(())
+        Ok(key.check(&mut self.analysis)?)
     }
 }
 

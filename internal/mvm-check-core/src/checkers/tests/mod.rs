@@ -38,34 +38,8 @@ pub(super) fn analyzed(lines: &str, settings: &Settings) -> Analysis {
 }
 
 /// The names of all findings, in order.
-pub(super) fn names(verdict: &Verdict) -> Vec<&'static str> {
-    verdict
-        .findings
-        .iter()
-        .map(|finding| finding.name)
-        .collect()
-}
-
-#[test]
-fn a_history_of_another_model_is_refused() {
-    let history = history("0 invoke write 3\n0 ok write 3");
-    let limits = Limits::new(&|| Duration::MAX);
-    let error = check(&history, Options::new(Model::Queue), &limits).unwrap_err();
-    assert!(matches!(
-        error,
-        CheckError::Function {
-            function: "write",
-            event: 0
-        }
-    ));
-    let weaker = Options {
-        consistency: Consistency::Serializable,
-        ..Options::new(Model::Register)
-    };
-    assert_eq!(
-        check(&history, weaker, &limits),
-        Err(CheckError::Consistency)
-    );
+pub(super) fn names(analysis: &Analysis) -> Vec<&'static str> {
+    analysis.paragraphs().map(|finding| finding.name).collect()
 }
 
 /// The example of `docs/checking.md`, as the command prints it.

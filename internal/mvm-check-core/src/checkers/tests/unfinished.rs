@@ -9,7 +9,7 @@ const SEEDS: u64 = 10;
 
 /// A set, a queue, a lock, accounts and lists, which do one thing at a time.
 struct System {
-    options: Options,
+    settings: Settings,
     /// Whether some elements and amounts are added twice or not at all, and some locks given to two clients.
     is_broken: bool,
     random: Random,
@@ -26,9 +26,9 @@ struct System {
 }
 
 impl System {
-    fn new(options: Options, is_broken: bool, seed: u64) -> System {
+    fn new(settings: Settings, is_broken: bool, seed: u64) -> System {
         System {
-            options,
+            settings,
             is_broken,
             random: Random(seed),
             last: 0,
@@ -44,17 +44,19 @@ impl System {
     fn ask(&mut self, client: usize) -> (Function, Value) {
         self.last += 1;
         let element = Value::Int(self.last);
-        match (self.options.model, self.random.below(8)) {
-            (Model::Set | Model::Bank, 0 | 1) => (Function::Read, Value::Nil),
-            (Model::Set, _) => (Function::Add, element),
-            (Model::Bank, _) => (Function::Transfer, Value::Nil),
-            (Model::Queue, 0) => (Function::Drain, Value::Nil),
-            (Model::Queue, 1..4) => (Function::Dequeue, Value::Nil),
-            (Model::Queue, _) => (Function::Enqueue, element),
-            (Model::Lock, _) if self.holders.contains(&client) => (Function::Release, Value::Nil),
-            (Model::Lock, _) => (Function::Acquire, Value::Nil),
-            (Model::Append, _) => (Function::Txn, self.parts()),
-            (Model::Register | Model::Kv, _) => unreachable!("they are judged event by event"),
+        match (self.settings.model, self.random.below(8)) {
+            (DataModel::Set | DataModel::Bank, 0 | 1) => (Function::Read, Value::Nil),
+            (DataModel::Set, _) => (Function::Add, element),
+            (DataModel::Bank, _) => (Function::Transfer, Value::Nil),
+            (DataModel::Queue, 0) => (Function::Drain, Value::Nil),
+            (DataModel::Queue, 1..4) => (Function::Dequeue, Value::Nil),
+            (DataModel::Queue, _) => (Function::Enqueue, element),
+            (DataModel::Lock, _) if self.holders.contains(&client) => {
+                (Function::Release, Value::Nil)
+            }
+            (DataModel::Lock, _) => (Function::Acquire, Value::Nil),
+            (DataModel::Append, _) => (Function::Txn, self.parts()),
+            (model, _) => unreachable!("{model} is not simulated"),
         }
     }
 
@@ -88,12 +90,12 @@ impl System {
                 self.lists[0].extend(std::iter::repeat_n(given, times).cloned());
                 Value::Nil
             }
-            Function::Read if self.options.model == Model::Bank => {
+            Function::Read if self.settings.model == DataModel::Bank => {
                 let [first, second] = self.accounts.map(Value::Int);
                 Value::Map([(Value::Int(1), first), (Value::Int(2), second)].into())
             }
             Function::Read => Value::list(self.shown()[0].iter().cloned()),
-            Function::Dequeue if self.options.at_least_once && self.random.below(4) == 0 => {
+            Function::Dequeue if self.settings.at_least_once && self.random.below(4) == 0 => {
                 self.away.append(&mut self.lists[0]);
                 return (Kind::Fail, Value::Nil);
             }
@@ -124,7 +126,7 @@ impl System {
 
     /// What those see who only read. With a weaker promise, they may be late.
     fn shown(&mut self) -> [Vec<Value>; 3] {
-        let may_be_late = self.options.consistency != Consistency::StrictSerializable;
+        let may_be_late = self.settings.level != Level::Linearizable;
         match may_be_late && self.random.below(2) == 0 {
             true => self.old.clone(),
             false => self.lists.clone(),
@@ -164,8 +166,8 @@ struct Open {
     answer: Option<(Kind, Value)>,
 }
 
-fn simulated(options: Options, is_broken: bool, seed: u64) -> Vec<Event> {
-    let mut system = System::new(options, is_broken, seed);
+fn simulated(settings: &Settings, is_broken: bool, seed: u64) -> Vec<Event> {
+    let mut system = System::new(settings.clone(), is_broken, seed);
     let mut open: [Option<Open>; CLIENTS] = std::array::from_fn(|_| None);
     let mut processes: [u64; CLIENTS] = std::array::from_fn(|client| client as u64);
     let (mut events, mut calls) = (Vec::new(), 0);
@@ -216,51 +218,56 @@ fn simulated(options: Options, is_broken: bool, seed: u64) -> Vec<Event> {
     events
 }
 
-fn is_convicted(events: &[Event], options: Options) -> bool {
+fn is_convicted(events: &[Event], settings: &Settings) -> bool {
     let mut builder = Builder::new(HistoryLimits::default());
     for event in events {
         builder.push(event.clone()).unwrap();
     }
     let limits = Limits::new(&|| Duration::MAX);
-    let verdict = check(&builder.finish(), options, &limits).unwrap();
+    let verdict = analyze(&builder.finish(), settings, &limits).unwrap();
     verdict.validity() == Validity::Invalid
 }
 
 /// After how many events a history is convicted while it goes on. From then on, and in the end, it must stay so.
 #[track_caller]
-fn convicted_after(events: &[Event], options: Options) -> Option<usize> {
-    let goes_on = Options {
+fn convicted_after(events: &[Event], settings: &Settings) -> Option<usize> {
+    let goes_on = Settings {
         has_ended: false,
-        ..options
+        ..settings.clone()
     };
-    let mut convicted = (1..=events.len()).map(|count| is_convicted(&events[..count], goes_on));
+    let mut convicted = (1..=events.len()).map(|count| is_convicted(&events[..count], &goes_on));
     let before = convicted.position(|convicted| convicted)?;
-    assert!(convicted.all(|convicted| convicted), "{options:?}");
-    assert!(is_convicted(events, options), "{options:?}");
+    assert!(convicted.all(|convicted| convicted), "{settings:?}");
+    assert!(is_convicted(events, settings), "{settings:?}");
     Some(before + 1)
 }
 
 /// All that can be promised.
-fn promises() -> Vec<Options> {
-    let models = [Model::Set, Model::Queue, Model::Lock, Model::Bank];
-    let mut promises = models.map(Options::new).to_vec();
-    promises.push(Options {
+fn promises() -> Vec<Settings> {
+    let models = [
+        DataModel::Set,
+        DataModel::Queue,
+        DataModel::Lock,
+        DataModel::Bank,
+    ];
+    let mut promises = models.map(Settings::new).to_vec();
+    promises.push(Settings {
         at_least_once: true,
-        ..Options::new(Model::Queue)
+        ..Settings::new(DataModel::Queue)
     });
-    promises.push(Options {
-        consistency: Consistency::Serializable,
-        ..Options::new(Model::Set)
+    promises.push(Settings {
+        level: Level::Serializable,
+        ..Settings::new(DataModel::Set)
     });
-    for consistency in [
-        Consistency::StrictSerializable,
-        Consistency::Serializable,
-        Consistency::SnapshotIsolation,
-        Consistency::ReadCommitted,
+    for level in [
+        Level::Linearizable,
+        Level::Serializable,
+        Level::SnapshotIsolation,
+        Level::ReadCommitted,
     ] {
-        promises.push(Options {
-            consistency,
-            ..Options::new(Model::Append)
+        promises.push(Settings {
+            level,
+            ..Settings::new(DataModel::Append)
         });
     }
     promises
@@ -268,27 +275,27 @@ fn promises() -> Vec<Options> {
 
 #[test]
 fn no_beginning_of_a_right_history_is_convicted() {
-    for options in promises() {
+    for settings in &promises() {
         for seed in 0..SEEDS {
-            let events = simulated(options, false, seed);
-            let convicted = convicted_after(&events, options);
-            assert_eq!(convicted, None, "seed {seed}, {options:?}");
+            let events = simulated(settings, false, seed);
+            let convicted = convicted_after(&events, settings);
+            assert_eq!(convicted, None, "seed {seed}, {settings:?}");
         }
     }
 }
 
 #[test]
 fn a_broken_promise_is_told_before_the_end() {
-    for options in promises() {
+    for settings in &promises() {
         let early = (0..SEEDS).filter(|seed| {
-            let events = simulated(options, true, *seed);
-            convicted_after(&events, options).is_some_and(|count| count < events.len())
+            let events = simulated(settings, true, *seed);
+            convicted_after(&events, settings).is_some_and(|count| count < events.len())
         });
         let early = early.count() as u64;
-        match options.at_least_once {
+        match settings.at_least_once {
             // Elements may come twice.
             true => assert_eq!(early, 0),
-            false => assert!(early > SEEDS / 2, "{early} of {SEEDS}, {options:?}"),
+            false => assert!(early > SEEDS / 2, "{early} of {SEEDS}, {settings:?}"),
         }
     }
 }

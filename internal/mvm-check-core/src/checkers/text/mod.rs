@@ -82,7 +82,11 @@ pub(super) fn describe(anomaly: &Anomaly) -> Description {
 }
 
 /// An anomaly in words.
-pub(super) struct Paragraph {
+pub struct Paragraph {
+    /// The anomaly's stable name, such as `stale read` or `G1c`.
+    pub name: &'static str,
+    /// The key, if the history has several objects.
+    pub key: Option<String>,
     pub(super) heading: String,
     /// The operations, and then the edges of a cycle.
     pub(super) evidence: Vec<String>,
@@ -93,16 +97,16 @@ impl Paragraph {
     pub(super) fn of(anomaly: &Anomaly) -> Paragraph {
         let description = describe(anomaly);
         let name = name(&anomaly.detail).one;
-        let heading =
-            description
-                .heading
-                .unwrap_or_else(|| match super::verdict::name_of(&anomaly.key) {
-                    Some(_) => format!("{name} in key {}", short(&anomaly.key)),
-                    None => name.to_owned(),
-                });
+        let key = super::verdict::name_of(&anomaly.key);
+        let heading = description.heading.unwrap_or_else(|| match key {
+            Some(_) => format!("{name} in key {}", short(&anomaly.key)),
+            None => name.to_owned(),
+        });
         let mut evidence = rows(&anomaly.operations, description.has_labels);
         evidence.extend(description.cycle.into_iter().map(|arrow| arrow.text));
         Paragraph {
+            name,
+            key,
             heading,
             evidence,
             conclusion: description.conclusion,
@@ -110,7 +114,7 @@ impl Paragraph {
     }
 
     /// All below the heading.
-    pub(super) fn into_sentences(self) -> Vec<String> {
+    pub fn into_sentences(self) -> Vec<String> {
         [self.evidence, self.conclusion].concat()
     }
 }

@@ -26,7 +26,7 @@ impl fmt::Display for Analysis {
             write!(formatter, " ({model}, {level})")?;
         }
         writeln!(formatter)?;
-        for paragraph in self.anomalies.iter().map(Paragraph::of) {
+        for paragraph in self.paragraphs() {
             writeln!(formatter, "\n{}:", paragraph.heading)?;
             for line in paragraph.evidence {
                 writeln!(formatter, "  {line}")?;
@@ -46,8 +46,12 @@ impl fmt::Display for Analysis {
 }
 
 impl Analysis {
+    /// Returns the description of each anomaly that was kept.
+    pub fn paragraphs(&self) -> impl Iterator<Item = Paragraph> {
+        self.anomalies.iter().map(Paragraph::of)
+    }
+
     /// The first anomaly or doubt in one line, or that there is none.
-    #[doc(hidden)]
     pub fn summary(&self) -> String {
         match (self.anomalies.first(), self.doubts.first()) {
             (Some(anomaly), _) => in_one_line(anomaly),
@@ -57,7 +61,6 @@ impl Analysis {
     }
 
     /// The lines of the report below its first, without indentation and empty lines.
-    #[doc(hidden)]
     pub fn explanation(&self) -> Vec<String> {
         let lines = |paragraph: Paragraph| {
             [
@@ -67,12 +70,12 @@ impl Analysis {
             ]
             .concat()
         };
-        let findings = self.anomalies.iter().map(Paragraph::of).flat_map(lines);
+        let findings = self.paragraphs().flat_map(lines);
         findings.chain(self.remarks()).collect()
     }
 
     /// The totals of the anomalies that were cut, and the levels.
-    pub(in crate::checkers) fn overview(&self) -> Vec<String> {
+    pub fn overview(&self) -> Vec<String> {
         let cut = self.totals.iter().filter(|(_, found)| *found > KEPT_MAX);
         let totals = cut.map(|(name, found)| {
             format!(

@@ -121,7 +121,6 @@ pub(crate) async fn inject(nodes: &[&Node], fault: Fault) -> Result<Hit, NodeErr
                 .await?;
         }
         Fault::Network { .. } => unreachable!("a fault of the network happens in no machine"),
-        Fault::NonExhaustive(never) => match *never {},
     }
     Ok(Hit { injected, answer })
 }

@@ -43,7 +43,7 @@ fn expect(settings: &Settings, entries: &str, expected: &[&str]) {
     let analysis = analyzed(&expanded(entries), settings);
     let found = match analysis.validity() {
         Validity::Unknown => UNKNOWN.to_vec(),
-        Validity::Valid | Validity::Invalid => names(&Verdict::from(&analysis)),
+        Validity::Valid | Validity::Invalid => names(&analysis),
     };
     assert_eq!(found, expected, "{entries}\n{analysis}");
 }

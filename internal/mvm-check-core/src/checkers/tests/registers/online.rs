@@ -8,13 +8,11 @@ const SEEDS: u64 = 60;
 
 #[test]
 fn a_violation_is_reported_while_the_run_goes_on() {
-    let mut online = Online::new(Model::Register, 1000).unwrap();
+    let mut online = Online::new(DataModel::Register, 1000).unwrap();
     let mut verdicts = Vec::new();
     for event in events("0 write 1; 0 read nil; 0 write 2") {
         online.push(event).unwrap();
-        let verdict = online.verdict_so_far();
-        assert_eq!(*verdict, Verdict::from(online.analysis_so_far()));
-        verdicts.push(verdict.validity());
+        verdicts.push(online.analysis_so_far().validity());
     }
     use Validity::{Invalid, Valid};
     assert_eq!(verdicts, [Valid, Valid, Valid, Invalid, Invalid, Invalid]);
@@ -22,7 +20,7 @@ fn a_violation_is_reported_while_the_run_goes_on() {
 
 #[test]
 fn a_finding_shows_the_write_that_was_lost_long_before() {
-    let mut online = Online::new(Model::Register, 1000).unwrap();
+    let mut online = Online::new(DataModel::Register, 1000).unwrap();
     let reads = "1 read 7 @k; ".repeat(100);
     for mut event in events(&format!("0 write 7 @k; {reads}2 read nil @k")) {
         event.index += 1000;
@@ -60,12 +58,7 @@ fn it_agrees_with_the_check_of_the_whole_history() {
             faulty: 3,
             ..CAS
         };
-        let model = if functions == STRINGS {
-            Model::Kv
-        } else {
-            Model::Register
-        };
-        let mut online = Online::new(model, 10_000_000).unwrap();
+        let mut online = Online::new(system.model(), 10_000_000).unwrap();
         for event in system.events(seed) {
             online.push(event).unwrap();
         }

@@ -170,12 +170,7 @@ fn the_online_checker_agrees() {
         for seed in 0..SEEDS {
             let (events, mut history) = small(system, seed);
             history.failed_cas = FailedCas::Mismatch;
-            let model = if system.model() == DataModel::Kv {
-                Model::Kv
-            } else {
-                Model::Register
-            };
-            let mut online = Online::new(model, 1_000_000).unwrap();
+            let mut online = Online::new(system.model(), 1_000_000).unwrap();
             events
                 .into_iter()
                 .for_each(|event| online.push(event).unwrap());

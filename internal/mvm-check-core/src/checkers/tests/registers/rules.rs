@@ -152,7 +152,8 @@ fn a_limit_makes_it_unknown_and_says_which() {
         let left = || time;
         let mut limits = Limits::new(&left);
         limits.bytes = 1 << 18;
-        let verdict = check(&history, Options::new(Model::Kv), &limits).unwrap();
+        let strings = settings(DataModel::Kv, Level::Linearizable, Some(Value::Nil));
+        let verdict = analyze(&history, &strings, &limits).unwrap();
         let [doubt] = &verdict.doubts[..] else {
             panic!("{verdict:?}");
         };
@@ -199,6 +200,7 @@ fn a_hard_key_leaves_time_for_the_others() {
     ));
     let looks = std::cell::Cell::new(0);
     let left = || Duration::from_secs(40_u64.saturating_sub(looks.replace(looks.get() + 1)));
-    let verdict = check(&history, Options::new(Model::Kv), &Limits::new(&left)).unwrap();
-    assert_eq!((verdict.findings.len(), verdict.doubts.len()), (1, 1));
+    let strings = settings(DataModel::Kv, Level::Linearizable, Some(Value::Nil));
+    let verdict = analyze(&history, &strings, &Limits::new(&left)).unwrap();
+    assert_eq!((verdict.anomalies.len(), verdict.doubts.len()), (1, 1));
 }

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use mvm_text::{listed, quoted};
 use serde::{Deserialize, Serialize};
 
 use crate::operations::Function;
@@ -107,6 +106,7 @@ impl fmt::Display for WorkloadKind {
 }
 
 /// Another name of [`ConsistencyLevel::Linearizable`].
+#[cfg(any(feature = "clap", feature = "schemars"))]
 const STRICT_SERIALIZABLE: &str = "strict-serializable";
 
 /// The consistency level that a system guarantees, from the strongest to the weakest.
@@ -128,26 +128,6 @@ pub enum ConsistencyLevel {
     ReadCommitted,
 }
 
-impl ConsistencyLevel {
-    const ALL: [ConsistencyLevel; 4] = [
-        ConsistencyLevel::Linearizable,
-        ConsistencyLevel::Serializable,
-        ConsistencyLevel::SnapshotIsolation,
-        ConsistencyLevel::ReadCommitted,
-    ];
-
-    /// Parses the name of a level. The error suggests none: the most similar name is often that of a weaker check.
-    ///
-    /// This is not `FromStr`, whose method would clash with that of `clap::ValueEnum`.
-    #[doc(hidden)]
-    pub fn parse(name: &str) -> Result<ConsistencyLevel, UnknownLevel> {
-        let alias = (name == STRICT_SERIALIZABLE).then_some(ConsistencyLevel::Linearizable);
-        let mut levels = ConsistencyLevel::ALL.into_iter();
-        let level = levels.find(|level| level.to_string() == name).or(alias);
-        level.ok_or_else(|| UnknownLevel(name.to_owned()))
-    }
-}
-
 impl fmt::Display for ConsistencyLevel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(match self {
@@ -158,16 +138,6 @@ impl fmt::Display for ConsistencyLevel {
         })
     }
 }
-
-/// A name that no consistency level has.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{} is not a consistency level; from the strongest to the weakest, they are {STRICT_SERIALIZABLE} or {}",
-    quoted(.0),
-    listed(ConsistencyLevel::ALL)
-)]
-pub struct UnknownLevel(String);
 
 /// Schemas leave out serde's aliases, and an editor would mark this one as a mistake.
 #[cfg(feature = "schemars")]

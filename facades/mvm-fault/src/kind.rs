@@ -1,7 +1,8 @@
-//! The five kinds of faults that the released interface names. `nemesis` has all kinds that workloads inject.
+//! The five kinds of faults that the released interface names.
 
 use std::{fmt, str::FromStr};
 
+use mvm_fault_core::NemesisKind;
 use mvm_text::quoted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,5 +64,17 @@ impl FromStr for FaultKind {
         let mut kinds = FaultKind::ALL.iter().copied();
         let found = kinds.find(|kind| kind.name() == text.trim());
         found.ok_or_else(|| UnknownFaultKind(text.to_owned()))
+    }
+}
+
+impl From<FaultKind> for NemesisKind {
+    fn from(kind: FaultKind) -> NemesisKind {
+        match kind {
+            FaultKind::Partition => NemesisKind::Partition,
+            FaultKind::Pause => NemesisKind::Pause,
+            FaultKind::Power => NemesisKind::Power,
+            FaultKind::Clock => NemesisKind::Clock,
+            FaultKind::Crash => NemesisKind::Crash,
+        }
     }
 }

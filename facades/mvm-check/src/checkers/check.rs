@@ -1,15 +1,9 @@
 //! The first interface of the checkers, with seven models, four levels and findings as sentences. Its types cannot grow, so it converts
 //! to and from those of [`super::analyze()`].
 
-use mvm_text::quoted;
+use mvm_check_core::checkers::analyze_unvalidated;
 
-use super::{
-    Analysis, Consistency, DataModel, Finding, Level, Limits, Model, Settings, Verdict,
-    analyze::with_and_without_keys,
-    anomalies::Anomaly,
-    text::{self, Paragraph},
-    verdict::name_of,
-};
+use super::{CheckError, Consistency, DataModel, Level, Limits, Model, Settings, Verdict};
 use crate::operations::{History, Value};
 
 /// What is checked.
@@ -41,35 +35,6 @@ impl Options {
     }
 }
 
-/// Why a history cannot be judged by a model.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CheckError {
-    /// It belongs to another model.
-    #[error("the model has no operation {}, which event {event} calls", quoted(.function))]
-    Function {
-        /// What was called.
-        function: &'static str,
-        /// Where.
-        event: u32,
-    },
-    /// An operation lacks what it needs.
-    #[error("event {event} has the wrong value for {function}: {value}")]
-    Value {
-        /// What was called.
-        function: &'static str,
-        /// Where.
-        event: u32,
-        /// What it has.
-        value: String,
-    },
-    /// The promise is weaker than [`Model::weakest`].
-    #[error("the model does not support this consistency level")]
-    Consistency,
-    /// The model is not judged event by event.
-    #[error("only registers and strings can be checked event by event")]
-    Online,
-}
-
 /// Checks a history. [`super::analyze()`] has more models and levels, and findings as data.
 pub fn check(
     history: &History,
@@ -86,7 +51,7 @@ pub fn check(
             event: other.called,
         });
     }
-    Ok(Verdict::from(&with_and_without_keys(
+    Ok(Verdict::from_core(&analyze_unvalidated(
         history,
         &options.into(),
         limits,
@@ -110,34 +75,13 @@ impl From<Options> for Settings {
             Consistency::SnapshotIsolation => Level::SnapshotIsolation,
             Consistency::ReadCommitted => Level::ReadCommitted,
         };
-        Settings {
-            level,
-            initial: matches!(options.model, Model::Register | Model::Kv).then_some(Value::Nil),
-            at_least_once: options.at_least_once,
-            may_be_negative: options.may_be_negative,
-            has_ended: options.has_ended,
-            ..Settings::new(model)
-        }
-    }
-}
-
-impl From<&Analysis> for Verdict {
-    fn from(analysis: &Analysis) -> Verdict {
-        let finding = |anomaly: &Anomaly| Finding {
-            name: text::name(&anomaly.detail).one,
-            key: name_of(&anomaly.key),
-            sentences: Paragraph::of(anomaly).into_sentences(),
-        };
-        Verdict {
-            operations: analysis.operations,
-            findings: analysis.anomalies.iter().map(finding).collect(),
-            doubts: analysis.doubts.clone(),
-            notes: [
-                analysis.overview(),
-                analysis.warnings.clone(),
-                analysis.notes.clone(),
-            ]
-            .concat(),
-        }
+        let mut settings = Settings::new(model);
+        settings.level = level;
+        settings.initial =
+            matches!(options.model, Model::Register | Model::Kv).then_some(Value::Nil);
+        settings.at_least_once = options.at_least_once;
+        settings.may_be_negative = options.may_be_negative;
+        settings.has_ended = options.has_ended;
+        settings
     }
 }
