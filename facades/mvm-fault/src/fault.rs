@@ -201,7 +201,8 @@ impl Fault {
         }
     }
 
-    /// Checks the fault's values. Only the lab can check that its machines, disks and processes exist.
+    /// Checks the fault's values. Only the lab can check that its machines, disks and processes
+    /// exist.
     ///
     /// # Errors
     ///

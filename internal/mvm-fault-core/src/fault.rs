@@ -152,7 +152,8 @@ impl Fault {
         }
     }
 
-    /// Checks the fault's values. Only the lab can check that its machines, disks and processes exist.
+    /// Checks the fault's values. Only the lab can check that its machines, disks and processes
+    /// exist.
     ///
     /// # Errors
     ///
@@ -276,9 +277,10 @@ fn describe(fault: &Fault, out: &mut Formatter<'_>) -> fmt::Result {
             ..
         } => {
             write!(out, "disk {disk} has a latency of {}", show(*latency))?;
-            match jitter.is_zero() {
-                true => Ok(()),
-                false => write!(out, " to {}", show(latency.saturating_add(*jitter))),
+            if jitter.is_zero() {
+                Ok(())
+            } else {
+                write!(out, " to {}", show(latency.saturating_add(*jitter)))
             }
         }
         Fault::DiskStall { disk, .. } => write!(out, "disk {disk} stalls"),

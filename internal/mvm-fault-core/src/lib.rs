@@ -1,6 +1,7 @@
 //! The faults that mvm-ci injects, as values: their targets, valid ranges, JSON form and wording.
 //!
-//! Scripts, Rust tests, workloads, events and reports all use [`Fault`]. This crate does no I/O; `mvm-lab-core` injects faults.
+//! Scripts, Rust tests, workloads, events and reports all use [`Fault`]. This crate does no I/O;
+//! `mvm-lab-core` injects faults.
 
 #![forbid(unsafe_code)]
 

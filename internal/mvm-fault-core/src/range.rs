@@ -16,14 +16,14 @@ pub(crate) const FLAP_PHASE: RangeInclusive<Duration> = FLAP_PHASE_MIN..=DAY.sat
 pub(crate) const DELAY: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
 /// The guest's agent wakes up at most once in a millisecond.
 pub(crate) const STROBE_EVERY: RangeInclusive<Duration> = Duration::from_millis(1)..=DAY;
-/// What adjtimex(2) accepts.
+/// The range that adjtimex(2) accepts.
 pub(crate) const DRIFT_PPM: RangeInclusive<f64> = -100_000.0..=100_000.0;
 /// With a smaller share, a machine stops for seconds at a time and its monitor does not respond.
 pub(crate) const CPU_LIMIT: RangeInclusive<f64> = 0.01..=1.0;
 /// Three hundred years: more than the range of the kernel's dates.
 const JUMP_SECONDS: RangeInclusive<f64> = -1e10..=1e10;
 
-/// Why a fault is not valid in any lab.
+/// The reason why a fault is not valid in any lab.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "each message describes its fields")]

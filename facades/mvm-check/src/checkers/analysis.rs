@@ -21,7 +21,7 @@ pub fn analyze(
 pub struct Analysis(inner::Analysis);
 
 impl Analysis {
-    /// The worst of what was found.
+    /// Returns invalid if there is an anomaly, and otherwise unknown if there is a doubt.
     pub fn validity(&self) -> Validity {
         self.0.validity()
     }

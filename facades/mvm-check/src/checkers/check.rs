@@ -1,29 +1,29 @@
-//! The first interface of the checkers, with seven models, four levels and findings as sentences. Its types cannot grow, so it converts
-//! to and from those of [`super::analyze()`].
+//! The check with seven models and four levels, whose findings are sentences.
 
 use mvm_check_core::checkers::analyze_unvalidated;
 
 use super::{CheckError, Consistency, DataModel, Level, Limits, Model, Settings, Verdict};
 use crate::operations::{History, Value};
 
-/// What is checked.
+/// The model and the guarantees that a history is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// What the system is to be.
+    /// The data model.
     pub model: Model,
-    /// What is promised. It must be at least [`Model::weakest`].
+    /// The consistency level. It must be at least [`Model::weakest`].
     pub consistency: Consistency,
     /// Whether a queue may deliver an element more than once.
     pub at_least_once: bool,
-    /// Whether an account may have less than nothing.
+    /// Whether a balance may be negative.
     pub may_be_negative: bool,
-    /// Whether the history is there to its end. Before that, an element that is missing from a queue, or from a set that may be late, is
-    /// not lost. All else that is found then stays true, whatever follows.
+    /// Whether the history is complete. Until then, an element that is missing from a queue, or
+    /// from a set with stale reads, does not count as lost. No later event undoes any other
+    /// finding.
     pub has_ended: bool,
 }
 
 impl Options {
-    /// The strongest promise of a model.
+    /// Returns the strongest guarantees of a model.
     pub const fn new(model: Model) -> Options {
         Options {
             model,

@@ -1,4 +1,5 @@
-//! The models and consistency levels that a history is checked against, with the names that flags, topology files and messages use.
+//! The models and consistency levels that a history is checked against, with the names that flags,
+//! topology files and messages use.
 
 use std::fmt;
 
@@ -149,11 +150,12 @@ fn add_alias(schema: &mut schemars::Schema) {
     }
 }
 
-/// A [`ConsistencyLevel`] as the checkers take it: ordered from the strongest to the weakest, and with the name that transactions have for
-/// the strongest.
+/// A [`ConsistencyLevel`] as the checkers take it: ordered from the strongest to the weakest, and
+/// with the name that transactions have for the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consistency {
-    /// One order of all operations explains what was seen, and keeps to real time. For single objects: linearizable.
+    /// One order of all operations explains what was seen, and keeps to real time. For single
+    /// objects: linearizable.
     StrictSerializable,
     /// One order of all transactions explains what was seen.
     Serializable,

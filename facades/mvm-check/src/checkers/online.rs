@@ -12,7 +12,8 @@ pub struct Online {
 }
 
 impl Online {
-    /// A checker of registers or strings.
+    /// Creates a checker of registers or strings. `work` limits each check of a key; a million
+    /// takes about a second.
     pub fn new(model: Model, work: u64) -> Result<Online, CheckError> {
         let model = Settings::from(Options::new(model)).model;
         Ok(Online {
@@ -21,7 +22,7 @@ impl Online {
         })
     }
 
-    /// Takes the next event, and checks its key if that is at rest now.
+    /// Adds the next event, and checks its key if no operation on it is open.
     pub fn push(&mut self, event: Event) -> Result<(), OnlineError> {
         let results =
             |analysis: &inner::Analysis| analysis.anomaly_count() + analysis.doubts().len();

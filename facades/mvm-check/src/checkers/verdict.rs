@@ -5,7 +5,7 @@ use std::fmt;
 use mvm_check_core::checkers::{self as inner, Doubt, Paragraph, Validity};
 use mvm_text::counted;
 
-/// What is wrong.
+/// One anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The anomaly's name, as `stale read` or `G1c`.
@@ -16,16 +16,16 @@ pub struct Finding {
     pub sentences: Vec<String>,
 }
 
-/// A checker's answer.
+/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// How many operations were judged.
+    /// The number of operations that were checked.
     pub operations: usize,
-    /// What is wrong.
+    /// The anomalies.
     pub findings: Vec<Finding>,
-    /// What could not be decided.
+    /// The parts of the history that could not be decided.
     pub doubts: Vec<Doubt>,
-    /// What is worth knowing and breaks no promise.
+    /// Remarks that do not change the verdict.
     pub notes: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ impl Verdict {
         }
     }
 
-    /// The worst of what was found.
+    /// Returns invalid if there is an anomaly, and otherwise unknown if there is a doubt.
     pub fn validity(&self) -> Validity {
         match (self.findings.is_empty(), self.doubts.is_empty()) {
             (false, _) => Validity::Invalid,
@@ -82,7 +82,7 @@ impl Verdict {
     }
 }
 
-/// A report for people, of whole lines.
+/// A report in which each line ends with a newline.
 impl fmt::Display for Verdict {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = counted(self.operations, "operation", "operations");

@@ -1,4 +1,4 @@
-//! How long the checkers take for recorded histories, and for a hundred thousand transactions.
+//! Measures the checkers on recorded histories, and on a hundred thousand transactions.
 //!
 //! Prints one line of JSON per measurement; `cargo xtask bench check` prints them as a table.
 
@@ -23,7 +23,7 @@ use mvm_check_core::{
 };
 use serde_json::json;
 
-/// What is measured, by its path from the folder of recorded histories.
+/// The measured files, relative to the folder of recorded histories.
 const SINGLE: [(&str, DataModel); 8] = [
     ("kv/c50-ok.txt", DataModel::Kv),
     ("scale/cas5-1k-p10.jsonl.gz", DataModel::Register),
@@ -42,18 +42,19 @@ const GOAL_MS: f64 = 2000.0;
 const GOAL_MB: f64 = 1000.0;
 
 fn main() {
-    // `cargo test --benches` is to say that it starts.
+    // `cargo test --benches` only checks that the bench starts.
     let whole = std::env::args().any(|argument| argument == "--bench");
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/histories");
     let folder = std::env::var_os("SHARED_HISTORIES").map_or(beside, PathBuf::from);
-    match whole && folder.is_dir() {
-        true => recorded(&folder),
-        false => eprintln!("recorded histories are left out; SHARED_HISTORIES names their folder"),
+    if whole && folder.is_dir() {
+        recorded(&folder)
+    } else {
+        eprintln!("recorded histories are left out; SHARED_HISTORIES names their folder")
     }
     let count = if whole { 100_000 } else { 1000 };
     let text = transactions(count);
     let (history, _) = read(text.as_bytes(), HistoryLimits::default()).unwrap();
-    let took = judge(&history, DataModel::Append, Validity::Valid);
+    let took = time_check(&history, DataModel::Append, Validity::Valid);
     print(
         &format!("{count} transactions on lists"),
         took,
@@ -75,16 +76,17 @@ fn recorded(folder: &Path) {
         .collect();
     let twice = logs.iter().chain(&logs);
     let took = twice
-        .map(|(log, expected)| judge(log, DataModel::Register, *expected))
+        .map(|(log, expected)| time_check(log, DataModel::Register, *expected))
         .sum();
     print("etcd, 100 histories", took, Some(106.0));
     for (name, model) in SINGLE {
-        let expected = match name.contains("stale") {
-            true => Validity::Invalid,
-            false => Validity::Valid,
+        let expected = if name.contains("stale") {
+            Validity::Invalid
+        } else {
+            Validity::Valid
         };
         let history = load(&folder.join(name));
-        print(name, judge(&history, model, expected), Some(GOAL_MS));
+        print(name, time_check(&history, model, expected), Some(GOAL_MS));
     }
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let peak = status
@@ -108,15 +110,16 @@ fn print(name: &str, took: Duration, at_most: Option<f64>) {
 fn load(path: &Path) -> History {
     let mut bytes = Vec::new();
     let mut file = BufReader::new(File::open(path).unwrap());
-    match path.extension().is_some_and(|extension| extension == "gz") {
-        true => flate2::read::GzDecoder::new(file).read_to_end(&mut bytes),
-        false => file.read_to_end(&mut bytes),
+    if path.extension().is_some_and(|extension| extension == "gz") {
+        flate2::read::GzDecoder::new(file).read_to_end(&mut bytes)
+    } else {
+        file.read_to_end(&mut bytes)
     }
     .unwrap();
     read(&bytes[..], HistoryLimits::default()).unwrap().0
 }
 
-fn judge(history: &History, model: DataModel, expected: Validity) -> Duration {
+fn time_check(history: &History, model: DataModel, expected: Validity) -> Duration {
     let mut settings = Settings::new(model);
     settings.initial = matches!(model, DataModel::Register | DataModel::Kv).then_some(Value::Nil);
     let begun = Instant::now();
@@ -127,7 +130,8 @@ fn judge(history: &History, model: DataModel, expected: Validity) -> Duration {
     took
 }
 
-/// Ten clients at once, each transaction with one append and one read, on lists of up to a hundred elements.
+/// Ten clients at once, each transaction with one append and one read, on lists of up to a hundred
+/// elements.
 fn transactions(count: usize) -> String {
     let (mut lines, mut lists) = (String::new(), vec![Vec::new(); count / 1000 * 10 + 10]);
     for round in 0..count / 10 {

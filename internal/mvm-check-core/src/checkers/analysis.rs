@@ -15,23 +15,24 @@ use crate::operations::{CutOff, Operation, Source, Value};
 /// So many anomalies of each kind are kept; the others are only counted.
 pub(super) const KEPT_MAX: usize = 20;
 
-/// What a check found. It displays as a report for people.
+/// The result of a check. It displays as a report.
 #[derive(Clone, Debug, Default)]
 pub struct Analysis {
     pub(super) question: Option<(DataModel, Level)>,
     pub(super) operations: usize,
     pub(super) anomalies: Vec<Anomaly>,
-    /// How many anomalies of each kind there are, in the order in which the kinds were found.
+    /// The number of anomalies of each kind, in the order in which the kinds were found.
     pub(super) totals: Vec<(Name, usize)>,
     pub(super) doubts: Vec<Doubt>,
-    /// What may be wrong with the file.
+    /// Possible problems of the history's file.
     pub(super) warnings: Vec<String>,
     pub(super) notes: Vec<String>,
     /// Of an invalid history of transactions.
     pub(super) levels: Option<Levels>,
 }
 
-/// Which levels a history of transactions violates and satisfies. A level that could not be decided is in neither list.
+/// The levels that a history of transactions violates and satisfies. A level that could not be
+/// decided is in neither list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Levels {
     pub(super) violated: Vec<Level>,
@@ -65,7 +66,7 @@ impl Analysis {
         &self.notes
     }
 
-    /// The worst of what was found.
+    /// Returns invalid if there is an anomaly, and otherwise unknown if there is a doubt.
     pub fn validity(&self) -> Validity {
         match (self.anomalies.is_empty(), self.doubts.is_empty()) {
             (false, _) => Validity::Invalid,
@@ -93,7 +94,7 @@ impl Analysis {
         events.filter(|event| *event != u32::MAX).collect()
     }
 
-    /// Nothing is found yet in a history of so many operations.
+    /// Returns an empty result for a history with this many operations.
     pub(super) fn of(operations: usize) -> Analysis {
         Analysis {
             operations,
@@ -101,7 +102,8 @@ impl Analysis {
         }
     }
 
-    /// Reports an anomaly. Its operations are only looked at if it is kept; their sources are added later.
+    /// Reports an anomaly. Its operations are only looked at if it is kept; their sources are added
+    /// later.
     pub(super) fn report<'a>(
         &mut self,
         detail: impl Into<Detail>,

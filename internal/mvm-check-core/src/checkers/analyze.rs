@@ -1,7 +1,7 @@
-//! The way from a history to its analysis, around the checker of its model.
+//! The steps of an analysis before and after the checker of its model.
 //!
-//! A file leaves some things open: whether its pairs are keys, and whether its order or its times are right. A history is invalid only
-//! if it is so in each of these readings.
+//! A file leaves some things open: whether its pairs are keys, and whether its order or its times
+//! are right. A history is invalid only if it is so in each of these readings.
 
 use mvm_text::{listed, quoted};
 
@@ -11,14 +11,15 @@ use super::{
 };
 use crate::operations::{Dialect, Function, History, Operation, Outcome, Source, Value};
 
-/// Why a history cannot be checked.
+/// The reason why a history cannot be checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AnalysisError {
     /// No model was named, and not exactly one fits.
-    #[error("{}; choose one with --model", match .models.is_empty() {
-        true => "no model fits the history".to_owned(),
-        false => format!("several models fit the history: {}", listed(.models)),
+    #[error("{}; choose one with --model", if .models.is_empty() {
+        "no model fits the history".to_owned()
+    } else {
+        format!("several models fit the history: {}", listed(.models))
     })]
     Undetected {
         /// Those that fit.
@@ -56,7 +57,7 @@ pub enum AnalysisError {
         /// The value, shortened.
         value: String,
     },
-    /// The first value is none of the model.
+    /// The initial value does not fit the model.
     #[error("the {model} model cannot use --initial {value}")]
     Initial {
         /// The model.
@@ -79,11 +80,11 @@ pub fn analyze(
     if !model.levels().contains(&level) {
         return Err(AnalysisError::Level { model, level });
     }
-    if let Some(error) = of_another_model(history, settings) {
+    if let Some(error) = wrong_model_error(history, settings) {
         return Err(error);
     }
     let mut analysis = analyze_unvalidated(history, settings, limits)
-        .map_err(|error| located(error, history, model))?;
+        .map_err(|error| locate_error(error, history, model))?;
     let has_success = history
         .operations
         .iter()
@@ -100,21 +101,24 @@ pub fn analyze(
     Ok(analysis)
 }
 
-/// An error if the model knows no operation of the history, or if another one knows an operation that changes the state.
-fn of_another_model(history: &History, settings: &Settings) -> Option<AnalysisError> {
+/// An error if the model knows no operation of the history, or if another one knows an operation
+/// that changes the state.
+fn wrong_model_error(history: &History, settings: &Settings) -> Option<AnalysisError> {
     let model = settings.model;
     let all = || history.operations.iter().zip(&history.sources);
     let (first, source) =
         all().find(|(operation, source)| model.function(operation, source).is_none())?;
     let fitting = vocabulary::fitting(history);
     let (function, source) =
-        match all().all(|(operation, source)| model.function(operation, source).is_none()) {
-            true => (vocabulary::name(first, source), source),
-            false if fitting.is_empty() || fitting.contains(&model) => return None,
-            false => Selection::of(history, settings)
+        if all().all(|(operation, source)| model.function(operation, source).is_none()) {
+            (vocabulary::name(first, source), source)
+        } else if fitting.is_empty() || fitting.contains(&model) {
+            return None;
+        } else {
+            Selection::of(history, settings)
                 .obscure
                 .pop_first()
-                .map(|(name, (_, source))| (name, source))?,
+                .map(|(name, (_, source))| (name, source))?
         };
     let (function, place) = (function.to_owned(), text::reference(source));
     Some(AnalysisError::Function {
@@ -126,7 +130,7 @@ fn of_another_model(history: &History, settings: &Settings) -> Option<AnalysisEr
 }
 
 /// Names the operation of an error as its file does.
-fn located(error: CheckError, history: &History, model: DataModel) -> AnalysisError {
+fn locate_error(error: CheckError, history: &History, model: DataModel) -> AnalysisError {
     match error {
         // No event has that number.
         CheckError::Value {
@@ -167,11 +171,11 @@ pub fn analyze_unvalidated(
     limits: &Limits<'_>,
 ) -> Result<Analysis, CheckError> {
     if !history.may_have_keys {
-        return selected(history, settings, limits);
+        return check_known_operations(history, settings, limits);
     }
     let (mut keyed, single) = match (
-        selected(&history.with_keys(), settings, limits),
-        selected(history, settings, limits),
+        check_known_operations(&history.with_keys(), settings, limits),
+        check_known_operations(history, settings, limits),
     ) {
         (Ok(keyed), Ok(single)) => (keyed, single),
         // The model can use only one reading.
@@ -192,15 +196,16 @@ pub fn analyze_unvalidated(
 }
 
 /// Checks the operations that the model knows.
-fn selected(
+fn check_known_operations(
     history: &History,
     settings: &Settings,
     limits: &Limits<'_>,
 ) -> Result<Analysis, CheckError> {
     let selection = Selection::of(history, settings);
-    let mut analysis = match selection.history.operations.is_empty() {
-        true => Analysis::default(),
-        false => by_order_and_by_time(&selection.history, settings, limits)?,
+    let mut analysis = if selection.history.operations.is_empty() {
+        Analysis::default()
+    } else {
+        check_by_order_and_time(&selection.history, settings, limits)?
     };
     analysis.operations = history.operations.len();
     selection.explain(settings, &mut analysis);
@@ -220,18 +225,19 @@ fn selected(
     Ok(analysis)
 }
 
-/// Checks a history in the order of its events. If that is invalid and its times disagree, checks it in their order too.
-fn by_order_and_by_time(
+/// Checks a history in the order of its events. If that is invalid and its times disagree, checks
+/// it in their order too.
+fn check_by_order_and_time(
     history: &History,
     settings: &Settings,
     limits: &Limits<'_>,
 ) -> Result<Analysis, CheckError> {
-    let mut analysis = with_hint(history, settings, limits)?;
+    let mut analysis = check_with_hint(history, settings, limits)?;
     let Some(invocation) = history.first_time_reversal() else {
         return Ok(analysis);
     };
     if analysis.validity() == Validity::Invalid {
-        analysis = with_hint(&history.ordered_by_time(), settings, limits)?;
+        analysis = check_with_hint(&history.ordered_by_time(), settings, limits)?;
         if analysis.validity() == Validity::Valid {
             let reason = "the history is invalid in the order of its events, and valid in the order of their times; sort it by time if \
                           the times are right, or remove them if the order is";
@@ -248,8 +254,9 @@ fn by_order_and_by_time(
     Ok(analysis)
 }
 
-/// Checks a history. If it is invalid, but valid as Jepsen's checker of its model would see it, names the flag for that.
-fn with_hint(
+/// Checks a history. If it is invalid, but valid as Jepsen's checker of its model would see it,
+/// names the flag for that.
+fn check_with_hint(
     history: &History,
     settings: &Settings,
     limits: &Limits<'_>,

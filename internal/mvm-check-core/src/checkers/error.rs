@@ -2,31 +2,31 @@
 
 use mvm_text::quoted;
 
-/// Why a history cannot be judged by a model.
+/// The reason why a history cannot be checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
     /// It belongs to another model.
     #[error("the model has no operation {}, which event {event} calls", quoted(.function))]
     Function {
-        /// What was called.
+        /// The name of the operation.
         function: &'static str,
-        /// Where.
+        /// The index of the event.
         event: u32,
     },
-    /// An operation lacks what it needs.
+    /// An operation has a value that the model cannot use.
     #[error("event {event} has the wrong value for {function}: {value}")]
     Value {
-        /// What was called.
+        /// The name of the operation.
         function: &'static str,
-        /// Where.
+        /// The index of the event.
         event: u32,
-        /// What it has.
+        /// The operation's value.
         value: String,
     },
     /// The model does not support the consistency level.
     #[error("the model does not support this consistency level")]
     Consistency,
-    /// The model is not judged event by event.
+    /// The model has no online checker.
     #[error("only registers and strings can be checked event by event")]
     Online,
 }

@@ -1,4 +1,5 @@
-//! Checkers for histories of any system. Each decides valid, invalid or unknown, within limits of time and memory.
+//! Checkers for histories of any system. Each decides valid, invalid or unknown, within limits of
+//! time and memory.
 //!
 //! ```
 //! use std::time::Duration;
@@ -8,22 +9,27 @@
 //!     operations::{ReadOptions, read_with},
 //! };
 //!
-//! let file = "{:process 0, :type :invoke, :f :write, :value 1} {:process 0, :type :ok, :f :write, :value 1}
-//!             {:process 1, :type :invoke, :f :read, :value nil} {:process 1, :type :ok, :f :read, :value nil}";
+//! let file = "{:process 0, :type :invoke, :f :write, :value 1}
+//!             {:process 0, :type :ok, :f :write, :value 1}
+//!             {:process 1, :type :invoke, :f :read, :value nil}
+//!             {:process 1, :type :ok, :f :read, :value nil}";
 //! let (history, _) = read_with(file.as_bytes(), ReadOptions::default())?;
-//! let analysis = analyze(&history, &Settings::detect(&history)?, &Limits::new(&|| Duration::MAX))?;
+//! let limits = Limits::new(&|| Duration::MAX);
+//! let analysis = analyze(&history, &Settings::detect(&history)?, &limits)?;
 //! assert_eq!(analysis.validity(), Validity::Invalid);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! ```text
-//!  History ──▶ analyze ──▶ selection ──▶ registers, transactions, collections, locks, sums ──▶ anomalies ──▶ text, json
+//!  History ──▶ analyze ──▶ selection ──▶ the model's checker ──▶ anomalies ──▶ text, json
 //! ```
 //!
-//! A history is invalid only if no correct system produces it. Where a checker cannot know, the verdict is unknown.
+//! A history is invalid only if no correct system produces it. Where a checker cannot know, the
+//! verdict is unknown.
 //!
-//! A history that is still growing can be checked too: no later event explains an earlier result, and an open operation may or may not
-//! have taken effect. Only what is missing may still appear ([`Settings::has_ended`]). [`Online`] checks registers as events arrive.
+//! A history that is still growing can be checked too: no later event explains an earlier result,
+//! and an open operation may or may not have taken effect. Only what is missing may still appear
+//! ([`Settings::has_ended`]). [`Online`] checks registers as events arrive.
 
 // The question.
 mod limits;

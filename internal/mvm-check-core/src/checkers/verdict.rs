@@ -4,14 +4,14 @@ use std::fmt;
 
 use crate::operations::Value;
 
-/// Whether a history may have been so.
+/// Whether a correct system can produce a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Validity {
-    /// It may: there is an order that explains it, or no rule is broken.
+    /// An order of the operations explains the history, or no rule is violated.
     Valid,
-    /// A limit ended the check before it knew.
+    /// The check could not decide, for example because of a limit.
     Unknown,
-    /// It may not: no order explains it.
+    /// No order of the operations explains the history.
     Invalid,
 }
 
@@ -25,18 +25,18 @@ impl fmt::Display for Validity {
     }
 }
 
-/// What could not be decided.
+/// A part of a history that could not be decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Doubt {
     /// The object, if there are several.
     pub key: Option<String>,
-    /// How many operations it has.
+    /// The number of its operations.
     pub operations: usize,
-    /// Which limit ended the check.
+    /// The cause, such as the limit that ended the check.
     pub reason: String,
 }
 
-/// A key as text, nothing if there is only one object.
+/// Returns a key as a string; `None` if there is only one object.
 pub(super) fn name_of(key: &Value) -> Option<String> {
     (*key != Value::Nil).then(|| key.to_string())
 }

@@ -10,12 +10,12 @@ use super::{
     source::{Name, Names},
 };
 
-/// How large a history may become.
+/// The size limits of a history.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryLimits {
-    /// How many operations.
+    /// The maximum number of operations.
     pub operations: usize,
-    /// How many bytes all of them may take.
+    /// The maximum size of all operations.
     pub bytes: usize,
 }
 
@@ -28,7 +28,7 @@ impl Default for HistoryLimits {
     }
 }
 
-/// Why an event does not fit those before it.
+/// The reason why an event does not fit those before it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PairError {
     /// A process has one open operation at most.
@@ -161,9 +161,10 @@ impl Builder {
         }?;
         self.events += 1;
         self.bytes += bytes;
-        match self.bytes > self.limits.bytes {
-            true => Err(PairError::Bytes(self.limits.bytes)),
-            false => Ok(()),
+        if self.bytes > self.limits.bytes {
+            Err(PairError::Bytes(self.limits.bytes))
+        } else {
+            Ok(())
         }
     }
 
@@ -227,7 +228,7 @@ impl Builder {
     }
 }
 
-/// An [`Event`] with canonical values, and with what only a file can say.
+/// An [`Event`] with canonical values, and with the fields that only files have.
 pub(super) struct Record {
     pub(super) process: u64,
     pub(super) process_name: Option<Name>,
@@ -280,7 +281,8 @@ impl Display for Call {
     }
 }
 
-/// Marks the operations that were invoked at this event or later as final reads, as `final?` does in a file.
+/// Marks the operations that were invoked at this event or later as final reads, as `final?` does
+/// in a file.
 pub fn mark_final_reads(builder: &mut Builder, from: u64) {
     for (operation, source) in builder.operations.iter().zip(&mut builder.sources) {
         source.is_final |= u64::from(operation.called) >= from;

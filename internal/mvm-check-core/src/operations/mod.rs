@@ -1,7 +1,8 @@
 //! Histories of any system: the invocations and completions of its clients, in Jepsen's terms.
 //!
-//! This module has values, events, their pairing to operations, readers and a writer; [`crate::checkers`] checks them.
-//! Files, compression and encodings other than UTF-8 are the caller's business.
+//! This module has values, events, their pairing to operations, readers and a writer;
+//! [`crate::checkers`] checks them. Files, compression and encodings other than UTF-8 are the
+//! caller's business.
 //!
 //! ```text
 //!                 +-> maps (JSON, EDN) -+

@@ -1,9 +1,10 @@
-//! Checks registers and strings as events come. Histories of other models are checked again from their beginning, by
-//! [`crate::checkers::analyze()`].
+//! Checks registers and strings as events come. Histories of other models are checked again from
+//! their beginning, by [`crate::checkers::analyze()`].
 //!
-//! Each time that no operation on a key is open, what happened since the last such moment is checked, and all but the last few
-//! operations are forgotten. A key that is never at rest is checked in the end. The first value is null, and a cas that fails
-//! without an error found another value.
+//! Each time that no operation on a key is open, what happened since the last such moment is
+//! checked, and all but the last few operations are forgotten. A key that is never at rest is
+//! checked in the end. The first value is null, and a cas that fails without an error found another
+//! value.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -19,9 +20,9 @@ use crate::operations::{
 };
 
 /// So many checked operations of a key are kept at least, to explain a later violation.
-const REMEMBERED: usize = 16;
+const RECENT_OPERATIONS_MIN: usize = 16;
 
-/// Why an event cannot be checked.
+/// The reason why an event cannot be checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OnlineError {
     /// It does not fit those before it.
@@ -37,7 +38,7 @@ pub struct Online {
     model: DataModel,
     functions: [Function; 3],
     bounds: Bounds,
-    keys: HashMap<Value, Key>,
+    keys: HashMap<Value, KeyChecker>,
     /// By process, the key and the place of its open operation.
     open: HashMap<u64, (Value, usize)>,
     events: u32,
@@ -45,7 +46,8 @@ pub struct Online {
 }
 
 impl Online {
-    /// A checker of registers or strings. `work` bounds what each moment of rest may cost; a million takes about a second.
+    /// Creates a checker of registers or strings. `work` limits each check of a key; a million
+    /// takes about a second.
     pub fn new(model: DataModel, work: u64) -> Result<Online, CheckError> {
         let functions = match model {
             DataModel::Register => [Function::Read, Function::Write, Function::Cas],
@@ -68,7 +70,7 @@ impl Online {
         })
     }
 
-    /// Takes the next event, and checks its key if that is at rest now.
+    /// Adds the next event, and checks its key if no operation on it is open.
     pub fn push(&mut self, event: Event) -> Result<(), OnlineError> {
         let event = Event {
             key: event.key.map(Value::canonical),
@@ -90,7 +92,7 @@ impl Online {
 
     /// Checks what is left. An operation without a completion has an unknown outcome.
     pub fn finish(mut self) -> Result<Analysis, CheckError> {
-        let mut keys: Vec<&mut Key> = self.keys.values_mut().collect();
+        let mut keys: Vec<&mut KeyChecker> = self.keys.values_mut().collect();
         keys.sort_by_key(|key| key.operations.get(key.checked).map(|first| first.called));
         for key in keys {
             key.check(&mut self.analysis)?;
@@ -112,7 +114,7 @@ impl Online {
         let name = event.key.unwrap_or_default();
         let key = self.keys.entry(name.clone()).or_insert_with(|| {
             let object = Object::new(name.clone(), self.model == DataModel::Kv, &Value::Nil);
-            Key::new(object, self.bounds)
+            KeyChecker::new(object, self.bounds)
         });
         key.open += 1;
         (self.open).insert(event.process, (name.clone(), key.operations.len()));
@@ -167,29 +169,29 @@ const fn position(event: &Event) -> Position {
     }
 }
 
-struct Key {
+struct KeyChecker {
     /// Its steps and failures are filled in only to explain a violation.
     object: Object,
     search: Search<'static>,
     /// Those that are remembered, and then those that were not checked yet.
     operations: Vec<Operation>,
     sources: Vec<Source>,
-    /// How many of `operations` were checked.
+    /// The length of the checked prefix of `operations`.
     checked: usize,
-    /// How many were kept when others were last forgotten.
+    /// The number of operations that the last call of `forget` kept.
     kept: usize,
     /// Operations that completed before this time may be forgotten; 0 if none is.
     since: u32,
     open: usize,
-    /// How many operations were checked in all.
+    /// The total number of checked operations.
     total: usize,
     /// Whether there is nothing more to find: it has a violation, or a limit was reached.
     is_decided: bool,
 }
 
-impl Key {
-    fn new(object: Object, bounds: Bounds) -> Key {
-        Key {
+impl KeyChecker {
+    fn new(object: Object, bounds: Bounds) -> KeyChecker {
+        KeyChecker {
             object,
             search: Search::new(EMPTY, bounds, None),
             operations: Vec::new(),
@@ -261,13 +263,14 @@ impl Key {
         }
     }
 
-    /// Forgets the older operations, except the last acknowledged change and those that may still take effect.
+    /// Forgets the older operations, except the last acknowledged change and those that may still
+    /// take effect.
     fn forget(&mut self) {
-        if self.operations.len() < 2 * self.kept.max(REMEMBERED) {
+        if self.operations.len() < 2 * self.kept.max(RECENT_OPERATIONS_MIN) {
             return;
         }
         let is_change = |one: &Operation| one.outcome != Outcome::Fail && written(one).is_some();
-        let recent = self.operations.len() - REMEMBERED;
+        let recent = self.operations.len() - RECENT_OPERATIONS_MIN;
         let last_change = (self.operations[..recent].iter())
             .rposition(|one| is_change(one) && one.outcome == Outcome::Ok);
         let all = self.operations.drain(..).zip(self.sources.drain(..));

@@ -1,4 +1,5 @@
-//! Histories that still go on: no beginning of a right one is convicted, and a conviction stands whatever follows.
+//! Unfinished histories: no prefix of a correct one is invalid, and no later event undoes a
+//! violation.
 
 use super::{registers::Random, *};
 use crate::operations::{Builder, Event, Kind, Value};
@@ -10,7 +11,8 @@ const SEEDS: u64 = 10;
 /// A set, a queue, a lock, accounts and lists, which do one thing at a time.
 struct System {
     settings: Settings,
-    /// Whether some elements and amounts are added twice or not at all, and some locks given to two clients.
+    /// Whether some elements and amounts are added twice or not at all, and some locks given to two
+    /// clients.
     is_broken: bool,
     random: Random,
     /// No element and no token is used again.
@@ -19,7 +21,7 @@ struct System {
     lists: [Vec<Value>; 3],
     /// A copy that is behind.
     old: [Vec<Value>; 3],
-    /// What somebody took out of the queue and did not keep. It comes back after a while.
+    /// Elements that were dequeued and will be redelivered.
     away: Vec<Value>,
     accounts: [i64; 2],
     holders: Vec<usize>,
@@ -40,7 +42,7 @@ impl System {
         }
     }
 
-    /// What a client asks next.
+    /// Returns the next operation of a client.
     fn ask(&mut self, client: usize) -> (Function, Value) {
         self.last += 1;
         let element = Value::Int(self.last);
@@ -73,7 +75,7 @@ impl System {
     }
 
     /// Carries out an operation, or refuses it.
-    fn does(&mut self, client: usize, function: Function, given: &Value) -> (Kind, Value) {
+    fn execute(&mut self, client: usize, function: Function, given: &Value) -> (Kind, Value) {
         if self.random.below(10) == 0 {
             return (Kind::Fail, Value::Nil);
         }
@@ -81,9 +83,10 @@ impl System {
             self.old.clone_from(&self.lists);
             self.lists[0].append(&mut self.away);
         }
-        let times = match self.is_broken {
-            true => [0, 1, 1, 2][self.random.below(4)],
-            false => 1,
+        let times = if self.is_broken {
+            [0, 1, 1, 2][self.random.below(4)]
+        } else {
+            1
         };
         let answer = match function {
             Function::Add | Function::Enqueue => {
@@ -124,21 +127,23 @@ impl System {
         (Kind::Ok, answer)
     }
 
-    /// What those see who only read. With a weaker promise, they may be late.
+    /// Returns the state that reads see, which may be stale at a weaker level.
     fn shown(&mut self) -> [Vec<Value>; 3] {
         let may_be_late = self.settings.level != Level::Linearizable;
-        match may_be_late && self.random.below(2) == 0 {
-            true => self.old.clone(),
-            false => self.lists.clone(),
+        if may_be_late && self.random.below(2) == 0 {
+            self.old.clone()
+        } else {
+            self.lists.clone()
         }
     }
 
     fn transaction(&mut self, parts: &[Value], times: usize) -> Value {
         let reads = |part: &Value| part.as_list().unwrap()[2] == Value::Nil;
         let only_reads = parts.iter().all(reads);
-        let mut lists = match only_reads {
-            true => self.shown(),
-            false => self.lists.clone(),
+        let mut lists = if only_reads {
+            self.shown()
+        } else {
+            self.lists.clone()
         };
         let answer = Value::list(parts.iter().map(|part| {
             let Some([function, key, element]) = part.as_list() else {
@@ -159,7 +164,7 @@ impl System {
     }
 }
 
-struct Open {
+struct PendingOperation {
     function: Function,
     given: Value,
     /// If it took effect when it was called. Otherwise, it does when it is answered.
@@ -168,7 +173,7 @@ struct Open {
 
 fn simulated(settings: &Settings, is_broken: bool, seed: u64) -> Vec<Event> {
     let mut system = System::new(settings.clone(), is_broken, seed);
-    let mut open: [Option<Open>; CLIENTS] = std::array::from_fn(|_| None);
+    let mut open: [Option<PendingOperation>; CLIENTS] = std::array::from_fn(|_| None);
     let mut processes: [u64; CLIENTS] = std::array::from_fn(|client| client as u64);
     let (mut events, mut calls) = (Vec::new(), 0);
     while calls < CALLS || open.iter().any(Option::is_some) {
@@ -180,9 +185,9 @@ fn simulated(settings: &Settings, is_broken: bool, seed: u64) -> Vec<Event> {
                 calls += 1;
                 let (function, given) = system.ask(client);
                 let at_once = system.random.below(2) == 0;
-                let answer = at_once.then(|| system.does(client, function, &given));
+                let answer = at_once.then(|| system.execute(client, function, &given));
                 let value = given.clone();
-                open[client] = Some(Open {
+                open[client] = Some(PendingOperation {
                     function,
                     given,
                     answer,
@@ -194,12 +199,12 @@ fn simulated(settings: &Settings, is_broken: bool, seed: u64) -> Vec<Event> {
                 processes[client] += CLIENTS as u64;
                 (Kind::Info, lost.function, Value::Nil)
             }
-            Some(Open {
+            Some(PendingOperation {
                 function,
                 given,
                 answer,
             }) => {
-                let answer = answer.unwrap_or_else(|| system.does(client, function, &given));
+                let answer = answer.unwrap_or_else(|| system.execute(client, function, &given));
                 (answer.0, function, answer.1)
             }
         };
@@ -218,7 +223,7 @@ fn simulated(settings: &Settings, is_broken: bool, seed: u64) -> Vec<Event> {
     events
 }
 
-fn is_convicted(events: &[Event], settings: &Settings) -> bool {
+fn is_invalid(events: &[Event], settings: &Settings) -> bool {
     let mut builder = Builder::new(HistoryLimits::default());
     for event in events {
         builder.push(event.clone()).unwrap();
@@ -228,34 +233,35 @@ fn is_convicted(events: &[Event], settings: &Settings) -> bool {
     verdict.validity() == Validity::Invalid
 }
 
-/// After how many events a history is convicted while it goes on. From then on, and in the end, it must stay so.
+/// Returns the length of the shortest invalid prefix. Asserts that all longer prefixes and the
+/// complete history are invalid, too.
 #[track_caller]
-fn convicted_after(events: &[Event], settings: &Settings) -> Option<usize> {
-    let goes_on = Settings {
+fn invalid_after(events: &[Event], settings: &Settings) -> Option<usize> {
+    let unfinished = Settings {
         has_ended: false,
         ..settings.clone()
     };
-    let mut convicted = (1..=events.len()).map(|count| is_convicted(&events[..count], &goes_on));
-    let before = convicted.position(|convicted| convicted)?;
-    assert!(convicted.all(|convicted| convicted), "{settings:?}");
-    assert!(is_convicted(events, settings), "{settings:?}");
+    let mut invalid = (1..=events.len()).map(|count| is_invalid(&events[..count], &unfinished));
+    let before = invalid.position(|invalid| invalid)?;
+    assert!(invalid.all(|invalid| invalid), "{settings:?}");
+    assert!(is_invalid(events, settings), "{settings:?}");
     Some(before + 1)
 }
 
-/// All that can be promised.
-fn promises() -> Vec<Settings> {
+/// The models and levels that are simulated.
+fn all_settings() -> Vec<Settings> {
     let models = [
         DataModel::Set,
         DataModel::Queue,
         DataModel::Lock,
         DataModel::Bank,
     ];
-    let mut promises = models.map(Settings::new).to_vec();
-    promises.push(Settings {
+    let mut all_settings = models.map(Settings::new).to_vec();
+    all_settings.push(Settings {
         at_least_once: true,
         ..Settings::new(DataModel::Queue)
     });
-    promises.push(Settings {
+    all_settings.push(Settings {
         level: Level::Serializable,
         ..Settings::new(DataModel::Set)
     });
@@ -265,37 +271,38 @@ fn promises() -> Vec<Settings> {
         Level::SnapshotIsolation,
         Level::ReadCommitted,
     ] {
-        promises.push(Settings {
+        all_settings.push(Settings {
             level,
             ..Settings::new(DataModel::Append)
         });
     }
-    promises
+    all_settings
 }
 
 #[test]
 fn no_beginning_of_a_right_history_is_convicted() {
-    for settings in &promises() {
+    for settings in &all_settings() {
         for seed in 0..SEEDS {
             let events = simulated(settings, false, seed);
-            let convicted = convicted_after(&events, settings);
-            assert_eq!(convicted, None, "seed {seed}, {settings:?}");
+            let invalid = invalid_after(&events, settings);
+            assert_eq!(invalid, None, "seed {seed}, {settings:?}");
         }
     }
 }
 
 #[test]
 fn a_broken_promise_is_told_before_the_end() {
-    for settings in &promises() {
+    for settings in &all_settings() {
         let early = (0..SEEDS).filter(|seed| {
             let events = simulated(settings, true, *seed);
-            convicted_after(&events, settings).is_some_and(|count| count < events.len())
+            invalid_after(&events, settings).is_some_and(|count| count < events.len())
         });
         let early = early.count() as u64;
-        match settings.at_least_once {
+        if settings.at_least_once {
             // Elements may come twice.
-            true => assert_eq!(early, 0),
-            false => assert!(early > SEEDS / 2, "{early} of {SEEDS}, {settings:?}"),
+            assert_eq!(early, 0);
+        } else {
+            assert!(early > SEEDS / 2, "{early} of {SEEDS}, {settings:?}");
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct Description {
     pub(super) culprit: Option<usize>,
     /// The edges of a cycle among the operations.
     pub(super) cycle: Vec<Arrow>,
-    /// What the operations prove, in plain words, one sentence on each line.
+    /// The conclusion from the operations, one sentence per line.
     pub(super) conclusion: Vec<String>,
 }
 
@@ -113,7 +113,7 @@ impl Paragraph {
         }
     }
 
-    /// All below the heading.
+    /// Returns the lines below the heading.
     pub fn into_sentences(self) -> Vec<String> {
         [self.evidence, self.conclusion].concat()
     }

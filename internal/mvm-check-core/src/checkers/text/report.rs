@@ -87,7 +87,7 @@ impl Analysis {
         totals.chain(self.levels.iter().flat_map(levels)).collect()
     }
 
-    /// What follows the anomalies.
+    /// Returns the lines after the anomalies.
     fn remarks(&self) -> Vec<String> {
         let mut lines = self.overview();
         lines.extend(
@@ -122,9 +122,10 @@ fn in_one_line(anomaly: &Anomaly) -> String {
         line += &format!(" at {}", reference(&culprit.source));
     }
     // The meaning of a cycle follows the reasons for its edges.
-    let meaning = match description.cycle.is_empty() {
-        true => description.conclusion.first(),
-        false => description.conclusion.last(),
+    let meaning = if description.cycle.is_empty() {
+        description.conclusion.first()
+    } else {
+        description.conclusion.last()
     };
     meaning.map_or(line.clone(), |meaning| format!("{line}: {meaning}"))
 }
@@ -132,9 +133,10 @@ fn in_one_line(anomaly: &Anomaly) -> String {
 fn levels(levels: &Levels) -> [String; 2] {
     let is_undecided =
         levels.strongest_satisfied.is_empty() && !levels.violated.contains(&Level::ReadUncommitted);
-    let satisfied = match is_undecided {
-        true => "not decided".to_owned(),
-        false => listed(&levels.strongest_satisfied),
+    let satisfied = if is_undecided {
+        "not decided".to_owned()
+    } else {
+        listed(&levels.strongest_satisfied)
     };
     [
         format!("levels violated: {}", listed(&levels.violated)),

@@ -14,8 +14,9 @@ use crate::operations::{Builder, Event, Kind, Value};
 const VALID: &[&str] = &[];
 const UNKNOWN: &[&str] = &["unknown"];
 
-/// Expands entries such as `0 add 1` and `1 read [1]`, separated by semicolons, to an invocation and its success. A function may end with
-/// `?` for an unknown outcome or `!` for a failure. Entries such as `1 invoke read nil` are single events.
+/// Expands entries such as `0 add 1` and `1 read [1]`, separated by semicolons, to an invocation
+/// and its success. A function may end with `?` for an unknown outcome or `!` for a failure.
+/// Entries such as `1 invoke read nil` are single events.
 fn expanded(entries: &str) -> String {
     let expand = |entry: &str| {
         let [process, word, value] = entry.trim().splitn(3, ' ').collect::<Vec<_>>()[..] else {

@@ -1,4 +1,5 @@
-//! Small histories against a specification that tries every order. It shares no logic with the checker.
+//! Small histories against a specification that tries every order. It shares no logic with the
+//! checker.
 
 use fastrand::Rng;
 
@@ -10,7 +11,7 @@ use crate::{
 
 const SEEDS: u64 = 700;
 
-/// What becomes of the value; nothing if the result does not fit.
+/// Returns the next value; `None` if the result does not fit.
 fn next(value: &Value, operation: &Operation) -> Option<Value> {
     let Operation { given, answer, .. } = operation;
     let text = |value: &Value| value.as_text().unwrap_or_default().to_owned();
@@ -73,9 +74,10 @@ fn with_order(history: &History) -> Validity {
         }
         _ => false,
     };
-    match history.operations().iter().any(observes) {
-        true => Validity::Valid,
-        false => Validity::Unknown,
+    if history.operations().iter().any(observes) {
+        Validity::Valid
+    } else {
+        Validity::Unknown
     }
 }
 
@@ -196,7 +198,8 @@ fn a_first_value_that_explains_a_history_makes_it_unknown() {
             let first = [None, Some(0), Some(1)][seed as usize % 3];
             let (_, history) = small(System { first, ..system }, seed);
             let explains = |first: &&Value| is_valid(&history, &[(*first).clone()], level);
-            // A failed write is the likelier source of its value. Without real time, so is any write.
+            // A failed write is the likelier source of its value. Without real time, so is any
+            // write.
             let is_suspect = |first: &Value| {
                 history.operations().iter().any(|one| {
                     (one.outcome == Outcome::Fail && one.function != Function::Cas

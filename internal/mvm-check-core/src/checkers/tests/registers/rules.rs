@@ -1,4 +1,5 @@
-//! One row for each rule: the meaning of a failed cas, first values, null reads and sequential consistency.
+//! One row for each rule: the meaning of a failed cas, first values, null reads and sequential
+//! consistency.
 
 use super::*;
 use Validity::{Invalid, Unknown, Valid};
@@ -136,7 +137,7 @@ fn sequential_consistency_keeps_only_the_order_of_each_process() {
     ]);
 }
 
-/// Nothing tells in which order 40 appends took effect, and the read rules out all orders.
+/// The order of 40 appends is unconstrained, and the read rules out all orders.
 fn hard() -> String {
     let all = |kind| (0..40).map(move |one| format!("{one} {kind} append \"{one}-\" @hard; "));
     all("invoke").chain(all("ok")).collect::<String>() + "0 get \"\" @hard"
