@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mvm_queue_core::{
-    Attempt, Cursor, FencingToken, JobId, JobSpec, JobState, Stream, UnixMillis, WaitsFor,
+    Attempt, Cursor, FencingToken, JobId, JobState, Stream, UnixMillis, WaitsFor, generic::JobSpec,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,14 +13,14 @@ use crate::shape;
 
 /// A job, without the values of its secrets.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Job {
+pub struct Job<J = Value> {
     /// The job's id.
     #[schemars(with = "shape::Id")]
     pub id: JobId,
     /// The job as it was submitted.
     #[serde(flatten)]
     #[schemars(with = "shape::SpecFields")]
-    pub spec: JobSpec,
+    pub spec: JobSpec<J>,
     /// The current state.
     #[schemars(with = "shape::State")]
     pub state: JobState,
@@ -78,21 +78,21 @@ pub struct Job {
     /// The result that the worker reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "shape::Payload")]
-    pub result: Option<Value>,
+    pub result: Option<J>,
 }
 
 /// One job.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct JobRead {
+pub struct JobRead<J = Value> {
     /// The job.
-    pub job: Job,
+    pub job: Job<J>,
 }
 
 /// A page of the list of jobs.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Jobs {
+pub struct Jobs<J = Value> {
     /// May be short or empty even if there is a next page.
-    pub jobs: Vec<Job>,
+    pub jobs: Vec<Job<J>>,
     /// The cursor of the next page, if there is one.
     #[schemars(with = "Option<shape::Cursor>")]
     pub next: Option<Cursor>,

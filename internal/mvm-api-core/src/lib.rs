@@ -10,10 +10,11 @@
 
 mod ci;
 mod common;
+pub mod generic;
 mod jobs;
-#[doc(hidden)]
 pub mod local;
 mod node;
+mod parsed;
 mod schedules;
 mod schemas;
 pub mod shape;
@@ -23,17 +24,17 @@ mod work;
 pub use self::{
     ci::{Artifact, Artifacts, Delivered},
     common::{Problem, Read},
-    jobs::{Attempts, Changed, Chunk, End, Job, JobRead, Jobs, Log, Stats, Submitted},
+    jobs::{Attempts, Changed, Chunk, End, Log, Stats, Submitted},
     node::{
         BackupView, BackupsView, Cluster, Drain, Health, HostView, Member, NodeTicket, Ready,
         WorkerView,
     },
-    schedules::{Schedule, ScheduleSet, Schedules, SetSchedule},
+    parsed::{Claimed, Claims, Job, JobRead, Jobs, Schedule, Schedules, ShortClaim},
+    schedules::{ScheduleSet, SetSchedule},
     schemas::{BodyType, Schemas},
-    short::{NewJob, Publish, SetStatus, ShortClaim, ShortOffer},
+    short::{NewJob, Publish, SetStatus, ShortOffer},
     work::{
-        Claimed, Claims, Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker,
-        Renewed, Workers,
+        Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
     },
 };
 

@@ -1,8 +1,9 @@
 //! Requests and responses about schedules.
 
-use mvm_queue_core::{JobSpec, Missed, UnixMillis};
+use mvm_queue_core::{Missed, UnixMillis, generic::JobSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::shape;
 
@@ -36,14 +37,14 @@ pub struct ScheduleSet {
 
 /// All schedules.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Schedules {
+pub struct Schedules<J = Value> {
     /// Sorted by name.
-    pub schedules: Vec<Schedule>,
+    pub schedules: Vec<Schedule<J>>,
 }
 
 /// A schedule, without the values of its job's secrets.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Schedule {
+pub struct Schedule<J = Value> {
     /// The schedule's name.
     #[schemars(with = "shape::Key")]
     pub name: String,
@@ -56,7 +57,7 @@ pub struct Schedule {
     pub missed: Missed,
     /// The job to submit.
     #[schemars(with = "shape::JobSpec")]
-    pub job: JobSpec,
+    pub job: JobSpec<J>,
     /// The time of the next tick.
     #[schemars(with = "shape::Time")]
     pub next_ms: UnixMillis,

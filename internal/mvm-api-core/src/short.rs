@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{Claimed, shape};
+use crate::{shape, work::Claimed};
 
 /// A job that fetches a URL, or runs a workflow with it.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
@@ -58,9 +58,9 @@ pub struct ShortOffer {
 
 /// The response to a request for one job.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct ShortClaim {
+pub struct ShortClaim<J = Value> {
     /// The job.
-    pub job: Claimed,
+    pub job: Claimed<J>,
     /// The claim's token.
     #[schemars(with = "shape::Token")]
     pub token: FencingToken,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use mvm_queue_core::{FencingToken, JobId, JobSpec, Report, Stream};
+use mvm_queue_core::{FencingToken, JobId, Report, Stream, generic::JobSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::shape;
 
@@ -104,16 +105,16 @@ pub struct Offer {
 
 /// The response to a request for jobs.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Claims {
+pub struct Claims<J = Value> {
     /// Empty if no job is ready.
     #[schemars(length(max = mvm_queue_core::SLOTS_MAX))]
-    pub claims: Vec<Claimed>,
+    pub claims: Vec<Claimed<J>>,
 }
 
 /// A job that a worker has claimed, with its secrets.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "Claim")]
-pub struct Claimed {
+pub struct Claimed<J = Value> {
     /// The job's id.
     #[schemars(with = "shape::Id")]
     pub id: JobId,
@@ -126,7 +127,7 @@ pub struct Claimed {
     /// The job as it was submitted.
     #[serde(flatten)]
     #[schemars(with = "shape::SpecFields")]
-    pub spec: JobSpec,
+    pub spec: JobSpec<J>,
 }
 
 /// A request to start a claimed job, or to renew its lease.

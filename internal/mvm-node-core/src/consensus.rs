@@ -2,13 +2,13 @@
 //!
 //! What is proposed and read is [`mvm_queue_core`]'s: [`Command`](mvm_queue_core::Command) and [`Query`](mvm_queue_core::Query).
 
-use mvm_queue_core::{Answer, Effect, Outcome, Refusal};
+use mvm_queue_core::{Answer, Effect, Outcome, Refusal, tagged_serde};
 use mvm_text::counted;
 use serde::{Deserialize, Serialize};
 
 /// What became of a proposed command. Each case says what the client may conclude.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(tag = "proposal", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "proposal", rename_all = "snake_case")]
 pub enum Proposal {
     /// It is on the disks of a majority and has been applied.
     Committed {
@@ -34,6 +34,10 @@ pub enum Proposal {
         detail: String,
     },
 }
+
+tagged_serde!(Proposal by proposal {
+    "committed" => Committed { effect: Effect },
+});
 
 impl From<Outcome> for Proposal {
     fn from(outcome: Outcome) -> Self {
@@ -150,7 +154,7 @@ impl Barrier {
 
 /// What became of a read.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(tag = "reading", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "reading", rename_all = "snake_case")]
 pub enum Reading {
     /// The answer.
     Done {
@@ -170,3 +174,7 @@ pub enum Reading {
         detail: String,
     },
 }
+
+tagged_serde!(Reading by reading {
+    "done" => Done { answer: Answer, log_index: u64 },
+});

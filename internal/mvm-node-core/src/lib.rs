@@ -46,6 +46,5 @@ pub mod store;
 pub mod tls;
 pub mod worker;
 
-#[doc(hidden)]
 pub use self::forge::TASK_KIND;
 pub use self::serve::{Reload, ServeError, serve, serve_node, serve_reloading, serve_restored};

@@ -87,7 +87,6 @@ impl Introduction {
 }
 
 /// The state of a node's data.
-#[doc(hidden)]
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Condition {
     pub(crate) data: Data,

@@ -1,10 +1,12 @@
 //! What commands did. They cross from node to node as JSON, like [`crate::command`].
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{
     id::{FencingToken, JobId, UnixMillis},
     job::{JobSpec, JobState, WaitsFor},
+    raw_json::RawJson,
     refusal::Refusal,
 };
 
@@ -13,7 +15,7 @@ pub type Outcome = Result<Effect, Refusal>;
 
 /// What a command that was not refused did.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(tag = "effect", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "effect", rename_all = "snake_case")]
 pub enum Effect {
     /// There is a job for the spec.
     Submitted {
@@ -29,7 +31,7 @@ pub enum Effect {
     /// The worker has these jobs; none if none was ready for it.
     Claimed {
         /// The claims.
-        claims: Vec<Claim>,
+        claims: Vec<Claim<RawJson>>,
     },
     /// The attempt is in progress.
     Started,
@@ -148,6 +150,11 @@ pub enum Effect {
     },
 }
 
+crate::tagged_serde!(Effect by effect {
+    "claimed" => Claimed { claims: Vec<Claim<RawJson>> },
+    "all" => All { outcomes: Vec<Outcome> },
+});
+
 impl Effect {
     /// Whether more jobs may be ready than before, so that idle workers should look.
     pub fn wakes_workers(&self) -> bool {
@@ -182,7 +189,7 @@ impl Effect {
 
 /// A job as its worker gets it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Claim {
+pub struct Claim<J = Value> {
     /// Which job.
     pub job: JobId,
     /// What the worker must show from now on.
@@ -190,5 +197,5 @@ pub struct Claim {
     /// The node that took the job; another than the worker's makes it stolen work.
     pub submitted_on: u64,
     /// What was asked for.
-    pub spec: JobSpec,
+    pub spec: JobSpec<J>,
 }

@@ -156,11 +156,11 @@ impl DependencyFailure {
 /// What a client asks for. [`JobSpec::validate`] says whether it can be had.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct JobSpec {
+pub struct JobSpec<J = Value> {
     /// What sort of worker it needs.
     pub kind: String,
     /// What that worker is told; opaque to the queue.
-    pub payload: Value,
+    pub payload: J,
     /// Labels which a worker must offer, all of them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub labels: BTreeSet<String>,
@@ -280,11 +280,11 @@ impl JobSpec {
 
 /// One piece of work, as it stands.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Job {
+pub struct Job<J = Value> {
     /// Its name.
     pub id: JobId,
     /// What was asked for.
-    pub spec: JobSpec,
+    pub spec: JobSpec<J>,
     /// Where it stands.
     pub state: JobState,
     /// What it waits for, while it is pending.
@@ -322,10 +322,10 @@ pub struct Job {
     /// Why the latest attempt, or the job, did not succeed.
     pub error: Option<String>,
     /// What the worker reported on success.
-    pub result: Option<Value>,
+    pub result: Option<J>,
 }
 
-impl Job {
+impl<J> Job<J> {
     /// The time that it waits for now, if it does.
     pub fn wakes_at_ms(&self) -> Option<UnixMillis> {
         let of_time = matches!(self.waits_for, Some(WaitsFor::RunAfter | WaitsFor::Message));

@@ -68,12 +68,15 @@ mod bytes;
 mod command;
 mod cron;
 mod effect;
+mod forms;
+pub mod generic;
 mod id;
 mod job;
 mod keeper;
 mod limits;
 mod model;
 mod query;
+mod raw_json;
 mod refusal;
 pub mod sql;
 #[cfg(test)]
@@ -84,11 +87,15 @@ pub use self::{
     bytes::Hex,
     command::{Change, Command, Expiry, Report, Stream, Tick, Versioned, WIRE_VERSION},
     cron::{Missed, Schedule, slip as cron_slip, validate_schedule},
-    effect::{Claim, Effect, Outcome},
+    effect::{Effect, Outcome},
+    forms::{
+        Claim, Job, JobSpec, Message, RawClaim, RawJob, RawJobSpec, RawMessage, RawStoredSchedule,
+        StoredSchedule,
+    },
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{
-        Attempt, AttemptOutcome, Concurrency, DependencyFailure, FETCH_KIND, FLOW_KIND, Job,
-        JobSpec, JobState, WaitsFor,
+        Attempt, AttemptOutcome, Concurrency, DependencyFailure, FETCH_KIND, FLOW_KIND, JobState,
+        WaitsFor,
     },
     keeper::{Keeper, KeeperConfig, Retention},
     limits::{
@@ -103,9 +110,9 @@ pub use self::{
     model::Queue,
     query::{
         Answer, Cursor, Execution, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Frame, KeeperFact,
-        LogChunk, Message, Module, Order, PAGE_BYTES_MAX, PAGE_MAX, PAGE_SCAN_MAX, Query,
-        StoredSchedule,
+        LogChunk, Module, Order, PAGE_BYTES_MAX, PAGE_MAX, PAGE_SCAN_MAX, Query,
     },
+    raw_json::RawJson,
     refusal::Refusal,
 };
 

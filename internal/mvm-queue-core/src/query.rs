@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{
     bytes::Hex,
@@ -10,6 +11,7 @@ use crate::{
     cron::Missed,
     id::{FencingToken, JobId, UnixMillis},
     job::{Attempt, Job, JobSpec, JobState},
+    raw_json::RawJson,
 };
 
 /// Jobs on a page at most.
@@ -181,18 +183,18 @@ pub struct Cursor(pub i64);
 
 /// The answer to a [`Query`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(tag = "answer", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "answer", rename_all = "snake_case")]
 pub enum Answer {
     /// The job, if there is one of that id.
     Job {
         /// The job.
-        job: Option<Box<Job>>,
+        job: Option<Box<Job<RawJson>>>,
     },
     /// A page. It may be short, even empty, while there is more: it ends where it has looked at [`PAGE_SCAN_MAX`] jobs,
     /// or has reached [`PAGE_BYTES_MAX`].
     Jobs {
         /// The jobs.
-        jobs: Vec<Job>,
+        jobs: Vec<Job<RawJson>>,
         /// Where to continue; nothing at the end.
         next: Option<Cursor>,
     },
@@ -219,7 +221,7 @@ pub enum Answer {
     /// The schedules.
     Schedules {
         /// By name.
-        schedules: Vec<StoredSchedule>,
+        schedules: Vec<StoredSchedule<RawJson>>,
     },
     /// For [`crate::keeper::Keeper::elected`].
     Keeper {
@@ -239,7 +241,7 @@ pub enum Answer {
     /// A part of an inbox.
     Inbox {
         /// The messages, the oldest first.
-        messages: Vec<Message>,
+        messages: Vec<Message<RawJson>>,
     },
     /// The modules.
     Modules {
@@ -257,6 +259,13 @@ pub enum Answer {
         chunk: Option<Hex>,
     },
 }
+
+crate::tagged_serde!(Answer by answer {
+    "job" => Job { job: Option<Box<Job<RawJson>>> },
+    "jobs" => Jobs { jobs: Vec<Job<RawJson>>, next: Option<Cursor> },
+    "schedules" => Schedules { schedules: Vec<StoredSchedule<RawJson>> },
+    "inbox" => Inbox { messages: Vec<Message<RawJson>> },
+});
 
 /// How the execution of a workflow stands, besides its job.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -284,14 +293,14 @@ pub struct Frame {
 
 /// A message in an inbox.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Message {
+pub struct Message<J = Value> {
     /// Its number, from 1.
     pub number: u64,
     /// What sort of message it is.
     #[serde(rename = "type")]
     pub kind: String,
     /// The message.
-    pub data: serde_json::Value,
+    pub data: J,
     /// When the node that took it read its clock.
     pub sent_at_ms: UnixMillis,
 }
@@ -335,7 +344,7 @@ impl LogChunk {
 
 /// A schedule as the store has it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct StoredSchedule {
+pub struct StoredSchedule<J = Value> {
     /// Its name.
     pub name: String,
     /// Its version.
@@ -345,7 +354,7 @@ pub struct StoredSchedule {
     /// What of missed ticks.
     pub missed: Missed,
     /// The job of each tick.
-    pub spec: JobSpec,
+    pub spec: JobSpec<J>,
     /// The tick it waits for.
     pub next_ms: UnixMillis,
 }

@@ -47,7 +47,7 @@ impl Drop for Reserved<'_> {
 #[derive(Debug, Default)]
 pub(super) struct Given {
     /// What was claimed.
-    pub(super) claimed: Vec<mvm_queue_core::Claim>,
+    pub(super) claimed: Vec<mvm_queue_core::RawClaim>,
     /// What will be claimed with the first thing that it writes.
     pub(super) early: Vec<journal::Claim>,
 }
@@ -83,7 +83,7 @@ impl Free {
     }
 
     /// Keeps claims for the engine.
-    pub(super) fn hand_over(&self, claims: Vec<mvm_queue_core::Claim>) {
+    pub(super) fn hand_over(&self, claims: Vec<mvm_queue_core::RawClaim>) {
         self.lock().given.claimed.extend(claims);
     }
 

@@ -40,7 +40,7 @@ use super::{
 use crate::{
     consensus::{Barrier, Proposal},
     id::IdMaker,
-    store::{Store, quoted},
+    store::Store,
     worker::Control,
 };
 
@@ -503,10 +503,10 @@ impl<S: Store> Journal for FlowJournal<S> {
             Answer::Inbox { messages } => messages,
             other => return Err(mismatch(&other)),
         };
-        let message = |message: mvm_queue_core::Message| Message {
+        let message = |message: mvm_queue_core::RawMessage| Message {
             number: message.number,
             kind: message.kind,
-            data: quoted::text(&message.data).to_owned(),
+            data: message.data.text().to_owned(),
         };
         Ok(messages.into_iter().map(message).collect())
     }

@@ -4,11 +4,9 @@ use mvm_flow_core::{
     id::{ExecutionId, ModuleHash},
     limits::Limits,
 };
-use mvm_queue_core::{Concurrency, FLOW_KIND, JobSpec, Module};
+use mvm_queue_core::{Concurrency, FLOW_KIND, JobSpec, Module, RawJobSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-
-use crate::store::quoted;
 
 /// Of an execution's job: it may lose its machine many times before it is given up.
 pub(super) const LOSSES_MAX: u32 = mvm_queue_core::ATTEMPTS_MAX;
@@ -44,9 +42,9 @@ impl Payload {
         Self::deserialize(&spec.payload).map_err(malformed)
     }
 
-    /// The same for a [`quoted`] job.
-    pub(crate) fn of_quoted(spec: &JobSpec) -> Result<Self, String> {
-        serde_json::from_str(quoted::text(&spec.payload)).map_err(malformed)
+    /// Reads the payload of a stored job, and leaves the input unparsed.
+    pub(crate) fn of_raw(spec: &RawJobSpec) -> Result<Self, String> {
+        spec.payload.parse().map_err(malformed)
     }
 
     /// The input, as JSON text.
@@ -83,18 +81,18 @@ fn malformed(error: serde_json::Error) -> String {
 
 /// Pins the workflow of a job that a client submits to one of the modules that are deployed.
 ///
-/// What a client says of concurrency stands, unless the operator limits the module. `known` is the [`quoted`] job that its
+/// What a client says of concurrency stands, unless the operator limits the module. `known` is the job that its
 /// idempotency key has already: a request that is repeated without a version gets the same one again, whatever was
 /// deployed since.
 pub(crate) fn pin(
     modules: &[Module],
     spec: &mut JobSpec,
-    known: Option<&JobSpec>,
+    known: Option<&RawJobSpec>,
     limits: &Limits,
 ) -> Result<(), String> {
     let mut payload = Payload::of(spec)?;
     if payload.version.is_none()
-        && let Some(known) = known.and_then(|known| Payload::of_quoted(known).ok())
+        && let Some(known) = known.and_then(|known| Payload::of_raw(known).ok())
         && known.module == payload.module
     {
         payload.version = known.version;

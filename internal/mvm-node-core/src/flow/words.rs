@@ -4,12 +4,12 @@ use mvm_flow_core::{
     id::{Epoch, ExecutionId, ModuleHash, UnixMillis},
     journal::{Module, Refused, Shown, State},
 };
-use mvm_queue_core::{Execution, Job, JobState, Refusal, WaitsFor};
+use mvm_queue_core::{Execution, JobState, RawJob, Refusal, WaitsFor};
 
 use super::payload::Payload;
 
 /// Where an execution stands whose job stands so.
-pub(super) const fn state(job: &Job) -> State {
+pub(super) const fn state(job: &RawJob) -> State {
     match job.state {
         JobState::Pending => match job.waits_for {
             Some(WaitsFor::RunAfter | WaitsFor::Message) => State::Waiting,
@@ -30,8 +30,8 @@ pub(super) const fn state(job: &Job) -> State {
 }
 
 /// An execution, as clients see it; nothing, if the quoted job is none.
-pub(super) fn shown(job: &Job, execution: Option<&Execution>) -> Option<Shown> {
-    let payload = Payload::of_quoted(&job.spec).ok()?;
+pub(super) fn shown(job: &RawJob, execution: Option<&Execution>) -> Option<Shown> {
+    let payload = Payload::of_raw(&job.spec).ok()?;
     Some(Shown {
         id: job.id.0.parse().ok()?,
         input: payload.input(),

@@ -72,7 +72,7 @@ impl<S: Store> Jobs<'_, S> {
             let Answer::Jobs { jobs, next } = self.read(query).await? else {
                 return Err(UNEXPECTED.into());
             };
-            picked.extend(jobs.into_iter().filter_map(&pick));
+            picked.extend(jobs.into_iter().map(Job::from).filter_map(&pick));
             after = next;
             if after.is_none() {
                 break;
@@ -83,7 +83,7 @@ impl<S: Store> Jobs<'_, S> {
 
     async fn one(&self, query: Query) -> Result<Option<Job>, String> {
         match self.read(query).await? {
-            Answer::Job { job } => Ok(job.map(|job| *job)),
+            Answer::Job { job } => Ok(job.map(|job| Job::from(*job))),
             _ => Err(UNEXPECTED.into()),
         }
     }
@@ -109,7 +109,7 @@ impl<S: Store> Jobs<'_, S> {
             at: id::now(),
             change,
         };
-        let proposing = self.store.propose_quoted(command, Deadline::starting_now());
+        let proposing = self.store.propose(command, Deadline::starting_now());
         match self.store.metrics().store.proposal(proposing).await {
             Proposal::Committed { effect } => Ok(Ok(effect)),
             Proposal::Rejected { refusal } => Ok(Err(refusal)),

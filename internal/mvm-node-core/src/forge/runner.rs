@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mvm_queue_core::{Claim, Report, RequestId};
+use mvm_queue_core::{RawClaim, Report, RequestId};
 use serde_json::{Value, json};
 use tokio::{
     task::JoinSet,
@@ -59,7 +59,7 @@ pub(crate) async fn run<S: Store>(
 }
 
 impl<S: Store> Runner<S> {
-    async fn hold(self: Arc<Self>, claim: Claim, asked: Instant) {
+    async fn hold(self: Arc<Self>, claim: RawClaim, asked: Instant) {
         let work = async {
             Some(
                 self.update(&claim, Update::Start)
@@ -89,14 +89,14 @@ impl<S: Store> Runner<S> {
         .await;
     }
 
-    async fn perform(&self, claim: &Claim) -> Result<Value, String> {
+    async fn perform(&self, claim: &RawClaim) -> Result<Value, String> {
         let jobs = Jobs {
             store: &*self.queue.store,
             ids: &self.ids,
             node: self.queue.node,
         };
         let find = |url| Repository::find(&self.repositories, url);
-        match &Task::of(&self.queue.spec(claim)).ok_or("this node does not know the task")? {
+        match &Task::of(&claim.spec.clone().into()).ok_or("this node does not know the task")? {
             Task::Dispatch(push) => Ok(
                 json!({ "jobs": dispatch(&jobs, find(&push.repository)?, &claim.job, push).await? }),
             ),
@@ -107,7 +107,7 @@ impl<S: Store> Runner<S> {
     }
 
     /// Returns when the task may be another node's.
-    async fn keep_lease(&self, claim: &Claim, mut confirmed: Instant) {
+    async fn keep_lease(&self, claim: &RawClaim, mut confirmed: Instant) {
         let renewal = || async {
             sleep(self.queue.lease / 3).await;
             let asked = Instant::now();
@@ -119,7 +119,7 @@ impl<S: Store> Runner<S> {
     }
 
     /// Returns whether the claim still holds.
-    async fn update(&self, claim: &Claim, update: Update) -> bool {
+    async fn update(&self, claim: &RawClaim, update: Update) -> bool {
         insist(&self.queue, claim, &self.request(), &update)
             .await
             .is_ok()

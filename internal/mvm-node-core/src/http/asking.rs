@@ -1,54 +1,28 @@
 //! From a request to the store and back: what every route of the queue has in common.
-//!
-//! The payloads and results in all answers of the store are [`quoted`].
 
 use axum::{
-    Json,
     extract::{FromRequestParts, Path},
-    http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts},
+    http::{HeaderMap, HeaderName, HeaderValue, request::Parts},
     response::{IntoResponse, Response},
 };
 use mvm_api_core::{Changed, IDEMPOTENCY_KEY_BYTES_MAX, Read};
 use mvm_queue_core::{
     Answer, Change, Command, Effect, JobId, JobState, Query, Refusal, RequestId, WORD_BYTES_MAX,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 use super::{
     App,
     problem::{Problem, REQUEST_ID_HEADER},
+    sorted_json::Sorted,
 };
 use crate::{
     consensus::{Barrier, Proposal, Reading},
     forge, id,
-    store::{Deadline, Store, quoted},
+    store::{Deadline, Store},
 };
 
 const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
-
-/// A JSON body with its keys in alphabetical order, whatever the order of the type's fields.
-pub(super) struct Sorted<T>(pub(super) T);
-
-impl<T: Serialize> IntoResponse for Sorted<T> {
-    fn into_response(self) -> Response {
-        match serde_json::to_value(self.0) {
-            Ok(sorted) => Json(sorted).into_response(),
-            Err(error) => Problem::broken(error.to_string()).into_response(),
-        }
-    }
-}
-
-/// A [`Sorted`] body that has [`quoted`] payloads, which the client gets as plain JSON.
-pub(super) struct Plain<T>(pub(super) T);
-
-impl<T: Serialize> IntoResponse for Plain<T> {
-    fn into_response(self) -> Response {
-        match serde_json::to_value(self.0).and_then(|sorted| quoted::to_json(&sorted)) {
-            Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
-            Err(error) => Problem::broken(error.to_string()).into_response(),
-        }
-    }
-}
 
 /// What the path names.
 pub(super) struct Named<T>(pub(super) T);
@@ -130,7 +104,7 @@ pub(super) async fn propose<S: Store>(
         at: id::now(),
         change,
     };
-    let proposing = app.store.propose_quoted(command, Deadline::starting_now());
+    let proposing = app.store.propose(command, Deadline::starting_now());
     let problem = match app.store.metrics().store.proposal(proposing).await {
         Proposal::Committed { effect } => return Ok(effect),
         Proposal::Rejected { refusal } => Problem::refused(&refusal),
@@ -206,9 +180,7 @@ pub(super) async fn read<S: Store>(
     query: Query,
 ) -> Result<(Answer, Freshness), Problem> {
     let barrier = barrier(consistency)?;
-    let reading = app
-        .store
-        .read_quoted(barrier, query, Deadline::starting_now());
+    let reading = app.store.read(barrier, query, Deadline::starting_now());
     let (answer, log_index) = done(reading.await)?;
     Ok((answer, Freshness { barrier, log_index }))
 }

@@ -10,12 +10,7 @@ use axum::{
 };
 use mvm_api_core::{BackupView, BackupsView};
 
-use super::{
-    App,
-    asking::{Named, Sorted},
-    download::download,
-    problem::Problem,
-};
+use super::{App, asking::Named, download::download, problem::Problem, sorted_json::Sorted};
 use crate::store::{Backup, BackupMade, BackupsUnread, Store};
 
 const CONTENT_TYPE: &str = "application/vnd.sqlite3";

@@ -11,9 +11,10 @@ use mvm_queue_core::Query;
 
 use super::{
     App,
-    asking::{self, Sorted},
+    asking::{self},
     form,
     problem::Problem,
+    sorted_json::Sorted,
 };
 use crate::{
     consensus::{Barrier, Unavailable},

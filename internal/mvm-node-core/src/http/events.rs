@@ -16,7 +16,7 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use mvm_api_core::End;
-use mvm_queue_core::{Answer, FencingToken, Job, JobId, JobState, Query, Refusal};
+use mvm_queue_core::{Answer, FencingToken, JobId, JobState, Query, RawJob, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     consensus::{Barrier, Reading, Unavailable},
-    store::{Deadline, Store, quoted},
+    store::{Deadline, Store},
 };
 
 /// Streams that one node serves at a time. Each costs a connection, and a read whenever something changes.
@@ -120,8 +120,8 @@ pub(super) async fn log<S: Store>(
 /// One stream's view of its job.
 struct Reader<S> {
     app: Arc<App<S>>,
-    /// As last read, [`quoted`].
-    job: Box<Job>,
+    /// As last read.
+    job: Box<RawJob>,
     /// How far the log was applied then.
     seen: u64,
     ended: bool,
@@ -316,12 +316,12 @@ impl std::fmt::Display for Place {
 }
 
 fn event(named: Event, data: &impl serde::Serialize) -> Result<Next, Problem> {
-    quoted::to_json(data)
+    serde_json::to_string(data)
         .map(|json| Next::Event(named.data(json)))
         .map_err(|error| Problem::broken(error.to_string()))
 }
 
-async fn read_job<S: Store>(app: &App<S>, job: &JobId) -> Result<(Box<Job>, u64), Problem> {
+async fn read_job<S: Store>(app: &App<S>, job: &JobId) -> Result<(Box<RawJob>, u64), Problem> {
     match read_local(app, Query::Job { job: job.clone() }).await? {
         (Answer::Job { job: Some(job) }, log_index) => Ok((job, log_index)),
         (Answer::Job { job: None }, _) => {
@@ -334,7 +334,7 @@ async fn read_job<S: Store>(app: &App<S>, job: &JobId) -> Result<(Box<Job>, u64)
 async fn read_local<S: Store>(app: &App<S>, query: Query) -> Result<(Answer, u64), Problem> {
     let reading = app
         .store
-        .read_quoted(Barrier::Local, query, Deadline::starting_now());
+        .read(Barrier::Local, query, Deadline::starting_now());
     match reading.await {
         Reading::Done { answer, log_index } => Ok((answer, log_index)),
         Reading::Unavailable { cause } => Err(Problem::unavailable(&cause)),

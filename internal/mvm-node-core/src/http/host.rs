@@ -6,7 +6,7 @@ use axum::{body::Body, extract::State, http::HeaderMap};
 use mvm_api_core::{Drain, HostView, NodeTicket, WorkerView};
 use mvm_p2p::Ticket;
 
-use super::{App, asking::Sorted, body, problem::Problem};
+use super::{App, body, problem::Problem, sorted_json::Sorted};
 use crate::store::Store;
 
 /// `GET /api/v1/node`

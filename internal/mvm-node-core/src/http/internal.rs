@@ -18,10 +18,7 @@ use crate::{
     consensus::{Reading, Unavailable},
     protocol::{DEADLINE_HEADER, Introduction},
     request,
-    store::{
-        BackupMade, Deadline, FORWARDED_MAX, ForwardedCommand, ForwardedOutcome, Store,
-        quoted::OnWire,
-    },
+    store::{BackupMade, Deadline, FORWARDED_MAX, ForwardedCommand, ForwardedOutcome, Store},
 };
 
 /// A batch of entries, or a piece of a database, and then some.
@@ -41,7 +38,7 @@ pub(super) async fn propose<S: Store>(
     State(app): Shared<S>,
     headers: HeaderMap,
     body: Body,
-) -> Answered<OnWire<Vec<ForwardedOutcome>>> {
+) -> Answered<Vec<ForwardedOutcome>> {
     let forwarded: Vec<ForwardedCommand> = admit(&app, &headers, body, PROPOSED_BYTES_MAX).await?;
     let deadline = deadline(&headers)?;
     if forwarded.len() > FORWARDED_MAX {
@@ -53,7 +50,7 @@ pub(super) async fn propose<S: Store>(
     let proposals = forwarded
         .into_iter()
         .map(async |ForwardedCommand { command, request }| {
-            let proposing = app.store.propose_forwarded_quoted(command, deadline);
+            let proposing = app.store.propose_forwarded(command, deadline);
             match request {
                 Some(request) => request::within(request, proposing).await,
                 None => proposing.await,
@@ -65,7 +62,7 @@ pub(super) async fn propose<S: Store>(
         proposal,
         applied_index,
     });
-    Ok(Json(Versioned::new(OnWire(outcomes.collect()))))
+    Ok(Json(Versioned::new(outcomes.collect())))
 }
 
 pub(super) async fn artifacts<S: Store>(
@@ -90,12 +87,12 @@ pub(super) async fn read<S: Store>(
     State(app): Shared<S>,
     headers: HeaderMap,
     body: Body,
-) -> Answered<OnWire<Reading>> {
+) -> Answered<Reading> {
     let query: Query = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
     let deadline = deadline(&headers)?;
-    Ok(Json(Versioned::new(OnWire(
-        app.store.read_forwarded_quoted(query, deadline).await,
-    ))))
+    Ok(Json(Versioned::new(
+        app.store.read_forwarded(query, deadline).await,
+    )))
 }
 
 pub(super) async fn lead<S: Store>(

@@ -32,6 +32,7 @@ mod roster;
 mod routes;
 mod schedules;
 mod server;
+mod sorted_json;
 mod v1;
 mod view;
 mod webhooks;

@@ -16,12 +16,13 @@ use serde::Serialize;
 
 use super::{
     App,
-    asking::{self, Plain, done, mismatch},
+    asking::{self, done, mismatch},
     problem::Problem,
+    sorted_json::Sorted,
 };
 use crate::{
     consensus::{Barrier, Unavailable},
-    store::{Deadline, Store, quoted},
+    store::{Deadline, Store},
 };
 
 /// Lets other tasks run between two parts: neither a local read nor a quick client makes this task wait. `yield_now` would not,
@@ -59,7 +60,7 @@ impl<Item: Serialize + 'static, Whole: Serialize> List<Item, Whole> {
         let items = (self.items)(&answer).ok_or_else(|| mismatch(&answer))?;
         let is_empty = items.is_empty();
         Ok((
-            Plain(freshness.wrap((self.whole)(items))).into_response(),
+            Sorted(freshness.wrap((self.whole)(items))).into_response(),
             is_empty,
         ))
     }
@@ -99,7 +100,7 @@ impl<Item: Serialize + 'static, Whole: Serialize> List<Item, Whole> {
                 let mut json = String::new();
                 for item in items(&answer).ok_or_else(unread)? {
                     json += std::mem::replace(&mut separator, ",");
-                    json += &quoted::to_json(&serde_json::to_value(item)?)?;
+                    json += &Sorted(item).to_json()?;
                 }
                 let following = part.following(&answer);
                 if following.is_none() {
@@ -116,7 +117,7 @@ impl<Item: Serialize + 'static, Whole: Serialize> List<Item, Whole> {
 /// Waits until this node's replica has all that a read with this barrier must see, and returns the index of that in the log.
 pub(super) async fn catch_up<S: Store>(store: &S, barrier: Barrier) -> Result<u64, Problem> {
     let deadline = Deadline::starting_now();
-    let (_, log_index) = done(store.read_quoted(barrier, Query::Stats, deadline).await)?;
+    let (_, log_index) = done(store.read(barrier, Query::Stats, deadline).await)?;
     let applied = store.applied(log_index.saturating_sub(1));
     if tokio::time::timeout_at(deadline.refuse_at.into(), applied)
         .await

@@ -9,17 +9,19 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mvm_api_core::{
-    KIND_BYTES_MAX, NewJob, Offer, Publish, SetStatus, ShortClaim, ShortOffer, URL_BYTES_MAX,
+    KIND_BYTES_MAX, NewJob, Offer, Publish, SetStatus, ShortOffer, URL_BYTES_MAX,
+    generic::ShortClaim,
 };
 use mvm_queue_core::{Change, FETCH_KIND, FLOW_KIND, JobSpec, JobState, Report};
 use serde_json::{Value, json};
 
 use super::{
     App,
-    asking::{self, NamedJob, Plain, of_request},
+    asking::{self, NamedJob, of_request},
     body::{self, BODY_BYTES_MAX, Encoding},
     form,
     problem::Problem,
+    sorted_json::Sorted,
     v1, view, work,
 };
 use crate::store::Store;
@@ -107,7 +109,7 @@ pub(super) async fn claim<S: Store>(
                 token: claim.token,
                 job: view::claim(claim),
             };
-            of_request(Plain(job), &request)
+            of_request(Sorted(job), &request)
         }
         None => of_request(StatusCode::NO_CONTENT, &request),
     })

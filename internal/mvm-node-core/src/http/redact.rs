@@ -2,10 +2,8 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use mvm_queue_core::JobSpec;
+use mvm_queue_core::{RawJobSpec, RawJson};
 use serde_json::value::{RawValue, to_raw_value};
-
-use crate::store::quoted;
 
 /// The field of a payload, of any kind, whose values only workers see.
 pub(super) const SECRET_FIELD: &str = "secret_environment";
@@ -16,22 +14,22 @@ const HIDDEN: &str = "***";
 /// An object whose values are not parsed.
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
-/// What of a [`quoted`] job may be shown: all but the values of [`SECRET_FIELD`].
-pub(super) fn shown(spec: &JobSpec) -> Cow<'_, JobSpec> {
-    let payload = match without_secrets(quoted::text(&spec.payload)) {
+/// What of a job may be shown: all but the values of [`SECRET_FIELD`].
+pub(super) fn shown(spec: &RawJobSpec) -> Cow<'_, RawJobSpec> {
+    let payload = match without_secrets(spec.payload.text()) {
         Ok(None) => return Cow::Borrowed(spec),
         Ok(Some(payload)) => payload,
         // What cannot be read may have secrets.
-        Err(_) => format!("\"{HIDDEN}\""),
+        Err(_) => serde_json::Value::from(HIDDEN).into(),
     };
-    Cow::Owned(JobSpec {
-        payload: payload.into(),
+    Cow::Owned(RawJobSpec {
+        payload,
         ..spec.clone()
     })
 }
 
 /// The JSON text of a payload with its secrets hidden; nothing if it has none.
-fn without_secrets(payload: &str) -> serde_json::Result<Option<String>> {
+fn without_secrets(payload: &str) -> serde_json::Result<Option<RawJson>> {
     if !payload.starts_with('{') {
         return Ok(None);
     }
@@ -48,7 +46,7 @@ fn without_secrets(payload: &str) -> serde_json::Result<Option<String>> {
         Err(_) => to_raw_value(HIDDEN)?,
     };
     fields.insert(SECRET_FIELD.to_owned(), &hidden);
-    serde_json::to_string(&fields).map(Some)
+    RawJson::new(&fields).map(Some)
 }
 
 #[cfg(test)]
@@ -71,8 +69,8 @@ mod tests {
             ),
             (json!("text"), json!("text")),
         ] {
-            let spec = JobSpec::new("any", payload.to_string().into());
-            assert_eq!(shown(&spec).payload, expected.to_string());
+            let spec = mvm_queue_core::JobSpec::new("any", payload).into();
+            assert_eq!(shown(&spec).payload.text(), expected.to_string());
         }
     }
 }

@@ -8,25 +8,26 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
-use mvm_api_core::{Schedule, ScheduleSet, Schedules, SetSchedule};
+use mvm_api_core::{
+    ScheduleSet, SetSchedule,
+    generic::{Schedule, Schedules},
+};
 use mvm_queue_core::{
-    Answer, Change, Effect, FLOW_KIND, JobSpec, StoredSchedule, cron_slip, sql::Part,
-    validate_schedule,
+    Answer, Change, Effect, FLOW_KIND, JobSpec, RawJobSpec, RawJson, RawStoredSchedule, cron_slip,
+    sql::Part, validate_schedule,
 };
 
 use super::{
     App,
-    asking::{Named, Sorted, done, mismatch, of_request, propose, request_id},
+    asking::{Named, done, mismatch, of_request, propose, request_id},
     body, form,
     parts::{List, catch_up},
     problem::Problem,
-    redact, v1,
+    redact,
+    sorted_json::Sorted,
+    v1,
 };
-use crate::{
-    consensus::Barrier,
-    id,
-    store::{Store, quoted},
-};
+use crate::{consensus::Barrier, id, store::Store};
 
 type Shared<S> = State<Arc<App<S>>>;
 
@@ -37,17 +38,13 @@ pub(super) async fn set<S: Store>(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let SetSchedule {
-        cron,
-        missed,
-        mut job,
-    } = body::json(&headers, body).await?;
+    let SetSchedule { cron, missed, job } = body::json(&headers, body).await?;
     let request = request_id(&app, &headers)?;
     v1::check_spec(&app, &job)?;
     // Each of its workflows runs what is deployed now.
     let mut pinned = job.clone();
     // Kept as text meanwhile, which is much smaller.
-    job.payload = job.payload.to_string().into();
+    let job = RawJobSpec::from(job);
     v1::pin(&app, &mut pinned).await?;
     let next_ms = validate_schedule(&name, &cron, &pinned, id::now()).map_err(Problem::invalid)?;
     let set = |spec: JobSpec| {
@@ -64,7 +61,7 @@ pub(super) async fn set<S: Store>(
     if job.kind == FLOW_KIND && answer.as_ref().is_err_and(Problem::is_key_reused) {
         // The same request, if it came before a deployment, has the version that was deployed then.
         let known = stored(&app, &name).await?;
-        let mut job = quoted::parse(job);
+        let mut job = JobSpec::from(job);
         v1::pin_like(&app, &mut job, known.as_ref()).await?;
         answer = set(job).await;
     }
@@ -81,8 +78,8 @@ pub(super) async fn set<S: Store>(
     }
 }
 
-/// The quoted job of a schedule, if there is one of that name.
-async fn stored<S: Store>(app: &App<S>, name: &str) -> Result<Option<JobSpec>, Problem> {
+/// The job of a schedule, if there is one of that name.
+async fn stored<S: Store>(app: &App<S>, name: &str) -> Result<Option<RawJobSpec>, Problem> {
     catch_up(&*app.store, Barrier::Linearizable).await?;
     let part = Part::Schedule(name.to_owned());
     match done(app.store.read_part(&part).await)?.0 {
@@ -122,7 +119,7 @@ pub(super) async fn list<S: Store>(
     Ok(list.answer(&app, consistency.as_deref()).await?.0)
 }
 
-fn view(schedule: &StoredSchedule) -> Schedule {
+fn view(schedule: &RawStoredSchedule) -> Schedule<RawJson> {
     Schedule {
         name: schedule.name.clone(),
         revision: schedule.revision,
@@ -196,7 +193,7 @@ mod tests {
         let Answer::Schedules { schedules } = store.answer(&Query::Schedules) else {
             panic!("it lists no schedules");
         };
-        let payload = &schedules[0].spec.payload;
+        let payload = serde_json::Value::from(schedules[0].spec.payload.clone());
         assert_eq!(
             (&payload["version"], &payload["hash"]),
             (&json!("1"), &json!("a".repeat(64)))
@@ -219,7 +216,8 @@ mod tests {
             let Answer::Schedules { schedules } = store.answer(&Query::Schedules) else {
                 panic!("it lists no schedules");
             };
-            (status, schedules[0].spec.payload["version"].clone())
+            let spec = mvm_queue_core::JobSpec::from(schedules[0].spec.clone());
+            (status, spec.payload["version"].clone())
         };
         let (at_five, at_six) = ("0 5 * * *", "0 6 * * *");
         let (old, new) = (json!("1"), json!("2"));

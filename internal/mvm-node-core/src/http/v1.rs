@@ -8,23 +8,26 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use mvm_api_core::{Attempts, JobRead, Jobs, Log, Read, Stats, Submitted};
+use mvm_api_core::{
+    Attempts, Log, Read, Stats, Submitted,
+    generic::{JobRead, Jobs},
+};
 use mvm_queue_core::{
     Answer, Change, Cursor, Effect, FETCH_KIND, FLOW_KIND, FencingToken, Filter, JobId, JobSpec,
-    Order, PAGE_MAX, Query, Refusal, UnixMillis, sql::Part,
+    Order, PAGE_MAX, Query, RawJobSpec, RawJson, Refusal, UnixMillis, sql::Part,
 };
 use serde_json::Value;
 
 use super::{
     App,
     asking::{
-        NamedJob, Plain, Sorted, mismatch, number, of_request, parse_state, propose, read,
-        request_id, transition,
+        NamedJob, mismatch, number, of_request, parse_state, propose, read, request_id, transition,
     },
     body, form,
     parts::List,
     problem::Problem,
     queue::{check_kind, check_url},
+    sorted_json::Sorted,
     view,
 };
 use crate::{
@@ -143,11 +146,11 @@ pub(super) async fn pin<S: Store>(app: &App<S>, spec: &mut JobSpec) -> Result<()
     pin_like(app, spec, known.as_ref()).await
 }
 
-/// Pins a workflow to the version of a known, quoted one of the same module, or else to the one that is deployed now.
+/// Pins a workflow to the version of a known one of the same module, or else to the one that is deployed now.
 pub(super) async fn pin_like<S: Store>(
     app: &App<S>,
     spec: &mut JobSpec,
-    known: Option<&JobSpec>,
+    known: Option<&RawJobSpec>,
 ) -> Result<(), Problem> {
     match read(app, None, Query::Modules).await?.0 {
         Answer::Modules { modules } => {
@@ -191,7 +194,7 @@ pub(super) async fn job<S: Store>(
 ) -> Answered {
     let [consistency] = form::fields(query.unwrap_or_default().as_bytes(), ["consistency"])?;
     let job = one_job(&app, consistency.as_deref(), &job).await?;
-    Ok(Plain(job).into_response())
+    Ok(Sorted(job).into_response())
 }
 
 /// Reads a job that must exist.
@@ -199,7 +202,7 @@ async fn one_job<S: Store>(
     app: &App<S>,
     consistency: Option<&str>,
     job: &JobId,
-) -> Result<Read<JobRead>, Problem> {
+) -> Result<Read<JobRead<RawJson>>, Problem> {
     let query = Query::Job { job: job.clone() };
     let (answer, freshness) = read(app, consistency, query).await?;
     match answer {
@@ -267,7 +270,7 @@ pub(super) async fn jobs<S: Store>(State(app): Shared<S>, RawQuery(query): RawQu
     match answer {
         Answer::Jobs { jobs, next } => {
             let jobs: Vec<_> = jobs.iter().map(view::job).collect();
-            Ok(Plain(freshness.wrap(Jobs { jobs, next })).into_response())
+            Ok(Sorted(freshness.wrap(Jobs { jobs, next })).into_response())
         }
         other => Err(mismatch(&other)),
     }

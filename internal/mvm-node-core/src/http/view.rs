@@ -1,15 +1,13 @@
 //! Converts the store's jobs, claims and output to the types of [`mvm_api_core`].
-//!
-//! Jobs and claims stay [quoted](crate::store::quoted), so they must be written by [`super::asking::Plain`].
 
-use mvm_api_core::{Chunk, Claimed};
-use mvm_queue_core::{Claim, Job, LogChunk};
+use mvm_api_core::{Chunk, generic};
+use mvm_queue_core::{LogChunk, RawClaim, RawJob, RawJson};
 
 use super::redact;
 
 /// A job as every route shows it, without the values of its secrets.
-pub(super) fn job(job: &Job) -> mvm_api_core::Job {
-    mvm_api_core::Job {
+pub(super) fn job(job: &RawJob) -> generic::Job<RawJson> {
+    generic::Job {
         id: job.id.clone(),
         spec: redact::shown(&job.spec).into_owned(),
         state: job.state,
@@ -33,8 +31,8 @@ pub(super) fn job(job: &Job) -> mvm_api_core::Job {
 }
 
 /// A claim as its worker gets it, with its secrets.
-pub(super) fn claim(claim: Claim) -> Claimed {
-    Claimed {
+pub(super) fn claim(claim: RawClaim) -> generic::Claimed<RawJson> {
+    generic::Claimed {
         id: claim.job,
         token: claim.token,
         submitted_on: claim.submitted_on,

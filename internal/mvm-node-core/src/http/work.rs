@@ -15,20 +15,20 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{
-    Claims, Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
+    Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
+    generic::Claims,
 };
-use mvm_queue_core::{Answer, Change, Claim, Effect, Query, RequestId, validate_offer};
+use mvm_queue_core::{Answer, Change, Effect, Query, RawClaim, RequestId, validate_offer};
 use tokio::time::timeout_at;
 
 use super::{
     App,
-    asking::{
-        NamedJob, Plain, Sorted, mismatch, of_request, propose, read, request_id, transition,
-    },
+    asking::{NamedJob, mismatch, of_request, propose, read, request_id, transition},
     body, labels,
     problem::Problem,
     queue::check_kind,
     roster::Presence,
+    sorted_json::Sorted,
     view,
 };
 use crate::{auth::Identity, consensus::Unavailable, store::Store, worker::until_ready};
@@ -119,7 +119,7 @@ pub(super) async fn claim<S: Store>(
     let offer = body::json(&headers, body).await?;
     let (claims, request) = take(&app, identity.as_deref(), &headers, offer).await?;
     let claims: Vec<_> = claims.into_iter().map(view::claim).collect();
-    Ok(of_request(Plain(Claims { claims }), &request))
+    Ok(of_request(Sorted(Claims { claims }), &request))
 }
 
 /// Claims jobs for a worker.
@@ -128,7 +128,7 @@ pub(super) async fn take<S: Store>(
     identity: Option<&Identity>,
     headers: &HeaderMap,
     offer: Offer,
-) -> Result<(Vec<Claim>, RequestId), Problem> {
+) -> Result<(Vec<RawClaim>, RequestId), Problem> {
     let Offer {
         worker,
         slots,

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use mvm_queue_core::{
-    AttemptOutcome, Change, Claim, Command, Effect, Expiry, JobId, JobState, UnixMillis,
+    AttemptOutcome, Change, Command, Effect, Expiry, JobId, JobState, RawClaim, UnixMillis,
 };
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -146,7 +146,7 @@ impl QueueMetrics {
         }
     }
 
-    fn claimed(&self, at: UnixMillis, node: u64, claim: &Claim) {
+    fn claimed(&self, at: UnixMillis, node: u64, claim: &RawClaim) {
         self.claims.inc();
         if claim.submitted_on != node {
             self.steals.inc();

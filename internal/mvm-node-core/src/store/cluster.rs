@@ -32,7 +32,6 @@ use super::{
     Status, Store, backups,
     forward::Forwarder,
     peers::{Exchange, PeerWire, Peers, until},
-    quoted::{OnWire, Quotable as _},
     raft::LocalRaft,
     room::Room,
     timekeeper::Timekeeper,
@@ -332,10 +331,10 @@ impl ClusterStore {
             .call(leader, protocol::READ, query, give_up_at)
             .await
         {
-            Exchange::Answered(OnWire(Reading::Unavailable { cause })) => Reading::Unavailable {
+            Exchange::Answered(Reading::Unavailable { cause }) => Reading::Unavailable {
                 cause: cause.of_leader(leader),
             },
-            Exchange::Answered(OnWire(reading)) => reading,
+            Exchange::Answered(reading) => reading,
             Exchange::NotSent { detail } => unreachable(detail),
             Exchange::Lost => unreachable("no answer".into()),
         }
@@ -405,24 +404,6 @@ async fn read_by(
 }
 
 impl Store for ClusterStore {
-    async fn propose(&self, command: Command, deadline: Deadline) -> Proposal {
-        self.propose_quoted(command, deadline).await.unquoted()
-    }
-
-    async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
-        self.read_quoted(barrier, query, deadline).await.unquoted()
-    }
-
-    async fn propose_forwarded(&self, command: Command, deadline: Deadline) -> Proposal {
-        self.propose_forwarded_quoted(command, deadline)
-            .await
-            .unquoted()
-    }
-
-    async fn read_forwarded(&self, query: Query, deadline: Deadline) -> Reading {
-        self.read_forwarded_quoted(query, deadline).await.unquoted()
-    }
-
     async fn read_part(&self, part: &sql::Part) -> Reading {
         match self.local() {
             Ok(local) => read_by(&local, local.query_part(part)).await,
@@ -430,7 +411,7 @@ impl Store for ClusterStore {
         }
     }
 
-    async fn propose_quoted(&self, command: Command, deadline: Deadline) -> Proposal {
+    async fn propose(&self, command: Command, deadline: Deadline) -> Proposal {
         // The leader and term that may have the command already.
         let mut handed_to: Option<(u64, u64)> = None;
         loop {
@@ -472,7 +453,7 @@ impl Store for ClusterStore {
         }
     }
 
-    async fn read_quoted(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
+    async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
         match barrier {
             Barrier::Linearizable => self.read_linearizable(&query, deadline.refuse_at).await,
             Barrier::Local => match self.local() {
@@ -535,14 +516,14 @@ impl Store for ClusterStore {
         &self.metrics
     }
 
-    async fn propose_forwarded_quoted(&self, command: Command, deadline: Deadline) -> Proposal {
+    async fn propose_forwarded(&self, command: Command, deadline: Deadline) -> Proposal {
         match self.local() {
             Ok(local) => local.propose(command, deadline.give_up_at).await,
             Err(cause) => Proposal::Unavailable { cause },
         }
     }
 
-    async fn read_forwarded_quoted(&self, query: Query, deadline: Deadline) -> Reading {
+    async fn read_forwarded(&self, query: Query, deadline: Deadline) -> Reading {
         match self.local() {
             Ok(local) => {
                 self.read_from(&local, self.node, &query, deadline.give_up_at)

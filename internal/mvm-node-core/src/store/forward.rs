@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use mvm_queue_core::Command;
+use mvm_queue_core::{Command, RawJson};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -26,7 +26,6 @@ use super::{
     Deadline,
     handing::{Waiting, handing},
     peers::{Exchange, Peers, until},
-    quoted::OnWire,
 };
 use crate::{
     consensus::{Proposal, Unavailable},
@@ -51,12 +50,30 @@ pub(crate) struct ForwardedCommand {
 
 /// What became of a [`ForwardedCommand`].
 #[derive(Debug, Deserialize, Serialize)]
+#[serde(try_from = "RawJson")]
 pub(crate) struct ForwardedOutcome {
     #[serde(flatten)]
     pub(crate) proposal: Proposal,
     /// The last entry that the leader had applied when it answered.
-    #[serde(default)]
     pub(crate) applied_index: u64,
+}
+
+/// Reads the text twice, because raw JSON cannot be deserialized through `flatten`.
+impl TryFrom<RawJson> for ForwardedOutcome {
+    type Error = serde_json::Error;
+
+    fn try_from(json: RawJson) -> serde_json::Result<Self> {
+        #[derive(Deserialize)]
+        struct OwnFields {
+            #[serde(default)]
+            applied_index: u64,
+        }
+        let OwnFields { applied_index } = json.parse()?;
+        Ok(Self {
+            proposal: json.parse()?,
+            applied_index,
+        })
+    }
 }
 
 /// The highest `applied_index` of all answers, and when it came.
@@ -183,14 +200,10 @@ async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>, answered: &Answ
         .into_iter()
         .map(|forward| (forward.forwarded, forward.answer))
         .unzip();
-    let exchanged = peers.call::<_, OnWire<Vec<ForwardedOutcome>>>(
-        peer,
-        protocol::PROPOSE,
-        &commands,
-        give_up_at,
-    );
+    let exchanged =
+        peers.call::<_, Vec<ForwardedOutcome>>(peer, protocol::PROPOSE, &commands, give_up_at);
     let proposals = match exchanged.await {
-        Exchange::Answered(OnWire(outcomes)) => {
+        Exchange::Answered(outcomes) => {
             let last = outcomes.last().map(|it| (it.applied_index, Instant::now()));
             let mut answered = answered.lock().unwrap_or_else(PoisonError::into_inner);
             *answered = last.max(*answered);

@@ -19,13 +19,14 @@ mod handing;
 mod memory;
 mod noted;
 mod peers;
-pub(crate) mod quoted;
 mod raft;
 mod room;
 #[cfg(test)]
 mod tests;
 mod ticks;
 mod timekeeper;
+#[cfg(test)]
+mod wire_tests;
 mod writes;
 
 use std::{
@@ -37,7 +38,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::{applied::above, quoted::Quotable as _};
+use self::applied::above;
 pub use self::{
     backups::{Backup, BackupContents, BackupMade, BackupsUnread},
     memory::{MemoryStore, Outage},
@@ -173,57 +174,14 @@ pub trait Store: Send + Sync + 'static {
     fn standing(&self) -> Standing;
 
     /// Reports the state of this node's data, for another node that asks.
-    #[doc(hidden)]
     fn condition(&self) -> Option<Condition> {
         None
     }
 
-    /// [`Store::propose`], with payloads as raw JSON: see `quoted.rs`.
-    #[doc(hidden)]
-    fn propose_quoted(
-        &self,
-        command: Command,
-        deadline: Deadline,
-    ) -> impl Future<Output = Proposal> + Send {
-        async move { self.propose(command, deadline).await.quoted() }
-    }
-
-    /// [`Store::read`], with payloads as raw JSON.
-    #[doc(hidden)]
-    fn read_quoted(
-        &self,
-        barrier: Barrier,
-        query: Query,
-        deadline: Deadline,
-    ) -> impl Future<Output = Reading> + Send {
-        async move { self.read(barrier, query, deadline).await.quoted() }
-    }
-
-    /// [`Store::propose_forwarded`], with payloads as raw JSON.
-    #[doc(hidden)]
-    fn propose_forwarded_quoted(
-        &self,
-        command: Command,
-        deadline: Deadline,
-    ) -> impl Future<Output = Proposal> + Send {
-        async move { self.propose_forwarded(command, deadline).await.quoted() }
-    }
-
-    /// [`Store::read_forwarded`], with payloads as raw JSON.
-    #[doc(hidden)]
-    fn read_forwarded_quoted(
-        &self,
-        query: Query,
-        deadline: Deadline,
-    ) -> impl Future<Output = Reading> + Send {
-        async move { self.read_forwarded(query, deadline).await.quoted() }
-    }
-
-    /// Reads a part of an answer from this node's replica, with payloads as raw JSON.
-    #[doc(hidden)]
+    /// Reads a part of an answer from this node's replica.
     fn read_part(&self, part: &Part) -> impl Future<Output = Reading> + Send {
         async move {
-            let whole = self.read_quoted(Barrier::Local, part.whole(), Deadline::starting_now());
+            let whole = self.read(Barrier::Local, part.whole(), Deadline::starting_now());
             match whole.await {
                 Reading::Done { answer, log_index } => Reading::Done {
                     answer: part.of(answer),

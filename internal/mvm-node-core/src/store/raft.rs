@@ -25,7 +25,6 @@ use tokio::{
 use super::{
     BackupMade, backups,
     peers::until,
-    quoted,
     room::{LOOK, Room},
     writes::{Applied, Writer},
 };
@@ -172,7 +171,7 @@ impl LocalRaft {
         }
     }
 
-    /// Reads this replica, with [`quoted`] payloads; an error is a defect.
+    /// Reads this replica; an error is a defect.
     pub(super) async fn query(&self, query: &Query) -> Result<Answer, String> {
         let statement = sql::select(query);
         let rows = match query {
@@ -183,12 +182,13 @@ impl LocalRaft {
             | Query::Inbox { .. } => self.replica.glance(&statement).await?,
             _ => self.replica.read(&statement).await?,
         };
-        quoted::answer(query, rows)
+        sql::answer(query, rows).map_err(|error| error.to_string())
     }
 
     /// The same for a part of an answer.
     pub(super) async fn query_part(&self, part: &sql::Part) -> Result<Answer, String> {
-        quoted::answer(&part.whole(), self.replica.read(&part.select()).await?)
+        let rows = self.replica.read(&part.select()).await?;
+        sql::answer(&part.whole(), rows).map_err(|error| error.to_string())
     }
 
     /// The outcome of a read that failed with `detail`. If SQLite has found damage, the replica ends and another node can answer.

@@ -9,10 +9,12 @@ use std::{
     time::Instant,
 };
 
-use mvm_queue_core::{Answer, Change, Command, PAYLOAD_BYTES_MAX, StoredSchedule, Tick, sql::Part};
+use mvm_queue_core::{
+    Answer, Change, Command, PAYLOAD_BYTES_MAX, RawStoredSchedule, Tick, sql::Part,
+};
 use tokio::sync::Semaphore;
 
-use super::{GIVE_UP_AFTER, quoted, raft::LocalRaft};
+use super::{GIVE_UP_AFTER, raft::LocalRaft};
 use crate::id::{self, IdMaker};
 
 /// Bytes of payloads in the ticks that are under way.
@@ -58,16 +60,14 @@ impl Ticks {
             let Some(stored) = schedule(local, tick).await else {
                 return;
             };
-            let bytes = quoted::text(&stored.spec.payload)
-                .len()
-                .min(UNDER_WAY_BYTES_MAX);
+            let bytes = stored.spec.payload.text().len().min(UNDER_WAY_BYTES_MAX);
             _room = self
                 .room
                 .acquire_many(u32::try_from(bytes).unwrap_or(0))
                 .await
                 .ok();
             command.at = id::now();
-            **spec = quoted::parse(stored.spec);
+            **spec = stored.spec.into();
             *job = ids.job_of(spec, command.at);
         }
         // The keeper hears what comes of it like of any other command.
@@ -80,7 +80,7 @@ impl Ticks {
 }
 
 /// The schedule of a tick, if it waits for that tick.
-async fn schedule(local: &LocalRaft, tick: &Tick) -> Option<StoredSchedule> {
+async fn schedule(local: &LocalRaft, tick: &Tick) -> Option<RawStoredSchedule> {
     let name = tick.schedule.as_str();
     match local.query_part(&Part::Schedule(name.to_owned())).await {
         Ok(Answer::Schedules { mut schedules }) => schedules

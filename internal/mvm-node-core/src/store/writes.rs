@@ -25,7 +25,6 @@ use super::{
     GIVE_UP_AFTER,
     handing::{Waiting, handing},
     peers::until,
-    quoted,
 };
 use crate::{
     consensus::{Proposal, Unavailable},
@@ -91,7 +90,7 @@ impl Writer {
         drop(self.busy.write().await);
     }
 
-    /// Hands a command to the log, with others that come at the same time. The payloads of claims are [`quoted`].
+    /// Hands a command to the log, with others that come at the same time.
     pub(super) async fn propose(&self, command: Command, give_up_at: Instant) -> Proposal {
         let (handing, waiting) = handing();
         let (answer, answered) = oneshot::channel();
@@ -265,8 +264,7 @@ async fn apply(
     metrics
         .store
         .written(Entry::Commands, handed_over.elapsed());
-    let outcomes =
-        sql::interpret(commands, quoted::rows(found)).map_err(|error| error.to_string())?;
+    let outcomes = sql::interpret(commands, found).map_err(|error| error.to_string())?;
     let proposal = |outcome: Option<Outcome>| outcome.map_or(Proposal::Unknown, Proposal::from);
     Ok(outcomes.into_iter().map(proposal).collect())
 }

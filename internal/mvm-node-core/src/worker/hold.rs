@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use mvm_queue_core::{Claim, Report, RequestId, Stream};
+use mvm_queue_core::{RawClaim, Report, RequestId, Stream};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, sleep_until, timeout, timeout_at},
@@ -67,7 +67,7 @@ type Renewal = (Instant, Result<Directive, Failure>);
 
 impl Holder {
     /// Runs a job, which was asked for at that time, to its end, or until it may be another's.
-    pub(super) async fn hold(&self, claim: Claim, asked: Instant) {
+    pub(super) async fn hold(&self, claim: RawClaim, asked: Instant) {
         let mut held = Held {
             holder: self,
             claim: &claim,
@@ -96,7 +96,7 @@ impl Holder {
 
 struct Held<'a> {
     holder: &'a Holder,
-    claim: &'a Claim,
+    claim: &'a RawClaim,
     lease: Duration,
     /// When the cluster was asked what it last confirmed: that the job is ours. Its leader counts from a later time.
     confirmed: Instant,
@@ -138,7 +138,7 @@ impl<'a> Held<'a> {
 
     /// Keeps running work's lease and output until it has ended. Neither waits for the other, nor for a cluster that is slow to answer.
     async fn attend(&mut self, mut work: Work) -> Result<Report, Gone> {
-        let Claim { job, token, .. } = self.claim;
+        let RawClaim { job, token, .. } = self.claim;
         self.output = self.kept(self.holder.outputs.begin(job, *token));
         let mut is_preparing = work.has_preparation();
         if !is_preparing {
@@ -218,7 +218,7 @@ impl<'a> Held<'a> {
     fn renewal(&mut self) -> BoxFuture<'a, Renewal> {
         self.renewals += 1;
         let name = self.name(&format!("renew-{}", self.renewals));
-        let (queue, Claim { job, token, .. }) = (&*self.holder.queue, self.claim);
+        let (queue, RawClaim { job, token, .. }) = (&*self.holder.queue, self.claim);
         let asked = Instant::now();
         async move { (asked, queue.update(&name, job, *token, Update::Renew).await) }.boxed()
     }
@@ -404,7 +404,7 @@ impl<'a> Held<'a> {
 
     /// Tries once to end the log with a remark in place of the next chunk.
     async fn mark_the_cut(&mut self) {
-        let (queue, Claim { job, token, .. }) = (&*self.holder.queue, self.claim);
+        let (queue, RawClaim { job, token, .. }) = (&*self.holder.queue, self.claim);
         let Some((_, Update::Log { number, stream, .. })) = self.unwritten.front() else {
             return;
         };
@@ -454,7 +454,7 @@ impl<'a> Held<'a> {
 /// Asks for a change until it is decided. Returns nothing if it is output for which there is no room.
 pub(crate) async fn insist(
     queue: &dyn Queue,
-    claim: &Claim,
+    claim: &RawClaim,
     name: &RequestId,
     update: &Update,
 ) -> Result<Option<Directive>, Gone> {

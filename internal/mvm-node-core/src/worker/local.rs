@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use mvm_queue_core::{
-    Answer, Change, Claim, Command, Effect, FencingToken, JobId, JobSpec, Query, RequestId,
+    Answer, Change, Command, Effect, FencingToken, JobId, Query, RawClaim, RequestId,
 };
 use tokio::time::Instant;
 
@@ -12,10 +12,10 @@ use super::{Directive, Failure, LOOK, Queue, Update};
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
     id,
-    store::{Deadline, Store, quoted},
+    store::{Deadline, Store},
 };
 
-/// A node's store, as its own worker uses it. The payloads of claims are [`quoted`].
+/// A node's store, as its own worker uses it.
 #[derive(Debug)]
 pub(crate) struct LocalQueue<S> {
     pub(crate) store: Arc<S>,
@@ -44,7 +44,7 @@ impl<S: Store> Queue for LocalQueue<S> {
         &'a self,
         request: &'a RequestId,
         slots: u32,
-    ) -> BoxFuture<'a, Result<Vec<Claim>, Failure>> {
+    ) -> BoxFuture<'a, Result<Vec<RawClaim>, Failure>> {
         let change = Change::Claim {
             node: self.node,
             worker: format!("node{}", self.node),
@@ -59,10 +59,6 @@ impl<S: Store> Queue for LocalQueue<S> {
                 _ => Err(Failure::Refused),
             }
         })
-    }
-
-    fn spec(&self, claim: &Claim) -> JobSpec {
-        quoted::parse(claim.spec.clone())
     }
 
     fn update<'a>(
@@ -110,7 +106,7 @@ impl<S: Store> LocalQueue<S> {
             at: id::now(),
             change,
         };
-        let proposing = self.store.propose_quoted(command, Deadline::starting_now());
+        let proposing = self.store.propose(command, Deadline::starting_now());
         match self.store.metrics().store.proposal(proposing).await {
             Proposal::Committed { effect } => Ok(effect),
             Proposal::Rejected { .. } => Err(Failure::Refused),

@@ -41,7 +41,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
 use mvm_job::Machines;
-use mvm_queue_core::{Claim, FETCH_KIND, RequestId};
+use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
 pub use self::queue::{Directive, Failure, Queue, Update};
@@ -212,7 +212,7 @@ impl Worker {
 
 /// Claims jobs, and pauses if it gets none. Where the answer is lost, the same request is asked again for as long as a lease lasts:
 /// what it claimed must not wait for its lease.
-pub(crate) async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) -> Vec<Claim> {
+pub(crate) async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) -> Vec<RawClaim> {
     let lease_end = Instant::now() + queue.lease();
     let mut may_have_claimed = false;
     while Instant::now() < lease_end {

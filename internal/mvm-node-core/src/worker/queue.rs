@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mvm_queue_core::{Claim, FencingToken, JobId, JobSpec, Report, RequestId, Stream};
+use mvm_queue_core::{FencingToken, JobId, RawClaim, Report, RequestId, Stream};
 
 /// The job queue, for one worker with its name and labels.
 ///
@@ -23,12 +23,7 @@ pub trait Queue: Send + Sync + 'static {
         &'a self,
         request: &'a RequestId,
         slots: u32,
-    ) -> BoxFuture<'a, Result<Vec<Claim>, Failure>>;
-
-    /// Returns what a claimed job is to do. A queue may keep the payload in a smaller form until then.
-    fn spec(&self, claim: &Claim) -> JobSpec {
-        claim.spec.clone()
-    }
+    ) -> BoxFuture<'a, Result<Vec<RawClaim>, Failure>>;
 
     /// Reports on a claimed job.
     fn update<'a>(

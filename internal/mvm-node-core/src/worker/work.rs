@@ -2,7 +2,7 @@
 
 use mvm_exec::{Job, Stream};
 use mvm_job::order::Attempt;
-use mvm_queue_core::{Claim, FETCH_KIND, Report};
+use mvm_queue_core::{FETCH_KIND, JobSpec, RawClaim, Report};
 
 use super::{
     Queue,
@@ -34,8 +34,8 @@ pub(super) enum Work {
 
 impl Work {
     /// Begins the work of a job, unless it cannot be begun.
-    pub(super) fn begin(host: &Host, queue: &dyn Queue, claim: &Claim) -> Result<Self, Report> {
-        let job = &queue.spec(claim);
+    pub(super) fn begin(host: &Host, queue: &dyn Queue, claim: &RawClaim) -> Result<Self, Report> {
+        let job = &JobSpec::from(claim.spec.clone());
         let misunderstood = |problem: String| Report::failed(&problem, true);
         let has_host_jobs = host
             .machines

@@ -16,12 +16,12 @@ impl Queue {
     pub fn answer(&self, query: &Query) -> Answer {
         match query {
             Query::Job { job } => Answer::Job {
-                job: self.job(job).cloned().map(Box::new),
+                job: self.job(job).map(|job| Box::new(job.clone().into())),
             },
             Query::JobOfKey { idempotency_key } => {
                 let entry = self.of_idempotency_key(Some(idempotency_key));
                 Answer::Job {
-                    job: entry.map(|entry| Box::new(entry.job.clone())),
+                    job: entry.map(|entry| Box::new(entry.job.clone().into())),
                 }
             }
             Query::List {
@@ -51,7 +51,7 @@ impl Queue {
                 limit,
             } => self.chunks(job, *token, *from, *limit),
             Query::Schedules => Answer::Schedules {
-                schedules: self.schedules.values().cloned().collect(),
+                schedules: self.schedules.values().cloned().map(Into::into).collect(),
             },
             Query::Keeper => Answer::Keeper {
                 facts: self.keeper_facts(),
@@ -78,6 +78,7 @@ impl Queue {
                         .filter(|message| message.number > *beyond)
                         .take(*limit as usize)
                         .cloned()
+                        .map(Into::into)
                         .collect(),
                 }
             }
@@ -169,7 +170,10 @@ impl Queue {
             end.filter(|_| !whole)
         };
         Answer::Jobs {
-            jobs: scanned.into_iter().map(|(_, job)| job.clone()).collect(),
+            jobs: scanned
+                .into_iter()
+                .map(|(_, job)| job.clone().into())
+                .collect(),
             next,
         }
     }
@@ -209,7 +213,7 @@ impl Queue {
                 None
             }
         };
-        let schedules = self.schedules.values().cloned();
+        let schedules = self.schedules.values().cloned().map(Into::into);
         jobs.filter_map(of_job)
             .chain(schedules.map(|schedule| KeeperFact::Schedule {
                 schedule: Box::new(schedule),

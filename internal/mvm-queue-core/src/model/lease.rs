@@ -44,7 +44,7 @@ impl Queue {
                 job: job.id.clone(),
                 token,
                 submitted_on: job.submitted_on,
-                spec: job.spec.clone(),
+                spec: job.spec.clone().into(),
             });
             entry.attempts.insert(
                 token,

@@ -35,11 +35,10 @@ mod upgrade;
 
 use std::borrow::Cow;
 
-#[doc(hidden)]
-pub use self::part::Part;
 pub use self::{
     call::{encoded_bytes, merged, statements},
     outcome::{interpret, outcomes, returning},
+    part::Part,
     read::{answer, select},
     schema::VERSION,
     upgrade::{TooOld, VERSION_QUERY, check_version, upgrade},

@@ -8,7 +8,8 @@ use super::{Corrupt, Statement, Value};
 use crate::{
     backoff::Backoff,
     command::{Change, Command, Report},
-    effect::{Claim, Effect, Outcome},
+    effect::{Effect, Outcome},
+    forms::RawClaim,
     id::{FencingToken, JobId, UnixMillis},
     job::{JobState, WaitsFor},
     refusal::Refusal,
@@ -76,7 +77,7 @@ struct Row {
     flag: Option<i64>,
     detail: Option<String>,
     #[serde(default)]
-    claims: Vec<Claim>,
+    claims: Vec<RawClaim>,
 }
 
 /// Reads the rows of [`outcomes`]: for each command what became of it, or nothing if this replica has not applied it.

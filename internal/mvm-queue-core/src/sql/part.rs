@@ -21,7 +21,6 @@ const SCHEDULE_WITHOUT_JOB: &str = "json_object('name', name, 'revision', revisi
 
 /// A part of the answer to a [`Query`]. A part of a list ends with the item that brings it to [`PAGE_BYTES_MAX`].
 #[derive(Clone, Debug, Eq, PartialEq)]
-#[non_exhaustive]
 pub enum Part {
     /// The schedule of this name, if there is one.
     Schedule(String),

@@ -5,14 +5,15 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{Corrupt, Statement, Value, call::number, schema::NEXT_RUN_AFTER};
 use crate::{
-    job::{Job, JobState},
+    forms::RawJob,
+    job::JobState,
     query::{
         Answer, Cursor, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Order, PAGE_BYTES_MAX, PAGE_MAX,
         PAGE_SCAN_MAX, Query,
     },
 };
 
-/// A row of `jobs` as a [`Job`].
+/// A row of `jobs` as a [`RawJob`].
 const JOB: &str = "json_object('id', id, 'spec', json(spec), 'state', state, 'waits_for', waits_for, \
     'run_after_ms', run_after_ms, 'created_at_ms', created_at_ms, 'updated_at_ms', updated_at_ms, 'finished_at_ms', finished_at_ms, \
     'submitted_on', submitted_on, 'schedule', schedule, 'claimed_by', claimed_by, 'claimed_on', claimed_on, \
@@ -250,7 +251,7 @@ pub(super) fn keeper(schedule: &str) -> Statement {
 #[derive(Deserialize)]
 struct PageRow {
     seq: i64,
-    job: Option<Box<Job>>,
+    job: Option<Box<RawJob>>,
     #[serde(default)]
     ends_scan: bool,
 }

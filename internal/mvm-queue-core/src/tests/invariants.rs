@@ -148,7 +148,7 @@ impl Invariants {
         Ok(())
     }
 
-    fn claimed(&mut self, queue: &Queue, claim: &crate::effect::Claim) -> Result<(), String> {
+    fn claimed(&mut self, queue: &Queue, claim: &crate::RawClaim) -> Result<(), String> {
         let job = &claim.job;
         if let Some((token, _)) = self.live.get(job) {
             return Err(format!("{job} has two leases, {token} and {}", claim.token));
@@ -178,7 +178,7 @@ impl Invariants {
         }
         self.tokens.insert(job.clone(), claim.token);
         self.live
-            .insert(job.clone(), (claim.token, claim.spec.clone()));
+            .insert(job.clone(), (claim.token, claim.spec.clone().into()));
         self.within_limit(claim)
     }
 
@@ -190,7 +190,7 @@ impl Invariants {
         self.limits.insert(concurrency.key, concurrency.limit);
     }
 
-    fn within_limit(&self, claim: &crate::effect::Claim) -> Result<(), String> {
+    fn within_limit(&self, claim: &crate::RawClaim) -> Result<(), String> {
         let Some(concurrency) = &claim.spec.concurrency else {
             return Ok(());
         };

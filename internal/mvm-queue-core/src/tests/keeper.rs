@@ -82,7 +82,7 @@ impl Desk {
             now,
             change,
             Ok(Effect::Claimed {
-                claims: vec![claim],
+                claims: vec![claim.into()],
             }),
         );
     }

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use mvm_client::{Client, ClientError, Offer};
 use mvm_node_core::worker::{Directive, Failure, Queue, Update};
-use mvm_queue_core::{Claim, FencingToken, JobId, RequestId};
+use mvm_queue_core::{FencingToken, JobId, RawClaim, RequestId};
 
 use super::contact::Contact;
 
@@ -38,7 +38,7 @@ impl Queue for RemoteQueue {
         &'a self,
         request: &'a RequestId,
         slots: u32,
-    ) -> BoxFuture<'a, Result<Vec<Claim>, Failure>> {
+    ) -> BoxFuture<'a, Result<Vec<RawClaim>, Failure>> {
         Box::pin(async move {
             let offer = Offer {
                 slots,
@@ -53,11 +53,11 @@ impl Queue for RemoteQueue {
             let claims = claimed.map_err(|error| failure(&error))?.into_iter();
             let claims = claims.map(|claimed| {
                 tracing::info!(job = claimed.id.0, attempt = claimed.token.0, "job claimed");
-                Claim {
+                RawClaim {
                     job: claimed.id,
                     token: claimed.token,
                     submitted_on: claimed.submitted_on,
-                    spec: claimed.spec,
+                    spec: claimed.spec.into(),
                 }
             });
             Ok(claims.collect())

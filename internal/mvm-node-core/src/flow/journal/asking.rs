@@ -1,6 +1,4 @@
 //! How the store is asked: for an owner's changes until they are decided, for a client's a few times, and for what is there.
-//!
-//! The payloads and messages in all answers are [quoted](crate::store::quoted).
 
 use mvm_flow_core::{
     id::ExecutionId,
@@ -23,7 +21,7 @@ impl<S: Store> FlowJournal<S> {
             at: id::now(),
             change,
         };
-        let proposing = self.store.propose_quoted(command, Deadline::starting_now());
+        let proposing = self.store.propose(command, Deadline::starting_now());
         self.store.metrics().store.proposal(proposing).await
     }
 
@@ -110,7 +108,7 @@ impl<S: Store> FlowJournal<S> {
     pub(super) async fn read(&self, barrier: Barrier, query: Query) -> Result<Answer, Refused> {
         match self
             .store
-            .read_quoted(barrier, query, Deadline::starting_now())
+            .read(barrier, query, Deadline::starting_now())
             .await
         {
             Reading::Done { answer, .. } => Ok(answer),

@@ -59,14 +59,14 @@ impl<S: Store> FlowJournal<S> {
         }
     }
 
-    pub(super) async fn begin_all(&self, claims: Vec<mvm_queue_core::Claim>) -> Vec<Claim> {
+    pub(super) async fn begin_all(&self, claims: Vec<mvm_queue_core::RawClaim>) -> Vec<Claim> {
         let began = stream::iter(claims).map(|claim| self.begin(claim));
         let began: Vec<_> = began.buffer_unordered(ABREAST).collect().await;
         began.into_iter().flatten().collect()
     }
 
     /// Makes a claim of the queue's one of the engine's. One that cannot be is ended.
-    pub(super) async fn begin(&self, claim: mvm_queue_core::Claim) -> Option<Claim> {
+    pub(super) async fn begin(&self, claim: mvm_queue_core::RawClaim) -> Option<Claim> {
         let given_up = async |error: &str| {
             let change = Change::Finish {
                 job: claim.job.clone(),
@@ -84,7 +84,7 @@ impl<S: Store> FlowJournal<S> {
             )
             .await;
         };
-        let payload = match Payload::of_quoted(&claim.spec) {
+        let payload = match Payload::of_raw(&claim.spec) {
             Ok(payload) => payload,
             Err(error) => return given_up(&error).await,
         };

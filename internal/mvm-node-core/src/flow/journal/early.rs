@@ -213,7 +213,7 @@ impl<S: Store> FlowJournal<S> {
         id: ExecutionId,
         request: &RequestId,
         changes: Vec<Change>,
-    ) -> Result<(Result<(), Refused>, Vec<mvm_queue_core::Claim>), Refused> {
+    ) -> Result<(Result<(), Refused>, Vec<mvm_queue_core::RawClaim>), Refused> {
         let refused = |refusal| words::refused(id, refusal);
         let outcomes = match self.ask_as(request, Change::All { changes }).await? {
             Ok(Effect::All { outcomes }) => outcomes,

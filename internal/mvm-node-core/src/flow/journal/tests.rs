@@ -10,7 +10,9 @@ use mvm_flow_core::{
     limits::{Limits, ModuleLimits, Room},
     record::{self, Digest, FORMAT, Record, What},
 };
-use mvm_queue_core::{Answer, Change, Command, FLOW_KIND, Job, JobId, JobState, Query, RequestId};
+use mvm_queue_core::{
+    Answer, Change, Command, FLOW_KIND, JobId, JobState, Query, RawJob, RequestId,
+};
 use tokio::task::JoinHandle;
 
 use super::FlowJournal;
@@ -107,7 +109,7 @@ impl Node {
         ended.await.unwrap();
     }
 
-    fn job(&self, id: ExecutionId) -> Option<Job> {
+    fn job(&self, id: ExecutionId) -> Option<RawJob> {
         let job = JobId(id.to_string());
         match self.store.answer(&Query::Job { job }) {
             Answer::Job { job, .. } => job.map(|job| *job),

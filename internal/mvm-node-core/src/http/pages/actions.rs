@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use maud::{Markup, html};
-use mvm_queue_core::{Change, Job, JobId, JobState, RequestId};
+use mvm_queue_core::{Change, JobId, JobState, RawJob, RequestId};
 
 use super::{layout::Viewer, text::job_href};
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     store::Store,
 };
 
-pub(super) fn button(job: &Job) -> Markup {
+pub(super) fn button(job: &RawJob) -> Markup {
     let (action, label) = match job.state {
         JobState::Pending | JobState::Claimed | JobState::InProgress => ("cancel", "Cancel"),
         JobState::Failed | JobState::Dead => ("retry", "Retry"),

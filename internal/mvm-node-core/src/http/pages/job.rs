@@ -7,7 +7,9 @@ use axum::{
     response::Response,
 };
 use maud::{Markup, html};
-use mvm_queue_core::{Attempt, AttemptOutcome, FLOW_KIND, Job, JobId, JobState, WaitsFor};
+use mvm_queue_core::{
+    Attempt, AttemptOutcome, FLOW_KIND, JobId, JobState, RawJob, RawJson, WaitsFor,
+};
 
 use super::{
     actions,
@@ -25,7 +27,7 @@ use crate::{
         problem::Problem,
         redact,
     },
-    store::{Store, quoted},
+    store::Store,
 };
 
 /// The table has this many attempts on each side of the selected one. A workflow may have thousands.
@@ -96,7 +98,7 @@ async fn render<S: Store>(
 /// Returns the attempts for the table, and the one that was asked for, by default the latest.
 async fn select<S: Store>(
     app: &App<S>,
-    job: &Job,
+    job: &RawJob,
     asked: &str,
 ) -> Result<(Vec<Attempt>, Option<Attempt>), Problem> {
     let token = match asked {
@@ -118,7 +120,7 @@ async fn select<S: Store>(
     Ok((attempts, selected))
 }
 
-fn failure(job: &Job, attempt: Option<&Attempt>, output: &Terminal) -> Markup {
+fn failure(job: &RawJob, attempt: Option<&Attempt>, output: &Terminal) -> Markup {
     let is_latest = attempt.is_none_or(|attempt| attempt.token == job.token);
     let of_job = job
         .error
@@ -149,7 +151,7 @@ fn failure(job: &Job, attempt: Option<&Attempt>, output: &Terminal) -> Markup {
     }
 }
 
-fn progress(job: &Job) -> Option<&'static str> {
+fn progress(job: &RawJob) -> Option<&'static str> {
     if job.state.is_held() && job.cancel_requested {
         return Some("Waiting for the worker to stop the job.");
     }
@@ -167,7 +169,7 @@ fn progress(job: &Job) -> Option<&'static str> {
     })
 }
 
-fn facts(job: &Job, summary: &Summary, attempt: Option<&Attempt>) -> Markup {
+fn facts(job: &RawJob, summary: &Summary, attempt: Option<&Attempt>) -> Markup {
     html! {
         dl.facts.card {
             (fact("Repository", summary.repository_link()))
@@ -228,8 +230,8 @@ async fn artifact_list<S: Store>(
     })
 }
 
-fn json(title: &str, value: &serde_json::Value) -> Markup {
-    html! { details { summary { (title) } pre.note { (quoted::text(value)) } } }
+fn json(title: &str, value: &RawJson) -> Markup {
+    html! { details { summary { (title) } pre.note { (value.text()) } } }
 }
 
 /// A worker that shortens the log writes the path of the longer output into it.

@@ -7,7 +7,7 @@ use axum::{
     response::Response,
 };
 use maud::{Markup, html};
-use mvm_queue_core::{Cursor, Job, JobState};
+use mvm_queue_core::{Cursor, JobState, RawJob};
 
 use super::{
     layout::{Viewer, badge, or_note, table},
@@ -23,7 +23,7 @@ use crate::{
         problem::Problem,
         redact,
     },
-    store::{Store, quoted},
+    store::Store,
 };
 
 const JOBS_SHOWN: usize = 50;
@@ -72,7 +72,7 @@ impl Filters {
     }
 
     /// The store has applied the state already.
-    fn admit(&self, job: &Job, summary: &Summary) -> bool {
+    fn admit(&self, job: &RawJob, summary: &Summary) -> bool {
         let [_, name, branch, commit, repository, kind] = &self.0;
         let contains = |text: &str, part: &str| text.to_lowercase().contains(&part.to_lowercase());
         let is_routine = job.spec.kind == TASK_KIND && job.error.is_none();
@@ -167,7 +167,7 @@ async fn search<S: Store>(
     Ok((rows, after))
 }
 
-async fn row<S: Store>(app: &App<S>, job: &Job, summary: &Summary) -> Result<Markup, Problem> {
+async fn row<S: Store>(app: &App<S>, job: &RawJob, summary: &Summary) -> Result<Markup, Problem> {
     let attempt = replica::attempts(app, &job.id, job.token.0).await?.pop();
     Ok(html! {
         tr {
@@ -176,7 +176,7 @@ async fn row<S: Store>(app: &App<S>, job: &Job, summary: &Summary) -> Result<Mar
                 a.name href=(text::job_href(&job.id)) title=(job.id) { (summary.name) }
                 small {
                     @if summary.repository.is_empty() {
-                        (text::cut(quoted::text(&redact::shown(&job.spec).payload), PAYLOAD_CHARS_SHOWN))
+                        (text::cut(redact::shown(&job.spec).payload.text(), PAYLOAD_CHARS_SHOWN))
                     } @else {
                         (summary.repository_link())
                     }

@@ -1,7 +1,7 @@
-//! The reads of pages. Payloads and results stay [quoted](crate::store::quoted).
+//! The reads of pages.
 
 use mvm_queue_core::{
-    Answer, Attempt, Cursor, FencingToken, Filter, Job, JobId, JobState, Order, Query, Refusal,
+    Answer, Attempt, Cursor, FencingToken, Filter, JobId, JobState, Order, Query, RawJob, Refusal,
     sql::Part,
 };
 
@@ -26,11 +26,11 @@ pub(super) async fn ask<S: Store>(app: &App<S>, query: Query) -> Result<Answer, 
     tokio::task::yield_now().await;
     let reading = app
         .store
-        .read_quoted(Barrier::Local, query, Deadline::starting_now());
+        .read(Barrier::Local, query, Deadline::starting_now());
     Ok(done(reading.await)?.0)
 }
 
-pub(super) async fn job<S: Store>(app: &App<S>, id: &JobId) -> Result<Box<Job>, Problem> {
+pub(super) async fn job<S: Store>(app: &App<S>, id: &JobId) -> Result<Box<RawJob>, Problem> {
     let read = || ask(app, Query::Job { job: id.clone() });
     if let Answer::Job { job: Some(job) } = read().await? {
         return Ok(job);
@@ -50,7 +50,7 @@ pub(super) async fn jobs<S: Store>(
     app: &App<S>,
     state: Option<JobState>,
     after: Option<Cursor>,
-) -> Result<(Vec<Job>, Option<Cursor>), Problem> {
+) -> Result<(Vec<RawJob>, Option<Cursor>), Problem> {
     first_jobs(app, state, after, BATCH).await
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn first_jobs<S: Store>(
     state: Option<JobState>,
     after: Option<Cursor>,
     limit: u32,
-) -> Result<(Vec<Job>, Option<Cursor>), Problem> {
+) -> Result<(Vec<RawJob>, Option<Cursor>), Problem> {
     let filter = Filter {
         state,
         ..Filter::default()

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use mvm_queue_core::Job;
-use serde_json::{Value, value::RawValue};
+use mvm_queue_core::{RawJob, RawJson};
+use serde_json::value::RawValue;
 
 use super::text::{cut, href};
-use crate::store::quoted;
 
 const FIELD_CHARS_MAX: usize = 512;
 
@@ -24,7 +23,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn of(job: &Job) -> Self {
+    pub(super) fn of(job: &RawJob) -> Self {
         let payload = Fields::of(&job.spec.payload);
         let (commit, branch) = match payload.string("revision") {
             Some(revision) if is_commit_id(&revision) => (Some(revision), None),
@@ -80,8 +79,8 @@ fn is_commit_id(revision: &str) -> bool {
 struct Fields<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'a> Fields<'a> {
-    fn of(value: &'a Value) -> Self {
-        Self(serde_json::from_str(quoted::text(value)).unwrap_or_default())
+    fn of(value: &'a RawJson) -> Self {
+        Self(value.parse().unwrap_or_default())
     }
 
     fn json(&self, name: &str) -> Option<&str> {

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use axum::{extract::State, response::Response};
 use maud::{Markup, html};
 use mvm_flow_core::record::{Reader, Record, What};
-use mvm_queue_core::{Answer, Execution, FLOW_KIND, FRAMES_BYTES_MAX, Job, JobId, Query};
+use mvm_queue_core::{Answer, Execution, FLOW_KIND, FRAMES_BYTES_MAX, JobId, Query, RawJob};
 
 use super::{
     layout::{Viewer, badge, fact, table},
@@ -78,7 +78,7 @@ async fn journal<S: Store>(app: &App<S>, job: &JobId) -> Result<Result<Rows, Str
     Ok(Ok(rows))
 }
 
-fn render(job: &Job, execution: Option<&Execution>, journal: &Result<Rows, String>) -> Markup {
+fn render(job: &RawJob, execution: Option<&Execution>, journal: &Result<Rows, String>) -> Markup {
     html! {
         h1 { "Workflow " a href=(job_href(&job.id)) { (job.id) } }
         (facts(job, execution))
@@ -89,14 +89,14 @@ fn render(job: &Job, execution: Option<&Execution>, journal: &Result<Rows, Strin
     }
 }
 
-fn facts(job: &Job, execution: Option<&Execution>) -> Markup {
+fn facts(job: &RawJob, execution: Option<&Execution>) -> Markup {
     let waits = job.waits_for.map_or(String::new(), |what| {
         let until = job
             .wakes_at_ms()
             .map_or(String::new(), |at| format!(" until {}", time(at.0)));
         format!(", waits for {}{until}", what.as_str())
     });
-    let (what, input) = match Payload::of_quoted(&job.spec) {
+    let (what, input) = match Payload::of_raw(&job.spec) {
         Ok(payload) => (
             format!(
                 "{} of {} {}",
@@ -211,7 +211,7 @@ mod tests {
     use mvm_queue_core::{Change, JobSpec, RequestId};
 
     use super::*;
-    use crate::store::{MemoryStore, quoted::Quotable as _};
+    use crate::store::MemoryStore;
 
     #[test]
     fn nothing_a_workflow_said_becomes_markup() {
@@ -245,7 +245,7 @@ mod tests {
         };
         store.apply(&submit);
         let job = JobId("wkf_0000000000001".into());
-        let answer = store.answer(&Query::Job { job }).quoted();
+        let answer = store.answer(&Query::Job { job });
         let mvm_queue_core::Answer::Job { job: Some(job) } = answer else {
             panic!("{answer:?}");
         };

@@ -422,7 +422,7 @@ impl Cluster {
         let Answer::Jobs { jobs, .. } = self.world.queue.answer(&query) else {
             panic!("the queue answered another question");
         };
-        let seen = |job: &Job| {
+        let seen = |job: &Job<_>| {
             let key = job.spec.idempotency_key.clone().unwrap_or_default();
             JobSeen {
                 id: mvm_queue_check::JobId(job.id.0.clone()),
