@@ -17,6 +17,7 @@
 //! - [`restore`]: what is checked before a cluster is started from a backup.
 //! - [`flow`]: runs workflows, by `mvm-flow-core`.
 //! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
+//! - `repository`: the configured repositories and their jobs.
 //! - `forge`: webhooks, the jobs of pushes, and commit statuses.
 //! - `artifacts`: reads the files that jobs have kept, on any node.
 //! - `notify`: tells systemd how the node is.
@@ -39,6 +40,7 @@ pub mod metrics;
 mod notify;
 mod protocol;
 mod reload;
+mod repository;
 mod request;
 pub mod restore;
 mod serve;

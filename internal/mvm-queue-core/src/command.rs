@@ -14,6 +14,7 @@ use crate::{
     effect::{Effect, Outcome},
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{AttemptOutcome, JobSpec},
+    limits::{ERROR_BYTES_MAX, Invalid, RESULT_BYTES_MAX, at_most, nesting, text},
 };
 
 /// The version of the format that nodes speak among themselves. 1 knew submit, claim and move, 2 knew no workflows, 3 one
@@ -363,6 +364,28 @@ pub enum Report {
 }
 
 impl Report {
+    /// Checks the report against the queue's limits.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        match self {
+            Self::Succeeded { result } => {
+                let bytes = result.to_string().len();
+                at_most("the result in bytes", bytes, RESULT_BYTES_MAX)?;
+                nesting("the depth of the result", result)
+            }
+            Self::Failed { error, .. } => text("the error", "the error in bytes", error),
+            Self::TimedOut | Self::Lost | Self::Cancelled => Ok(()),
+        }
+    }
+
+    /// A failure that the queue accepts whatever the text: cut to its limit, and without NULs.
+    pub fn failed(error: &str, permanent: bool) -> Self {
+        let mut error = error.replace('\0', "\u{fffd}");
+        if error.len() > ERROR_BYTES_MAX {
+            error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+        }
+        Self::Failed { error, permanent }
+    }
+
     /// How the attempt ended.
     pub const fn outcome(&self) -> AttemptOutcome {
         match self {

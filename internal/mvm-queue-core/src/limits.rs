@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{command::Report, id::JobId, job::JobSpec};
+use crate::{id::JobId, job::JobSpec};
 
 /// A job's payload, as JSON text.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
@@ -214,32 +214,6 @@ impl JobSpec {
     }
 }
 
-impl Report {
-    /// Says whether the queue accepts this.
-    pub fn validate(&self) -> Result<(), Invalid> {
-        match self {
-            Self::Succeeded { result } => {
-                let bytes = result.to_string().len();
-                at_most("the result in bytes", bytes, RESULT_BYTES_MAX)?;
-                nesting("the depth of the result", result)
-            }
-            Self::Failed { error, .. } => text("the error", "the error in bytes", error),
-            Self::TimedOut | Self::Lost | Self::Cancelled => Ok(()),
-        }
-    }
-}
-
-impl Report {
-    /// A failure that the queue accepts whatever the text: cut to its limit, and without NULs.
-    pub fn failed(error: &str, permanent: bool) -> Self {
-        let mut error = error.replace('\0', "\u{fffd}");
-        if error.len() > ERROR_BYTES_MAX {
-            error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
-        }
-        Self::Failed { error, permanent }
-    }
-}
-
 /// Says whether a worker may offer this.
 pub fn validate_offer(
     worker: &str,
@@ -324,7 +298,7 @@ fn module_hash(hash: &str) -> Result<(), Invalid> {
 }
 
 /// What people or workers write; SQLite's text functions end at a NUL.
-fn text(what: &'static str, unit: &'static str, text: &str) -> Result<(), Invalid> {
+pub(crate) fn text(what: &'static str, unit: &'static str, text: &str) -> Result<(), Invalid> {
     at_most(unit, text.len(), ERROR_BYTES_MAX)?;
     if text.contains('\0') {
         return Err(Invalid::Control {
@@ -374,7 +348,7 @@ pub(crate) fn key(what: &'static str, key: &str) -> Result<(), Invalid> {
 }
 
 /// Says whether JSON can be read back.
-fn nesting(what: &'static str, json: &Value) -> Result<(), Invalid> {
+pub(crate) fn nesting(what: &'static str, json: &Value) -> Result<(), Invalid> {
     range(what, depth(json), 0, NESTING_MAX)
 }
 
@@ -387,7 +361,11 @@ fn depth(json: &Value) -> u64 {
     1 + within.unwrap_or(0)
 }
 
-const fn at_most(what: &'static str, found: usize, allowed: usize) -> Result<(), Invalid> {
+pub(crate) const fn at_most(
+    what: &'static str,
+    found: usize,
+    allowed: usize,
+) -> Result<(), Invalid> {
     if found > allowed {
         return Err(Invalid::TooLarge {
             what,
@@ -413,6 +391,7 @@ const fn range(what: &'static str, found: u64, lowest: u64, highest: u64) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Report;
     use crate::{backoff::Backoff, job::Concurrency};
 
     #[track_caller]

@@ -16,7 +16,7 @@ use super::{
     ConfigError, Settings,
     p2p::{self, P2pSettings},
 };
-use crate::forge::RepositorySettings;
+use crate::repository::RepositorySettings;
 
 /// The keys of the file.
 pub(super) const KEYS: [&str; 35] = [

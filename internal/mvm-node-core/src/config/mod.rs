@@ -39,7 +39,7 @@ pub use self::{
     variables::{UnknownVariable, unknown_variables},
 };
 pub(crate) use self::{complete::LEASE, origin::Origin};
-use crate::forge::Repository;
+use crate::repository::Repository;
 
 /// The file that is read from the current directory if none is named.
 pub const DEFAULT_FILE: &str = "mvm-ci.toml";

@@ -3,13 +3,15 @@
 use mvm_queue_core::{Concurrency, Filter, Job, JobId, JobState, UnixMillis};
 
 use super::{
-    Jobs, Repository, TASK_KIND, Task,
+    Jobs, TASK_KIND, Task,
     history::History,
     refs,
     task::{Check, key},
-    webhook::Push,
 };
-use crate::store::Store;
+use crate::{
+    repository::{Push, Repository},
+    store::Store,
+};
 
 /// Longer than a task is retried.
 const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;

@@ -1,6 +1,6 @@
 //! What webhooks say about a branch. They may arrive in any order, or not at all, so only the forge knows its head.
 
-use super::webhook::Push;
+use crate::repository::Push;
 
 /// The recent pushes of one branch or pull request, in the order of their arrival.
 pub(super) struct History(pub(super) Vec<Push>);

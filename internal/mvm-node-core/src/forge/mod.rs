@@ -15,7 +15,6 @@ mod http;
 mod jobs;
 mod refs;
 mod report;
-mod repository;
 mod runner;
 mod status;
 mod task;
@@ -24,10 +23,4 @@ mod tests;
 pub(crate) mod webhook;
 
 pub use self::task::TASK_KIND;
-pub(crate) use self::{
-    jobs::Jobs,
-    report::expect_retry,
-    repository::{Repository, RepositorySettings},
-    runner::run,
-    task::Task,
-};
+pub(crate) use self::{jobs::Jobs, report::expect_retry, runner::run, task::Task};

@@ -1,6 +1,7 @@
 //! Asks a forge for the head of a branch, with Git's HTTP protocol, which all forges share.
 
-use super::{Repository, http, repository::secret};
+use super::http;
+use crate::repository::{Repository, secret};
 
 /// The list has every ref of the repository, with the branches near its start.
 const LIST_BYTES_MAX: usize = 16 << 20;

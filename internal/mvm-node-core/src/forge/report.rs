@@ -3,13 +3,12 @@
 use mvm_queue_core::{Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
-    Jobs, Repository, TASK_KIND, Task,
-    repository::Forge,
-    status,
+    Jobs, TASK_KIND, Task, status,
     task::{Check, key},
 };
 use crate::{
     id,
+    repository::{Forge, Repository},
     store::{GIVE_UP_AFTER, Store},
 };
 

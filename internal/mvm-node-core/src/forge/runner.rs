@@ -9,9 +9,10 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{Jobs, Repository, TASK_KIND, Task, dispatch::dispatch, report::report};
+use super::{Jobs, TASK_KIND, Task, dispatch::dispatch, report::report};
 use crate::{
     id::{self, IdMaker},
+    repository::Repository,
     store::Store,
     worker::{LocalQueue, Queue as _, Update, claim, insist},
 };

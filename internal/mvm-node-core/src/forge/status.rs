@@ -4,11 +4,8 @@ use mvm_queue_core::{Job, JobId, JobState};
 use reqwest::{StatusCode, header::CONTENT_TYPE};
 use serde_json::{Value, json};
 
-use super::{
-    Repository, http,
-    repository::{Forge, secret},
-    task::Check,
-};
+use super::{http, task::Check};
+use crate::repository::{Forge, Repository, secret};
 
 const QUOTED_CHARACTERS_MAX: usize = 300;
 

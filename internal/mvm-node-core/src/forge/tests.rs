@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::{
-    Repository, status,
+    status,
     task::Check,
     webhook::{self, Delivery, NoJobs},
 };
+use crate::repository::{Push, Repository};
 
 const JOBS: &str = r#"job = [
     { name = "test", image = "a", command = "true", secrets.KEY = FILE },
@@ -217,7 +218,7 @@ fn each_forge_gets_its_own_route_and_states() {
     ] {
         let repository = &configure(forge, url, &format!("{more}\n{JOBS}")).unwrap().0[0];
         let check = Check {
-            push: webhook::Push {
+            push: Push {
                 repository: repository.url.clone(),
                 revision: "abc".into(),
                 before: None,

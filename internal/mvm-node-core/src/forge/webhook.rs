@@ -7,31 +7,12 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use mvm_job::RepositoryUrl;
 use mvm_text::quoted;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::Sha256;
 
-use super::{
-    Repository,
-    repository::{Forge, secret},
-};
+use crate::repository::{Forge, Push, Repository, secret};
 
 const BRANCH_BYTES_MAX: usize = 1024;
-
-/// A new commit of a branch, or of a fork's pull request.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Push {
-    /// As configured; never a URL from the webhook.
-    pub(super) repository: RepositoryUrl,
-    pub(super) revision: String,
-    /// The commit that it replaces, if the forge reports that.
-    pub(super) before: Option<String>,
-    /// When a pull request was changed, on the forge's clock.
-    pub(super) updated_ms: Option<i64>,
-    /// `pull/NUMBER` for a fork.
-    pub(super) branch: String,
-    pub(super) fork: bool,
-}
 
 /// A verified webhook that starts jobs.
 #[derive(Debug)]

@@ -68,9 +68,10 @@ use self::{events::Streams, problem::Problem, roster::Roster};
 use crate::{
     artifacts::Artifacts,
     config::LEASE,
-    forge::{Jobs, Repository},
+    forge::Jobs,
     id::IdMaker,
     protocol::{self, SECRET_HEADER},
+    repository::Repository,
     store::{MemoryStore, Store},
     worker::{Control, Outputs, kinds},
 };

@@ -11,7 +11,7 @@ use prometheus_client::{
 };
 
 use super::{PREFIX, Word};
-use crate::store::Glance;
+use crate::consensus::Glance;
 
 /// What was seen for one answer. What could not be seen has no sample.
 #[derive(Debug)]

@@ -5,11 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::{
-    notify::Manager,
-    store::{Glance, Store},
-    worker::Control,
-};
+use crate::{consensus::Glance, notify::Manager, store::Store, worker::Control};
 
 /// How soon a change is told.
 const LOOK: Duration = Duration::from_secs(1);
@@ -61,7 +57,7 @@ fn status(node: u64, glance: &Glance, jobs: u32, workflows: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{consensus::Unavailable, store::RaftGlance};
+    use crate::consensus::{RaftGlance, Unavailable};
 
     #[test]
     fn a_node_says_what_it_does() {

@@ -28,8 +28,8 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::presence::Role;
 use super::{
-    Backup, BackupContents, BackupMade, BackupsUnread, Deadline, Glance, MemberStatus, RaftGlance,
-    Status, Store, backups,
+    Backup, BackupContents, BackupMade, BackupsUnread, Deadline, MemberStatus, Status, Store,
+    backups,
     forward::Forwarder,
     peers::{Exchange, PeerWire, Peers, until},
     raft::LocalRaft,
@@ -38,7 +38,7 @@ use super::{
 };
 use crate::{
     config::{Config, Member},
-    consensus::{Barrier, Proposal, Reading, Unavailable},
+    consensus::{Barrier, Glance, Proposal, RaftGlance, Reading, Unavailable},
     metrics::Metrics,
     protocol::{self, Condition, Standing},
     tls::ClientTls,

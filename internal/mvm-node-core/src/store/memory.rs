@@ -15,11 +15,11 @@ use tokio::sync::watch;
 
 use self::database::Database;
 use super::{
-    Backup, BackupContents, BackupMade, BackupsUnread, Deadline, Glance, MemberStatus, RaftGlance,
-    Status, Store, above, noted, room::is_new,
+    Backup, BackupContents, BackupMade, BackupsUnread, Deadline, MemberStatus, Status, Store,
+    above, noted, room::is_new,
 };
 use crate::{
-    consensus::{Barrier, Proposal, Reading, Unavailable},
+    consensus::{Barrier, Glance, Proposal, RaftGlance, Reading, Unavailable},
     metrics::Metrics,
     protocol::{Phase, Standing},
 };

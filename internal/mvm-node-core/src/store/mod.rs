@@ -52,7 +52,7 @@ pub(crate) use self::{
 use mvm_queue_core::{Command, Query, sql::Part};
 
 use crate::{
-    consensus::{Barrier, Proposal, Reading, Unavailable},
+    consensus::{Barrier, Glance, Proposal, Reading, Unavailable},
     metrics::Metrics,
     protocol::{Condition, Standing},
 };
@@ -225,32 +225,4 @@ pub struct Status {
     pub applied_index: u64,
     /// Why linearizable requests to this node cannot be served; nothing if they can.
     pub unavailable: Option<Unavailable>,
-}
-
-/// What a node knows by itself.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Glance {
-    /// Why this node should get no requests at all, not even local reads: it has not joined yet, or is on its way out.
-    pub closed: Option<Unavailable>,
-    /// The Raft group; nothing before joining.
-    pub raft: Option<RaftGlance>,
-}
-
-/// What a node knows of its Raft group without asking any other.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct RaftGlance {
-    /// The leader, if this node knows one.
-    pub leader: Option<u64>,
-    /// Whether this node leads and has lately heard from a majority.
-    pub leads: bool,
-    /// The current term.
-    pub term: u64,
-    /// The last entry of this node's log.
-    pub last_log_index: u64,
-    /// The last entry this node's replica reflects.
-    pub applied_index: u64,
-    /// How many voters the log knows.
-    pub voters: u64,
-    /// On a leader, how long ago a majority last answered it.
-    pub quorum_age: Option<Duration>,
 }

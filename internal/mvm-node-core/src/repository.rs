@@ -12,9 +12,7 @@ use mvm_job::{
 use mvm_queue_core::JobSpec;
 use mvm_text::quoted;
 use reqwest::Url;
-use serde::Deserialize;
-
-use super::webhook::Push;
+use serde::{Deserialize, Serialize};
 
 const JOBS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 100;
@@ -22,11 +20,26 @@ const NAME_BYTES_MAX: usize = 100;
 /// The software of a forge.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Forge {
+pub(crate) enum Forge {
     GitHub,
     #[serde(alias = "forgejo")]
     Gitea,
     GitLab,
+}
+
+/// A new commit of a branch, or of a fork's pull request.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Push {
+    /// As configured; never a URL from the webhook.
+    pub(crate) repository: RepositoryUrl,
+    pub(crate) revision: String,
+    /// The commit that it replaces, if the forge reports that.
+    pub(crate) before: Option<String>,
+    /// When a pull request was changed, on the forge's clock.
+    pub(crate) updated_ms: Option<i64>,
+    /// `pull/NUMBER` for a fork.
+    pub(crate) branch: String,
+    pub(crate) fork: bool,
 }
 
 /// The table as it is written.
@@ -45,16 +58,16 @@ pub(crate) struct RepositorySettings {
 /// A repository whose pushes run jobs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Repository {
-    pub(super) url: RepositoryUrl,
-    pub(super) forge: Forge,
+    pub(crate) url: RepositoryUrl,
+    pub(crate) forge: Forge,
     /// The forge's home page, without a final slash.
-    pub(super) forge_url: String,
+    pub(crate) forge_url: String,
     /// `OWNER/NAME`, with subgroups on GitLab.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// The cluster's pages, without a final slash.
-    pub(super) public_url: String,
-    pub(super) webhook_secret_file: PathBuf,
-    pub(super) token_file: PathBuf,
+    pub(crate) public_url: String,
+    pub(crate) webhook_secret_file: PathBuf,
+    pub(crate) token_file: PathBuf,
     jobs: Vec<JobSettings>,
 }
 
@@ -62,7 +75,7 @@ pub(crate) struct Repository {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct JobSettings {
-    pub(super) name: String,
+    pub(crate) name: String,
     image: String,
     command: Command,
     branches: Option<Vec<String>>,
@@ -220,7 +233,7 @@ impl Repository {
         self.jobs.iter().filter_map(warning).collect()
     }
 
-    pub(super) fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
+    pub(crate) fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
         let found = all
             .iter()
             .find(|repository| repository.url.identity() == url.identity());
@@ -259,7 +272,7 @@ impl JobSettings {
     }
 
     /// Returns the job for a push, with the current content of its secrets.
-    pub(super) fn spec(&self, push: &Push) -> Result<JobSpec, String> {
+    pub(crate) fn spec(&self, push: &Push) -> Result<JobSpec, String> {
         let secrets = self.secrets.iter().filter(|_| !push.fork);
         let secrets = secrets
             .map(|(name, file)| Ok((name.clone(), secret(&format!("secrets.{name}"), file)?)));
@@ -302,7 +315,7 @@ impl JobSettings {
 }
 
 /// The error names the key and not the file, in whose place the secret itself may have been written.
-pub(super) fn secret(key: &str, file: &Path) -> Result<String, String> {
+pub(crate) fn secret(key: &str, file: &Path) -> Result<String, String> {
     read_secret(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
 }
 
