@@ -49,4 +49,4 @@ pub mod tls;
 pub mod worker;
 
 pub use self::forge::TASK_KIND;
-pub use self::serve::{Reload, ServeError, serve, serve_node, serve_reloading, serve_restored};
+pub use self::serve::{Reload, ServeError, serve};

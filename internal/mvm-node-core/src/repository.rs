@@ -43,9 +43,9 @@ pub(crate) struct Push {
 }
 
 /// The table as it is written.
-#[derive(Deserialize)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RepositorySettings {
+pub struct RepositorySettings {
     url: RepositoryUrl,
     forge: Forge,
     forge_url: Option<RepositoryUrl>,
@@ -57,7 +57,7 @@ pub(crate) struct RepositorySettings {
 
 /// A repository whose pushes run jobs.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Repository {
+pub struct Repository {
     pub(crate) url: RepositoryUrl,
     pub(crate) forge: Forge,
     /// The forge's home page, without a final slash.

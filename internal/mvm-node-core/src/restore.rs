@@ -6,7 +6,6 @@
 use std::{
     ffi::OsString,
     fs::{self, File, TryLockError},
-    io,
     os::unix::ffi::{OsStrExt as _, OsStringExt as _},
     path::{Path, PathBuf},
 };
@@ -66,13 +65,6 @@ pub enum RestoreError {
         /// What it would do.
         effect: &'static str,
     },
-}
-
-/// The environment variable that the first release needed to restore this file. Setting it does no harm.
-#[deprecated(note = "`serve_restored` needs no variable")]
-pub fn variable(backup: &Path) -> io::Result<(&'static str, String)> {
-    let path = std::path::absolute(backup)?;
-    Ok(("HQL_BACKUP_RESTORE", format!("file:{}", path.display())))
 }
 
 /// The file that a cluster is founded from. One that was made for this purpose is removed when this is dropped.

@@ -36,7 +36,7 @@ use self::{
 };
 use crate::{
     artifacts::Artifacts,
-    config::{Config, NodeConfig},
+    config::Config,
     descriptors, disk, flow, forge,
     http::{self, App, HEAD_TIMEOUT, Host, Limits},
     join::{self, Directory},
@@ -63,38 +63,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Closing a node takes about as long as its jobs take to end: what it leads, another leads at once. A caller may stop
 /// waiting for it; nothing acknowledged is lost.
 ///
+/// With a `backup`, the node founds a cluster with its contents. This is only for node 1 with an
+/// empty data directory; the other nodes start without data, as for a new cluster. An incomplete
+/// backup fails before anything is written. `backup` may also be the data directory of a stopped
+/// node.
+///
 /// If systemd has started this process as a service, it is told how the node is.
 ///
 /// Must be called in a multi-threaded Tokio runtime with I/O and time.
-pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
-    serve_reloading(config, None, Reload::default(), shutdown).await
-}
-
-/// Founds a cluster with the contents of a backup, and then does as [`serve`].
-///
-/// For node 1 with an empty data directory only; the other nodes are started without data, as for a new cluster. Fails
-/// before anything is written if the backup is not whole. `backup` may also be the data directory of a stopped node.
-pub async fn serve_restored(
+pub async fn serve(
     config: Config,
-    backup: &Path,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServeError> {
-    serve_reloading(config, Some(backup), Reload::default(), shutdown).await
-}
-
-/// Does as [`serve`], or as [`serve_restored`] if there is a `backup`, and reads the configuration again when `reload` says so.
-pub async fn serve_reloading(
-    config: Config,
-    backup: Option<&Path>,
-    reload: Reload,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServeError> {
-    serve_node(config.into(), backup, reload, shutdown).await
-}
-
-/// Does as [`serve_reloading`], with all settings.
-pub async fn serve_node(
-    config: NodeConfig,
     backup: Option<&Path>,
     reload: Reload,
     shutdown: impl Future<Output = ()>,
@@ -112,17 +90,11 @@ pub async fn serve_node(
 
 #[boxed]
 async fn run(
-    config: NodeConfig,
+    config: Config,
     backup: Option<&Path>,
     reload: Reload,
     mut shutdown: oneshot::Receiver<()>,
 ) -> Result<(), ServeError> {
-    let NodeConfig {
-        base: config,
-        p2p,
-        machines,
-        repositories,
-    } = config;
     let manager = Manager::from_environment();
     mvm_store_core::tune();
     descriptors::make_room(config.access.connections_max);
@@ -154,7 +126,7 @@ async fn run(
         "node starting"
     );
     doors::warn(&config, config.listen);
-    let peers = Peers::open(&config, p2p).await?;
+    let peers = Peers::open(&config).await?;
 
     let backups = config.data_dir.join(BACKUPS);
     fs::create_dir_all(&backups).map_err(|source| ServeError::DataDirectory {
@@ -176,14 +148,14 @@ async fn run(
     let host = Host {
         control: Arc::clone(&control),
         labels: config.labels.clone(),
-        kinds: crate::worker::kinds(machines.as_ref()),
+        kinds: crate::worker::kinds(config.machines.as_ref()),
         outputs: Arc::clone(&outputs),
         artifacts: Artifacts {
             node: config.node_id,
             data_dir: Some(config.data_dir.clone()),
             peers: Some(Arc::clone(&store.peers)),
         },
-        repositories: Arc::clone(&repositories),
+        repositories: Arc::clone(&config.repositories),
         addresses: members.map(|member| (member.id, member.http())).collect(),
         speaks_tls: doors.server.is_some(),
         flow_limits: flow_limits.clone(),
@@ -256,13 +228,14 @@ async fn run(
     keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));
     keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
 
-    if !repositories.is_empty() {
-        match &machines {
+    if !config.repositories.is_empty() {
+        match &config.machines {
             _ if config.slots == 0 => {}
             None => tracing::warn!(
                 "this node has no [machines], so the jobs of pushes wait for another node or a worker"
             ),
-            Some(machines) => repositories
+            Some(machines) => config
+                .repositories
                 .iter()
                 .flat_map(|repository| repository.warnings(machines, &config.labels))
                 .for_each(|warning| tracing::warn!("{warning}")),
@@ -271,13 +244,13 @@ async fn run(
             Arc::clone(&store),
             config.node_id,
             config.lease,
-            repositories,
+            Arc::clone(&config.repositories),
         ));
     }
 
     let mut worker = JoinSet::new();
     if config.slots > 0 {
-        worker.spawn(work::jobs(&config, &store, &control, outputs, machines)?);
+        worker.spawn(work::jobs(&config, &store, &control, outputs)?);
     }
 
     let mut workflows = JoinSet::new();

@@ -4,7 +4,7 @@ use std::{io::IsTerminal as _, process::ExitCode};
 
 use mvm_node_core::{
     Reload,
-    config::{NodeConfig, Settings, Sources},
+    config::{Config, Settings, Sources},
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -26,7 +26,7 @@ pub(super) async fn serve(arguments: ServeArgs) -> CommandResult<ExitCode> {
             ..Settings::default()
         },
     };
-    let config = NodeConfig::load(sources.clone())?;
+    let config = Config::load(sources.clone())?;
     let reload = Reload::new(sources, signal(SignalKind::hangup())?);
     // Closing the terminal of a node ends it. Only without one does the same signal ask for the configuration alone.
     let mut hangup = signal(SignalKind::hangup())?;
@@ -40,6 +40,6 @@ pub(super) async fn serve(arguments: ServeArgs) -> CommandResult<ExitCode> {
             _ = hangup.recv(), if has_terminal => {}
         }
     };
-    mvm_node_core::serve_node(config, arguments.restore.as_deref(), reload, asked).await?;
+    mvm_node_core::serve(config, arguments.restore.as_deref(), reload, asked).await?;
     Ok(ExitCode::SUCCESS)
 }

@@ -39,11 +39,12 @@ fn new(arguments: NewTokenArgs) -> CommandResult<ExitCode> {
     let grant = NewGrant {
         name: arguments.name,
         scopes: arguments.scope,
+        labels,
         hash: token.hash(),
         created_at,
         expires_at,
     };
-    let entry = grant.entry_with_labels(labels.as_ref());
+    let entry = grant.entry();
     if let Some(file) = &arguments.file {
         append_entry(file, &entry)?;
     }

@@ -77,6 +77,8 @@ pub struct NewGrant {
     pub name: String,
     /// What it allows; at least one.
     pub scopes: Vec<Scope>,
+    /// The only labels that a worker with this token may offer; `None` allows any.
+    pub labels: Option<BTreeSet<String>>,
     /// Of the token.
     pub hash: TokenHash,
     /// When it was made.
@@ -88,16 +90,11 @@ pub struct NewGrant {
 impl NewGrant {
     /// The entry for the file.
     pub fn entry(&self) -> String {
-        self.entry_with_labels(None)
-    }
-
-    /// The entry for a worker's token that may offer only these labels; with `None`, it may offer any.
-    pub fn entry_with_labels(&self, labels: Option<&BTreeSet<String>>) -> String {
         let content = Content {
             token: vec![Entry {
                 name: self.name.clone(),
                 scopes: self.scopes.clone(),
-                labels: labels.cloned(),
+                labels: self.labels.clone(),
                 hash: self.hash.to_string(),
                 created_at: self.created_at.to_string(),
                 expires_at: self.expires_at.map(|time| time.to_string()),
@@ -129,12 +126,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Grant>, TokenFileError> {
     })
 }
 
-/// Adds a token to a file, which is made if there is none. The file is replaced as a whole: nobody reads half of it.
-pub fn append(path: &Path, grant: &NewGrant) -> Result<(), TokenFileError> {
-    append_entry(path, &grant.entry())
-}
-
-/// Does as [`append`], with an entry that a [`NewGrant`] made.
+/// Adds a [`NewGrant::entry`] to a file, which is created if necessary and replaced atomically.
 pub fn append_entry(path: &Path, entry: &str) -> Result<(), TokenFileError> {
     let before = match mvm_text::read(path) {
         Ok(text) => text,
@@ -255,6 +247,7 @@ mod tests {
         NewGrant {
             name: name.into(),
             scopes: vec![Scope::Read, Scope::Worker],
+            labels: None,
             hash: Token::generate().unwrap().hash(),
             created_at: Timestamp::UNIX_EPOCH,
             expires_at: Some(Timestamp::from_second(90).unwrap()),
@@ -266,10 +259,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("tokens.toml");
         let (one, two) = (new_grant("one"), new_grant("two"));
-        append(&path, &one).unwrap();
+        append_entry(&path, &one.entry()).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("# mine\n{text}")).unwrap();
-        append(&path, &two).unwrap();
+        append_entry(&path, &two.entry()).unwrap();
         let grants = read(&path).unwrap();
         let found: Vec<_> = grants
             .iter()
@@ -284,7 +277,9 @@ mod tests {
         );
         let mode = path.metadata().unwrap().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let error = append(&path, &new_grant("two")).unwrap_err().to_string();
+        let error = append_entry(&path, &new_grant("two").entry())
+            .unwrap_err()
+            .to_string();
         assert!(
             error.ends_with("token \"two\": the name is used twice"),
             "{error}"
@@ -302,7 +297,7 @@ mod tests {
         // Only root can do that.
         let _ = fchown(&file, Some(SERVICE), Some(SERVICE));
         let before = path.metadata().unwrap();
-        append(&path, &new_grant("one")).unwrap();
+        append_entry(&path, &new_grant("one").entry()).unwrap();
         let after = path.metadata().unwrap();
         assert_eq!((after.uid(), after.gid()), (before.uid(), before.gid()));
         assert_eq!(after.mode() & 0o777, 0o640);

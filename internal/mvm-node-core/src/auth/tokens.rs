@@ -165,7 +165,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::auth::{NewGrant, append};
+    use crate::auth::{NewGrant, append_entry};
 
     #[test]
     fn a_token_is_known_until_it_expires_or_is_removed() {
@@ -175,11 +175,12 @@ mod tests {
         let grant = NewGrant {
             name: "ann".into(),
             scopes: vec![Scope::Submit],
+            labels: None,
             hash: token.hash(),
             created_at: Timestamp::UNIX_EPOCH,
             expires_at: Some(Timestamp::from_second(1).unwrap()),
         };
-        append(&path, &grant).unwrap();
+        append_entry(&path, &grant.entry()).unwrap();
         let tokens = Tokens::open(&path).unwrap();
         let ask = |text: &str, at| tokens.identify(text, UnixMillis(at));
         let ann = ask(token.expose(), 999).unwrap();
@@ -198,7 +199,7 @@ mod tests {
         assert_eq!(ask(token.expose(), 0), Err(Denied::Unknown));
 
         let moved = directory.path().join("moved.toml");
-        append(&moved, &grant).unwrap();
+        append_entry(&moved, &grant.entry()).unwrap();
         tokens.take_over(&Tokens::open(&moved).unwrap());
         assert!(ask(token.expose(), 0).is_ok());
         std::fs::write(&moved, "").unwrap();

@@ -3,10 +3,14 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
-use super::{Config, ConfigError, Member, Settings, access, check, member::alone};
+use super::{
+    Config, ConfigError, Member, Repository, Settings, access, check, file::complete_machines,
+    member::alone, p2p,
+};
 
 /// Not as fast as a local network would bear, since emulated machines on a busy host stall for a few hundred milliseconds.
 const HEARTBEAT_MS: u64 = 200;
@@ -34,11 +38,9 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl Settings {
     /// Fills in the defaults and checks that everything fits.
-    pub(super) fn complete(
-        self,
-        home: Option<&Path>,
-        public_url: Option<&str>,
-    ) -> Result<Config, ConfigError> {
+    pub(super) fn complete(self, home: Option<&Path>) -> Result<Config, ConfigError> {
+        let given = self.clone();
+        let public_url = self.public_url.as_deref();
         let node_id = self.node_id.unwrap_or(1);
         let members = self.members.unwrap_or_else(|| vec![alone(node_id)]);
         check::members(node_id, &members)?;
@@ -80,7 +82,7 @@ impl Settings {
                 connections_max: self.connections_max,
             },
         )?;
-        let config = Config {
+        let mut config = Config {
             node_id,
             data_dir,
             listen,
@@ -104,8 +106,26 @@ impl Settings {
             cluster_tls: self.cluster_tls.unwrap_or(access.tls.is_some()),
             access,
             members,
+            p2p: None,
+            machines: None,
+            repositories: Arc::default(),
         };
         check::times(&config)?;
+        config.p2p = p2p::complete(given, &config)?;
+        config.repositories = Repository::all(self.repository.unwrap_or_default(), public_url)
+            .map_err(|problem| ConfigError::Inconsistent {
+                key: "repository",
+                problem,
+            })?
+            .into();
+        if let Some(mut machines) = self.machines {
+            machines
+                .sources
+                .extend(config.repositories.iter().map(Repository::source));
+            let machines = complete_machines(machines)?;
+            config.labels.extend(machines.labels());
+            config.machines = Some(machines);
+        }
         Ok(config)
     }
 }

@@ -12,11 +12,7 @@ use toml::{
     de::{DeTable, DeValue, Deserializer},
 };
 
-use super::{
-    ConfigError, Settings,
-    p2p::{self, P2pSettings},
-};
-use crate::repository::RepositorySettings;
+use super::{ConfigError, Settings};
 
 /// The keys of the file.
 pub(super) const KEYS: [&str; 35] = [
@@ -57,17 +53,8 @@ pub(super) const KEYS: [&str; 35] = [
     "p2p_relay_ca",
 ];
 
-/// The tables of the file, and `public_url`, which [`Settings`] lacks.
+/// The tables of the file, and `public_url`.
 pub(super) const TABLES: &[&str] = &["machines", "public_url", "repository"];
-
-/// The content of [`TABLES`].
-#[derive(Default, Deserialize)]
-pub(super) struct Tables {
-    pub(super) machines: Option<Machines>,
-    pub(super) public_url: Option<String>,
-    #[serde(default)]
-    pub(super) repository: Vec<RepositorySettings>,
-}
 
 /// The keys of one member.
 const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_port"];
@@ -76,7 +63,7 @@ const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_p
 const EDITS_MAX: usize = 3;
 
 /// Reads a file that must exist.
-pub(super) fn read(path: &Path) -> Result<(Settings, P2pSettings, Tables), ConfigError> {
+pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
     let text = read_text(path)?;
     let source = Source { path, text: &text };
     let table = DeTable::parse(&text).map_err(|error| source.problem(&error))?;
@@ -90,16 +77,7 @@ pub(super) fn read(path: &Path) -> Result<(Settings, P2pSettings, Tables), Confi
             }
         }
     }
-    let mut base = table.clone();
-    let p2p_keys = KEYS.into_iter().filter(|key| key.starts_with(p2p::PREFIX));
-    p2p_keys
-        .chain(TABLES.iter().copied())
-        .for_each(|key| drop(base.get_mut().remove(key)));
-    Ok((
-        source.settings(base)?,
-        source.settings(table.clone())?,
-        source.settings(table)?,
-    ))
+    source.settings(table)
 }
 
 /// Reads the file of a remote worker, which has only the table `[machines]`.
@@ -109,7 +87,7 @@ pub fn read_worker_file(path: &Path) -> Result<Option<Machines>, ConfigError> {
     let table = DeTable::parse(&text).map_err(|error| source.problem(&error))?;
     source.check_keys(table.get_ref(), &["machines"])?;
     source
-        .settings::<Tables>(table)?
+        .settings(table)?
         .machines
         .map(complete_machines)
         .transpose()
@@ -137,11 +115,8 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    fn settings<'de, T: Deserialize<'de>>(
-        &self,
-        table: Spanned<DeTable<'de>>,
-    ) -> Result<T, ConfigError> {
-        T::deserialize(Deserializer::from(table)).map_err(|error| self.problem(&error))
+    fn settings(&self, table: Spanned<DeTable<'_>>) -> Result<Settings, ConfigError> {
+        Settings::deserialize(Deserializer::from(table)).map_err(|error| self.problem(&error))
     }
 
     fn check_keys(&self, table: &DeTable<'_>, known: &[&'static str]) -> Result<(), ConfigError> {

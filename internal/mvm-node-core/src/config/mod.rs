@@ -39,7 +39,7 @@ pub use self::{
     variables::{UnknownVariable, unknown_variables},
 };
 pub(crate) use self::{complete::LEASE, origin::Origin};
-use crate::repository::Repository;
+pub use crate::repository::{Repository, RepositorySettings};
 
 /// The file that is read from the current directory if none is named.
 pub const DEFAULT_FILE: &str = "mvm-ci.toml";
@@ -93,6 +93,12 @@ pub struct Config {
     pub access: AccessConfig,
     /// Whether nodes without certificates encrypt what they send each other.
     pub cluster_tls: bool,
+    /// The settings for peer-to-peer connections, if the node accepts them.
+    pub p2p: Option<P2pConfig>,
+    /// The settings for machine jobs, if the node runs them.
+    pub machines: Option<Machines>,
+    /// The repositories whose pushes run jobs.
+    pub repositories: Arc<[Repository]>,
 }
 
 /// Where settings come from.
@@ -106,37 +112,13 @@ pub struct Sources {
     pub flags: Settings,
 }
 
-/// All that a node is told: a [`Config`], and the settings that came after that type was released.
-#[derive(Clone, Debug, Eq, PartialEq)]
-#[non_exhaustive]
-pub struct NodeConfig {
-    /// The node and its cluster.
-    pub base: Config,
-    /// How it accepts peer-to-peer connections, if it does.
-    pub p2p: Option<P2pConfig>,
-    /// Its settings for machine jobs, if it takes them.
-    pub machines: Option<Machines>,
-    pub(crate) repositories: Arc<[Repository]>,
-}
-
-impl From<Config> for NodeConfig {
-    fn from(base: Config) -> Self {
-        Self {
-            base,
-            p2p: None,
-            machines: None,
-            repositories: Arc::default(),
-        }
-    }
-}
-
-impl NodeConfig {
+impl Config {
     /// Reads all sources and checks the result.
     pub fn load(sources: Sources) -> Result<Self, ConfigError> {
-        let (from_file, p2p, mut tables) = match &sources.file {
+        let from_file = match &sources.file {
             Some(path) => file::read(path)?,
             None if Path::new(DEFAULT_FILE).exists() => file::read(Path::new(DEFAULT_FILE))?,
-            None => Default::default(),
+            None => Settings::default(),
         };
         let from_environment = Settings::from_environment(&sources.environment)?;
         let directory = |variable: &str| {
@@ -148,38 +130,7 @@ impl NodeConfig {
             .overridden_by(from_environment)
             .overridden_by(sources.flags)
             .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
-        let text = |text: &str| Some(text.to_owned());
-        let public_url = settings::variable(&sources.environment, "public_url", text)?;
-        let public_url = public_url.or(tables.public_url);
-        let mut base = settings.complete(directory("HOME"), public_url.as_deref())?;
-        let p2p = p2p.overridden_by(&sources.environment, directory("HOME"))?;
-        let p2p = p2p.complete(&base)?;
-        let repositories = Repository::all(tables.repository, public_url.as_deref());
-        let repositories = repositories.map_err(|problem| ConfigError::Inconsistent {
-            key: "repository",
-            problem,
-        })?;
-        if let Some(machines) = &mut tables.machines {
-            machines
-                .sources
-                .extend(repositories.iter().map(Repository::source));
-        }
-        let machines = tables.machines.map(file::complete_machines).transpose()?;
-        base.labels
-            .extend(machines.iter().flat_map(Machines::labels));
-        Ok(Self {
-            base,
-            p2p,
-            machines,
-            repositories: repositories.into(),
-        })
-    }
-}
-
-impl Config {
-    /// Reads all sources and checks the result. [`NodeConfig::load`] also returns the settings that this type lacks.
-    pub fn load(sources: Sources) -> Result<Self, ConfigError> {
-        NodeConfig::load(sources).map(|config| config.base)
+        settings.complete(directory("HOME"))
     }
 
     /// This node among the members.

@@ -1,21 +1,15 @@
-//! Settings of peer-to-peer connections. They stand beside [`Settings`](super::Settings), which is released and cannot grow.
+//! Settings of peer-to-peer connections.
 
 use std::{
-    ffi::OsString,
     fs,
     net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use mvm_p2p::RelayUrl;
-use mvm_text::path::expand_home;
-use serde::Deserialize;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
-use super::{Auth, Config, ConfigError, settings::variable};
-
-/// What the names of these settings begin with.
-pub(super) const PREFIX: &str = "p2p";
+use super::{Auth, Config, ConfigError, Settings};
 
 /// How a node accepts peer-to-peer connections.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -31,62 +25,30 @@ pub struct P2pConfig {
     pub relay_ca: Option<Vec<u8>>,
 }
 
-/// What one source says; nothing for what it leaves open.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct P2pSettings {
-    p2p: Option<bool>,
-    p2p_listen: Option<SocketAddr>,
-    p2p_addresses: Option<Vec<SocketAddr>>,
-    p2p_relay: Option<RelayUrl>,
-    p2p_relay_ca: Option<PathBuf>,
-}
-
-impl P2pSettings {
-    /// Takes from the environment what that says, and the rest from here.
-    pub(super) fn overridden_by(
-        self,
-        environment: &[(OsString, OsString)],
-        home: Option<&Path>,
-    ) -> Result<Self, ConfigError> {
-        let list = |text: &str| {
-            text.split(',')
-                .map(|each| each.trim().parse().ok())
-                .collect()
-        };
-        let path = |text: &str| Some(expand_home(Path::new(text), home));
-        Ok(Self {
-            p2p: variable(environment, "p2p", |text| text.parse().ok())?.or(self.p2p),
-            p2p_listen: variable(environment, "p2p_listen", |text| text.parse().ok())?
-                .or(self.p2p_listen),
-            p2p_addresses: variable(environment, "p2p_addresses", list)?.or(self.p2p_addresses),
-            p2p_relay: variable(environment, "p2p_relay", |text| text.parse().ok())?
-                .or(self.p2p_relay),
-            p2p_relay_ca: variable(environment, "p2p_relay_ca", path)?.or(self.p2p_relay_ca),
-        })
+/// Fills in the defaults and validates the settings. Returns `None` unless `p2p = true`.
+pub(super) fn complete(
+    settings: Settings,
+    config: &Config,
+) -> Result<Option<P2pConfig>, ConfigError> {
+    if settings.p2p != Some(true) {
+        return Ok(None);
     }
-
-    /// Fills in the defaults and checks that everything fits; nothing unless `p2p = true`.
-    pub(super) fn complete(self, config: &Config) -> Result<Option<P2pConfig>, ConfigError> {
-        if self.p2p != Some(true) {
-            return Ok(None);
-        }
-        let addresses = self.p2p_addresses.unwrap_or_default();
-        let is_vague = |address: &&SocketAddr| address.ip().is_unspecified() || address.port() == 0;
-        if let Some(vague) = addresses.iter().find(is_vague) {
-            return Err(bad(
-                "p2p_addresses",
-                format!("peers cannot connect to {vague}"),
-            ));
-        }
-        check_possible(config)?;
-        let every_interface = SocketAddr::from((Ipv4Addr::UNSPECIFIED, config.listen.port()));
-        Ok(Some(P2pConfig {
-            listen: self.p2p_listen.unwrap_or(every_interface),
-            addresses,
-            relay: self.p2p_relay,
-            relay_ca: self.p2p_relay_ca.map(authorities).transpose()?,
-        }))
+    let addresses = settings.p2p_addresses.unwrap_or_default();
+    let is_vague = |address: &&SocketAddr| address.ip().is_unspecified() || address.port() == 0;
+    if let Some(vague) = addresses.iter().find(is_vague) {
+        return Err(bad(
+            "p2p_addresses",
+            format!("peers cannot connect to {vague}"),
+        ));
     }
+    check_possible(config)?;
+    let every_interface = SocketAddr::from((Ipv4Addr::UNSPECIFIED, config.listen.port()));
+    Ok(Some(P2pConfig {
+        listen: settings.p2p_listen.unwrap_or(every_interface),
+        addresses,
+        relay: settings.p2p_relay,
+        relay_ca: settings.p2p_relay_ca.map(authorities).transpose()?,
+    }))
 }
 
 fn check_possible(config: &Config) -> Result<(), ConfigError> {

@@ -6,10 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_job::Machines;
+use mvm_p2p::RelayUrl;
 use mvm_text::path::expand_home;
 use serde::Deserialize;
 
-use super::{AuthMode, ConfigError, Member, Secret};
+use super::{AuthMode, ConfigError, Member, RepositorySettings, Secret};
 
 /// What precedes a key's name, in capitals, to make an environment variable.
 pub const ENV_PREFIX: &str = "MVM_CI_";
@@ -78,6 +80,22 @@ pub struct Settings {
     pub rate_limit_per_s: Option<u32>,
     /// HTTP connections at once.
     pub connections_max: Option<u32>,
+    /// The URL of the cluster's pages, for links in commit statuses.
+    pub public_url: Option<String>,
+    /// Whether the node accepts peer-to-peer connections.
+    pub p2p: Option<bool>,
+    /// Address and UDP port for peer-to-peer connections.
+    pub p2p_listen: Option<SocketAddr>,
+    /// The addresses in the node's ticket.
+    pub p2p_addresses: Option<Vec<SocketAddr>>,
+    /// The relay at which the node stays reachable.
+    pub p2p_relay: Option<RelayUrl>,
+    /// Additional certificate authorities for the relay, as PEM.
+    pub p2p_relay_ca: Option<PathBuf>,
+    /// The table `[machines]`. It has no environment variable.
+    pub machines: Option<Machines>,
+    /// The tables `[[repository]]`. They have no environment variable.
+    pub repository: Option<Vec<RepositorySettings>>,
 }
 
 impl Settings {
@@ -124,6 +142,18 @@ impl Settings {
             })?,
             rate_limit_per_s: variable(environment, "rate_limit_per_s", |text| text.parse().ok())?,
             connections_max: variable(environment, "connections_max", |text| text.parse().ok())?,
+            public_url: variable(environment, "public_url", |text| Some(text.to_owned()))?,
+            p2p: variable(environment, "p2p", |text| text.parse().ok())?,
+            p2p_listen: variable(environment, "p2p_listen", |text| text.parse().ok())?,
+            p2p_addresses: variable(environment, "p2p_addresses", |text| {
+                text.split(',')
+                    .map(|each| each.trim().parse().ok())
+                    .collect()
+            })?,
+            p2p_relay: variable(environment, "p2p_relay", |text| text.parse().ok())?,
+            p2p_relay_ca: variable(environment, "p2p_relay_ca", path)?,
+            machines: None,
+            repository: None,
         })
     }
 
@@ -160,6 +190,14 @@ impl Settings {
             allowed_hosts: stronger.allowed_hosts.or(self.allowed_hosts),
             rate_limit_per_s: stronger.rate_limit_per_s.or(self.rate_limit_per_s),
             connections_max: stronger.connections_max.or(self.connections_max),
+            public_url: stronger.public_url.or(self.public_url),
+            p2p: stronger.p2p.or(self.p2p),
+            p2p_listen: stronger.p2p_listen.or(self.p2p_listen),
+            p2p_addresses: stronger.p2p_addresses.or(self.p2p_addresses),
+            p2p_relay: stronger.p2p_relay.or(self.p2p_relay),
+            p2p_relay_ca: stronger.p2p_relay_ca.or(self.p2p_relay_ca),
+            machines: stronger.machines.or(self.machines),
+            repository: stronger.repository.or(self.repository),
         }
     }
 }
@@ -173,7 +211,7 @@ fn secret(text: &str) -> Option<Secret> {
     Some(text.to_owned().into())
 }
 
-pub(super) fn variable<T>(
+fn variable<T>(
     environment: &[(OsString, OsString)],
     key: &str,
     parse: impl Fn(&str) -> Option<T>,

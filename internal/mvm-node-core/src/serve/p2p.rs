@@ -13,7 +13,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 
 use super::ServeError;
 use crate::{
-    config::{Auth, Config, P2pConfig},
+    config::{Auth, Config},
     join::DirectoryError,
 };
 
@@ -30,8 +30,8 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) async fn open(config: &Config, p2p: Option<P2pConfig>) -> Result<Self, ServeError> {
-        let Some(p2p) = p2p else {
+    pub(super) async fn open(config: &Config) -> Result<Self, ServeError> {
+        let Some(p2p) = config.p2p.clone() else {
             return Ok(Self::default());
         };
         let failed = |source| ServeError::Listen {

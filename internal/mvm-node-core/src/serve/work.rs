@@ -8,7 +8,6 @@ use std::{
 
 use mvm_exec::Isolation;
 use mvm_flow_core::{Engine, limits::Limits};
-use mvm_job::Machines;
 
 use super::ServeError;
 use crate::{
@@ -30,7 +29,6 @@ pub(super) fn jobs(
     store: &Arc<ClusterStore>,
     control: &Arc<Control>,
     outputs: Arc<Outputs>,
-    machines: Option<Machines>,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
     let isolation = Isolation::probe().map_err(|error| ServeError::Worker {
         detail: error.to_string(),
@@ -47,13 +45,13 @@ pub(super) fn jobs(
         store: Arc::clone(store),
         node: config.node_id,
         labels: config.labels.iter().cloned().collect(),
-        kinds: kinds(machines.as_ref()),
+        kinds: kinds(config.machines.as_ref()),
         members: config.members.iter().map(Member::http).collect(),
         lease: config.lease,
     });
-    let has_machines = machines.is_some();
+    let has_machines = config.machines.is_some();
     let worker = worker
-        .with_machines(machines, &config.data_dir)
+        .with_machines(config.machines.clone(), &config.data_dir)
         .map_err(|source| ServeError::DataDirectory {
             path: config.data_dir.clone(),
             source,

@@ -17,7 +17,7 @@ use expect_test::expect;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use mvm_node_core::{
-    auth::{NewGrant, Scope, Token, Tokens, append},
+    auth::{NewGrant, Scope, Token, Tokens, append_entry},
     http::{App, Guard, HEAD_TIMEOUT, Limits, RateLimiter, routes, serve},
     store::MemoryStore,
 };
@@ -89,11 +89,12 @@ fn clients() -> Clients {
         let grant = NewGrant {
             name: name.to_owned(),
             scopes: vec![scope],
+            labels: None,
             hash: token.hash(),
             created_at: jiff::Timestamp::UNIX_EPOCH,
             expires_at,
         };
-        append(&file, &grant).unwrap();
+        append_entry(&file, &grant.entry()).unwrap();
         token
     };
     Clients {

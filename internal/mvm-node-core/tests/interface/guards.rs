@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use axum::{body::Body, http::Request};
 use mvm_node_core::{
-    auth::{NewGrant, Scope, Token, Tokens, append},
+    auth::{NewGrant, Scope, Token, Tokens, append_entry},
     http::{Guard, RateLimiter, STREAMS_MAX},
 };
 use mvm_queue_core::LANES_MAX;
@@ -115,11 +115,12 @@ fn tokens() -> (Tokens, [String; 2]) {
         let grant = NewGrant {
             name: scope.to_string(),
             scopes: vec![scope],
+            labels: None,
             hash: token.hash(),
             created_at: jiff::Timestamp::UNIX_EPOCH,
             expires_at: None,
         };
-        append(&file, &grant).unwrap();
+        append_entry(&file, &grant.entry()).unwrap();
         format!("Bearer {}", token.expose())
     });
     (Tokens::open(&file).unwrap(), bearers)

@@ -13,7 +13,7 @@ use std::{
 
 use mvm_node_core::{
     Reload,
-    config::{NodeConfig, Settings, Sources},
+    config::{Config, Settings, Sources},
 };
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use serde_json::Value;
@@ -47,7 +47,7 @@ pub(crate) fn run_node_if_child() {
         environment: std::env::vars_os().collect(),
         flags: Settings::default(),
     };
-    let config = NodeConfig::load(sources.clone()).unwrap();
+    let config = Config::load(sources.clone()).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -61,7 +61,7 @@ pub(crate) fn run_node_if_child() {
         };
         let backup = std::env::var_os(RESTORE);
         let backup = backup.as_deref().map(Path::new);
-        mvm_node_core::serve_node(config, backup, reload, stopped).await
+        mvm_node_core::serve(config, backup, reload, stopped).await
     });
     if let Err(error) = outcome {
         eprintln!("NODE FAILED: {error}");

@@ -1,6 +1,6 @@
 //! Three nodes in processes of their own that speak TLS and ask for tokens.
 
-use mvm_node_core::auth::{NewGrant, Scope, Token, append};
+use mvm_node_core::auth::{NewGrant, Scope, Token, append_entry};
 
 use crate::{
     cluster::{Cluster, wait},
@@ -17,7 +17,7 @@ fn a_cluster_with_tls_and_tokens_forms_forwards_and_refuses() {
     authority.certify(&cert, &key);
     let ca = authority.write(path("ca.pem"));
     let [submit, late] = ["submit", "late"].map(|_| Token::generate().unwrap());
-    append(&tokens, &grant("submit", &submit)).unwrap();
+    append_entry(&tokens, &grant("submit", &submit).entry()).unwrap();
     cluster.set("MVM_CI_TLS_CERT", cert);
     cluster.set("MVM_CI_TLS_KEY", key);
     cluster.set("MVM_CI_TLS_CA", ca);
@@ -78,7 +78,7 @@ fn a_cluster_with_tls_and_tokens_forms_forwards_and_refuses() {
         send(1, "GET", "/queue/stats", Some(&late)).unwrap().status,
         401
     );
-    append(&tokens, &grant("late", &late)).unwrap();
+    append_entry(&tokens, &grant("late", &late).entry()).unwrap();
     expect(1, "GET", "/queue/stats", Some(&late), 200);
 }
 
@@ -86,6 +86,7 @@ fn grant(name: &str, token: &Token) -> NewGrant {
     NewGrant {
         name: name.to_owned(),
         scopes: vec![Scope::Submit],
+        labels: None,
         hash: token.hash(),
         created_at: jiff::Timestamp::UNIX_EPOCH,
         expires_at: None,

@@ -1,6 +1,6 @@
 //! A node for tests of pages. The test is its worker, so it decides when a job prints and ends.
 
-use mvm_node_core::auth::{NewGrant, Scope, Token, append};
+use mvm_node_core::auth::{NewGrant, Scope, Token, append_entry};
 use serde_json::{Value, json};
 
 use crate::{
@@ -27,11 +27,12 @@ impl Site {
             let grant = NewGrant {
                 name: scope.to_string(),
                 scopes: vec![scope],
+                labels: None,
                 hash: token.hash(),
                 created_at: jiff::Timestamp::UNIX_EPOCH,
                 expires_at: None,
             };
-            append(&cluster.directory().join("tokens.toml"), &grant).unwrap();
+            append_entry(&cluster.directory().join("tokens.toml"), &grant.entry()).unwrap();
             token
         });
         // The test renews no lease.
