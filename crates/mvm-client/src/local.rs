@@ -10,11 +10,11 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     os::unix::fs::MetadataExt as _,
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use mvm_api_core::local::{self, Announcement};
+use parking_lot::Mutex;
 use reqwest::{Request, Response, StatusCode, Url, header::AUTHORIZATION};
 use rustix::fs::{Mode, OFlags};
 use tokio::{io::AsyncReadExt as _, net::UnixStream, time::timeout};
@@ -74,14 +74,10 @@ impl LocalTokens {
             }
             let members = members.iter().filter_map(|member| Url::parse(member).ok());
             let members = members.map(|member| (origin(&member), token.clone()));
-            self.members().extend(members);
+            self.0.lock().extend(members);
             return Some(token);
         }
-        self.members().get(&origin(url)).cloned()
-    }
-
-    fn members(&self) -> MutexGuard<'_, HashMap<String, Token>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(&origin(url)).cloned()
     }
 }
 

@@ -5,10 +5,11 @@
 //! and those of one node are strictly increasing.
 
 use std::{
-    sync::{LazyLock, Mutex, PoisonError},
+    sync::LazyLock,
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use parking_lot::Mutex;
 use rustix::rand::{GetRandomFlags, getrandom};
 
 use mvm_flow_core::id::ExecutionId;
@@ -53,7 +54,7 @@ impl IdMaker {
         // Half of the random range is left free, so that counting up never reaches the node's bits.
         let tail = (u128::from(self.node) << 64) | u128::from(random >> 1);
         let fresh = ulid::Ulid::from_parts(millis, tail).0;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = fresh.max(*last + 1);
         ulid::Ulid(*last).to_string()
     }

@@ -2,11 +2,13 @@
 
 use std::{
     collections::BTreeSet,
+    panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 
 use mvm_queue_core::UnixMillis;
+use parking_lot::RwLock;
 
 use super::{
     Scope, Token, TokenFileError,
@@ -64,6 +66,10 @@ enum Source {
     Local(PathBuf),
 }
 
+// This type was released with these traits, which parking_lot's locks lack.
+impl UnwindSafe for Tokens {}
+impl RefUnwindSafe for Tokens {}
+
 impl Tokens {
     /// Reads a file of tokens, which must exist.
     pub fn open(path: &Path) -> Result<Self, TokenFileError> {
@@ -112,11 +118,11 @@ impl Tokens {
     }
 
     fn known(&self) -> Arc<Known> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     fn set(&self, known: Arc<Known>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = known;
+        *self.0.write() = known;
     }
 
     /// Tells whose token this is.

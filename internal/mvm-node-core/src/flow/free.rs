@@ -1,11 +1,9 @@
 //! Room for workflows on this node: as long as there is some, what is started here is this node's at once.
 
-use std::sync::{
-    Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mvm_flow_core::{id::ExecutionId, journal};
+use parking_lot::Mutex;
 
 use crate::worker::Control;
 
@@ -39,7 +37,7 @@ pub(super) struct Reserved<'a>(&'a Free);
 
 impl Drop for Reserved<'_> {
     fn drop(&mut self) {
-        self.0.lock().reserved -= 1;
+        self.0.slots.lock().reserved -= 1;
     }
 }
 
@@ -61,12 +59,12 @@ impl Given {
 impl Free {
     /// The engine has so many, also for what it will be given and for what is reserved.
     pub(super) fn offer(&self, slots: usize) {
-        self.lock().offered = slots;
+        self.slots.lock().offered = slots;
     }
 
     /// Takes all that are left.
     pub(super) fn take(&self) -> usize {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         let left = slots.left();
         slots.offered -= left;
         left
@@ -74,7 +72,7 @@ impl Free {
 
     /// Takes one, if there is one and the node takes work.
     pub(super) fn reserve(&self, control: &Control) -> Option<Reserved<'_>> {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         if control.is_draining() || slots.left() == 0 {
             return None;
         }
@@ -84,17 +82,17 @@ impl Free {
 
     /// Keeps claims for the engine.
     pub(super) fn hand_over(&self, claims: Vec<mvm_queue_core::RawClaim>) {
-        self.lock().given.claimed.extend(claims);
+        self.slots.lock().given.claimed.extend(claims);
     }
 
     /// Keeps one for the engine that is yet to be claimed.
     pub(super) fn give_early(&self, claim: journal::Claim) {
-        self.lock().given.early.push(claim);
+        self.slots.lock().given.early.push(claim);
     }
 
     /// Takes such a one back, with its slot, if the engine does not have it yet.
     pub(super) fn withdraw(&self, id: ExecutionId) -> Option<Reserved<'_>> {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         let early = &mut slots.given.early;
         let place = early.iter().position(|claim| claim.id == id)?;
         early.remove(place);
@@ -114,13 +112,9 @@ impl Free {
 
     /// Gives the engine what was kept for it.
     pub(super) fn handed_over(&self) -> Given {
-        let mut slots = self.lock();
+        let mut slots = self.slots.lock();
         let given = std::mem::take(&mut slots.given);
         slots.offered = slots.offered.saturating_sub(given.count());
         given
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,13 +3,14 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use mvm_flow_core::id::ExecutionId;
 use mvm_queue_core::{FencingToken, JobId};
+use parking_lot::Mutex;
 
 use crate::worker::Control;
 
@@ -54,7 +55,7 @@ impl Leases {
             renewals: 0,
             started: false,
         };
-        let mut leases = self.lock();
+        let mut leases = self.held.lock();
         leases.insert(id, lease);
         self.control.tell_workflows(leases.len());
         run
@@ -62,29 +63,32 @@ impl Leases {
 
     /// Whether that run has this one.
     pub(super) fn holds(&self, id: ExecutionId, run: u64) -> bool {
-        self.lock().get(&id).is_some_and(|lease| lease.run == run)
+        self.held
+            .lock()
+            .get(&id)
+            .is_some_and(|lease| lease.run == run)
     }
 
     /// Whether this one is held at all.
     pub(super) fn is_here(&self, id: ExecutionId) -> bool {
-        self.lock().contains_key(&id)
+        self.held.lock().contains_key(&id)
     }
 
     /// Whether the work has begun, as far as the cluster knows.
     pub(super) fn is_started(&self, id: ExecutionId) -> bool {
-        self.lock().get(&id).is_some_and(|lease| lease.started)
+        self.held.lock().get(&id).is_some_and(|lease| lease.started)
     }
 
     /// The cluster knows that the work has begun.
     pub(super) fn started(&self, id: ExecutionId) {
-        if let Some(lease) = self.lock().get_mut(&id) {
+        if let Some(lease) = self.held.lock().get_mut(&id) {
             lease.started = true;
         }
     }
 
     /// Forgets one, if that run has it.
     pub(super) fn drop(&self, id: ExecutionId, run: u64) {
-        let mut leases = self.lock();
+        let mut leases = self.held.lock();
         if leases.get(&id).is_some_and(|lease| lease.run == run) {
             leases.remove(&id);
             self.control.tell_workflows(leases.len());
@@ -93,7 +97,7 @@ impl Leases {
 
     /// All that are held, counted as renewed once more.
     pub(super) fn renewing(&self) -> Vec<(ExecutionId, Lease)> {
-        let mut leases = self.lock();
+        let mut leases = self.held.lock();
         leases
             .iter_mut()
             .map(|(id, lease)| {
@@ -101,10 +105,6 @@ impl Leases {
                 (*id, lease.clone())
             })
             .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ExecutionId, Lease>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

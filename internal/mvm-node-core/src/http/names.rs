@@ -7,7 +7,8 @@
 use std::{
     collections::BTreeSet,
     net::IpAddr,
-    sync::{Arc, PoisonError, RwLock},
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
 };
 
 use axum::{
@@ -17,6 +18,7 @@ use axum::{
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
 };
+use parking_lot::RwLock;
 
 use super::problem::Problem;
 use crate::auth::Tokens;
@@ -36,6 +38,10 @@ pub struct Names {
     tokens: Option<Arc<Tokens>>,
 }
 
+// This type was released with these traits, which parking_lot's locks lack.
+impl UnwindSafe for Names {}
+impl RefUnwindSafe for Names {}
+
 impl Names {
     /// The hosts that a user has allowed; `setting` is what another would be added to.
     pub fn new(allowed: impl IntoIterator<Item = String>, setting: &'static str) -> Self {
@@ -50,7 +56,7 @@ impl Names {
     /// Allows these hosts from now on, instead of those before.
     pub(crate) fn allow(&self, hosts: impl IntoIterator<Item = String>) {
         let hosts = hosts.into_iter().map(|host| plain(&host)).collect();
-        *self.allowed.write().unwrap_or_else(PoisonError::into_inner) = hosts;
+        *self.allowed.write() = hosts;
     }
 
     /// Adds hosts of the cluster. What other ports of them serve may not ask.
@@ -72,7 +78,7 @@ impl Names {
     }
 
     fn is_allowed(&self, host: &str) -> bool {
-        let allowed = self.allowed.read().unwrap_or_else(PoisonError::into_inner);
+        let allowed = self.allowed.read();
         allowed.contains(host)
     }
 

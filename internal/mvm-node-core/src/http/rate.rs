@@ -3,9 +3,12 @@
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 /// Addresses that are told apart, about a mebibyte of them. When more send at once, the rest share one bucket.
 const ADDRESSES_MAX: usize = 16_384;
@@ -31,6 +34,10 @@ struct Buckets {
     swept_at: Instant,
 }
 
+// This type was released with these traits, which parking_lot's locks lack.
+impl UnwindSafe for RateLimiter {}
+impl RefUnwindSafe for RateLimiter {}
+
 impl RateLimiter {
     /// Allows so many requests per second and address, and bursts of twice as many; nothing for 0, which is no limit.
     pub fn new(per_second: u32) -> Option<Self> {
@@ -53,7 +60,7 @@ impl RateLimiter {
 
     /// Allows another number from now on; any for 0.
     pub(crate) fn set(&self, per_second: u32) {
-        self.buckets().interval = interval(per_second);
+        self.buckets.lock().interval = interval(per_second);
     }
 
     /// Takes one request from the bucket of an address, or tells how long to wait. The host itself is not limited.
@@ -62,7 +69,7 @@ impl RateLimiter {
         if address.is_loopback() {
             return Ok(());
         }
-        let mut buckets = self.buckets();
+        let mut buckets = self.buckets.lock();
         let Some(interval) = buckets.interval else {
             return Ok(());
         };
@@ -75,10 +82,6 @@ impl RateLimiter {
                 Ok(())
             }
         }
-    }
-
-    fn buckets(&self) -> MutexGuard<'_, Buckets> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -163,7 +166,7 @@ mod tests {
             ADDRESSES_MAX + 2,
             "the rest shares a bucket"
         );
-        let count = || limiter.buckets().full_at.len();
+        let count = || limiter.buckets.lock().full_at.len();
         assert_eq!(count(), ADDRESSES_MAX);
         let later = start + Duration::from_secs(60);
         assert!(limiter.take(address(flood), later).is_ok());

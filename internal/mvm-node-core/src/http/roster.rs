@@ -2,9 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 /// With more workers, the one that has been silent longest is forgotten.
 const WORKERS_MAX: usize = 1_000;
@@ -28,7 +29,7 @@ pub(super) struct Roster(Mutex<BTreeMap<String, (Presence, Instant)>>);
 
 impl Roster {
     pub(super) fn note(&self, presence: Presence, now: Instant) {
-        let mut workers = self.workers();
+        let mut workers = self.0.lock();
         workers.insert(presence.worker.clone(), (presence, now));
         if workers.len() > WORKERS_MAX
             && let Some((name, _)) = workers.iter().min_by_key(|(_, (_, contact))| contact)
@@ -40,15 +41,11 @@ impl Roster {
 
     /// Returns each worker with the time since its last contact, sorted by name.
     pub(super) fn list(&self, now: Instant) -> Vec<(Presence, Duration)> {
-        let mut workers = self.workers();
+        let mut workers = self.0.lock();
         workers.retain(|_, (_, contact)| now.duration_since(*contact) < KEEP);
         let each = workers.values();
         each.map(|(presence, contact)| (presence.clone(), now.duration_since(*contact)))
             .collect()
-    }
-
-    fn workers(&self) -> MutexGuard<'_, BTreeMap<String, (Presence, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

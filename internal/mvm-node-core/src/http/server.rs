@@ -11,7 +11,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     pin::pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -27,6 +27,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use mvm_p2p::{Stream, Streams};
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
@@ -248,7 +249,7 @@ impl Slots {
 
     fn take(self: &Arc<Self>, address: IpAddr) -> Option<Slot> {
         let address = address.to_canonical();
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         let all: usize = taken.values().sum();
         let of_address = taken.get(&address).copied().unwrap_or(0);
         let neighbours = taken
@@ -271,11 +272,7 @@ impl Slots {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut taken = self
-            .slots
-            .taken
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.slots.taken.lock();
         match taken.get_mut(&self.address) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
@@ -301,7 +298,7 @@ mod tests {
         drop(of_one);
         assert!(take("10.0.0.2").is_some());
         drop(of_host);
-        assert!(slots.taken.lock().unwrap().is_empty());
+        assert!(slots.taken.lock().is_empty());
         let addresses = (1..=4).flat_map(|host| [host; 3]);
         let of_network: Vec<_> = addresses
             .filter_map(|host| take(&format!("2001:db8::{host}")))

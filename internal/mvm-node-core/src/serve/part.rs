@@ -12,12 +12,13 @@
 use std::{
     convert::Infallible,
     fmt::Display,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use jiff::Timestamp;
 use mvm_store_core::{Ended, OpenError, Options, Replica};
+use parking_lot::Mutex;
 
 use super::{ServeError, first_release};
 use crate::{
@@ -446,7 +447,7 @@ async fn become_voter(store: &ClusterStore, replica: &Replica) {
         if began.elapsed() < JOINING {
             return;
         }
-        let mut next_line = next_line.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next_line = next_line.lock();
         if Instant::now() >= *next_line {
             tracing::warn!(
                 node = replica.node(),

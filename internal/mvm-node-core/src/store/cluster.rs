@@ -15,7 +15,7 @@ use std::{
     collections::HashMap,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -24,6 +24,7 @@ use std::{
 use bytes::Bytes;
 use mvm_queue_core::{Answer, Command, Query, sql};
 use mvm_store_core::{Ended, Replica, View, Wire};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::presence::Role;
@@ -137,7 +138,7 @@ impl ClusterStore {
 
     /// From now on other nodes reach this replica; or none.
     pub(crate) fn answers(&self, replica: Option<Arc<Replica>>) {
-        *lock(&self.replica) = replica;
+        *self.replica.lock() = replica;
     }
 
     /// Takes part with a replica that votes, until it ends or this is dropped. Says why it ended.
@@ -152,7 +153,7 @@ impl ClusterStore {
             tell,
             Arc::clone(&self.metrics),
         ));
-        *lock(&self.absent) = None;
+        *self.absent.lock() = None;
         self.local.send_replace(Some(Arc::clone(&local)));
         let timekeeper = Timekeeper::new(config, applied, Arc::clone(&self.metrics));
         let keeping = async {
@@ -187,7 +188,7 @@ impl ClusterStore {
 
     /// Closes the store, see [`LocalRaft::shut_down`]. Does nothing on a node that never joined.
     pub(crate) async fn shut_down(&self) {
-        let (local, replica) = (self.part(), lock(&self.replica).clone());
+        let (local, replica) = (self.part(), self.replica.lock().clone());
         let closing = async {
             match (local, replica) {
                 (Some(local), _) => local.shut_down().await,
@@ -262,11 +263,11 @@ impl ClusterStore {
     }
 
     fn mark_good(&self) {
-        *lock(&self.last_good) = Instant::now();
+        *self.last_good.lock() = Instant::now();
     }
 
     fn is_hopeless(&self) -> bool {
-        lock(&self.last_good).elapsed() > PATIENCE
+        self.last_good.lock().elapsed() > PATIENCE
     }
 
     fn part(&self) -> Option<Arc<LocalRaft>> {
@@ -277,7 +278,7 @@ impl ClusterStore {
         let ready = self.has_schema.load(Ordering::Relaxed);
         self.part()
             .filter(|_| ready)
-            .ok_or_else(|| lock(&self.absent).clone().unwrap_or(Unavailable::Forming))
+            .ok_or_else(|| self.absent.lock().clone().unwrap_or(Unavailable::Forming))
     }
 
     /// The local part, unless clients are not served at all.
@@ -285,7 +286,7 @@ impl ClusterStore {
         if self.shutting_down.load(Ordering::Relaxed) {
             return Err(Unavailable::ShuttingDown);
         }
-        if let Some(detail) = lock(&self.lost).clone() {
+        if let Some(detail) = self.lost.lock().clone() {
             return Err(Unavailable::Recovering { detail });
         }
         self.local()
@@ -553,7 +554,7 @@ impl Store for ClusterStore {
     }
 
     async fn answer(&self, message: Bytes) -> Result<Bytes, String> {
-        let replica = lock(&self.replica).clone();
+        let replica = self.replica.lock().clone();
         let replica = replica.ok_or("this node has not joined yet")?;
         let answered = replica.answer(message).await;
         answered.map_err(|away| away.to_string())
@@ -613,7 +614,7 @@ impl Store for ClusterStore {
     }
 
     fn standing(&self) -> Standing {
-        lock(&self.standing).clone()
+        self.standing.lock().clone()
     }
 
     fn condition(&self) -> Option<Condition> {
@@ -670,8 +671,4 @@ async fn keeps_up(local: &LocalRaft, index: u64) -> Result<(), Unavailable> {
             entries: index.saturating_sub(local.view().applied_index),
         }),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,14 +8,11 @@
 //! While requests are on their way to the leader and back the next one gathers, so that a request costs the less the more
 //! there is to do.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
-};
+use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use mvm_queue_core::{Command, RawJson};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -148,14 +145,14 @@ impl Forwarder {
 
     /// An index of the log up to which a replica has every command that was answered here, and when the last answer came.
     pub(super) fn answered(&self) -> Option<(u64, Instant)> {
-        *self.answered.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.answered.lock()
     }
 
     fn lane(&self, peer: u64) -> mpsc::Sender<Forward> {
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = self.lanes.lock();
         let lane = lanes.entry(peer).or_insert_with(|| {
             let (lane, waiting) = mpsc::channel(WAITING_MAX);
-            let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tasks = self.tasks.lock();
             let (peers, answered) = (Arc::clone(&self.peers), Arc::clone(&self.answered));
             tasks.spawn(forward(peers, peer, waiting, answered));
             lane
@@ -205,7 +202,7 @@ async fn exchange(peers: &Peers, peer: u64, batch: Vec<Forward>, answered: &Answ
     let proposals = match exchanged.await {
         Exchange::Answered(outcomes) => {
             let last = outcomes.last().map(|it| (it.applied_index, Instant::now()));
-            let mut answered = answered.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut answered = answered.lock();
             *answered = last.max(*answered);
             outcomes.into_iter().map(|it| it.proposal).collect()
         }

@@ -5,12 +5,10 @@
 
 mod database;
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use mvm_queue_core::{Answer, Command, Query, UnixMillis};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::database::Database;
@@ -68,19 +66,19 @@ impl MemoryStore {
 
     /// Plants a fault, or takes it away.
     pub fn set_outage(&self, outage: Option<Outage>) {
-        self.lock().outage = outage;
+        self.contents.lock().outage = outage;
     }
 
     /// From now on, this node's replica stays as it is.
     pub fn stop_replica(&self) {
-        let mut contents = self.lock();
+        let mut contents = self.contents.lock();
         let replica = contents.database.copy();
         contents.replica = Some(replica.expect("there is memory"));
     }
 
     /// Applies a command as every replica would.
     pub fn apply(&self, command: &Command) -> Proposal {
-        let applied = self.lock().database.apply(command);
+        let applied = self.contents.lock().database.apply(command);
         let outcome = match applied {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -96,22 +94,18 @@ impl MemoryStore {
 
     /// Reads without a barrier.
     pub fn answer(&self, query: &Query) -> Answer {
-        let answer = self.lock().database.answer(query);
+        let answer = self.contents.lock().database.answer(query);
         answer.expect("the database answers every query")
     }
 
     /// Forgets the requests that it has applied, as after [`mvm_queue_core::REQUESTS_KEPT`] others.
     pub fn forget_requests(&self) {
-        let forgotten = self.lock().database.forget_requests();
+        let forgotten = self.contents.lock().database.forget_requests();
         forgotten.expect("the database is in memory");
     }
 
-    fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn unavailable(&self) -> Option<Unavailable> {
-        match &self.lock().outage {
+        match &self.contents.lock().outage {
             Some(Outage::Unavailable(cause)) => Some(cause.clone()),
             Some(Outage::AnswersLost | Outage::AnswersLate(_) | Outage::DiskFull) | None => None,
         }
@@ -120,7 +114,7 @@ impl MemoryStore {
 
 impl Store for MemoryStore {
     async fn propose(&self, command: Command, _deadline: Deadline) -> Proposal {
-        let outage = self.lock().outage.clone();
+        let outage = self.contents.lock().outage.clone();
         match outage {
             Some(Outage::Unavailable(cause)) => Proposal::Unavailable { cause },
             Some(Outage::AnswersLost) => {
@@ -152,7 +146,7 @@ impl Store for MemoryStore {
             (Barrier::Linearizable | Barrier::Local, _) => {
                 // Taken before the read: the answer reflects at least this much.
                 let log_index = *self.applied.borrow();
-                let contents = self.lock();
+                let contents = self.contents.lock();
                 let replica = contents.replica.as_ref();
                 let database = replica.filter(|_| barrier == Barrier::Local);
                 let answer = database.unwrap_or(&contents.database).answer(&query);
@@ -238,7 +232,7 @@ impl Store for MemoryStore {
     }
 
     async fn back_up(&self) -> BackupMade {
-        let outage = self.lock().outage.clone();
+        let outage = self.contents.lock().outage.clone();
         match outage {
             Some(Outage::Unavailable(cause)) => return BackupMade::Unavailable { cause },
             Some(Outage::AnswersLost) => {
@@ -256,7 +250,7 @@ impl Store for MemoryStore {
             created_at_ms: UnixMillis(1_764_028_800_000),
             bytes: BACKUP.len() as u64,
         };
-        let backups = &mut self.lock().backups;
+        let backups = &mut self.contents.lock().backups;
         let is_new = backups.is_empty();
         *backups = vec![made.clone()];
         BackupMade::Done { made, is_new }
@@ -268,12 +262,17 @@ impl Store for MemoryStore {
 
     async fn backups(&self) -> Result<Vec<Backup>, BackupsUnread> {
         self.unavailable().map_or(Ok(()), Err)?;
-        Ok(self.lock().backups.clone())
+        Ok(self.contents.lock().backups.clone())
     }
 
     async fn open_backup(&self, name: &str) -> Result<Option<BackupContents>, BackupsUnread> {
         self.unavailable().map_or(Ok(()), Err)?;
-        let known = self.lock().backups.iter().any(|backup| backup.name == name);
+        let known = self
+            .contents
+            .lock()
+            .backups
+            .iter()
+            .any(|backup| backup.name == name);
         Ok(known.then(|| BackupContents {
             bytes: BACKUP.len() as u64,
             reader: Box::pin(BACKUP),

@@ -7,7 +7,7 @@
 use std::{
     collections::HashMap,
     future::Future,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -17,6 +17,7 @@ use hyper::{
     Request, Response, StatusCode, body::Incoming, client::conn::http1::SendRequest, header,
 };
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -280,7 +281,7 @@ impl Peers {
         let (connection, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| error.to_string())?;
-        let mut drivers = self.drivers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drivers = self.drivers.lock();
         while drivers.try_join_next().is_some() {}
         drivers.spawn(async move {
             if let Err(error) = driver.await {
@@ -291,7 +292,7 @@ impl Peers {
     }
 
     fn take(&self, peer: u64) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.get_mut(&peer)?;
         while let Some((connection, since)) = connections.pop() {
             if connection.is_ready() && since.elapsed() < IDLE_TIMEOUT {
@@ -302,7 +303,7 @@ impl Peers {
     }
 
     fn keep(&self, peer: u64, connection: Connection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.entry(peer).or_default();
         if !connection.is_closed() && connections.len() < IDLE_MAX {
             connections.push((connection, Instant::now()));

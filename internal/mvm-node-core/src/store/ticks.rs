@@ -3,15 +3,12 @@
 //! All schedules together may have 64 MiB of payloads, which take gigabytes when parsed. So the keeper has a placeholder for
 //! each job, and ticks that fire at the same time take turns by the size of their payloads.
 
-use std::{
-    collections::HashSet,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::HashSet, time::Instant};
 
 use mvm_queue_core::{
     Answer, Change, Command, PAYLOAD_BYTES_MAX, RawStoredSchedule, Tick, sql::Part,
 };
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{GIVE_UP_AFTER, raft::LocalRaft};
@@ -50,13 +47,13 @@ impl Ticks {
             ..
         } = &mut command.change
         {
-            if !self.waiting().insert(tick.schedule.clone()) {
+            if !self.waiting.lock().insert(tick.schedule.clone()) {
                 return;
             }
             let _turn = self.turn.lock().await;
             // The read does not wait, and a thousand ticks may be due.
             tokio::task::yield_now().await;
-            self.waiting().remove(&tick.schedule);
+            self.waiting.lock().remove(&tick.schedule);
             let Some(stored) = schedule(local, tick).await else {
                 return;
             };
@@ -72,10 +69,6 @@ impl Ticks {
         }
         // The keeper hears what comes of it like of any other command.
         local.propose(command, Instant::now() + GIVE_UP_AFTER).await;
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 
+use parking_lot::RwLock;
 use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,
@@ -77,14 +78,11 @@ impl ClientTls {
     }
 
     fn known(&self) -> Known {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 
     fn set(&self, known: Known) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = known;
+        *self.0.write() = known;
     }
 
     /// Makes sure that the other end is `host`, and encrypts. The error is for people.

@@ -1,10 +1,12 @@
 //! The certificate that this node shows, and to whom.
 
 use std::{
+    panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 
+use parking_lot::RwLock;
 use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 
 use super::{
@@ -32,6 +34,10 @@ struct Files {
     /// Who may connect, where only other nodes may: their authorities and hosts.
     members: Option<(PathBuf, Vec<String>)>,
 }
+
+// This type was released with these traits, which parking_lot's locks lack.
+impl UnwindSafe for ServerTls {}
+impl RefUnwindSafe for ServerTls {}
 
 impl ServerTls {
     /// Reads a certificate with its chain, and its key, both as PEM.
@@ -91,19 +97,16 @@ impl ServerTls {
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        let shown = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let shown = self.0.read();
         TlsAcceptor::from(Arc::clone(&shown.config))
     }
 
     fn shown(&self) -> Shown {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 
     fn show(&self, shown: Shown) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = shown;
+        *self.0.write() = shown;
     }
 }
 

@@ -12,17 +12,14 @@
 //! one, and the next run will have the same; so it writes nothing by itself before its submission is decided, and never when
 //! it is lost.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use mvm_flow_core::{
     id::{Epoch, ExecutionId},
     journal::{Claim, Refused, Start},
 };
 use mvm_queue_core::{Change, Effect, FencingToken, RequestId};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
 
 use super::{FlowJournal, job_id};
@@ -53,16 +50,12 @@ struct Submission {
 
 impl Early {
     fn of(&self, id: ExecutionId) -> Option<Arc<Submission>> {
-        self.lock().get(&id).cloned()
+        self.0.lock().get(&id).cloned()
     }
 
     /// Whether the cluster may not know of this one yet.
     pub(super) fn has(&self, id: ExecutionId) -> bool {
-        self.lock().contains_key(&id)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ExecutionId, Arc<Submission>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().contains_key(&id)
     }
 }
 
@@ -79,7 +72,7 @@ impl<S: Store> Drop for Starter<'_, S> {
             drop(self.journal.free.withdraw(self.id));
             self.journal.lose(self.id, self.submission.run);
         }
-        self.journal.early.lock().remove(&self.id);
+        self.journal.early.0.lock().remove(&self.id);
     }
 }
 
@@ -103,7 +96,7 @@ impl<S: Store> FlowJournal<S> {
             id,
             submission: Arc::clone(&submission),
         };
-        self.early.lock().insert(id, Arc::clone(&submission));
+        self.early.0.lock().insert(id, Arc::clone(&submission));
         self.free.give_early(Claim {
             id,
             epoch: Epoch(1),

@@ -1,12 +1,11 @@
 //! Lists of executions: the list of jobs, looked through for those that are some.
 
-use std::sync::{Mutex, PoisonError};
-
 use mvm_flow_core::{
     id::ExecutionId,
     journal::{Page, Refused, Shown},
 };
 use mvm_queue_core::{Answer, Cursor, FLOW_KIND, Filter, Order, PAGE_MAX, Query};
+use parking_lot::Mutex;
 
 use super::{FlowJournal, mismatch};
 use crate::{consensus::Barrier, flow::words, store::Store};
@@ -18,13 +17,13 @@ pub(super) struct Place(Mutex<Option<(ExecutionId, Option<Cursor>)>>);
 
 impl Place {
     fn of(&self, before: Option<ExecutionId>) -> Option<Cursor> {
-        let place = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = *self.0.lock();
         let (last, cursor) = place?;
         cursor.filter(|_| before == Some(last))
     }
 
     fn set(&self, last: ExecutionId, cursor: Option<Cursor>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((last, cursor));
+        *self.0.lock() = Some((last, cursor));
     }
 }
 

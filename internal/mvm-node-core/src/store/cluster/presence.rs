@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mvm_queue_core::Query;
 
-use super::{ClusterStore, lock};
+use super::ClusterStore;
 use crate::{
     consensus::{Reading, Unavailable},
     protocol::{self, Condition, Data, Introduction, Phase, Standing},
@@ -28,33 +28,33 @@ pub(crate) enum Role {
 impl ClusterStore {
     /// Says from now on that this node is such; it waits for nobody.
     pub(crate) fn stands(&self, standing: Standing) {
-        *lock(&self.standing) = standing;
-        *lock(&self.absent) = None;
+        *self.standing.lock() = standing;
+        *self.absent.lock() = None;
     }
 
     /// Refuses requests with this as the reason, until [`ClusterStore::stands`] is called.
     pub(crate) fn wait_for(&self, reason: String) {
-        *lock(&self.absent) = Some(Unavailable::Waiting { detail: reason });
+        *self.absent.lock() = Some(Unavailable::Waiting { detail: reason });
     }
 
     /// Refuses requests, since the store has failed with this as the reason.
     pub(crate) fn recover(&self, reason: String) {
-        *lock(&self.absent) = Some(Unavailable::Recovering { detail: reason });
+        *self.absent.lock() = Some(Unavailable::Recovering { detail: reason });
     }
 
     /// Reports this damage to other nodes from now on, or none.
     pub(crate) fn set_damage(&self, damage: Option<Condition>) {
-        *lock(&self.damage) = damage;
+        *self.damage.lock() = damage;
     }
 
     /// Refuses all but local reads, because the cluster needs an operator for this reason; or ends that.
     pub(crate) fn set_lost(&self, reason: Option<String>) {
-        *lock(&self.lost) = reason;
+        *self.lost.lock() = reason;
     }
 
     /// Whether this node neither leads nor hears a leader, and no election under way explains that.
     pub(crate) fn misses_leader(&self) -> bool {
-        let replica = lock(&self.replica).clone();
+        let replica = self.replica.lock().clone();
         replica.is_none_or(|replica| replica.misses_leader())
     }
 
@@ -108,9 +108,9 @@ impl ClusterStore {
             Phase::New => Data::Missing,
             Phase::Founding | Phase::Restoring | Phase::Joining | Phase::Member => Data::Intact,
         };
-        let damage = lock(&self.damage).clone();
+        let damage = self.damage.lock().clone();
         let mut condition = damage.unwrap_or_else(|| Condition::new(data, None));
-        if let Some(replica) = &*lock(&self.replica) {
+        if let Some(replica) = &*self.replica.lock() {
             condition.reach = condition.reach.max(replica.reach());
             condition.electorates = replica.electorates();
             condition.leader = replica.view().leader.filter(|_| !replica.misses_leader());
