@@ -17,6 +17,7 @@
 //! - [`restore`]: what is checked before a cluster is started from a backup.
 //! - [`flow`]: runs workflows, by `mvm-flow-core`.
 //! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
+//! - `lease`: renews the leases of jobs, tasks and workflows.
 //! - `repository`: the configured repositories and their jobs.
 //! - `forge`: webhooks, the jobs of pushes, and commit statuses.
 //! - `artifacts`: reads the files that jobs have kept, on any node.
@@ -36,6 +37,7 @@ mod forge;
 pub mod http;
 mod id;
 pub mod join;
+mod lease;
 pub mod metrics;
 mod notify;
 mod protocol;

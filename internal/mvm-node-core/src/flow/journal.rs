@@ -40,6 +40,7 @@ use super::{
 use crate::{
     consensus::{Barrier, Proposal},
     id::IdMaker,
+    lease::LeaseRenewer,
     store::Store,
     worker::Control,
 };
@@ -97,13 +98,15 @@ impl<S: Store> FlowJournal<S> {
 
     /// Renews leases, and tells those who watch of what other nodes do. Runs until dropped.
     pub(crate) async fn keep(&self) -> ((), ()) {
-        let renewing = async {
-            let mut renew = tokio::time::interval(self.lease / 3);
-            loop {
-                renew.tick().await;
-                self.renew().await;
-            }
-        };
+        // One renewer serves all workflows, so that their renewals share log entries.
+        let mut renewer = LeaseRenewer::new(self.lease, tokio::time::Instant::now(), |round| {
+            Box::pin(async move {
+                self.renew(round).await;
+                Ok(Some(()))
+            })
+        });
+        // A workflow ends here only by a refusal: its journal is fenced.
+        renewer.set_confirmation_timeout(None);
         let telling = async {
             let mut seen = 0;
             loop {
@@ -112,14 +115,14 @@ impl<S: Store> FlowJournal<S> {
                 tokio::time::sleep(NEWS).await;
             }
         };
-        tokio::join!(renewing, telling)
+        tokio::join!(renewer.until_lost(), telling)
     }
 
-    async fn renew(&self) {
-        let mut held = self.leases.renewing();
-        held.retain(|(id, _)| !self.early.has(*id));
+    async fn renew(&self, round: u64) {
+        let mut held = self.leases.all();
+        held.retain(|id, _| !self.early.has(*id));
         let renewals = stream::iter(held).map(async |(id, lease)| {
-            let name = format!("{}-{}-renew-{}", lease.job, lease.token, lease.renewals);
+            let name = format!("{}-{}-renew-{round}", lease.job, lease.token);
             let change = Change::Renew {
                 job: lease.job.clone(),
                 token: lease.token,

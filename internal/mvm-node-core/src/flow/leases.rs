@@ -21,8 +21,6 @@ pub(super) struct Lease {
     pub(super) token: FencingToken,
     /// Which run of this node's has it.
     pub(super) run: u64,
-    /// How often it was renewed, for the names of requests.
-    pub(super) renewals: u64,
     /// Whether the cluster knows that the work has begun.
     started: bool,
 }
@@ -52,7 +50,6 @@ impl Leases {
             job,
             token,
             run,
-            renewals: 0,
             started: false,
         };
         let mut leases = self.held.lock();
@@ -95,16 +92,9 @@ impl Leases {
         }
     }
 
-    /// All that are held, counted as renewed once more.
-    pub(super) fn renewing(&self) -> Vec<(ExecutionId, Lease)> {
-        let mut leases = self.held.lock();
-        leases
-            .iter_mut()
-            .map(|(id, lease)| {
-                lease.renewals += 1;
-                (*id, lease.clone())
-            })
-            .collect()
+    /// Returns a copy of all leases.
+    pub(super) fn all(&self) -> HashMap<ExecutionId, Lease> {
+        self.held.lock().clone()
     }
 }
 

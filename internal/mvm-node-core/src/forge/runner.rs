@@ -6,12 +6,13 @@ use mvm_queue_core::{RawClaim, Report, RequestId};
 use serde_json::{Value, json};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, timeout},
 };
 
 use super::{Jobs, TASK_KIND, Task, dispatch::dispatch, report::report};
 use crate::{
     id::{self, IdMaker},
+    lease::LeaseRenewer,
     repository::Repository,
     store::Store,
     worker::{LocalQueue, Queue as _, Update, claim, insist},
@@ -108,15 +109,13 @@ impl<S: Store> Runner<S> {
     }
 
     /// Returns when the task may be another node's.
-    async fn keep_lease(&self, claim: &RawClaim, mut confirmed: Instant) {
-        let renewal = || async {
-            sleep(self.queue.lease / 3).await;
-            let asked = Instant::now();
-            self.update(claim, Update::Renew).await.then_some(asked)
-        };
-        while let Ok(Some(asked)) = timeout_at(confirmed + self.queue.lease, renewal()).await {
-            confirmed = asked;
-        }
+    async fn keep_lease(&self, claim: &RawClaim, asked: Instant) {
+        let renewer = LeaseRenewer::new(self.queue.lease, asked, |_| {
+            Box::pin(
+                async move { insist(&self.queue, claim, &self.request(), &Update::Renew).await },
+            )
+        });
+        renewer.until_lost().await;
     }
 
     /// Returns whether the claim still holds.

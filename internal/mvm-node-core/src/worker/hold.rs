@@ -11,11 +11,14 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
 use mvm_queue_core::{RawClaim, Report, RequestId, Stream};
 use tokio::{
     sync::watch,
-    time::{Instant, MissedTickBehavior, sleep_until, timeout, timeout_at},
+    time::{Instant, MissedTickBehavior, sleep_until, timeout},
 };
 
 use super::{
@@ -27,7 +30,10 @@ use super::{
     under_way,
     work::{Event, Work},
 };
-use crate::id;
+use crate::{
+    id,
+    lease::{LeaseLost, LeaseRenewer},
+};
 
 /// Output waits so long for more of it.
 const GATHER: Duration = Duration::from_millis(300);
@@ -48,9 +54,6 @@ pub(super) struct Holder {
     pub(super) lost: AtomicBool,
 }
 
-/// The claim has ended: nothing that its holder says counts any more.
-pub(crate) struct Gone;
-
 /// Output in the order in which the store takes it.
 type Chunks = VecDeque<(RequestId, Update)>;
 
@@ -62,27 +65,10 @@ enum Sent {
     TooSlow,
 }
 
-/// When a renewal was asked for, and its answer.
-type Renewal = (Instant, Result<Directive, Failure>);
-
 impl Holder {
     /// Runs a job, which was asked for at that time, to its end, or until it may be another's.
     pub(super) async fn hold(&self, claim: RawClaim, asked: Instant) {
-        let mut held = Held {
-            holder: self,
-            claim: &claim,
-            lease: self.queue.lease(),
-            confirmed: asked,
-            renewals: 0,
-            report_by: None,
-            began: false,
-            has_ended: false,
-            log: Log::new(),
-            chunks: 0,
-            unwritten: Chunks::new(),
-            output: None,
-            lost: BTreeMap::new(),
-        };
+        let mut held = Held::new(self, &claim, asked);
         if held.run().await.is_err() {
             tracing::info!(
                 job = claim.job.0,
@@ -98,15 +84,11 @@ struct Held<'a> {
     holder: &'a Holder,
     claim: &'a RawClaim,
     lease: Duration,
-    /// When the cluster was asked what it last confirmed: that the job is ours. Its leader counts from a later time.
-    confirmed: Instant,
-    renewals: u64,
+    renewer: LeaseRenewer<'a, Directive>,
     /// When a job with a time limit must report, even without the rest of its output.
     report_by: Option<Instant>,
     /// Its work has, on this host.
     began: bool,
-    /// Its work has ended, or could not begin.
-    has_ended: bool,
     /// Output that is not in the store yet.
     log: Log,
     chunks: u32,
@@ -119,7 +101,25 @@ struct Held<'a> {
 }
 
 impl<'a> Held<'a> {
-    async fn run(&mut self) -> Result<(), Gone> {
+    fn new(holder: &'a Holder, claim: &'a RawClaim, asked: Instant) -> Self {
+        let (queue, lease) = (&*holder.queue, holder.queue.lease());
+        let send = move |number| renew(queue, claim, number).boxed();
+        Self {
+            holder,
+            claim,
+            lease,
+            renewer: LeaseRenewer::new(lease, asked, send),
+            report_by: None,
+            began: false,
+            log: Log::new(),
+            chunks: 0,
+            unwritten: Chunks::new(),
+            output: None,
+            lost: BTreeMap::new(),
+        }
+    }
+
+    async fn run(&mut self) -> Result<(), LeaseLost> {
         let work = Work::begin(&self.holder.host, &*self.holder.queue, self.claim);
         let report = match work {
             Ok(work) => self.attend(work).await?,
@@ -129,24 +129,29 @@ impl<'a> Held<'a> {
             // Before others hear of it, this worker among them.
             self.holder.lost.store(true, Ordering::Relaxed);
         }
-        self.has_ended = true;
+        // Finished work does no harm if the job belongs to another worker by now. If it does not,
+        // the report saves the job from running again.
+        self.renewer.set_confirmation_timeout(Some(2 * self.lease));
+        self.renewer.abandon_request();
         let left_out = self.end_log();
         self.upload_rest().await?;
+        self.renewer.abandon_request();
         self.end_output(left_out || !self.unwritten.is_empty());
         self.insist("finish", Update::Finish(report)).await
     }
 
     /// Keeps running work's lease and output until it has ended. Neither waits for the other, nor for a cluster that is slow to answer.
-    async fn attend(&mut self, mut work: Work) -> Result<Report, Gone> {
+    async fn attend(&mut self, mut work: Work) -> Result<Report, LeaseLost> {
         let RawClaim { job, token, .. } = self.claim;
         self.output = self.kept(self.holder.outputs.begin(job, *token));
         let mut is_preparing = work.has_preparation();
         if !is_preparing {
             self.start().await?;
         }
-        let mut renew = every(self.lease / 3);
-        let mut gather = every(GATHER);
-        let (mut renewal, mut upload) = (None, None);
+        self.renewer.renew_now();
+        let mut gather = tokio::time::interval(GATHER);
+        gather.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut upload = None;
         let mut orders = self.holder.orders.clone();
         let mut given_back = false;
         loop {
@@ -182,10 +187,9 @@ impl<'a> Held<'a> {
                     given_back = true;
                     work.kill();
                 }
-                renewed = under_way(&mut renewal) => {
-                    renewal = None;
+                directive = self.renewer.next() => {
                     // Dropping the work on the way out ends it.
-                    if self.renewed(renewed)? {
+                    if directive? == Directive::Cancel {
                         work.cancel();
                     }
                 }
@@ -196,96 +200,43 @@ impl<'a> Held<'a> {
                         upload = self.upload();
                     }
                 }
-                _ = renew.tick(), if renewal.is_none() => renewal = Some(self.renewal()),
                 _ = gather.tick(), if upload.is_none() => {
                     self.gather();
                     upload = self.upload();
                 }
-                () = sleep_until(self.lease_end()) => return Err(Gone),
             }
         }
     }
 
     /// Tells the cluster that the job's time counts from now.
-    async fn start(&mut self) -> Result<(), Gone> {
+    async fn start(&mut self) -> Result<(), LeaseLost> {
         self.insist("start", Update::Start).await?;
         let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
         self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
         Ok(())
     }
 
-    /// Tells the cluster that the worker lives.
-    fn renewal(&mut self) -> BoxFuture<'a, Renewal> {
-        self.renewals += 1;
-        let name = self.name(&format!("renew-{}", self.renewals));
-        let (queue, RawClaim { job, token, .. }) = (&*self.holder.queue, self.claim);
-        let asked = Instant::now();
-        async move { (asked, queue.update(&name, job, *token, Update::Renew).await) }.boxed()
-    }
-
-    /// Returns whether the job is to be stopped.
-    fn renewed(&mut self, (asked, answer): Renewal) -> Result<bool, Gone> {
-        match answer {
-            Ok(directive) => {
-                self.confirmed = asked;
-                Ok(directive == Directive::Cancel)
-            }
-            Err(Failure::Refused) => Err(Gone),
-            // The next one may get through.
-            Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => Ok(false),
-        }
-    }
-
-    /// From then on the job may be another's.
-    fn lease_end(&self) -> Instant {
-        self.confirmed + self.lease
-    }
-
-    /// Waits for the cluster's answer while it may still count. Work that has ended does no harm if the job is another's by now; if it
-    /// is not, its report saves the job from being run again.
-    async fn in_time<T>(
-        &mut self,
-        asking: impl Future<Output = Result<T, Gone>>,
-    ) -> Result<T, Gone> {
-        let more = match self.has_ended {
-            true => self.lease,
-            false => Duration::ZERO,
-        };
-        timeout_at(self.lease_end() + more, asking)
-            .await
-            .unwrap_or(Err(Gone))
-    }
-
     /// Waits for an upload after the work has ended, and keeps the lease meanwhile: on a slow link, it takes longer than a lease.
     async fn renewing(
         &mut self,
-        renewal: &mut Option<BoxFuture<'a, Renewal>>,
-        mut upload: BoxFuture<'a, Result<Sent, Gone>>,
-    ) -> Result<Sent, Gone> {
+        mut upload: BoxFuture<'a, Result<Sent, LeaseLost>>,
+    ) -> Result<Sent, LeaseLost> {
         let mut confirmations = 0;
-        let mut due = self.confirmed + self.lease / 3;
-        loop {
+        self.renewer.retry_unconfirmed();
+        while confirmations < RENEWALS_PER_CHUNK_MAX {
+            let report_due = OptionFuture::from(self.report_by.map(sleep_until));
             tokio::select! {
                 biased;
                 sent = &mut upload => return sent,
-                renewed = under_way(renewal) => {
-                    *renewal = None;
-                    confirmations += u32::from(renewed.1.is_ok());
+                Some(()) = report_due => break,
+                directive = self.renewer.next() => {
                     // There is no work left to cancel.
-                    self.renewed(renewed)?;
-                    if confirmations == RENEWALS_PER_CHUNK_MAX {
-                        return Ok(Sent::TooSlow);
-                    }
+                    directive?;
+                    confirmations += 1;
                 }
-                () = sleep_until(self.report_by.unwrap_or(due)), if self.report_by.is_some() => return Ok(Sent::TooSlow),
-                () = sleep_until(due), if renewal.is_none() => {
-                    due = Instant::now() + self.lease / 3;
-                    *renewal = Some(self.renewal());
-                }
-                // As long as for the report; see `in_time`.
-                () = sleep_until(self.lease_end() + self.lease) => return Err(Gone),
             }
         }
+        Ok(Sent::TooSlow)
     }
 
     fn note(&mut self, stream: mvm_exec::Stream, bytes: &[u8]) {
@@ -361,7 +312,7 @@ impl<'a> Held<'a> {
     }
 
     /// Brings the next chunk to the store; nothing if there is none. If this is dropped, the chunk can be sent again.
-    fn upload(&self) -> Option<BoxFuture<'a, Result<Sent, Gone>>> {
+    fn upload(&self) -> Option<BoxFuture<'a, Result<Sent, LeaseLost>>> {
         let (name, update) = self.unwritten.front()?.clone();
         let (queue, claim) = (&*self.holder.queue, self.claim);
         let writing = async move {
@@ -374,15 +325,13 @@ impl<'a> Held<'a> {
     }
 
     /// Brings the last output to the store. If that does not work, the job ends without it: else it would run again, or time out.
-    async fn upload_rest(&mut self) -> Result<(), Gone> {
+    async fn upload_rest(&mut self) -> Result<(), LeaseLost> {
         // Soon another node may lead, whose disk has room. The last third of the lease is for the report.
-        let give_up_at = self.confirmed + self.lease * 2 / 3;
+        let give_up_at = self.renewer.confirmed_at() + self.lease * 2 / 3;
         let job = &self.claim.job.0;
         self.gather();
-        // It outlives a chunk: on a slow link, each chunk may be through before the renewal is.
-        let mut renewal = None;
         while let Some(upload) = self.upload() {
-            match self.renewing(&mut renewal, upload).await? {
+            match self.renewing(upload).await? {
                 Sent::Written => drop(self.unwritten.pop_front()),
                 Sent::NoRoom if Instant::now() < give_up_at => tokio::time::sleep(GATHER).await,
                 Sent::NoRoom => {
@@ -421,7 +370,7 @@ impl<'a> Held<'a> {
             stream: *stream,
             bytes: format!("\n[the rest could not be sent in time{place}]\n").into_bytes(),
         };
-        let name = self.name("cut");
+        let name = request_id(self.claim, "cut");
         let _ = timeout(UPLOAD_GRACE / 3, queue.update(&name, job, *token, remark)).await;
     }
 
@@ -437,17 +386,17 @@ impl<'a> Held<'a> {
             stream,
             bytes,
         };
-        (self.name(&format!("log-{number}")), update)
+        (request_id(self.claim, &format!("log-{number}")), update)
     }
 
-    async fn insist(&mut self, what: &str, update: Update) -> Result<(), Gone> {
-        let (queue, name) = (&*self.holder.queue, self.name(what));
-        let asking = insist(queue, self.claim, &name, &update);
-        self.in_time(asking).await.map(drop)
-    }
-
-    fn name(&self, what: &str) -> RequestId {
-        id::own_request(&format!("{}-{}-{what}", self.claim.job, self.claim.token))
+    async fn insist(&mut self, what: &str, update: Update) -> Result<(), LeaseLost> {
+        let (queue, name) = (&*self.holder.queue, request_id(self.claim, what));
+        let expiry = self.renewer.expiry();
+        tokio::select! {
+            biased;
+            response = insist(queue, self.claim, &name, &update) => response.map(drop),
+            lost = expiry => Err(lost),
+        }
     }
 }
 
@@ -457,7 +406,7 @@ pub(crate) async fn insist(
     claim: &RawClaim,
     name: &RequestId,
     update: &Update,
-) -> Result<Option<Directive>, Gone> {
+) -> Result<Option<Directive>, LeaseLost> {
     loop {
         match queue
             .update(name, &claim.job, claim.token, update.clone())
@@ -465,7 +414,7 @@ pub(crate) async fn insist(
         {
             Ok(directive) => return Ok(Some(directive)),
             Err(Failure::NoRoom) if matches!(update, Update::Log { .. }) => return Ok(None),
-            Err(Failure::Refused) => return Err(Gone),
+            Err(Failure::Refused) => return Err(LeaseLost),
             Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => {
                 tokio::time::sleep(GATHER).await;
             }
@@ -473,11 +422,25 @@ pub(crate) async fn insist(
     }
 }
 
-/// Ticks that do not catch up on those that were missed.
-fn every(period: Duration) -> tokio::time::Interval {
-    let mut interval = tokio::time::interval(period);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    interval
+async fn renew(
+    queue: &dyn Queue,
+    claim: &RawClaim,
+    number: u64,
+) -> Result<Option<Directive>, LeaseLost> {
+    let request = request_id(claim, &format!("renew-{number}"));
+    match queue
+        .update(&request, &claim.job, claim.token, Update::Renew)
+        .await
+    {
+        Ok(directive) => Ok(Some(directive)),
+        Err(Failure::Refused) => Err(LeaseLost),
+        // The next renewal may get through.
+        Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => Ok(None),
+    }
+}
+
+fn request_id(claim: &RawClaim, step: &str) -> RequestId {
+    id::own_request(&format!("{}-{}-{step}", claim.job, claim.token))
 }
 
 #[cfg(test)]
@@ -507,19 +470,9 @@ mod tests {
             lost: AtomicBool::new(false),
         };
         let mut held = Held {
-            holder: &holder,
-            claim: &claims[0],
-            lease: queue.lease(),
-            confirmed: Instant::now(),
-            renewals: 0,
-            report_by: None,
             began: true,
-            has_ended: false,
-            log: Log::new(),
-            chunks: 0,
-            unwritten: Chunks::new(),
             output: Some(outputs.begin(&job(), claims[0].token).unwrap()),
-            lost: BTreeMap::new(),
+            ..Held::new(&holder, &claims[0], Instant::now())
         };
         assert!(held.insist("start", Update::Start).await.is_ok());
         held.note(mvm_exec::Stream::Stdout, output);

@@ -305,11 +305,11 @@ async fn a_starter_that_goes_away_takes_its_run_along() {
 async fn a_lease_is_not_renewed_before_the_cluster_knows_of_it() {
     let node = Node::new("");
     let (id, starter, claim) = node.started().await;
-    node.journal.renew().await;
+    node.journal.renew(1).await;
     assert_eq!(node.entries().await, 0);
     node.append(&claim).await.unwrap();
     starter.await.unwrap().unwrap();
-    node.journal.renew().await;
+    node.journal.renew(2).await;
     assert_eq!(node.job(id).unwrap().renewals, 1);
 }
 
