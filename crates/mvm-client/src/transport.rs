@@ -1,16 +1,14 @@
 //! Gets one request to one server: over TCP to a URL, or over a peer-to-peer stream to a node of a ticket.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use mvm_http::{Connection, Request, SendError, with_causes};
 use mvm_p2p::{DialError, Dialer, Interface, Stream, Ticket};
 use reqwest::{
     Body, Certificate, Method, RequestBuilder, Response, Url,
     header::{HOST, HeaderValue},
     redirect,
 };
-use tokio_rustls::rustls::crypto::ring;
 
 use crate::{
     error::Cause,
@@ -118,8 +116,8 @@ impl Transport {
 }
 
 /// Uses a stream for one request. Opening the next one costs no round trip.
-async fn send_on(stream: Stream, mut request: hyper::Request<Body>) -> Result<Response, Cause> {
-    let lost = |error: hyper::Error| Cause::Lost {
+async fn send_on(stream: Stream, mut request: Request<Body>) -> Result<Response, Cause> {
+    let lost = |error: SendError| Cause::Lost {
         why: with_causes(&error),
     };
     if let Some(path) = request.uri().path_and_query() {
@@ -127,10 +125,8 @@ async fn send_on(stream: Stream, mut request: hyper::Request<Body>) -> Result<Re
     }
     let headers = request.headers_mut();
     headers.insert(HOST, HeaderValue::from_static("peer.invalid"));
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-    // It ends when the response has been read or dropped.
-    tokio::spawn(connection);
-    let response = sender.send_request(request).await.map_err(lost)?;
+    let connection = Connection::open(stream).await.map_err(lost)?;
+    let response = connection.send_streaming(request).await.map_err(lost)?;
     Ok(response.map(Body::wrap).into())
 }
 
@@ -161,27 +157,13 @@ fn with_remedy(why: String) -> String {
     }
 }
 
-fn with_causes(error: &dyn Error) -> String {
-    let mut why = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let text = error.to_string();
-        if !why.contains(&text) {
-            why = format!("{why}: {text}");
-        }
-        source = error.source();
-    }
-    why
-}
-
 /// What connects to URLs as these options say.
 ///
 /// # Errors
 ///
 /// If the authorities are none, or the TLS library does not start.
 pub fn http_client(options: &Options) -> Result<reqwest::Client, OptionsError> {
-    // Fails if the process has made its choice, which is as good.
-    let _ = ring::default_provider().install_default();
+    mvm_http::install_crypto_provider();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("mvm-client/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(options.connect_timeout)

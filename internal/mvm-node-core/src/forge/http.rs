@@ -9,7 +9,7 @@ const USER_AGENT: &str = concat!("mvm-ci/", env!("CARGO_PKG_VERSION"));
 
 pub(super) fn client() -> reqwest::Result<Client> {
     // A redirect would turn a POST into a GET, which succeeds and posts nothing.
-    mvm_flow_core::http::client(|| {
+    mvm_http::build_client(|| {
         Client::builder()
             .timeout(TIMEOUT)
             .redirect(Policy::none())
@@ -18,7 +18,7 @@ pub(super) fn client() -> reqwest::Result<Client> {
 }
 
 pub(super) fn describe(error: &reqwest::Error) -> String {
-    let text = mvm_flow_core::http::in_full(error);
+    let text = mvm_http::with_causes(error);
     match text.contains("UnknownIssuer") {
         true => text + "; for a private certificate authority, set SSL_CERT_FILE",
         false => text,

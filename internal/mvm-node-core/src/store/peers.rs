@@ -12,19 +12,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{
-    Request, Response, StatusCode, body::Incoming, client::conn::http1::SendRequest, header,
-};
-use hyper_util::rt::TokioIo;
+use hyper::{StatusCode, header};
+use mvm_http::{Connection, Full, Request, Response, SendError};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    task::JoinSet,
-    time::timeout_at,
-};
+use tokio::{net::TcpStream, time::timeout_at};
 
 use mvm_queue_core::{Versioned, WIRE_VERSION};
 use mvm_store_core::{NoAnswer, Sending, Wire};
@@ -54,8 +46,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest answer taken from a peer: a full page of the largest jobs, and then some.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-type Connection = SendRequest<Full<Bytes>>;
-
 /// A connection that waits for its next request, and since when.
 type Idle = (Connection, Instant);
 
@@ -81,8 +71,6 @@ pub(crate) struct Peers {
     /// Without it, peers speak plain HTTP.
     tls: Option<Arc<ClientTls>>,
     idle: Mutex<HashMap<u64, Vec<Idle>>>,
-    /// The tasks that drive the connections; they end with their connection, or with this.
-    drivers: Mutex<JoinSet<()>>,
     metrics: Arc<Metrics>,
 }
 
@@ -99,7 +87,6 @@ impl Peers {
             secret,
             tls,
             idle: Mutex::default(),
-            drivers: Mutex::default(),
             metrics,
         }
     }
@@ -172,20 +159,14 @@ impl Peers {
             Ok(request) => request,
             Err(detail) => return Exchange::NotSent { detail },
         };
-        let sent = match until(give_up_at, self.deliver(peer, request)).await {
+        let response = match until(give_up_at, self.deliver(peer, request)).await {
             Some(Ok(response)) => response,
             Some(Err(Failure::NotSent(detail))) => return Exchange::NotSent { detail },
             Some(Err(Failure::Lost)) | None => return Exchange::Lost,
         };
-        let (connection, response) = sent;
         let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
-        let Some(Ok(body)) = until(give_up_at, body).await else {
-            return Exchange::Lost;
-        };
-        self.keep(peer, connection);
         match status {
-            StatusCode::OK => Exchange::Answered(body.to_bytes()),
+            StatusCode::OK => Exchange::Answered(response.into_body()),
             // Nothing else is forbidden to a node.
             StatusCode::FORBIDDEN => Exchange::NotSent {
                 detail: "it has a different secret_store".into(),
@@ -222,25 +203,31 @@ impl Peers {
             .map_err(|error| error.to_string())
     }
 
-    /// Tries the idle connections, then a new one. hyper hands a request back that it did not write.
+    /// Tries the idle connections and then a new one, as long as no byte of the request was written.
     async fn deliver(
         &self,
         peer: u64,
-        mut request: Request<Full<Bytes>>,
-    ) -> Result<(Connection, Response<Incoming>), Failure> {
-        while let Some(mut connection) = self.take(peer) {
-            match connection.try_send_request(request).await {
-                Ok(response) => return Ok((connection, response)),
-                Err(mut error) => request = error.take_message().ok_or(Failure::Lost)?,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Bytes>, Failure> {
+        loop {
+            let (mut connection, is_new) = match self.take(peer) {
+                Some(idle) => (idle, false),
+                None => (self.connect(peer).await.map_err(Failure::NotSent)?, true),
+            };
+            match connection.send(request.clone(), ANSWER_BYTES_MAX).await {
+                Ok(response) => {
+                    self.keep(peer, connection);
+                    return Ok(response);
+                }
+                Err(SendError::NotSent(error)) if is_new => {
+                    return Err(Failure::NotSent(error.to_string()));
+                }
+                Err(SendError::NotSent(_)) => {}
+                Err(SendError::OutcomeUnknown(error)) => {
+                    tracing::debug!(peer, %error, "connection to a peer ended");
+                    return Err(Failure::Lost);
+                }
             }
-        }
-        let mut connection = self.connect(peer).await.map_err(Failure::NotSent)?;
-        match connection.try_send_request(request).await {
-            Ok(response) => Ok((connection, response)),
-            Err(mut error) => Err(match error.take_message() {
-                Some(_) => Failure::NotSent(error.into_error().to_string()),
-                None => Failure::Lost,
-            }),
         }
     }
 
@@ -249,12 +236,12 @@ impl Peers {
             .addresses
             .get(&peer)
             .ok_or_else(|| format!("node {peer} is not configured"))?;
-        self.open(peer, host, *port)
+        self.open(host, *port)
             .await
             .map_err(|error| format!("no connection to {host}:{port}: {error}"))
     }
 
-    async fn open(&self, peer: u64, host: &str, port: u16) -> Result<Connection, String> {
+    async fn open(&self, host: &str, port: u16) -> Result<Connection, String> {
         let connecting = async {
             let connected = TcpStream::connect((host, port)).await;
             connected.map_err(|error| error.to_string())
@@ -264,31 +251,14 @@ impl Peers {
         stream
             .set_nodelay(true)
             .map_err(|error| error.to_string())?;
-        match &self.tls {
+        let connection = match &self.tls {
             Some(tls) => {
                 let stream = within(HANDSHAKE_TIMEOUT, tls.connect(host, stream)).await?;
-                self.drive(peer, stream).await
+                Connection::open(stream).await
             }
-            None => self.drive(peer, stream).await,
-        }
-    }
-
-    async fn drive(
-        &self,
-        peer: u64,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> Result<Connection, String> {
-        let (connection, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| error.to_string())?;
-        let mut drivers = self.drivers.lock();
-        while drivers.try_join_next().is_some() {}
-        drivers.spawn(async move {
-            if let Err(error) = driver.await {
-                tracing::debug!(peer, %error, "connection to a peer ended");
-            }
-        });
-        Ok(connection)
+            None => Connection::open(stream).await,
+        };
+        connection.map_err(|error| error.to_string())
     }
 
     fn take(&self, peer: u64) -> Option<Connection> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mvm_flow_core::http::{client, in_full};
+use mvm_http::{build_client, with_causes};
 use mvm_queue_core::{JobSpec, Report};
 use reqwest::{Client, Response, StatusCode, redirect::Policy};
 use serde_json::{Value, json};
@@ -37,8 +37,8 @@ impl Fetch {
                 .redirect(Policy::limited(REDIRECTS_MAX))
                 .user_agent(USER_AGENT)
         };
-        let client = client(builder)
-            .map_err(|error| format!("could not prepare to fetch: {}", in_full(&error)))?;
+        let client = build_client(builder)
+            .map_err(|error| format!("could not prepare to fetch: {}", with_causes(&error)))?;
         let (tell, report) = watch::channel(None);
         let (cancelled, mut cancel) = watch::channel(false);
         tokio::spawn(async move {
@@ -71,7 +71,10 @@ impl Fetch {
 
 async fn fetch(client: &Client, url: &str) -> Report {
     let failed = |error: &reqwest::Error, permanent| {
-        Report::failed(&format!("could not fetch: {}", in_full(error)), permanent)
+        Report::failed(
+            &format!("could not fetch: {}", with_causes(error)),
+            permanent,
+        )
     };
     let response = match client.get(url).send().await {
         Ok(response) => response,
