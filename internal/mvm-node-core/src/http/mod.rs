@@ -41,7 +41,6 @@ mod work;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
-    panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -133,10 +132,6 @@ pub struct App<S> {
     guard: Guard,
     host: Host,
 }
-
-// It was released with these traits, which the HTTP client for other nodes does not declare.
-impl<S: RefUnwindSafe> UnwindSafe for App<S> {}
-impl<S: RefUnwindSafe> RefUnwindSafe for App<S> {}
 
 impl<S: Store> App<S> {
     /// The interface of node `node` to `store`, open to everybody. Other nodes prove themselves by `secret`.
