@@ -14,8 +14,13 @@ const CORE_CRATES: [&str; 10] = [
     "mvm_workload",
 ];
 
-/// Released modules that log from a crate with an unrelated name.
-const MOVED_MODULES: [(&str, &str); 1] = [("mvm_lab::sandbox", "mvm_job_runner")];
+/// Released modules that now log under another name.
+const MOVED_MODULES: [(&str, &str); 4] = [
+    ("mvm_lab::sandbox", "mvm_job_runner"),
+    ("mvm_node::serve::again", "mvm_node_core::serve::reload"),
+    ("mvm_node::serve::doors", "mvm_node_core::serve::access"),
+    ("mvm_node::worker::hold", "mvm_node_core::worker::attempt"),
+];
 
 /// Returns the translated value of `MVM_CI_LOG`, if it is set.
 pub(crate) fn from_environment() -> Option<String> {

@@ -1,6 +1,6 @@
-//! What the store answers, in the words of consensus.
+//! The store's responses to proposals, reads and status requests.
 //!
-//! What is proposed and read is [`mvm_queue_core`]'s: [`Command`](mvm_queue_core::Command) and [`Query`](mvm_queue_core::Query).
+//! The commands and queries themselves are in [`mvm_queue_core`].
 
 use std::time::Duration;
 
@@ -8,23 +8,23 @@ use mvm_queue_core::{Answer, Effect, Outcome, Refusal, tagged_serde};
 use mvm_text::counted;
 use serde::{Deserialize, Serialize};
 
-/// What became of a proposed command. Each case says what the client may conclude.
+/// The result of a proposed command. Each variant states what the client may conclude.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(remote = "Self", tag = "proposal", rename_all = "snake_case")]
 pub enum Proposal {
     /// It is on the disks of a majority and has been applied.
     Committed {
-        /// What it did.
+        /// The command's effect.
         effect: Effect,
     },
     /// The log took it, and applied it as a refusal: no job was touched.
     Rejected {
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
     /// It was not handed to the log, and never will be.
     Unavailable {
-        /// What stood in the way.
+        /// The reason.
         cause: Unavailable,
     },
     /// It was handed to the log (or to a node that might have done so) and no answer came in time.
@@ -32,7 +32,7 @@ pub enum Proposal {
     Unknown,
     /// It was applied, and failed in the same way on every replica, without effect: a defect.
     Broken {
-        /// What the database said.
+        /// The database's error message.
         detail: String,
     },
 }
@@ -50,7 +50,7 @@ impl From<Outcome> for Proposal {
     }
 }
 
-/// What keeps a node from serving linearizable requests.
+/// The reason why a node cannot serve linearizable requests.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum Unavailable {
@@ -60,13 +60,14 @@ pub enum Unavailable {
     /// The node has no data, and it is not known that it may join or found a cluster.
     #[error("this node has no data and does not join yet: {detail}")]
     Waiting {
-        /// Whom it waits for.
+        /// The nodes that it waits for.
         detail: String,
     },
-    /// The node's store has failed, or the stores of a majority have. The node serves nothing until they work again.
+    /// The node's store has failed, or the stores of a majority have. The node serves nothing until
+    /// they work again.
     #[error("this node's store is out of service: {detail}")]
     Recovering {
-        /// What has failed.
+        /// The failure.
         detail: String,
     },
     /// No leader is known.
@@ -77,13 +78,13 @@ pub enum Unavailable {
     /// The node is the leader but has not heard from a majority lately.
     #[error("the leader has not heard from a majority of the nodes for {since_ms} ms")]
     NoQuorum {
-        /// How long.
+        /// The time since a majority last responded.
         since_ms: u64,
     },
     /// The leader was known and could not be reached.
     #[error("the leader, node {leader}, could not be reached: {detail}")]
     LeaderUnreachable {
-        /// Which node.
+        /// The leader's number.
         leader: u64,
         /// The last failure.
         detail: String,
@@ -91,7 +92,7 @@ pub enum Unavailable {
     /// The node was asked as the leader, and is not.
     #[error("node {node} is not the leader")]
     NotLeader {
-        /// Which node.
+        /// The node's number.
         node: u64,
     },
     /// The node lacks what its leader has applied.
@@ -100,24 +101,25 @@ pub enum Unavailable {
         counted(*entries, "entry", "entries")
     )]
     Behind {
-        /// How many.
+        /// The number of missing log entries.
         entries: u64,
     },
     /// The leader's disk is nearly full, and nothing is accepted that makes it fuller.
     #[error("the disk of the leader, node {node}, has {free_bytes} bytes left")]
     NoRoom {
-        /// Which node.
+        /// The leader's number.
         node: u64,
-        /// How much is left for the data directory.
+        /// The free space for the data directory.
         free_bytes: u64,
     },
-    /// The node is on its way out.
+    /// The node is shutting down.
     #[error("this node is shutting down")]
     ShuttingDown,
 }
 
 impl Unavailable {
-    /// The cause as this node reports it, if its leader has answered with it. "This node" would name the wrong one.
+    /// The cause as this node reports it, if its leader has answered with it. "This node" would
+    /// name the wrong one.
     pub(crate) fn of_leader(self, leader: u64) -> Self {
         match self {
             Self::Recovering { detail } => Self::LeaderUnreachable {
@@ -134,13 +136,13 @@ impl Unavailable {
     }
 }
 
-/// How fresh a read must be.
+/// The consistency of a read.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Barrier {
     /// Sees everything acknowledged anywhere before the read began. Needs a quorum.
     Linearizable,
-    /// Sees this node's replica, which may lag. Needs nobody.
+    /// Sees this node's replica, which may lag. Needs no other node.
     Local,
 }
 
@@ -154,25 +156,25 @@ impl Barrier {
     }
 }
 
-/// What became of a read.
+/// The result of a read.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(remote = "Self", tag = "reading", rename_all = "snake_case")]
 pub enum Reading {
-    /// The answer.
+    /// The read succeeded.
     Done {
-        /// What was read.
+        /// The query's answer.
         answer: Answer,
         /// The answer reflects the log at least up to this entry.
         log_index: u64,
     },
     /// The barrier could not be met in time.
     Unavailable {
-        /// What stood in the way.
+        /// The reason.
         cause: Unavailable,
     },
     /// The database failed.
     Broken {
-        /// What it said.
+        /// The database's error message.
         detail: String,
     },
 }
@@ -181,16 +183,17 @@ tagged_serde!(Reading by reading {
     "done" => Done { answer: Answer, log_index: u64 },
 });
 
-/// What a node knows by itself.
+/// A node's local state.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Glance {
-    /// Why this node should get no requests at all, not even local reads: it has not joined yet, or is on its way out.
+    /// Set if this node serves no requests, not even local reads: it has not joined yet, or is
+    /// shutting down.
     pub closed: Option<Unavailable>,
-    /// The Raft group; nothing before joining.
+    /// The Raft group; `None` before joining.
     pub raft: Option<RaftGlance>,
 }
 
-/// What a node knows of its Raft group without asking any other.
+/// A node's local view of its Raft group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RaftGlance {
     /// The leader, if this node knows one.
@@ -203,7 +206,7 @@ pub struct RaftGlance {
     pub last_log_index: u64,
     /// The last entry this node's replica reflects.
     pub applied_index: u64,
-    /// How many voters the log knows.
+    /// The number of voters in the log's membership.
     pub voters: u64,
     /// On a leader, how long ago a majority last answered it.
     pub quorum_age: Option<Duration>,

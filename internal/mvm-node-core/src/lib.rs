@@ -2,27 +2,27 @@
 //!
 //! ```text
 //!   config ──▶ serve ──▶ http ──▶ store ──▶ mvm-store-core
-//!                          └────────┴── mvm-queue-core: what is done, without I/O
+//!                          └────────┴── mvm-queue-core: the rules, without I/O
 //! ```
 //!
-//! - [`consensus`]: what the store answers.
+//! - [`consensus`]: the store's responses.
 //! - `protocol`: the routes and headers by which nodes talk to each other.
-//! - [`store`]: the replicated store and its promises under partition.
+//! - [`store`]: the replicated store and its guarantees under partition.
 //! - [`http`]: the interface that clients and other nodes speak.
-//! - [`auth`]: who may do what.
+//! - [`auth`]: tokens and their scopes.
 //! - [`tls`]: certificates of the HTTP interface.
-//! - [`metrics`]: what it counts, for Prometheus.
+//! - [`metrics`]: metrics for Prometheus.
 //! - [`join`]: whether a node without data founds a cluster, joins one, or waits.
 //! - [`config`]: settings from file, environment and flags.
-//! - [`restore`]: what is checked before a cluster is started from a backup.
+//! - [`restore`]: the checks before a cluster is started from a backup.
 //! - [`flow`]: runs workflows, by `mvm-flow-core`.
 //! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
 //! - `lease`: renews the leases of jobs, tasks and workflows.
 //! - `repository`: the configured repositories and their jobs.
 //! - `forge`: webhooks, the jobs of pushes, and commit statuses.
 //! - `artifacts`: reads the files that jobs have kept, on any node.
-//! - `notify`: tells systemd how the node is.
-//! - [`serve`]: runs a node until told to stop.
+//! - `notify`: reports the node's status to systemd.
+//! - [`serve`]: runs a node until shutdown.
 //!
 //! Not here: virtual machines, the command line.
 

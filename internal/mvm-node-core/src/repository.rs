@@ -35,7 +35,7 @@ pub(crate) struct Push {
     pub(crate) revision: String,
     /// The commit that it replaces, if the forge reports that.
     pub(crate) before: Option<String>,
-    /// When a pull request was changed, on the forge's clock.
+    /// The time of a pull request's last change, on the forge's clock.
     pub(crate) updated_ms: Option<i64>,
     /// `pull/NUMBER` for a fork.
     pub(crate) branch: String,
@@ -208,18 +208,20 @@ impl Repository {
         }
     }
 
-    /// Says which of its jobs a host with these settings and labels cannot run. They are no errors, because another host may differ.
+    /// Returns a warning for each job that a host with these settings and labels cannot run.
+    /// Another host may be able to.
     pub(crate) fn warnings(&self, machines: &Machines, labels: &[String]) -> Vec<String> {
         let check = |job: &JobSettings| {
             let spec = job.spec(&self.example_push())?;
             machines
                 .size(&spec.labels)
                 .map_err(|problem| format!("will wait for another host: {problem}"))?;
-            match job.labels.iter().all(|label| labels.contains(label)) {
-                true => machines
+            if job.labels.iter().all(|label| labels.contains(label)) {
+                machines
                     .permit(&MachineJob::parse(&spec.payload)?)
-                    .map_err(|problem| format!("will fail here: {problem}")),
-                false => Ok(()),
+                    .map_err(|problem| format!("will fail here: {problem}"))
+            } else {
+                Ok(())
             }
         };
         let warning = |job: &JobSettings| {
@@ -262,12 +264,12 @@ impl JobSettings {
         let matches = |pattern: &String| {
             Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(&push.branch))
         };
-        match push.fork {
-            true => self.forks.unwrap_or(self.branches.is_none()),
-            false => self
-                .branches
+        if push.fork {
+            self.forks.unwrap_or(self.branches.is_none())
+        } else {
+            self.branches
                 .as_ref()
-                .is_none_or(|patterns| patterns.iter().any(matches)),
+                .is_none_or(|patterns| patterns.iter().any(matches))
         }
     }
 
@@ -314,7 +316,8 @@ impl JobSettings {
     }
 }
 
-/// The error names the key and not the file, in whose place the secret itself may have been written.
+/// The error names the key and not the file, in whose place the secret itself may have been
+/// written.
 pub(crate) fn secret(key: &str, file: &Path) -> Result<String, String> {
     read_secret(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Runs a node: checks the host, opens the ports, joins the cluster, and takes it all down again.
+//! Runs a node: checks the host, opens the ports, joins the cluster, and shuts down.
 //!
 //! ```text
 //!  check data directory and ports ──▶ open HTTP ──▶ take part ──▶ serve
@@ -7,15 +7,15 @@
 //!  shutdown: clients get 503 ──▶ another node leads (others are still served) ──▶ close HTTP
 //! ```
 
-mod again;
+mod access;
 mod announce;
-mod doors;
 mod error;
 mod first_release;
 mod host;
 mod p2p;
 mod part;
 mod pulse;
+mod reload;
 mod work;
 
 use std::{fs, future::Future, path::Path, sync::Arc, time::Duration};
@@ -27,13 +27,13 @@ use tokio::{
     task::JoinSet,
 };
 
-pub use self::{again::Reload, error::ServeError};
 use self::{
+    access::AccessControl,
     announce::Announcer,
-    doors::Doors,
     host::{Ports, prepare_data_directory},
     p2p::Peers,
 };
+pub use self::{error::ServeError, reload::Reload};
 use crate::{
     artifacts::Artifacts,
     config::Config,
@@ -46,29 +46,29 @@ use crate::{
     worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
 };
 
-/// Connections of other nodes. Each has some dozens.
+/// The limit on connections from other nodes. Each opens a few dozen.
 const NODE_CONNECTIONS_MAX: usize = 1024;
 
-/// Requests still under way get so long after everything else has stopped.
+/// The time that requests in flight get after everything else has stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a stop takes besides the grace that jobs and workflows have, by a wide margin.
+/// A generous bound on a shutdown, without the grace periods of jobs and workflows.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a node until `shutdown` completes, then closes it in order.
 ///
 /// Fails within a second or so if the host is unfit: the data directory cannot be written or is in
-/// use, or a port is taken. Forming a cluster takes as long as it takes; the HTTP interface says so.
+/// use, or a port is taken. Forming a cluster has no time limit; `/ready` reports the progress.
 ///
-/// Closing a node takes about as long as its jobs take to end: what it leads, another leads at once. A caller may stop
-/// waiting for it; nothing acknowledged is lost.
+/// A shutdown takes about as long as the jobs take to end, and a leader hands over at once. A
+/// caller may stop waiting for it; nothing acknowledged is lost.
 ///
 /// With a `backup`, the node founds a cluster with its contents. This is only for node 1 with an
 /// empty data directory; the other nodes start without data, as for a new cluster. An incomplete
 /// backup fails before anything is written. `backup` may also be the data directory of a stopped
 /// node.
 ///
-/// If systemd has started this process as a service, it is told how the node is.
+/// If this process is a systemd service, it reports its status to systemd.
 ///
 /// Must be called in a multi-threaded Tokio runtime with I/O and time.
 pub async fn serve(
@@ -77,14 +77,14 @@ pub async fn serve(
     reload: Reload,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (tell, told) = oneshot::channel();
-    let mut node = run(config, backup, reload, told);
+    let (stop, stop_request) = oneshot::channel();
+    let mut node = run(config, backup, reload, stop_request);
     tokio::select! {
         ended = &mut node => return ended,
         () = shutdown => {}
     }
-    // It may have ended in this instant.
-    let _ = tell.send(());
+    // The node may have just ended.
+    let _ = stop.send(());
     node.await
 }
 
@@ -110,7 +110,7 @@ async fn run(
             source = Some(salvaged.inspect_err(|_refused| directory.end_restore())?);
         }
     }
-    let doors = Doors::open(&config)?;
+    let access = AccessControl::open(&config)?;
     // It outlives the ports, so that no command reaches this node without finding its token.
     let announcer = Arc::new(Announcer::bind(&config));
     let Ports {
@@ -125,7 +125,7 @@ async fn run(
         members = config.members.len(),
         "node starting"
     );
-    doors::warn(&config, config.listen);
+    access::warn(&config, config.listen);
     let peers = Peers::open(&config).await?;
 
     let backups = config.data_dir.join(BACKUPS);
@@ -134,12 +134,12 @@ async fn run(
         source,
     })?;
     remove_unfinished_backups(&backups, UnixMillis(i64::MAX)).await;
-    // So that others may count on what this node says that it is.
+    // Persist the standing first, so that other nodes can rely on it.
     if !directory.has_lost_store() {
         directory.note(directory.standing().clone())?;
     }
-    let store = ClusterStore::new(&config, directory.standing().clone(), doors.client.clone());
-    // Before other nodes can ask: they must not take this one for new.
+    let store = ClusterStore::new(&config, directory.standing().clone(), access.client.clone());
+    // This precedes serving other nodes, which must not mistake this node for a new one.
     part::give_up_store(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));
     let outputs = Arc::new(Outputs::new(&config.data_dir));
@@ -157,7 +157,7 @@ async fn run(
         },
         repositories: Arc::clone(&config.repositories),
         addresses: members.map(|member| (member.id, member.http())).collect(),
-        speaks_tls: doors.server.is_some(),
+        speaks_tls: access.server.is_some(),
         flow_limits: flow_limits.clone(),
         lease: config.lease,
         p2p: peers.listener.clone(),
@@ -166,14 +166,14 @@ async fn run(
         Arc::clone(&store),
         config.node_id,
         config.secret_store.expose(),
-        doors.guard(),
+        access.guard(),
         host,
     );
     let limits = Limits {
         connections_max: config.access.connections_max,
         head_timeout: HEAD_TIMEOUT,
     };
-    let tls = doors.server.clone();
+    let tls = access.server.clone();
     let (close_http, http_closing) = watch::channel(());
     let closing = || {
         let mut closed = http_closing.clone();
@@ -181,7 +181,7 @@ async fn run(
         async move { drop(closed.changed().await) }
     };
     let mut http = JoinSet::new();
-    let names = doors.names.clone();
+    let names = access.names.clone();
     let for_own_pages = move |router| match &names {
         Some(names) => names.clone().guard(router),
         None => router,
@@ -206,7 +206,7 @@ async fn run(
             head_timeout: HEAD_TIMEOUT,
         };
         let router = Arc::clone(&app).router_for_nodes();
-        let tls = doors.nodes.clone();
+        let tls = access.nodes.clone();
         keeper.spawn(http::serve(
             listener,
             router,
@@ -223,10 +223,10 @@ async fn run(
         let (data_dir, metrics) = (config.data_dir.clone(), Arc::clone(store.metrics()));
         async move { disk::probe(data_dir, &metrics).await }
     });
-    let (tokens, flow_tls) = (doors.tokens.clone(), doors.server.clone());
-    let client_tls = doors.client.clone();
+    let (tokens, flow_tls) = (access.tokens.clone(), access.server.clone());
+    let client_tls = access.client.clone();
     keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));
-    keeper.spawn(doors.keep(config.clone(), reload, manager.clone()));
+    keeper.spawn(access.keep(config.clone(), reload, manager.clone()));
 
     if !config.repositories.is_empty() {
         match &config.machines {
@@ -272,7 +272,7 @@ async fn run(
             ));
         }
         if let Some(listener) = flow_listener {
-            // Cut off with the node: what is under way is waited for by clients that ask again.
+            // Requests in flight are aborted at shutdown, and their clients retry.
             keeper.spawn(http::serve(
                 listener,
                 router,
@@ -284,7 +284,8 @@ async fn run(
         workflows.spawn(async move { engine.run(workflows_stop).await });
     }
 
-    // HTTP answers. When the cluster serves is for `/ready` to say: it may be waiting for nodes that start after this one.
+    // HTTP is up. The cluster may be waiting for nodes that start after this one, so only `/ready`
+    // reports on it.
     manager.ready().await;
     keeper.spawn({
         let (manager, node) = (manager.clone(), config.node_id);
@@ -303,16 +304,16 @@ async fn run(
     };
 
     tracing::info!(node = config.node_id, "node stopping");
-    // Jobs and workflows each have the grace.
+    // Jobs and workflows each get the grace period.
     let at_most = 2 * config.stop_grace + STOP_TIMEOUT;
     manager.stopping(at_most).await;
-    // Also without a worker: `/ready` and the workflows go by it.
+    // This is needed without a worker too, because `/ready` and the workflows depend on it.
     control.stop(config.stop_grace).await;
-    // What it could not give back ends with it, and is free for others with its lease.
+    // Jobs that were not given back end with the worker, and are free when their leases expire.
     let _ = tokio::time::timeout(GIVE_BACK_TIMEOUT, worker.join_next()).await;
     worker.shutdown().await;
     stop_workflows.send_replace(true);
-    // The engine cuts off itself what goes on for too long.
+    // The engine enforces the grace period itself.
     workflows.join_next().await;
     store.refuse_clients();
     app.end_streams();

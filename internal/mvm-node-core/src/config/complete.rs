@@ -1,4 +1,4 @@
-//! The defaults for what no source says.
+//! Turns merged settings into a configuration, with defaults for those that are not set.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -12,32 +12,33 @@ use super::{
     member::alone, p2p,
 };
 
-/// Not as fast as a local network would bear, since emulated machines on a busy host stall for a few hundred milliseconds.
+/// Slower than a local network allows, because emulated machines on a busy host stall for a few
+/// hundred milliseconds.
 const HEARTBEAT_MS: u64 = 200;
 const ELECTION_MIN_MS: u64 = 800;
 const ELECTION_MAX_MS: u64 = 1_600;
 
-/// How long a worker keeps a job without a sign of life.
+/// The time for which a worker keeps a job without renewing its lease.
 pub(crate) const LEASE: Duration = Duration::from_secs(15);
 
-/// How long a backup is kept.
+/// The retention of backups.
 const BACKUP_KEEP_DAYS: u64 = 7;
 
-/// How many finished jobs the cluster keeps.
+/// The number of finished jobs that the cluster keeps.
 const RETAIN_JOBS: u64 = 100_000;
 
-/// The port of flawless servers. Taken where the HTTP interface has its own usual port: several nodes on one host would
-/// all want it.
+/// The port of flawless servers. It is the default only if the HTTP interface has its default port,
+/// because several nodes on one host would compete for it.
 const FLOW_PORT: u16 = 27_288;
 const HTTP_PORT: u16 = 3_020;
 
-/// How many workflows a node runs at once. Those that wait for long do not count.
+/// The number of concurrent workflows. Parked ones do not count.
 const FLOW_SLOTS: u32 = 64;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl Settings {
-    /// Fills in the defaults and checks that everything fits.
+    /// Fills in the defaults and validates the result.
     pub(super) fn complete(self, home: Option<&Path>) -> Result<Config, ConfigError> {
         let given = self.clone();
         let public_url = self.public_url.as_deref();
@@ -66,7 +67,7 @@ impl Settings {
         // Also on loopback: a proxy's requests cannot be distinguished from those of local clients.
         let is_closed = self.auth.is_none() && access::is_published(public_url, allowed_hosts);
         let local_token = is_closed.then(|| data_dir.join(mvm_api_core::local::FILE));
-        // Who may come in must be said if others can reach either.
+        // Authentication must be configured if other hosts can reach either interface.
         let reached = flow_listen.filter(|_| listen.ip().is_loopback());
         let access = access::complete(
             reached.unwrap_or(listen),

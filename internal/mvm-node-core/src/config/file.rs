@@ -1,4 +1,4 @@
-//! Reads the configuration file, and says where in it a mistake is.
+//! Reads the configuration file, and reports errors with their line.
 
 use std::{
     ops::Range,
@@ -59,7 +59,7 @@ pub(super) const TABLES: &[&str] = &["machines", "public_url", "repository"];
 /// The keys of one member.
 const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_port"];
 
-/// A known key with so many edits is offered in place of an unknown one.
+/// A known key within this edit distance is suggested for an unknown one.
 const EDITS_MAX: usize = 3;
 
 /// Reads a file that must exist.
@@ -120,7 +120,7 @@ impl Source<'_> {
     }
 
     fn check_keys(&self, table: &DeTable<'_>, known: &[&'static str]) -> Result<(), ConfigError> {
-        // The first in the file, not in the alphabet.
+        // Report the first one in file order, not in alphabetical order.
         let unknown = table
             .keys()
             .filter(|key| !known.contains(&key.get_ref().as_ref()));
@@ -165,14 +165,14 @@ impl Source<'_> {
     }
 }
 
-/// The known name that looks most like this one, if any looks like it.
+/// Returns the most similar known name, if any is close enough.
 pub(super) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let candidates = known.iter().copied();
     let nearest = candidates.min_by_key(|candidate| edits(name, candidate));
     nearest.filter(|candidate| edits(name, candidate) <= EDITS_MAX.min(name.len() / 2))
 }
 
-/// The number of characters to add, drop or replace to make one word of the other (Levenshtein).
+/// Returns the Levenshtein distance.
 fn edits(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();

@@ -1,7 +1,7 @@
-//! What a node is told about itself and its cluster: from a file, the environment and flags.
+//! A node's configuration, from a file, the environment and flags.
 //!
-//! Each source fills a [`Settings`]; later ones win: file, then environment, then flags. The result is
-//! checked as a whole and becomes a [`Config`], which holds no maybes.
+//! Each source fills a [`Settings`]; later ones win: file, then environment, then flags. The result
+//! is validated as a whole and becomes a [`Config`], with all defaults filled in.
 
 mod access;
 mod check;
@@ -49,7 +49,7 @@ pub const DEFAULT_FILE: &str = "mvm-ci.toml";
 pub struct Config {
     /// This node's number.
     pub node_id: u64,
-    /// Where it keeps its data. Created if missing.
+    /// The data directory. Created if missing.
     pub data_dir: PathBuf,
     /// Address and port of the HTTP interface.
     pub listen: SocketAddr,
@@ -57,39 +57,39 @@ pub struct Config {
     pub cluster_listen: IpAddr,
     /// All nodes, this one included; never empty.
     pub members: Vec<Member>,
-    /// Proves to other nodes' Raft ports that we belong.
+    /// Authenticates this node at the Raft ports of other nodes.
     pub secret_raft: Secret,
-    /// Proves the same to their store and HTTP ports.
+    /// Authenticates this node at the store and HTTP ports of other nodes.
     pub secret_store: Secret,
-    /// How often the leader is heard.
+    /// The interval of the leader's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest silence after which a follower stands for election.
+    /// The minimum election timeout.
     pub election_min: Duration,
-    /// The longest one.
+    /// The maximum election timeout.
     pub election_max: Duration,
-    /// How long a worker keeps a job without renewing its lease.
+    /// The time for which a worker keeps a job without renewing its lease.
     pub lease: Duration,
-    /// A new backup removes those that are older.
+    /// A new backup removes the backups that are older than this.
     pub backup_keep: Duration,
-    /// How many jobs this node runs at once; with none it runs no worker.
+    /// The number of concurrent jobs; 0 disables the worker.
     pub slots: u32,
-    /// What its worker offers to jobs that ask for it.
+    /// The labels that the worker offers.
     pub labels: Vec<String>,
     /// Address and port of the interface for workflows, if there is one.
     pub flow_listen: Option<SocketAddr>,
-    /// How many workflows this node runs at once; with none it runs no engine.
+    /// The number of concurrent workflows; 0 disables the engine.
     pub flow_slots: u32,
     /// The file of secrets that workflows of this node may ask for.
     pub flow_secrets: Option<PathBuf>,
-    /// What workflows may have by their module; see [`mvm_flow_core::limits`].
+    /// The file of per-module limits; see [`mvm_flow_core::limits`].
     pub flow_limits: Option<PathBuf>,
-    /// How long a node that stops lets its jobs go on before it gives them back.
+    /// The time for which a stopping node lets its jobs continue before it gives them back.
     pub stop_grace: Duration,
-    /// How many finished jobs the cluster keeps.
+    /// The number of finished jobs that the cluster keeps.
     pub retain_jobs: u64,
-    /// For how long it keeps them; for ever if nothing.
+    /// The maximum age of finished jobs, if there is one.
     pub retain_for: Option<Duration>,
-    /// Who may come in by HTTP, and how.
+    /// Authentication, TLS and limits of the HTTP interface.
     pub access: AccessConfig,
     /// Whether nodes without certificates encrypt what they send each other.
     pub cluster_tls: bool,
@@ -101,14 +101,14 @@ pub struct Config {
     pub repositories: Arc<[Repository]>,
 }
 
-/// Where settings come from.
+/// The sources of settings.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// A file that must exist. Without one, [`DEFAULT_FILE`] is read if it exists.
     pub file: Option<PathBuf>,
-    /// The environment, of which the variables in question are picked.
+    /// The environment. Unrelated variables are ignored.
     pub environment: Vec<(OsString, OsString)>,
-    /// What the command line says.
+    /// The settings from the command line.
     pub flags: Settings,
 }
 
@@ -133,7 +133,7 @@ impl Config {
         settings.complete(directory("HOME"))
     }
 
-    /// This node among the members.
+    /// Returns this node's entry in `members`.
     pub fn this_member(&self) -> &Member {
         // `complete` has checked that there is one.
         self.members

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{Auth, Config, ConfigError, Settings};
 
-/// How a node accepts peer-to-peer connections.
+/// The validated settings for peer-to-peer connections.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct P2pConfig {

@@ -1,4 +1,4 @@
-//! What one source of configuration says, and how sources are laid over each other.
+//! The settings of one source, and the merging of sources.
 
 use std::{
     ffi::OsString,
@@ -13,16 +13,16 @@ use serde::Deserialize;
 
 use super::{AuthMode, ConfigError, Member, RepositorySettings, Secret};
 
-/// What precedes a key's name, in capitals, to make an environment variable.
+/// The prefix of environment variables. The key's name follows in capitals.
 pub const ENV_PREFIX: &str = "MVM_CI_";
 
-/// What one source says; nothing for what it leaves open. Flags are handed in as one of these.
+/// The settings of one source: the file, the environment or flags. `None` means not set.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
     /// This node's number.
     pub node_id: Option<u64>,
-    /// Where it keeps its data.
+    /// The data directory.
     pub data_dir: Option<PathBuf>,
     /// Address and port of the HTTP interface.
     pub listen: Option<SocketAddr>,
@@ -30,55 +30,55 @@ pub struct Settings {
     pub cluster_listen: Option<IpAddr>,
     /// All nodes, this one included.
     pub members: Option<Vec<Member>>,
-    /// Proves to other nodes' Raft ports that we belong.
+    /// Authenticates this node at the Raft ports of other nodes.
     pub secret_raft: Option<Secret>,
-    /// Proves the same to their store and HTTP ports.
+    /// Authenticates this node at the store and HTTP ports of other nodes.
     pub secret_store: Option<Secret>,
-    /// How often the leader is heard.
+    /// The interval of the leader's heartbeats.
     pub heartbeat_ms: Option<u64>,
-    /// The shortest silence after which a follower stands for election.
+    /// The minimum election timeout.
     pub election_min_ms: Option<u64>,
-    /// The longest one.
+    /// The maximum election timeout.
     pub election_max_ms: Option<u64>,
-    /// How long a worker keeps a job without renewing its lease.
+    /// The time for which a worker keeps a job without renewing its lease.
     pub lease_ms: Option<u64>,
-    /// After so many days a new backup removes an old one.
+    /// A new backup removes the backups that are older than this.
     pub backup_keep_days: Option<u64>,
-    /// How many jobs this node runs at once.
+    /// The number of concurrent jobs.
     pub slots: Option<u32>,
-    /// What its worker offers to jobs that ask for it.
+    /// The labels that the worker offers.
     pub labels: Option<Vec<String>>,
     /// Address and port of the interface for workflows.
     pub flow_listen: Option<SocketAddr>,
-    /// How many workflows this node runs at once.
+    /// The number of concurrent workflows.
     pub flow_slots: Option<u32>,
     /// The file of secrets that workflows of this node may ask for.
     pub flow_secrets: Option<PathBuf>,
-    /// The file that says what workflows may have by their module.
+    /// The file of per-module limits.
     pub flow_limits: Option<PathBuf>,
-    /// How long a node that stops lets its jobs go on before it gives them back.
+    /// The time for which a stopping node lets its jobs continue before it gives them back.
     pub stop_grace_ms: Option<u64>,
-    /// How many finished jobs the cluster keeps.
+    /// The number of finished jobs that the cluster keeps.
     pub retain_jobs: Option<u64>,
-    /// For how many days it keeps them.
+    /// The maximum age of finished jobs.
     pub retain_days: Option<u32>,
     /// Whether clients need tokens.
     pub auth: Option<AuthMode>,
     /// The file of tokens.
     pub tokens: Option<PathBuf>,
-    /// The certificate of the HTTP interface, as PEM, with those that lead to an authority.
+    /// The certificate chain of the HTTP interface, as PEM.
     pub tls_cert: Option<PathBuf>,
-    /// Its key, as PEM.
+    /// The certificate's private key, as PEM.
     pub tls_key: Option<PathBuf>,
-    /// The authorities by which this node knows others, as PEM.
+    /// The certificate authorities that verify other nodes, as PEM.
     pub tls_ca: Option<PathBuf>,
     /// Whether nodes without certificates encrypt what they send each other.
     pub cluster_tls: Option<bool>,
-    /// Names, besides its own, under which browsers may ask a node that wants no tokens.
+    /// Additional host names under which browsers may reach a node that requires no tokens.
     pub allowed_hosts: Option<Vec<String>>,
     /// Requests per second that an address other than loopback may send; 0 for no limit.
     pub rate_limit_per_s: Option<u32>,
-    /// HTTP connections at once.
+    /// The maximum number of concurrent HTTP connections.
     pub connections_max: Option<u32>,
     /// The URL of the cluster's pages, for links in commit statuses.
     pub public_url: Option<String>,
@@ -157,7 +157,7 @@ impl Settings {
         })
     }
 
-    /// Takes from `stronger` what that says, and the rest from here.
+    /// Merges two sources. A value of `stronger` wins.
     pub fn overridden_by(self, stronger: Self) -> Self {
         Self {
             node_id: stronger.node_id.or(self.node_id),
@@ -202,7 +202,7 @@ impl Settings {
     }
 }
 
-/// Any text is one.
+/// Accepts any string as a secret.
 #[expect(
     clippy::unnecessary_wraps,
     reason = "variables are read by functions that may refuse"
@@ -226,7 +226,7 @@ fn variable<T>(
     match value.to_str().and_then(|text| parse(text.trim())) {
         Some(value) => Ok(Some(value)),
         None => {
-            // A secret never gets here: any text is one.
+            // This cannot print a secret, because parsing one never fails.
             let value = mvm_text::quoted(value.display());
             let problem = format!("{value} is not a valid value for {key}");
             Err(ConfigError::Environment { variable, problem })

@@ -33,7 +33,7 @@ use self::{early::Early, listing::Place};
 use super::{
     FlowConfig,
     free::{Free, Given},
-    leases::Leases,
+    leases::WorkflowLeases,
     payload::Payload,
     words,
 };
@@ -68,7 +68,7 @@ pub(crate) struct FlowJournal<S> {
     control: Arc<Control>,
     ids: IdMaker,
     hub: Hub,
-    leases: Leases,
+    leases: WorkflowLeases,
     free: Free,
     early: Early,
     place: Place,
@@ -85,7 +85,7 @@ impl<S: Store> FlowJournal<S> {
             labels: config.labels.clone(),
             lease: config.lease,
             limits: config.limits.clone(),
-            leases: Leases::new(Arc::clone(&control)),
+            leases: WorkflowLeases::new(Arc::clone(&control)),
             control,
             ids: IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX)),
             hub: Hub::default(),

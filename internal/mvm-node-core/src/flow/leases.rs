@@ -1,4 +1,4 @@
-//! The workflows that this node holds, and their leases: renewed together, a few times in each.
+//! The table of workflows that this node holds. The journal renews their leases together.
 
 use std::{
     collections::HashMap,
@@ -14,28 +14,28 @@ use parking_lot::Mutex;
 
 use crate::worker::Control;
 
-/// A lease of this node's.
+/// The lease of one workflow.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Lease {
+pub(super) struct WorkflowLease {
     pub(super) job: JobId,
     pub(super) token: FencingToken,
-    /// Which run of this node's has it.
+    /// Distinguishes this run from earlier runs of the same workflow on this node.
     pub(super) run: u64,
     /// Whether the cluster knows that the work has begun.
     started: bool,
 }
 
-/// All of them.
+/// The leases by workflow.
 #[derive(Debug, Default)]
-pub(super) struct Leases {
-    held: Mutex<HashMap<ExecutionId, Lease>>,
+pub(super) struct WorkflowLeases {
+    held: Mutex<HashMap<ExecutionId, WorkflowLease>>,
     runs: AtomicU64,
-    /// Is told how many there are.
+    /// Receives the number of leases, for draining.
     control: Arc<Control>,
 }
 
-impl Leases {
-    /// None yet.
+impl WorkflowLeases {
+    /// Creates an empty table.
     pub(super) fn new(control: Arc<Control>) -> Self {
         Self {
             control,
@@ -43,10 +43,10 @@ impl Leases {
         }
     }
 
-    /// Holds one, and returns the number of its run.
+    /// Adds a lease, and returns the number of its run.
     pub(super) fn hold(&self, id: ExecutionId, job: JobId, token: FencingToken) -> u64 {
         let run = self.runs.fetch_add(1, Ordering::Relaxed);
-        let lease = Lease {
+        let lease = WorkflowLease {
             job,
             token,
             run,
@@ -58,7 +58,7 @@ impl Leases {
         run
     }
 
-    /// Whether that run has this one.
+    /// Returns whether this run holds the workflow's lease.
     pub(super) fn holds(&self, id: ExecutionId, run: u64) -> bool {
         self.held
             .lock()
@@ -66,7 +66,7 @@ impl Leases {
             .is_some_and(|lease| lease.run == run)
     }
 
-    /// Whether this one is held at all.
+    /// Returns whether any run on this node holds the workflow's lease.
     pub(super) fn is_here(&self, id: ExecutionId) -> bool {
         self.held.lock().contains_key(&id)
     }
@@ -76,14 +76,14 @@ impl Leases {
         self.held.lock().get(&id).is_some_and(|lease| lease.started)
     }
 
-    /// The cluster knows that the work has begun.
+    /// Records that the cluster has acknowledged the start.
     pub(super) fn started(&self, id: ExecutionId) {
         if let Some(lease) = self.held.lock().get_mut(&id) {
             lease.started = true;
         }
     }
 
-    /// Forgets one, if that run has it.
+    /// Removes the workflow's lease if this run holds it.
     pub(super) fn drop(&self, id: ExecutionId, run: u64) {
         let mut leases = self.held.lock();
         if leases.get(&id).is_some_and(|lease| lease.run == run) {
@@ -93,7 +93,7 @@ impl Leases {
     }
 
     /// Returns a copy of all leases.
-    pub(super) fn all(&self) -> HashMap<ExecutionId, Lease> {
+    pub(super) fn all(&self) -> HashMap<ExecutionId, WorkflowLease> {
         self.held.lock().clone()
     }
 }
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn who_drains_the_node_sees_what_it_holds() {
         let control = Arc::new(Control::default());
-        let leases = Leases::new(Arc::clone(&control));
+        let leases = WorkflowLeases::new(Arc::clone(&control));
         let id: ExecutionId = "wkf_0000000000001".parse().unwrap();
         let run = leases.hold(id, JobId(id.to_string()), FencingToken(1));
         assert_eq!(control.workflows(), 1);

@@ -1,4 +1,5 @@
-//! Claims the tasks of pushes, and holds their leases while they run. They take none of the node's slots.
+//! Claims the tasks of pushes, and holds their leases while they run. They take none of the node's
+//! slots.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use crate::{
     lease::LeaseRenewer,
     repository::Repository,
     store::Store,
-    worker::{LocalQueue, Queue as _, Update, claim, insist},
+    worker::{LocalQueue, Queue as _, Update, claim, update_until_decided},
 };
 
 const AT_ONCE_MAX: usize = 32;
@@ -26,7 +27,8 @@ struct Runner<S> {
     repositories: Arc<[Repository]>,
 }
 
-/// Runs tasks until it is dropped. Another node takes those that were under way when their leases end.
+/// Runs tasks until it is dropped. Another node takes those that were under way when their leases
+/// end.
 pub(crate) async fn run<S: Store>(
     store: Arc<S>,
     node: u64,
@@ -53,15 +55,15 @@ pub(crate) async fn run<S: Store>(
             running.join_next().await;
         }
         runner.queue.ready().await;
-        let asked = Instant::now();
+        let claimed_at = Instant::now();
         for claim in claim(&runner.queue, &runner.request(), 1).await {
-            running.spawn(Arc::clone(&runner).hold(claim, asked));
+            running.spawn(Arc::clone(&runner).run_attempt(claim, claimed_at));
         }
     }
 }
 
 impl<S: Store> Runner<S> {
-    async fn hold(self: Arc<Self>, claim: RawClaim, asked: Instant) {
+    async fn run_attempt(self: Arc<Self>, claim: RawClaim, claimed_at: Instant) {
         let work = async {
             Some(
                 self.update(&claim, Update::Start)
@@ -72,7 +74,7 @@ impl<S: Store> Runner<S> {
         };
         let done = tokio::select! {
             biased;
-            () = self.keep_lease(&claim, asked) => None,
+            () = self.keep_lease(&claim, claimed_at) => None,
             done = work => done,
         };
         let report = match done {
@@ -108,19 +110,19 @@ impl<S: Store> Runner<S> {
         }
     }
 
-    /// Returns when the task may be another node's.
-    async fn keep_lease(&self, claim: &RawClaim, asked: Instant) {
-        let renewer = LeaseRenewer::new(self.queue.lease, asked, |_| {
-            Box::pin(
-                async move { insist(&self.queue, claim, &self.request(), &Update::Renew).await },
-            )
+    /// Renews the lease, and returns when it is lost.
+    async fn keep_lease(&self, claim: &RawClaim, claimed_at: Instant) {
+        let renewer = LeaseRenewer::new(self.queue.lease, claimed_at, |_| {
+            Box::pin(async move {
+                update_until_decided(&self.queue, claim, &self.request(), &Update::Renew).await
+            })
         });
         renewer.until_lost().await;
     }
 
     /// Returns whether the claim still holds.
     async fn update(&self, claim: &RawClaim, update: Update) -> bool {
-        insist(&self.queue, claim, &self.request(), &update)
+        update_until_decided(&self.queue, claim, &self.request(), &update)
             .await
             .is_ok()
     }

@@ -1,15 +1,16 @@
-//! The replicated store behind the node, in the words of consensus.
+//! The node's interface to the replicated store.
 //!
 //! ```text
-//!   HTTP handler ──propose / read / status──▶ Store
-//!                                              ├── MemoryStore    one process, for tests
-//!                                              └── ClusterStore   finds the leader
-//!                                                    ├── LocalRaft  this node leads: Writer ─▶ mvm-store-core
-//!                                                    ├── Timekeeper this node leads: leases and times
-//!                                                    └── Peers      another leads: over HTTP
+//!   HTTP handler ────────▶ Store
+//!                            ├── MemoryStore    one process, for tests
+//!                            └── ClusterStore   finds the leader
+//!                                  ├── LocalRaft  this node leads: Writer ─▶ mvm-store-core
+//!                                  ├── Timekeeper this node leads: leases and times
+//!                                  └── Peers      another leads: over HTTP
 //! ```
 //!
-//! What lives elsewhere: jobs, commands, and what they do ([`mvm_queue_core`]), and how answers become HTTP ([`crate::http`]).
+//! The rules for jobs and commands are in [`mvm_queue_core`], and HTTP responses in
+//! [`crate::http`].
 
 mod applied;
 mod backups;
@@ -57,24 +58,24 @@ use crate::{
     protocol::{Condition, Standing},
 };
 
-/// After so long a request that was handed to nobody is answered as not applied (HTTP 503).
+/// After this time, a request that was not handed over fails as not applied (HTTP 503).
 ///
 /// Leaves a margin below the promised two seconds.
 pub const REFUSE_AFTER: Duration = Duration::from_millis(1_700);
 
-/// After so long a request that was handed over is answered as unknown (HTTP 504).
+/// After this time, a request that was handed over has an unknown outcome (HTTP 504).
 ///
 /// Leaves a margin below the promised three seconds.
 pub const GIVE_UP_AFTER: Duration = Duration::from_millis(2_700);
 
 const _: () = assert!(REFUSE_AFTER.as_millis() < 2_000 && GIVE_UP_AFTER.as_millis() < 3_000);
 
-/// Until when a request is worth working on. Both instants are of this process's monotonic clock.
+/// The time limits of a request, on this process's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
-    /// Beyond this, nothing is handed to the log any more.
+    /// After this, the request is no longer handed to the log.
     pub refuse_at: Instant,
-    /// Beyond this, no answer is waited for any more.
+    /// After this, the node stops waiting for a response.
     pub give_up_at: Instant,
 }
 
@@ -88,9 +89,9 @@ impl Deadline {
         }
     }
 
-    /// The deadline of a request that another node forwarded: whatever is left of its time.
+    /// The deadline of a forwarded request, from its remaining time.
     ///
-    /// Nothing is waited for before the hand-over; the other node does the waiting.
+    /// This node does not wait before the hand-over, because the forwarding node does.
     pub fn forwarded(left: Duration) -> Self {
         let now = Instant::now();
         Self {
@@ -119,58 +120,59 @@ pub trait Store: Send + Sync + 'static {
         deadline: Deadline,
     ) -> impl Future<Output = Reading> + Send;
 
-    /// What this node knows of the cluster. Answers within a second.
+    /// Returns this node's view of the cluster, within a second.
     fn status(&self) -> impl Future<Output = Status> + Send;
 
-    /// What this node knows by itself: asks no other, and answers at once.
+    /// Returns this node's local state at once, without asking other nodes.
     fn glance(&self) -> impl Future<Output = Glance> + Send;
 
-    /// What this node counts.
+    /// Returns this node's metrics.
     fn metrics(&self) -> &Arc<Metrics>;
 
-    /// Applies a command that another node forwarded because it takes this one for the leader.
+    /// Applies a command that another node forwarded to this one as its leader.
     fn propose_forwarded(
         &self,
         command: Command,
         deadline: Deadline,
     ) -> impl Future<Output = Proposal> + Send;
 
-    /// Serves a linearizable read that another node forwarded because it takes this one for the leader.
+    /// Serves a linearizable read that another node forwarded to this one as its leader.
     fn read_forwarded(
         &self,
         query: Query,
         deadline: Deadline,
     ) -> impl Future<Output = Reading> + Send;
 
-    /// Waits until this node's replica reflects the log beyond an index, and returns how far it does.
+    /// Waits until this node's applied index exceeds `beyond`, and returns it.
     ///
-    /// What was applied need not have changed any job. Waits for ever on a node that applies nothing; may be dropped.
+    /// The new entries need not have changed any job. It has no timeout, and is cancel safe.
     fn applied(&self, beyond: u64) -> impl Future<Output = u64> + Send;
 
-    /// Says whether this node leads and has a quorum, for another node that asks.
+    /// Checks for another node that this one is the leader and has a quorum.
     fn lead(&self) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
-    /// Answers a message of another node's replica; an error says why it is turned away unread.
+    /// Answers a message of another node's replica. An error means that it was rejected unread.
     fn answer(&self, _message: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send {
         async { Err("this store has no replicas".into()) }
     }
 
-    /// Makes a backup on every node. Takes as long as copying the database twice; writes continue meanwhile.
+    /// Makes a backup on every node. Takes as long as copying the database twice; writes continue
+    /// meanwhile.
     fn back_up(&self) -> impl Future<Output = BackupMade> + Send;
 
-    /// The same, for another node that takes this one for the leader.
+    /// Makes a backup that another node requested from this one as its leader.
     fn back_up_forwarded(&self) -> impl Future<Output = BackupMade> + Send;
 
     /// This node's backups, the newest first.
     fn backups(&self) -> impl Future<Output = Result<Vec<Backup>, BackupsUnread>> + Send;
 
-    /// Opens one of this node's backups; nothing if it has none of that name.
+    /// Opens this node's backup of that name, if there is one.
     fn open_backup(
         &self,
         name: &str,
     ) -> impl Future<Output = Result<Option<BackupContents>, BackupsUnread>> + Send;
 
-    /// Says how far this node is on the way into its cluster, for another node that asks.
+    /// Reports to another node how far this one has come in joining its cluster.
     fn standing(&self) -> Standing;
 
     /// Reports the state of this node's data, for another node that asks.
@@ -196,22 +198,22 @@ pub trait Store: Send + Sync + 'static {
 /// One node of the cluster, as configured.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MemberStatus {
-    /// Its number.
+    /// The node's number.
     pub id: u64,
-    /// Where its HTTP interface is.
+    /// The address of its HTTP interface.
     pub http: String,
-    /// Where its Raft port is.
+    /// The address of its Raft port.
     pub raft: String,
-    /// Where its store port is.
+    /// The address of its store port.
     pub store: String,
     /// Whether the log counts it as a voter already.
     pub voter: bool,
 }
 
-/// What a node knows of its cluster.
+/// A node's view of its cluster.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Status {
-    /// The node that speaks.
+    /// The reporting node.
     pub node: u64,
     /// All nodes of the configuration.
     pub members: Vec<MemberStatus>,
@@ -223,6 +225,6 @@ pub struct Status {
     pub last_log_index: u64,
     /// The last entry this node's replica reflects.
     pub applied_index: u64,
-    /// Why linearizable requests to this node cannot be served; nothing if they can.
+    /// The reason why this node cannot serve linearizable requests, if there is one.
     pub unavailable: Option<Unavailable>,
 }

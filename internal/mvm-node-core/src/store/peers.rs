@@ -1,6 +1,6 @@
 //! Requests from this node to another, over few and long-lived connections to its port for nodes.
 //!
-//! What matters here is to know what was handed over. A request that could not be written to any
+//! Callers must know whether a request was handed over. One that could not be written to any
 //! connection was not ([`Exchange::NotSent`]); one that was written and not answered may have been
 //! ([`Exchange::Lost`]).
 
@@ -29,34 +29,34 @@ use crate::{
     tls::ClientTls,
 };
 
-/// How long a connection may take. Shorter than any deadline, so that an unreachable leader is
+/// This is shorter than any deadline, so that an unreachable leader is
 /// noticed while there is time to find its successor.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// With TLS it takes more than one way there and back.
+/// A TLS handshake takes more than one round trip.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Idle connections kept per peer: as many as requests are commonly in flight to a leader.
 const IDLE_MAX: usize = 64;
 
-/// Connections that were idle for longer are not used again: the peer closes them some time later, and a request that
-/// crosses that would be lost.
+/// Connections that were idle for longer are not used again: the peer closes them some time later,
+/// and a request that crosses that would be lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest answer taken from a peer: a full page of the largest jobs, and then some.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A connection that waits for its next request, and since when.
+/// An idle connection, and the time of its last use.
 type Idle = (Connection, Instant);
 
-/// What became of one request to a peer.
+/// The result of one request to a peer.
 #[derive(Debug)]
 pub(crate) enum Exchange<T> {
     /// The peer answered.
     Answered(T),
     /// The peer never got the request, or turned it away unread. It had no effect and never will.
     NotSent {
-        /// What went wrong.
+        /// The error message.
         detail: String,
     },
     /// The request was written and no answer came.
@@ -75,7 +75,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Knows peers by number, host and port. Connects to nobody yet.
+    /// Takes the host and port of each peer. Connections are opened on demand.
     pub(crate) fn new(
         addresses: HashMap<u64, (String, u16)>,
         secret: Secret,
@@ -203,7 +203,8 @@ impl Peers {
             .map_err(|error| error.to_string())
     }
 
-    /// Tries the idle connections and then a new one, as long as no byte of the request was written.
+    /// Tries the idle connections and then a new one, as long as no byte of the request was
+    /// written.
     async fn deliver(
         &self,
         peer: u64,
@@ -247,7 +248,7 @@ impl Peers {
             connected.map_err(|error| error.to_string())
         };
         let stream = within(CONNECT_TIMEOUT, connecting).await?;
-        // Small requests, and somebody waits for each.
+        // Requests are small and sensitive to latency.
         stream
             .set_nodelay(true)
             .map_err(|error| error.to_string())?;
@@ -290,7 +291,7 @@ async fn within<T>(
     connected.unwrap_or_else(|_| late())
 }
 
-/// The way by which replicas speak to one another.
+/// The transport between replicas.
 #[derive(Debug)]
 pub(super) struct PeerWire(pub(super) Arc<Peers>);
 
@@ -317,7 +318,7 @@ enum Failure {
     Lost,
 }
 
-/// The output of a future, or nothing if it is not there by then.
+/// Returns the output of a future, or `None` at the deadline.
 pub(super) async fn until<F: Future>(deadline: Instant, future: F) -> Option<F::Output> {
     timeout_at(deadline.into(), future).await.ok()
 }

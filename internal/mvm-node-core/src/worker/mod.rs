@@ -11,9 +11,9 @@
 //! Every change it asks for has a name made from job and token, so that it may be repeated. What it cannot say any more,
 //! because its lease has ended, nobody needs to hear: another worker has the job.
 
+mod attempt;
 mod control;
 mod fetch;
-mod hold;
 mod host;
 mod local;
 mod log;
@@ -45,14 +45,14 @@ use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
 pub use self::queue::{Directive, Failure, Queue, Update};
+use self::{attempt::AttemptRunner, control::Order, host::Host, machine::MachineHost};
 pub(crate) use self::{
+    attempt::update_until_decided,
     control::Control,
-    hold::insist,
     local::{LocalQueue, until_ready},
     outputs::Outputs,
     process::{PROCESS_KIND, Process},
 };
-use self::{control::Order, hold::Holder, host::Host, machine::MachineHost};
 use crate::{
     id::{self, IdMaker},
     metrics::WorkerMetrics,
@@ -159,7 +159,7 @@ impl Worker {
                 .map(MachineHost::enforce_retention),
         );
         let ids = IdMaker::new(u16::try_from(self.node).unwrap_or(u16::MAX));
-        let holder = Arc::new(Holder {
+        let runner = Arc::new(AttemptRunner {
             queue: Arc::clone(&queue),
             host: self.host.clone(),
             outputs: Arc::clone(&self.outputs),
@@ -184,7 +184,7 @@ impl Worker {
                 .slots()
                 .saturating_sub(busy)
                 .min(mvm_queue_core::SLOTS_MAX);
-            if recovering.is_empty() && holder.lost.swap(false, Ordering::Relaxed) {
+            if recovering.is_empty() && runner.lost.swap(false, Ordering::Relaxed) {
                 recovering.spawn(self.host.clone().recovered(Arc::clone(&self.control)));
             }
             let looks = order == Order::Work && free > 0 && recovering.is_empty();
@@ -197,13 +197,13 @@ impl Worker {
                 Some(_) = recovering.join_next() => continue,
                 () = under_way(&mut ready) => ready = None,
             }
-            let asked = Instant::now();
+            let claimed_at = Instant::now();
             let request = RequestId(ids.request(id::now()));
             for claim in claim(&*queue, &request, free).await {
-                let (holder, busy) = (Arc::clone(&holder), self.metrics.busy());
+                let (runner, busy) = (Arc::clone(&runner), self.metrics.busy());
                 running.spawn(async move {
                     let _busy = busy;
-                    holder.hold(claim, asked).await;
+                    runner.run_attempt(claim, claimed_at).await;
                 });
             }
         }

@@ -1,4 +1,5 @@
-//! What a worker needs of the job queue. A node's own store is one ([`super::local`]); a client of a cluster is another.
+//! A worker's interface to the job queue. It is implemented for a node's own store
+//! ([`super::local`]) and for a client of a cluster.
 
 use std::time::Duration;
 
@@ -7,9 +8,10 @@ use mvm_queue_core::{FencingToken, JobId, RawClaim, Report, RequestId, Stream};
 
 /// The job queue, for one worker with its name and labels.
 ///
-/// A change is repeated under the same `request` until it is decided, and must then be applied once. Any future may be dropped.
+/// A change is repeated under the same `request` until it is decided, and must then be applied
+/// once. Any future may be dropped.
 pub trait Queue: Send + Sync + 'static {
-    /// How long a claim lasts without a renewal.
+    /// Returns the time that a claim lasts without a renewal.
     fn lease(&self) -> Duration;
 
     /// The members of the cluster as `HOST:PORT`; known once [`Queue::ready`] has returned.
@@ -34,40 +36,40 @@ pub trait Queue: Send + Sync + 'static {
         update: Update,
     ) -> BoxFuture<'a, Result<Directive, Failure>>;
 
-    /// Tells a reader of the log where the output is that the worker keeps on its disk.
+    /// Returns the location of the output that the worker keeps on disk, for readers of the log.
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String;
 }
 
-/// What a worker reports on a job that it holds.
+/// A worker's report on a job that it holds.
 #[derive(Clone, Debug)]
 pub enum Update {
-    /// Its work has begun.
+    /// The work has started.
     Start,
-    /// The worker lives.
+    /// Renews the lease.
     Renew,
-    /// It has written output.
+    /// A chunk of output.
     Log {
         /// The chunk's number, from 0 in each attempt.
         number: u32,
-        /// Where it comes from.
+        /// The output stream.
         stream: Stream,
         /// The output.
         bytes: Vec<u8>,
     },
-    /// Its work has ended.
+    /// The work has ended.
     Finish(Report),
 }
 
-/// What the cluster wants of a job's worker.
+/// The cluster's instruction to a job's worker.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Directive {
-    /// Nothing new.
+    /// Keep running the job.
     Continue,
-    /// Stop the job. Only the answer to a renewal says this.
+    /// Stop the job. Only a renewal returns this.
     Cancel,
 }
 
-/// Why a change did not succeed.
+/// The reason why a change did not succeed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Failure {
     /// It will never be applied; for a job, the claim has ended.

@@ -1,4 +1,4 @@
-//! Holding one job: its lease, its output, its end.
+//! Runs one attempt at a job: keeps its lease, uploads its output and reports its result.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -35,80 +35,82 @@ use crate::{
     lease::{LeaseLost, LeaseRenewer},
 };
 
-/// Output waits so long for more of it.
-const GATHER: Duration = Duration::from_millis(300);
+/// Output is batched for this long. It is also the pause before a request is retried.
+const OUTPUT_BATCH_INTERVAL: Duration = Duration::from_millis(300);
 
-/// If so many renewals succeed while one chunk of output does not, the link or a proxy will never carry it.
+/// If this many renewals succeed during the upload of one chunk, the link or a proxy will never
+/// carry the chunk.
 const RENEWALS_PER_CHUNK_MAX: u32 = 6;
 
-/// How long after a job's time limit its output may delay its report. After 15 s, the leader records a timeout.
+/// The time after a job's limit for which its output may delay its report. After 15 s, the leader
+/// records a timeout.
 const UPLOAD_GRACE: Duration = Duration::from_secs(9);
 
-/// Holds jobs, each in a task of its own.
-pub(super) struct Holder {
+/// The state that all attempts of a worker share. Each attempt runs in a task of its own.
+pub(super) struct AttemptRunner {
     pub(super) queue: Arc<dyn Queue>,
     pub(super) host: Host,
     pub(super) outputs: Arc<Outputs>,
     pub(super) orders: watch::Receiver<Order>,
-    /// Set when a job is given back that could not begin: the host is the reason.
+    /// Set when a job is given back because this host could not start it.
     pub(super) lost: AtomicBool,
 }
 
-/// Output in the order in which the store takes it.
+/// Output chunks in upload order.
 type Chunks = VecDeque<(RequestId, Update)>;
 
-/// What became of a chunk.
+/// The result of uploading a chunk.
 #[derive(PartialEq)]
-enum Sent {
+enum UploadOutcome {
     Written,
     NoRoom,
     TooSlow,
 }
 
-impl Holder {
-    /// Runs a job, which was asked for at that time, to its end, or until it may be another's.
-    pub(super) async fn hold(&self, claim: RawClaim, asked: Instant) {
-        let mut held = Held::new(self, &claim, asked);
-        if held.run().await.is_err() {
+impl AttemptRunner {
+    /// Runs a job until it ends or its lease is lost. The claim was sent at `claimed_at`.
+    pub(super) async fn run_attempt(&self, claim: RawClaim, claimed_at: Instant) {
+        let mut attempt = JobAttempt::new(self, &claim, claimed_at);
+        if attempt.run().await.is_err() {
             tracing::info!(
                 job = claim.job.0,
                 attempt = claim.token.0,
                 "the job's lease has ended; it is stopped here"
             );
-            held.keep_output();
+            attempt.keep_output();
         }
     }
 }
 
-struct Held<'a> {
-    holder: &'a Holder,
+struct JobAttempt<'a> {
+    runner: &'a AttemptRunner,
     claim: &'a RawClaim,
     lease: Duration,
     renewer: LeaseRenewer<'a, Directive>,
-    /// When a job with a time limit must report, even without the rest of its output.
+    /// The time at which a job with a limit must report, even without the rest of its output.
     report_by: Option<Instant>,
-    /// Its work has, on this host.
+    /// Whether the work has started on this host.
     began: bool,
     /// Output that is not in the store yet.
     log: Log,
     chunks: u32,
     /// The chunks that the store has not acknowledged.
     unwritten: Chunks,
-    /// The output, on disk; nothing if the disk does not take it.
+    /// The output on disk; `None` after a disk error.
     output: Option<Output>,
-    /// How many bytes of each stream are kept nowhere.
+    /// The number of bytes of each stream that are in neither the log nor the file.
     lost: BTreeMap<mvm_exec::Stream, u64>,
 }
 
-impl<'a> Held<'a> {
-    fn new(holder: &'a Holder, claim: &'a RawClaim, asked: Instant) -> Self {
-        let (queue, lease) = (&*holder.queue, holder.queue.lease());
+impl<'a> JobAttempt<'a> {
+    fn new(runner: &'a AttemptRunner, claim: &'a RawClaim, claimed_at: Instant) -> Self {
+        let (queue, lease) = (&*runner.queue, runner.queue.lease());
         let send = move |number| renew(queue, claim, number).boxed();
         Self {
-            holder,
+            runner,
             claim,
             lease,
-            renewer: LeaseRenewer::new(lease, asked, send),
+            renewer: LeaseRenewer::new(lease, claimed_at, send),
             report_by: None,
             began: false,
             log: Log::new(),
@@ -120,14 +122,14 @@ impl<'a> Held<'a> {
     }
 
     async fn run(&mut self) -> Result<(), LeaseLost> {
-        let work = Work::begin(&self.holder.host, &*self.holder.queue, self.claim);
+        let work = Work::begin(&self.runner.host, &*self.runner.queue, self.claim);
         let report = match work {
-            Ok(work) => self.attend(work).await?,
+            Ok(work) => self.supervise(work).await?,
             Err(report) => report,
         };
         if report == Report::Lost && !self.began {
-            // Before others hear of it, this worker among them.
-            self.holder.lost.store(true, Ordering::Relaxed);
+            // This precedes the report, after which this worker could claim the job again.
+            self.runner.lost.store(true, Ordering::Relaxed);
         }
         // Finished work does no harm if the job belongs to another worker by now. If it does not,
         // the report saves the job from running again.
@@ -137,22 +139,24 @@ impl<'a> Held<'a> {
         self.upload_rest().await?;
         self.renewer.abandon_request();
         self.end_output(left_out || !self.unwritten.is_empty());
-        self.insist("finish", Update::Finish(report)).await
+        self.update_until_decided("finish", Update::Finish(report))
+            .await
     }
 
-    /// Keeps running work's lease and output until it has ended. Neither waits for the other, nor for a cluster that is slow to answer.
-    async fn attend(&mut self, mut work: Work) -> Result<Report, LeaseLost> {
+    /// Renews the lease and uploads output until the work ends. Neither blocks the other, and a
+    /// slow cluster does not block the work.
+    async fn supervise(&mut self, mut work: Work) -> Result<Report, LeaseLost> {
         let RawClaim { job, token, .. } = self.claim;
-        self.output = self.kept(self.holder.outputs.begin(job, *token));
+        self.output = self.warn_on_disk_error(self.runner.outputs.begin(job, *token));
         let mut is_preparing = work.has_preparation();
         if !is_preparing {
             self.start().await?;
         }
         self.renewer.renew_now();
-        let mut gather = tokio::time::interval(GATHER);
+        let mut gather = tokio::time::interval(OUTPUT_BATCH_INTERVAL);
         gather.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut upload = None;
-        let mut orders = self.holder.orders.clone();
+        let mut orders = self.runner.orders.clone();
         let mut given_back = false;
         loop {
             let give_back = async {
@@ -173,11 +177,11 @@ impl<'a> Held<'a> {
                             self.start().await?;
                         }
                     }
-                    Event::Output(stream, bytes) => self.note(stream, &bytes),
-                    Event::Omitted(stream, bytes) => self.note_lost(stream, bytes),
-                    // Stopped for our sake, not for the job's.
+                    Event::Output(stream, bytes) => self.record_output(stream, &bytes),
+                    Event::Omitted(stream, bytes) => self.record_omission(stream, bytes),
+                    // The worker is stopping; the job itself was not cancelled.
                     Event::Ended(Report::Cancelled) if given_back => return Ok(Report::Lost),
-                    // The end has overtaken the beginning, and the queue accepts these only after a start.
+                    // The end arrived before `Began`, but these reports require a start.
                     Event::Ended(report @ (Report::Succeeded { .. } | Report::TimedOut)) if is_preparing => {
                         return self.start().await.map(|()| report);
                     }
@@ -188,14 +192,14 @@ impl<'a> Held<'a> {
                     work.kill();
                 }
                 directive = self.renewer.next() => {
-                    // Dropping the work on the way out ends it.
+                    // An early return drops the work, which stops it.
                     if directive? == Directive::Cancel {
                         work.cancel();
                     }
                 }
                 sent = under_way(&mut upload) => {
                     upload = None;
-                    if sent? == Sent::Written {
+                    if sent? == UploadOutcome::Written {
                         self.unwritten.pop_front();
                         upload = self.upload();
                     }
@@ -208,19 +212,20 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// Tells the cluster that the job's time counts from now.
+    /// Reports the start, from which the job's time limit counts.
     async fn start(&mut self) -> Result<(), LeaseLost> {
-        self.insist("start", Update::Start).await?;
+        self.update_until_decided("start", Update::Start).await?;
         let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
         self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
         Ok(())
     }
 
-    /// Waits for an upload after the work has ended, and keeps the lease meanwhile: on a slow link, it takes longer than a lease.
-    async fn renewing(
+    /// Waits for an upload after the work has ended, and renews the lease meanwhile. On a slow
+    /// link, the upload takes longer than a lease.
+    async fn await_upload(
         &mut self,
-        mut upload: BoxFuture<'a, Result<Sent, LeaseLost>>,
-    ) -> Result<Sent, LeaseLost> {
+        mut upload: BoxFuture<'a, Result<UploadOutcome, LeaseLost>>,
+    ) -> Result<UploadOutcome, LeaseLost> {
         let mut confirmations = 0;
         self.renewer.retry_unconfirmed();
         while confirmations < RENEWALS_PER_CHUNK_MAX {
@@ -236,16 +241,17 @@ impl<'a> Held<'a> {
                 }
             }
         }
-        Ok(Sent::TooSlow)
+        Ok(UploadOutcome::TooSlow)
     }
 
-    fn note(&mut self, stream: mvm_exec::Stream, bytes: &[u8]) {
+    fn record_output(&mut self, stream: mvm_exec::Stream, bytes: &[u8]) {
         self.log.push(stream, bytes);
         self.write_to_disk(stream, bytes);
     }
 
-    /// Says on disk what is missing there. The log keeps less than the disk, so its own remark counts these bytes too.
-    fn note_lost(&mut self, stream: mvm_exec::Stream, bytes: u64) {
+    /// Marks a gap in the file. The log keeps less than the file, so its own marker counts these
+    /// bytes too.
+    fn record_omission(&mut self, stream: mvm_exec::Stream, bytes: u64) {
         *self.lost.entry(stream).or_default() += bytes;
         let remark = format!("\n[{bytes} bytes are left out here]\n");
         self.write_to_disk(stream, remark.as_bytes());
@@ -254,11 +260,11 @@ impl<'a> Held<'a> {
     fn write_to_disk(&mut self, stream: mvm_exec::Stream, bytes: &[u8]) {
         if let Some(mut output) = self.output.take() {
             let written = output.write(stream, bytes);
-            self.output = self.kept(written.map(|()| output));
+            self.output = self.warn_on_disk_error(written.map(|()| output));
         }
     }
 
-    /// Brings the end of the output to the log. Returns whether the log lacks some of it.
+    /// Adds the end of the output to the log. Returns whether the log is truncated.
     fn end_log(&mut self) -> bool {
         let (job, token) = (&self.claim.job, self.claim.token);
         let on_disk = self.output.is_some();
@@ -268,7 +274,7 @@ impl<'a> Held<'a> {
                 mvm_exec::Stream::Stdout => "stdout",
                 mvm_exec::Stream::Stderr => "stderr",
             };
-            let place = self.holder.queue.long_output(job, token, stream);
+            let place = self.runner.queue.long_output(job, token, stream);
             let place = match (on_disk, lost) {
                 (false, _) => String::new(),
                 (true, 0) => format!("; all of it: {place}"),
@@ -278,10 +284,10 @@ impl<'a> Held<'a> {
         })
     }
 
-    /// Forgets the output on disk, unless the store lacks some of it.
+    /// Removes the output from disk, unless the store lacks some of it.
     fn end_output(&mut self, left_out: bool) {
         match self.output.take_if(|_| !left_out) {
-            Some(output) => drop(self.kept(output.remove())),
+            Some(output) => drop(self.warn_on_disk_error(output.remove())),
             None => self.keep_output(),
         }
     }
@@ -289,12 +295,12 @@ impl<'a> Held<'a> {
     /// Leaves the output on disk, if it is there.
     fn keep_output(&mut self) {
         if let Some(output) = self.output.take() {
-            self.kept(self.holder.outputs.keep(output));
+            self.warn_on_disk_error(self.runner.outputs.keep(output));
         }
     }
 
-    /// What a full or broken disk does not take is not worth the job.
-    fn kept<T>(&self, tried: io::Result<T>) -> Option<T> {
+    /// Logs a disk error. A full or broken disk must not fail the job.
+    fn warn_on_disk_error<T>(&self, tried: io::Result<T>) -> Option<T> {
         tried
             .inspect_err(|error| {
                 let job = &self.claim.job.0;
@@ -303,7 +309,7 @@ impl<'a> Held<'a> {
             .ok()
     }
 
-    /// Cuts the output that has come into chunks.
+    /// Splits new output into chunks.
     fn gather(&mut self) {
         for chunk in self.log.take() {
             let chunk = self.chunk(chunk);
@@ -311,39 +317,46 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// Brings the next chunk to the store; nothing if there is none. If this is dropped, the chunk can be sent again.
-    fn upload(&self) -> Option<BoxFuture<'a, Result<Sent, LeaseLost>>> {
+    /// Uploads the next chunk, if there is one. If the future is dropped, the chunk can be sent
+    /// again.
+    fn upload(&self) -> Option<BoxFuture<'a, Result<UploadOutcome, LeaseLost>>> {
         let (name, update) = self.unwritten.front()?.clone();
-        let (queue, claim) = (&*self.holder.queue, self.claim);
+        let (queue, claim) = (&*self.runner.queue, self.claim);
         let writing = async move {
-            Ok(match insist(queue, claim, &name, &update).await? {
-                Some(_) => Sent::Written,
-                None => Sent::NoRoom,
-            })
+            Ok(
+                match update_until_decided(queue, claim, &name, &update).await? {
+                    Some(_) => UploadOutcome::Written,
+                    None => UploadOutcome::NoRoom,
+                },
+            )
         };
         Some(writing.boxed())
     }
 
-    /// Brings the last output to the store. If that does not work, the job ends without it: else it would run again, or time out.
+    /// Uploads the remaining output. If that fails, the job ends without it, because it would
+    /// otherwise run again or time out.
     async fn upload_rest(&mut self) -> Result<(), LeaseLost> {
-        // Soon another node may lead, whose disk has room. The last third of the lease is for the report.
+        // A node with free disk space may become the leader soon. The last third of the lease is
+        // reserved for the report.
         let give_up_at = self.renewer.confirmed_at() + self.lease * 2 / 3;
         let job = &self.claim.job.0;
         self.gather();
         while let Some(upload) = self.upload() {
-            match self.renewing(upload).await? {
-                Sent::Written => drop(self.unwritten.pop_front()),
-                Sent::NoRoom if Instant::now() < give_up_at => tokio::time::sleep(GATHER).await,
-                Sent::NoRoom => {
+            match self.await_upload(upload).await? {
+                UploadOutcome::Written => drop(self.unwritten.pop_front()),
+                UploadOutcome::NoRoom if Instant::now() < give_up_at => {
+                    tokio::time::sleep(OUTPUT_BATCH_INTERVAL).await
+                }
+                UploadOutcome::NoRoom => {
                     tracing::warn!(job, "the cluster has no room for the end of a job's output");
                     break;
                 }
-                Sent::TooSlow => {
+                UploadOutcome::TooSlow => {
                     tracing::warn!(
                         job,
                         "could not send the end of a job's output in time; the link is too slow, or a proxy refuses large requests"
                     );
-                    self.mark_the_cut().await;
+                    self.mark_truncation().await;
                     break;
                 }
             }
@@ -352,8 +365,8 @@ impl<'a> Held<'a> {
     }
 
     /// Tries once to end the log with a remark in place of the next chunk.
-    async fn mark_the_cut(&mut self) {
-        let (queue, RawClaim { job, token, .. }) = (&*self.holder.queue, self.claim);
+    async fn mark_truncation(&mut self) {
+        let (queue, RawClaim { job, token, .. }) = (&*self.runner.queue, self.claim);
         let Some((_, Update::Log { number, stream, .. })) = self.unwritten.front() else {
             return;
         };
@@ -389,19 +402,20 @@ impl<'a> Held<'a> {
         (request_id(self.claim, &format!("log-{number}")), update)
     }
 
-    async fn insist(&mut self, what: &str, update: Update) -> Result<(), LeaseLost> {
-        let (queue, name) = (&*self.holder.queue, request_id(self.claim, what));
+    async fn update_until_decided(&mut self, step: &str, update: Update) -> Result<(), LeaseLost> {
+        let (queue, name) = (&*self.runner.queue, request_id(self.claim, step));
         let expiry = self.renewer.expiry();
         tokio::select! {
             biased;
-            response = insist(queue, self.claim, &name, &update) => response.map(drop),
+            response = update_until_decided(queue, self.claim, &name, &update) => response.map(drop),
             lost = expiry => Err(lost),
         }
     }
 }
 
-/// Asks for a change until it is decided. Returns nothing if it is output for which there is no room.
-pub(crate) async fn insist(
+/// Retries an update until it is applied or refused. Returns `None` for output that the leader has
+/// no disk space for.
+pub(crate) async fn update_until_decided(
     queue: &dyn Queue,
     claim: &RawClaim,
     name: &RequestId,
@@ -416,7 +430,7 @@ pub(crate) async fn insist(
             Err(Failure::NoRoom) if matches!(update, Update::Log { .. }) => return Ok(None),
             Err(Failure::Refused) => return Err(LeaseLost),
             Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => {
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(OUTPUT_BATCH_INTERVAL).await;
             }
         }
     }
@@ -457,28 +471,33 @@ mod tests {
         },
     };
 
-    /// Holds a job whose work ends at once with this output, during an outage. Returns how long that took.
+    /// Runs a job that ends at once with this output, during an outage. Returns the elapsed time.
     async fn end_with(output: &[u8], outage: Outage, outputs: &Arc<Outputs>) -> Duration {
         let store: Arc<MemoryStore> = store(PROCESS_KIND, json!({}));
         let queue = queue(&store);
         let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
-        let holder = Holder {
+        let runner = AttemptRunner {
             queue: Arc::clone(&queue),
             host: mvm_exec::Isolation::untried("/no/such/program").into(),
             outputs: Arc::clone(outputs),
             orders: Control::new(1).orders(),
             lost: AtomicBool::new(false),
         };
-        let mut held = Held {
+        let mut attempt = JobAttempt {
             began: true,
             output: Some(outputs.begin(&job(), claims[0].token).unwrap()),
-            ..Held::new(&holder, &claims[0], Instant::now())
+            ..JobAttempt::new(&runner, &claims[0], Instant::now())
         };
-        assert!(held.insist("start", Update::Start).await.is_ok());
-        held.note(mvm_exec::Stream::Stdout, output);
+        assert!(
+            attempt
+                .update_until_decided("start", Update::Start)
+                .await
+                .is_ok()
+        );
+        attempt.record_output(mvm_exec::Stream::Stdout, output);
         store.set_outage(Some(outage));
         let began = Instant::now();
-        assert!(held.run().await.is_ok());
+        assert!(attempt.run().await.is_ok());
         let Answer::Job { job: Some(ended) } = store.answer(&Query::Job { job: job() }) else {
             panic!("the job is gone");
         };

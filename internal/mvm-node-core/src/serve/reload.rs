@@ -1,4 +1,4 @@
-//! Reads the configuration again while the node runs, and tells what of it a running node can have.
+//! Reloads the configuration, and selects the changes that apply without a restart.
 
 use tokio::signal::unix::Signal;
 
@@ -7,17 +7,17 @@ use crate::{
     config::{AccessConfig, Auth, Config, ConfigError, Origin, Sources},
 };
 
-/// Has a node read its configuration again while it runs; by default, never.
+/// The trigger for reloading the configuration of a running node. The default never fires.
 #[derive(Default)]
 pub struct Reload(Option<(Origin, Signal)>);
 
 impl Reload {
-    /// Has it read again, from where it was read at first, whenever `signal` comes.
+    /// Reloads from `sources` whenever `signal` arrives.
     pub fn new(sources: Sources, signal: Signal) -> Self {
         Self(Some((Origin::new(sources), signal)))
     }
 
-    /// Waits until somebody wants that; may be dropped.
+    /// Waits for the signal. Cancel safe.
     pub(super) async fn wanted(&mut self) {
         let asked = match &mut self.0 {
             Some((_, signal)) => signal.recv().await,
@@ -28,7 +28,7 @@ impl Reload {
         }
     }
 
-    /// Reads the configuration. Returns that of the running node with what is new and possible; the log names the rest.
+    /// Returns the running configuration with the reloadable changes, and logs the other changes.
     pub(super) fn read(&self, running: &Config) -> Result<Config, ConfigError> {
         let Some((origin, _)) = &self.0 else {
             return Ok(running.clone());

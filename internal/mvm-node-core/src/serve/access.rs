@@ -1,8 +1,8 @@
-//! What guards the HTTP interface, from the files that the configuration names; they are read again when they change.
+//! Access control of the HTTP interface. Its files are reloaded when they change.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
-use super::{ServeError, again::Reload};
+use super::{ServeError, reload::Reload};
 use crate::{
     auth::{Tokens, local},
     config::{AccessConfig, Auth, Config},
@@ -13,23 +13,23 @@ use crate::{
 };
 
 /// Tokens and certificates in use.
-pub(super) struct Doors {
+pub(super) struct AccessControl {
     /// The tokens. An open node has them too, because a reload can close it.
     pub(super) tokens: Arc<Tokens>,
-    /// What this node shows.
+    /// The certificate for clients.
     pub(super) server: Option<Arc<ServerTls>>,
-    /// The same, for other nodes alone.
+    /// The certificate for other nodes.
     pub(super) nodes: Option<Arc<ServerTls>>,
-    /// How it knows others.
+    /// Verifies the certificates of other nodes.
     pub(super) client: Option<Arc<ClientTls>>,
-    /// Whose pages may ask. A page has no token; without tokens it must be known by where it is from.
+    /// The allowed origins of web pages. Without tokens, only its origin identifies a page.
     pub(super) names: Option<Names>,
     rate: RateLimiter,
     watch: Watch,
 }
 
-impl Doors {
-    /// Reads all files, which must be sound.
+impl AccessControl {
+    /// Reads all files, and fails if one is invalid.
     pub(super) fn open(config: &Config) -> Result<Self, ServeError> {
         let access = &config.access;
         let watch = Watch::new(files(access));
@@ -66,7 +66,7 @@ impl Doors {
         })
     }
 
-    /// What the interface asks of its clients.
+    /// Returns the checks for client requests.
     pub(super) fn guard(&self) -> Guard {
         Guard {
             tokens: Some(Arc::clone(&self.tokens)),
@@ -74,7 +74,8 @@ impl Doors {
         }
     }
 
-    /// Reads the files again after each change, and the whole configuration when that is wanted. Runs until dropped.
+    /// Reloads the files after each change, and the whole configuration on request. Runs until
+    /// dropped.
     pub(super) async fn keep(mut self, mut config: Config, mut reload: Reload, manager: Manager) {
         loop {
             tokio::select! {
@@ -118,7 +119,7 @@ impl Doors {
         }
     }
 
-    /// Guards from now on as the configuration says that is to be read. An error changes nothing.
+    /// Reloads and applies the configuration. An error changes nothing.
     fn configure(&mut self, running: &Config, reload: &Reload) -> Result<Config, String> {
         let config = reload.read(running).map_err(|error| error.to_string())?;
         let next = Self::open(&config).map_err(|error| error.to_string())?;
@@ -157,7 +158,7 @@ fn files(access: &AccessConfig) -> Vec<PathBuf> {
     files
 }
 
-/// Says what an operator should know who lets others in.
+/// Warns about risky settings of a node that other hosts can reach.
 pub(super) fn warn(config: &Config, listen: SocketAddr) {
     if config.access.auth == local::auth(&config.data_dir) {
         tracing::warn!(
