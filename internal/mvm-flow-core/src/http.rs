@@ -1,15 +1,15 @@
 //! Sends the requests of guests. What is done about interrupted ones is decided in [`crate::execution`].
 
 use async_recursion::async_recursion as boxed;
-use std::{error::Error as StdError, time::Duration};
+use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mvm_http::{build_client, with_causes};
 use reqwest::{
-    Client, ClientBuilder, Method, Response, Url,
+    Client, Method, Response, Url,
     header::{HeaderMap, HeaderName, HeaderValue},
     redirect::Policy,
 };
-use tokio_rustls::rustls::crypto::ring;
 
 use crate::abi::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpTransportError};
 
@@ -27,21 +27,10 @@ pub struct Http {
     client: Client,
 }
 
-/// Makes a client; on a host that has no certificates of authorities, as small machines do not, one that trusts none: it can still speak
-/// http.
-pub fn client(builder: impl Fn() -> ClientBuilder) -> Result<Client, reqwest::Error> {
-    // Fails if the process has made its choice, which is as good.
-    let _ = ring::default_provider().install_default();
-    builder().build().or_else(|error| {
-        tracing::warn!(error = in_full(&error), "no https server will be trusted");
-        builder().tls_certs_only([]).build()
-    })
-}
-
 impl Http {
     /// Prepares to send requests.
     pub fn new() -> Result<Self, reqwest::Error> {
-        let client = client(|| {
+        let client = build_client(|| {
             Client::builder()
                 .redirect(Policy::limited(REDIRECTS_MAX))
                 .user_agent(USER_AGENT)
@@ -107,7 +96,7 @@ impl Http {
         let response = match tokio::time::timeout(timeout, asking).await {
             Ok(Ok(response)) => response,
             // The address, which may have a secret in it, is told apart from the message.
-            Ok(Err(error)) => return fails(kind_of(&error), in_full(&error.without_url())),
+            Ok(Err(error)) => return fails(kind_of(&error), with_causes(&error.without_url())),
             Err(_elapsed) => {
                 return fails(HttpErrorKind::Io, format!("timed out after {timeout:?}"));
             }
@@ -160,7 +149,7 @@ fn kind_of(error: &reqwest::Error) -> HttpErrorKind {
     if error.is_builder() {
         return HttpErrorKind::InvalidUrl;
     }
-    let text = in_full(error);
+    let text = with_causes(error);
     if text.contains("dns error") {
         HttpErrorKind::Dns
     } else if error.is_connect() {
@@ -172,15 +161,4 @@ fn kind_of(error: &reqwest::Error) -> HttpErrorKind {
     } else {
         HttpErrorKind::Io
     }
-}
-
-/// An error with what caused it; reqwest's own text leaves that out.
-pub fn in_full(error: &dyn StdError) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }

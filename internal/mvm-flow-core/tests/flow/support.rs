@@ -45,7 +45,7 @@ impl Flow {
         tasks.spawn(async move { engine.run(stopped).await });
         Self {
             url,
-            client: mvm_flow_core::http::client(Client::builder).unwrap(),
+            client: mvm_http::build_client(Client::builder).unwrap(),
             stop,
             tasks,
         }
