@@ -294,7 +294,7 @@ mod tests {
     /// One row per machine: `+` where there is a link.
     #[track_caller]
     fn check(plan: &LinkPlan, names: &[&str], expected: &[&str]) {
-        let missing = resolve_links(&plan, names).unwrap().missing;
+        let missing = resolve_links(plan, names).unwrap().missing;
         let cell = |from: usize, to: usize| match (from == to, missing.contains(&(from, to))) {
             (true, _) => '.',
             (false, true) => '-',

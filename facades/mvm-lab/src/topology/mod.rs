@@ -147,9 +147,8 @@ impl From<Topology> for internal::Topology {
         }
         let programs = &mut topology.image.renamed_programs;
         for (json, _) in programs.extract_if(.., |(_, name)| name == WORKLOAD_KEY) {
-            extras = serde_json::from_str(&json.to_string_lossy())
-                .ok()
-                .or(extras);
+            // The machines' copy wins, because the image may come from another topology.
+            extras = extras.or(serde_json::from_str(&json.to_string_lossy()).ok());
         }
         let mut converted = Self {
             machines: topology.machines.into_iter().map(Into::into).collect(),

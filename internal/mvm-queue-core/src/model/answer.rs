@@ -213,7 +213,7 @@ impl Queue {
                 None
             }
         };
-        let schedules = self.schedules.values().cloned().map(Into::into);
+        let schedules = self.schedules.values().cloned();
         jobs.filter_map(of_job)
             .chain(schedules.map(|schedule| KeeperFact::Schedule {
                 schedule: Box::new(schedule),
