@@ -69,6 +69,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          # The part `semver` reads the latest release from the history.
+          fetch-depth: 0
       - name: Prepare
         run: |
           # The checkout belongs to another user than this container's.

@@ -52,10 +52,22 @@ pub(crate) enum Task {
     Fuzz(FuzzOptions),
     /// Check formatting, clippy's lints and, where cargo-deny is installed, the dependencies
     Lint,
+    /// Compare the public items of the released crates with the lists in `tests/api`
+    Api(ApiOptions),
+    /// Run cargo-semver-checks against the latest release; builds that tool the first time
+    Semver,
     /// Build the release files: an archive, a Debian package, a wheel, the guest kit, and their checksums
     ///
     /// Needs Debian 12, so that what is built there runs on all later systems. Builds an optimised `mvm-ci` first.
     Package(PackageOptions),
+}
+
+/// Options of `api`.
+#[derive(Debug, Args)]
+pub(crate) struct ApiOptions {
+    /// Add new items to the lists; never removes one
+    #[arg(long)]
+    pub(crate) update: bool,
 }
 
 /// Options of `demo`.

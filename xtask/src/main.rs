@@ -1,6 +1,7 @@
 //! All automation of the project: `cargo xtask TASK`. This file starts a task and turns its end into an exit
 //! code; each task has a file of its own, and the words of the command line are in `cli`.
 
+mod api;
 mod apt;
 mod bench;
 mod cargo;
@@ -58,6 +59,8 @@ fn perform(task: Task) -> anyhow::Result<()> {
             Task::Fuzz(options) => fuzz::fuzz(&mut runner, options).await,
             Task::Guests(options) => guests::guests(&mut runner, options).await,
             Task::Lint => lint::lint(&mut runner).await,
+            Task::Api(options) => api::api(&mut runner, options).await,
+            Task::Semver => api::semver::semver(&mut runner).await,
             Task::Package(options) => package::package(&mut runner, options).await,
         }
     })

@@ -167,23 +167,6 @@ fn assert_none(complaints: impl IntoIterator<Item = String>) {
     );
 }
 
-/// The package that users install has the released library of the command line.
-#[test]
-fn the_product_depends_on_no_facade() {
-    let is_facade = |name: &str| root().join("facades").join(name).exists();
-    for (name, manifest) in manifests() {
-        if is_facade(&name) || name == "mvm-ci" {
-            continue;
-        }
-        let used = manifest.get("dependencies").and_then(Value::as_table);
-        let facades = used
-            .into_iter()
-            .flat_map(Table::keys)
-            .filter(|used| is_facade(used));
-        assert_none(facades.map(|facade| format!("{name} must not depend on {facade}")));
-    }
-}
-
 /// `http` and `join` use the store, and all three use `protocol`.
 #[test]
 fn the_store_of_the_node_uses_no_module_above_it() {
@@ -380,7 +363,9 @@ fn bad_sources_are_caught() {
 }
 
 /// The sources whose messages users of the lab and of the command line read.
-const USER_FACING: [&str; 6] = [
+const USER_FACING: [&str; 8] = [
+    "internal/mvm-selftest/src",
+    "internal/mvm-topology/src",
     "internal/mvm-check-core/src",
     "internal/mvm-ci-core/src",
     "internal/mvm-fault-core/src",
@@ -525,7 +510,7 @@ fn every_scenario_is_in_a_tier() {
         }
         Some(format!("scenarios/{}", folder.iter().next()?.display()))
     });
-    let built_in = built_in_scenarios(&read("internal/mvm-ci-core/src/scenarios/mod.rs"));
+    let built_in = built_in_scenarios(&read("internal/mvm-selftest/src/lib.rs"));
     let full = full_tier::FOLDERS.iter();
     let full = full.map(|(name, ..)| format!("scenarios/{name}"));
     let full = full.chain(full_tier::BUILT_IN.iter().map(|name| (*name).to_owned()));

@@ -19,10 +19,10 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 
 use crate::cargo::{cargo, target};
-use crate::cli::TestOptions;
+use crate::cli::{ApiOptions, TestOptions};
 use crate::runner::Runner;
 use crate::setup::Purpose;
-use crate::{lint, program, setup, talk};
+use crate::{api, lint, program, setup, talk};
 use tiers::Tier;
 
 pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::Result<()> {
@@ -85,7 +85,7 @@ async fn run_tiers(runner: &mut Runner, tiers: &[Tier]) -> anyhow::Result<()> {
     let complaints = folder.join("clippy.log");
     let linting = async {
         match lints {
-            true => clippy(&complaints).await,
+            true => lint_in_idle_time(&complaints).await,
             false => Ok(()),
         }
     };
@@ -113,16 +113,23 @@ async fn run_tiers(runner: &mut Runner, tiers: &[Tier]) -> anyhow::Result<()> {
     verdict
 }
 
-/// Lints the workspace in the time in which tests wait. What clippy prints goes to a file, for the summary.
-async fn clippy(complaints: &Path) -> anyhow::Result<()> {
+/// Lints the workspace and checks its public items while tests wait. Clippy's output goes to a
+/// file, for the summary.
+async fn lint_in_idle_time(complaints: &Path) -> anyhow::Result<()> {
     let file =
         File::create(complaints).with_context(|| format!("could not write {complaints:?}"))?;
     let mut command = lint::clippy();
     command.env("CARGO_TERM_QUIET", "true").stderr(file);
-    Runner::in_idle_time()?
-        .run("clippy, beside the tests", command)
-        .await
-        .map(drop)
+    let mut runner = Runner::in_idle_time()?;
+    runner.run("clippy, beside the tests", command).await?;
+    if !api::has_pinned_rustdoc() {
+        talk::say(concat!(
+            "xtask: api: not checked, it needs Rust ",
+            env!("CARGO_PKG_RUST_VERSION")
+        ));
+        return Ok(());
+    }
+    api::api(&mut runner, ApiOptions { update: false }).await
 }
 
 /// Runs the examples in the documentation, which are in no test program. Three crates have some; to name them would have cargo

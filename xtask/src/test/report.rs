@@ -167,7 +167,7 @@ mod tests {
     use super::{Ended, Verdict, line, summary};
 
     fn ended(name: &str, verdict: Verdict, reason: &str, milliseconds: u64) -> Ended {
-        let program = Program::new(Path::new("mvm-lab-core"), "test", "warm", PathBuf::new());
+        let program = Program::new(Path::new("mvm-lab"), "test", "warm", PathBuf::new());
         Ended {
             test: Test {
                 program: program.into(),
@@ -200,22 +200,22 @@ mod tests {
         expect![[r"
 
             slowest tests             time
-            mvm-lab-core::warm slow     900.0 s
-            mvm-lab-core::warm again      2.0 s
-            mvm-lab-core::warm quick      0.0 s
-            mvm-lab-core::warm browser    0.0 s
+            mvm-lab::warm slow     900.0 s
+            mvm-lab::warm again      2.0 s
+            mvm-lab::warm quick      0.0 s
+            mvm-lab::warm browser    0.0 s
 
             skipped:
-              mvm-lab-core::warm browser: there is none
+              mvm-lab::warm browser: there is none
 
             tried a second time:
-              mvm-lab-core::warm again: SECOND TRY of pair
+              mvm-lab::warm again: SECOND TRY of pair
 
-            FAILED mvm-lab-core::warm slow: it did not end within 900s
+            FAILED mvm-lab::warm slow: it did not end within 900s
             one
             two
             all of its output: /t/log
-            to run it alone: cargo test -p mvm-lab-core --test warm -- --exact slow --nocapture
+            to run it alone: cargo test -p mvm-lab --test warm -- --exact slow --nocapture
 
             6 tests: 2 passed, 1 failed, 1 skipped, 2 not started
         "]]
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_line_has_colours_at_a_terminal_only() {
         let skipped = ended("browser", Verdict::Skipped, "there is none", 3);
-        let plain = "skipped    0.0 s  mvm-lab-core::warm browser: there is none\n";
+        let plain = "skipped    0.0 s  mvm-lab::warm browser: there is none\n";
         assert_eq!(line(&skipped, false), plain);
         let coloured = plain.replace("skipped", "\x1b[33mskipped\x1b[0m");
         assert_eq!(line(&skipped, true), coloured);

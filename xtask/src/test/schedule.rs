@@ -34,6 +34,13 @@ impl Load {
             // It counts the locks that all of the user's machines left in the cache.
             ("mvm-lab-core", "rounds") => Self::Alone,
             ("mvm-ci", "machines") if !name.starts_with("simple_network") => Self::Cluster,
+            ("mvm-ci", "released")
+                if !["lab::machines::", "rust_tests::", "forwards::"]
+                    .iter()
+                    .any(|module| name.starts_with(module)) =>
+            {
+                Self::Light
+            }
             // Their nodes and servers are processes.
             ("mvm-ci", "clients" | "commands" | "workflows") | (_, "lib") => Self::Light,
             ("mvm-ci" | "mvm-lab-core" | "mvm-machine", _) | ("mvm-yardstick", "hunt") => {

@@ -51,7 +51,11 @@ pub(super) fn all(program: &Path, runs: &Path, ignored: &[Test]) -> Vec<Part> {
     let folders = FOLDERS.iter().map(|(name, verdict, build)| {
         scenario(program, runs, &format!("scenarios/{name}"), verdict, *build)
     });
-    let tiers = [tier("ordinary", None), tier("slow", Some("--slow"))];
+    let tiers = [
+        task("ordinary", &["test"]),
+        task("slow", &["test", "--slow"]),
+        task("semver", &["semver"]),
+    ];
     let parts = tiers.into_iter().chain(built_in);
     parts.chain(tests).chain(folders).chain([p2p()]).collect()
 }
@@ -66,11 +70,11 @@ pub(super) fn select(mut parts: Vec<Part>, names: &[String]) -> anyhow::Result<V
     Ok(parts)
 }
 
-fn tier(name: &str, flag: Option<&str>) -> Part {
+fn task(name: &str, arguments: &[&str]) -> Part {
     Part {
         name: name.to_owned(),
         builds: Vec::new(),
-        test: cargo(["xtask", "test"].into_iter().chain(flag)),
+        test: cargo([&["xtask"], arguments].concat()),
         expected: Expected::AllTests,
         limit: LONG_LIMIT,
     }
