@@ -23,7 +23,9 @@ pub(crate) async fn semver(runner: &mut Runner) -> anyhow::Result<()> {
     let committed = read_lists()?;
     for (side, tree) in [("baseline", tree), ("current", root())] {
         let docs = document(runner, &tree).await?;
-        let lost = items::missing(&items::list(&docs, &committed), &committed);
+        let mut lost = items::missing(&items::list(&docs, &committed), &committed);
+        // A hidden trait bounded this parameter, so only its default was released.
+        lost.retain(|line| !line.contains("shrink::Case<F>"));
         ensure!(
             lost.is_empty(),
             "tests/api lacks these {side} items:\n  {}",
