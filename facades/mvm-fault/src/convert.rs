@@ -2,7 +2,7 @@
 
 /// Implements `From` in both directions for two enums with the same name, variants and fields.
 ///
-/// The released enums are `#[non_exhaustive]`, so a new fault is added to them, too.
+/// The released enums cannot grow: a `match` by value may leave out their uninhabited variant.
 macro_rules! same_variants {
     ($name:ident: $($variants:tt)*) => {
         same_variants! { @from $name, mvm_fault_core::$name, $($variants)* }

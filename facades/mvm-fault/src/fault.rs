@@ -14,12 +14,11 @@ use crate::{FaultKind, NetworkFault, convert::same_variants};
 
 /// A fault and its target.
 ///
-/// Later releases add variants, so a `match` needs a wildcard arm. In JSON, durations are seconds:
+/// In JSON, durations are seconds:
 /// `{"disk_slow": {"machine": "n1", "disk": "data", "latency": 0.05}}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs, reason = "each variant describes its fields")]
-#[non_exhaustive]
 pub enum Fault {
     /// A fault of the links on one `segment`, or on all segments.
     Network {
@@ -117,6 +116,9 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         by: Option<u64>,
     },
+    #[doc(hidden)]
+    #[serde(skip)]
+    NonExhaustive(std::convert::Infallible),
 }
 
 same_variants! {
@@ -198,6 +200,7 @@ impl Fault {
             | Fault::DiskFull { .. }
             | Fault::CorruptFiles { .. }
             | Fault::TruncateFiles { .. } => None,
+            Fault::NonExhaustive(never) => match *never {},
         }
     }
 

@@ -14,11 +14,10 @@ use crate::{FaultKind, convert::same_variants};
 /// A cut or an impairment of links.
 ///
 /// `Cut`, `OneWay`, `Isolate` and `Flap` add to other cuts. The partitions, from `Partition` to `RandomMinority`, take the
-/// place of earlier cuts. Later releases add variants, so a `match` needs a wildcard arm.
+/// place of earlier cuts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs, reason = "each variant describes its fields")]
-#[non_exhaustive]
 pub enum NetworkFault {
     /// Cuts both directions between two machines.
     Cut { one: String, other: String },
@@ -104,6 +103,9 @@ pub enum NetworkFault {
     },
     /// Drops frames whose payload is larger than `bytes`.
     Mtu { directions: Directions, bytes: u32 },
+    #[doc(hidden)]
+    #[serde(skip)]
+    NonExhaustive(std::convert::Infallible),
 }
 
 same_variants! {
@@ -149,6 +151,7 @@ impl NetworkFault {
             | NetworkFault::Reorder { .. }
             | NetworkFault::Rate { .. }
             | NetworkFault::Mtu { .. } => None,
+            NetworkFault::NonExhaustive(never) => match *never {},
         }
     }
 }

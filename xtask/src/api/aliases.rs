@@ -12,7 +12,7 @@ use super::signature::each;
 pub(super) fn instantiate(index: &mut Value) {
     let mut structs = HashMap::new();
     let mut targets = Vec::new();
-    for (_, alias) in entries(index) {
+    for (_, alias) in entries(index).filter(|(_, item)| item["visibility"] == "public") {
         let target = &alias["inner"]["type_alias"]["type"]["resolved_path"];
         let item = &index[target["id"].to_string()];
         let parameters = each(&item["inner"]["struct"]["generics"]["params"]);
