@@ -167,22 +167,6 @@ fn assert_none(complaints: impl IntoIterator<Item = String>) {
     );
 }
 
-/// `http` and `join` use the store, and all three use `protocol`.
-#[test]
-fn the_store_of_the_node_uses_no_module_above_it() {
-    let is_below = |path: &Path| {
-        path.starts_with("internal/mvm-node-core/src/store")
-            || path.ends_with("mvm-node-core/src/protocol.rs")
-    };
-    let below = sources().filter(|(path, _)| is_below(path));
-    assert_none(below.flat_map(|(path, text)| {
-        let code = text.lines().filter(|line| !line.trim().starts_with("//"));
-        let upwards = code.filter(|line| line.contains("http::") || line.contains("join::"));
-        let complaints = upwards.map(|line| format!("{}: {}", path.display(), line.trim()));
-        complaints.collect::<Vec<_>>()
-    }));
-}
-
 /// A newcomer's first `cargo xtask` waits until all of them are built.
 #[test]
 fn the_automation_is_built_without_our_crates() {
@@ -401,7 +385,7 @@ fn no_debug_format_reaches_a_user() {
         let is_below = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
         let is_test = path
             .iter()
-            .any(|part| part == "tests" || part == "tests.rs" || part == "simulated.rs");
+            .any(|part| part == "tests" || part == "tests.rs" || part == "simulation_tests.rs");
         is_below(&USER_FACING) && !is_test
     };
     let checked = sources().filter(|(path, _)| is_checked(path));

@@ -86,12 +86,13 @@ const ALLOWED: [(&str, &str, &str); 6] = [
 ];
 
 /// Names of files and folders with tests, their data and their mocks. Released files are kept there as they were.
-const TESTS: [&str; 6] = [
+const TESTS: [&str; 7] = [
     "tests",
     "tests.rs",
     "test_driver.py",
     "mock.rs",
     "simulated.rs",
+    "simulation_tests.rs",
     "fuzz",
 ];
 

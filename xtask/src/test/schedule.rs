@@ -178,11 +178,11 @@ mod tests {
     #[test]
     fn the_longest_comes_first_and_none_beside_one_that_must_be_alone() {
         let times = [
-            ("node::processes slow", 50),
-            ("node::processes quick", 1),
-            ("lab::warm one", 20),
-            ("lab::warm two", 30),
-            ("lab::warm three", 40),
+            ("node-core::processes slow", 50),
+            ("node-core::processes quick", 1),
+            ("lab-core::warm one", 20),
+            ("lab-core::warm two", 30),
+            ("lab-core::warm three", 40),
             ("ci::hundred hundred", 60),
         ];
         check(

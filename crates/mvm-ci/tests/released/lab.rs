@@ -178,8 +178,15 @@ fn a_topology_of_complete_literals_is_that_of_its_file() {
 #[test]
 fn every_scenario_is_the_same_through_the_released_types() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
-    for (folder, name) in [("", "topology.toml"), ("containers", "compose.yaml")] {
-        let entries = root.join(folder).read_dir().unwrap();
+    // The compose files need a variable, so each gets a copy with an `.env` beside it.
+    let copy = tempfile::tempdir().unwrap();
+    let script = r#"cp -r "$0"/. . && for d in containers/*/; do echo REGISTRY=localhost:1 > "$d/.env"; done"#;
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", script]).arg(&root).current_dir(&copy);
+    assert!(shell.status().unwrap().success());
+    let containers = copy.path().join("containers");
+    for (folder, name) in [(root, "topology.toml"), (containers, "compose.yaml")] {
+        let entries = folder.read_dir().unwrap();
         let files = entries.map(|entry| entry.unwrap().path().join(name));
         let mut compared = 0;
         for file in files.filter(|file| file.is_file()) {

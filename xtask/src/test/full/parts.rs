@@ -191,7 +191,7 @@ mod tests {
         let names: Vec<_> = parts.iter().map(|part| &part.name).collect();
         assert_eq!(names, ["power", "scenarios/etcd"]);
         let count = selected(&[]).unwrap().len();
-        assert_eq!(count, 3 + BUILT_IN.len() + FOLDERS.len());
+        assert_eq!(count, 4 + BUILT_IN.len() + FOLDERS.len());
     }
 
     #[test]
