@@ -173,6 +173,7 @@ impl Fault {
             | Fault::DiskFull { machine, .. }
             | Fault::CorruptFiles { machine, .. }
             | Fault::TruncateFiles { machine, .. } => slice::from_ref(machine),
+            Fault::NonExhaustive(never) => match *never {},
         }
     }
 
