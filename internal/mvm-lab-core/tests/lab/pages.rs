@@ -65,7 +65,8 @@ fn the_examples_in_rust_are_those_of_this_file() {
         let lines = text.lines().filter_map(|line| line.split("//").next());
         lines.flat_map(str::split_whitespace).collect::<String>()
     };
-    let here = bare(include_str!("pages.rs"));
+    // The manual names the facade.
+    let here = bare(include_str!("pages.rs")).replace("mvm_lab_core", "mvm_lab");
     for example in [examples(FAULTS, "rust"), examples(NETWORK, "rust")].concat() {
         assert!(here.contains(&bare(example)), "no test has{example}");
     }
