@@ -115,7 +115,7 @@ impl Workload {
         self.set("client", name)
     }
 
-    /// Uses a client of your own: a program of the host and its arguments. `docs/workloads.md` has
+    /// Uses a client of your own: a program of the host and its arguments. `docs/clients.md` has
     /// the protocol.
     pub fn program(self, command: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.set("program", strings(command))

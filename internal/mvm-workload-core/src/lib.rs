@@ -15,7 +15,7 @@
 //! `nemesis` and `process`.
 //!
 //! Only [`clients`] contains code for particular databases. These clients use the same protocol as
-//! users' programs; see `docs/workloads.md`.
+//! users' programs; see `docs/clients.md`.
 
 #![forbid(unsafe_code)]
 

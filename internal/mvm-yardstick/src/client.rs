@@ -1,4 +1,4 @@
-//! The workload client: the protocol of docs/workloads.md on standard input and output.
+//! The workload client: the protocol of docs/clients.md on standard input and output.
 //! Without a bug, it never repeats an operation.
 
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,4 +1,4 @@
-//! A process of `mvm-ci client`, and the protocol of `docs/workloads.md` as the engine speaks it.
+//! A process of `mvm-ci client`, and the protocol of `docs/clients.md` as the engine speaks it.
 
 use std::{
     io::{BufRead, BufReader, Write},

@@ -1,4 +1,4 @@
-//! The clients that come with mvm-ci. Each follows the protocol of `docs/workloads.md`. `mvm-ci
+//! The clients that come with mvm-ci. Each follows the protocol of `docs/clients.md`. `mvm-ci
 //! client NAME` runs one on standard input and output.
 //!
 //! None repeats an operation. After an error, the outcome of a change that was sent is unknown,
