@@ -121,6 +121,10 @@ const tellOperation = (there, i) => {
 
 // The faults in force at the moment, and the last few that ended before it.
 const tellFaults = there => {
+  if (run.focus?.cause && moment === run.focus.at) {
+    const [text, from] = run.focus.cause;
+    add(there, "p", `Likely cause, at ${(from / 1000).toFixed(1)} s: ${text}`);
+  }
   for (const [text, , from, to] of run.bands) {
     if (from <= moment && moment <= (to ?? run.end)) add(there, "p", "Fault: " + text);
   }

@@ -23,6 +23,8 @@ const MARGIN: f64 = 0.08;
 pub(crate) struct Focus {
     /// The row of the operation that shows the violation. A crash has none.
     row: Option<usize>,
+    /// The name and the start of the outage that probably led to it.
+    cause: Option<(String, f64)>,
     at: f64,
     from: f64,
     to: f64,
@@ -56,11 +58,14 @@ impl Focus {
 
     /// Widens the span of the evidence by the faults that led to it.
     fn new(row: Option<usize>, at: f64, (from, to): (f64, f64), bands: &[Band]) -> Focus {
-        let cause = likely_cause(bands, from, to).map_or(from, |band| band.from_ms);
-        let from = from.min(cause).min(faults_from(bands, at));
+        let cause = likely_cause(bands, from, to);
+        let from = cause
+            .map_or(from, |band| from.min(band.from_ms))
+            .min(faults_from(bands, at));
         let margin = ((to - from) * MARGIN).max(1.0);
         Focus {
             row,
+            cause: cause.map(|band| (band.name.clone(), band.from_ms)),
             at,
             from: from - margin,
             to: to + margin,

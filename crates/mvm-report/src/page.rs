@@ -42,7 +42,7 @@ pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String
     let mut story = Story::read(&inputs.events);
     story
         .bands
-        .extend(workload.into_iter().flat_map(Workload::client_cuts));
+        .extend(workload.into_iter().flat_map(Workload::bands));
     story
         .bands
         .sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));

@@ -38,23 +38,27 @@ impl Workload {
         &self.file["coverage"]
     }
 
-    /// The cuts between clients and servers. They are no faults of the lab, so no event has them.
-    pub(crate) fn client_cuts(&self) -> impl Iterator<Item = Band> {
+    /// What no event of the lab has: the cuts of clients, and the time from a kill to its restart.
+    pub(crate) fn bands(&self) -> impl Iterator<Item = Band> {
         let faults = elements(&self.file["faults"])
             .iter()
             .zip(elements(&self.file["spans_ms"]));
-        let cuts = faults.filter(|(fault, _)| fault["fault"] == "client-cut");
-        cuts.filter_map(|(fault, span)| {
-            let lost = if fault["replies"] == true {
-                "replies to"
-            } else {
-                "requests of"
+        faults.filter_map(|(fault, span)| {
+            let (what, kind, row) = match (fault["fault"].as_str()?, fault["replies"] == true) {
+                ("client-cut", true) => ("replies to clients are lost", Kind::Cut, "client cut"),
+                ("client-cut", false) => ("requests of clients are lost", Kind::Cut, "client cut"),
+                ("kill", _) => (
+                    "killed, and not yet restarted by the lab",
+                    Kind::Machine,
+                    "killed",
+                ),
+                _ => return None,
             };
             let machines = strings(&fault["machines"]).join(", ");
             Some(Band {
-                name: format!("{machines}: {lost} clients are lost"),
-                kind: Kind::Cut,
-                row: "client cut".to_owned(),
+                name: format!("{machines}: {what}"),
+                kind,
+                row: row.to_owned(),
                 from_ms: span[0].as_f64()?,
                 to_ms: span[1].as_f64(),
             })

@@ -22,7 +22,7 @@ use mvm_check_core::{
 };
 
 use self::results::ResultValidator;
-use crate::lost_writes;
+use crate::lost_writes::{self, AbsentWrites};
 
 /// The work limit of one online check of a key; about 50 ms.
 const WORK_MAX: u64 = 50_000;
@@ -199,6 +199,11 @@ impl HistoryChecker {
         Some(self.snapshot(true))
     }
 
+    /// Returns a snapshot after the final reads, if a valid history may have [`AbsentWrites`].
+    pub(crate) fn durability_snapshot(&mut self) -> Option<HistorySnapshot> {
+        (self.has_sessions() && !self.has_violation()).then(|| self.snapshot(true))
+    }
+
     /// Returns the complete history. The events are moved out, because they take much memory.
     pub fn final_snapshot(&mut self) -> HistorySnapshot {
         let snapshot = self.snapshot(true);
@@ -240,12 +245,34 @@ pub(crate) struct CheckResult {
     pub(crate) findings: serde_json::Value,
     /// Of an invalid history: the number of acknowledged writes that the final reads miss.
     pub(crate) lost: u64,
+    /// Of a valid history: writes that are late, or else lost.
+    pub(crate) absent: Option<AbsentWrites>,
     /// Of a valid history: the checker's notes.
     pub(crate) notes: Vec<String>,
     /// Of a valid history: what its level lets pass, as clauses for the verdict line.
     pub(crate) remarks: Vec<String>,
     /// Of an invalid history: likely mistakes in the test.
     pub(crate) hints: Vec<String>,
+}
+
+impl CheckResult {
+    /// Counts absent writes as lost, once they have had their time to arrive. A level without real
+    /// time lets reads be stale, but does not let a system forget what it has acknowledged.
+    pub(crate) fn require_durability(&mut self) {
+        if let Some(absent) = self.absent.take() {
+            let waited = "the level allows stale reads, so the final reads were repeated for the whole time of a recovery";
+            let verdict = HistoryVerdict {
+                validity: Validity::Invalid,
+                explanation: vec![absent.example.clone(), waited.to_owned()],
+                reason: absent.example,
+                operations: absent.events,
+            };
+            *self = CheckResult {
+                lost: absent.count,
+                ..verdict.into()
+            };
+        }
+    }
 }
 
 impl From<HistoryVerdict> for CheckResult {
@@ -255,6 +282,7 @@ impl From<HistoryVerdict> for CheckResult {
             verdict,
             findings,
             lost: 0,
+            absent: None,
             notes: Vec::new(),
             remarks: Vec::new(),
             hints: Vec::new(),
@@ -272,6 +300,18 @@ impl HistorySnapshot {
     /// `finals_from`.
     pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> CheckResult {
         self.check_and_advise(allowed, finals_from, None)
+    }
+
+    /// Returns whether further final reads could not change the verdict.
+    pub(crate) fn has_converged(self, allowed: Duration, finals_from: u64) -> bool {
+        let model = self.settings.model;
+        if allows_late_reads(&self.settings) {
+            return self.check(allowed, finals_from).verdict.validity == Validity::Valid;
+        }
+        let is_complete = history(model, self.events.clone(), u64::MAX).is_ok_and(|history| {
+            lost_writes::absent(model, history.operations(), finals_from).is_none()
+        });
+        is_complete || self.verdict(allowed).validity == Validity::Invalid
     }
 
     /// Like [`HistorySnapshot::check`], with the hints and remarks for the end of a run.
@@ -331,6 +371,10 @@ impl HistorySnapshot {
                 }
                 Validity::Unknown => {}
             }
+        }
+        if let (Ok(history), Validity::Valid) = (&history, checked.verdict.validity) {
+            checked.absent =
+                lost_writes::absent(self.settings.model, history.operations(), finals_from);
         }
         checked
     }

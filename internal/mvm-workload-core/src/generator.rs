@@ -370,7 +370,15 @@ impl Generator {
     }
 
     fn part(&mut self) -> Value {
-        let key = self.use_key();
+        // An append hides no loss. After one, it makes the list contradict earlier reads, which no
+        // level allows, whereas a list that is only shorter may be stale.
+        let old = self.retired.len();
+        let key = if self.kind == DataModel::Append && old > 0 && self.random.u32(0..6) == 0 {
+            let recent = old.saturating_sub(2 * self.keys.len())..old;
+            self.retired[self.random.usize(recent)].clone()
+        } else {
+            self.use_key()
+        };
         let write = if self.kind == DataModel::Append {
             "append"
         } else {

@@ -1,7 +1,10 @@
 //! A hunt: many short runs of one workload, the episodes, that share a planner and add up their
 //! coverage.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::FaultSection;
@@ -66,11 +69,20 @@ impl Hunt {
         self.0.lock().first_leaders.clone()
     }
 
-    /// Has further episodes inject only the kinds that have not happened yet, and returns these.
+    /// Has further episodes inject only what has not happened yet, and returns the missing kinds.
     pub fn close(&self) -> Vec<NemesisKind> {
         let mut state = self.0.lock();
         state.is_closing = true;
         state.coverage.missing_faults()
+    }
+
+    /// Returns the essential kinds that have not hit a role yet, such as `kill of db`.
+    pub fn missing_of_roles(&self) -> BTreeSet<String> {
+        let state = self.0.lock();
+        let sites = state.planner.as_ref().map(|planner| &planner.shape.sites);
+        sites
+            .map(|sites| state.coverage.system.missing(sites))
+            .unwrap_or_default()
     }
 
     /// Draws the faults of the next episode, for the system of its `own` planner.
@@ -94,11 +106,17 @@ impl Hunt {
         }
         planner.reshape(own, kinds);
         if !state.is_closing {
+            let mut schedule = planner.fill(time);
+            if state.planned.is_zero() {
+                planner.cover_partial_cuts(&mut schedule);
+            }
             state.planned += time;
-            return planner.fill(time);
+            return schedule;
         }
         let mut schedule = Vec::new();
         planner.cover(&mut schedule, &state.coverage.missing_faults());
+        let system = &state.coverage.system;
+        planner.cover_roles(&mut schedule, |role, kind| system.has_hit(role, kind));
         schedule
     }
 

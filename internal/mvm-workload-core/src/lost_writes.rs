@@ -1,5 +1,4 @@
-//! Counts the acknowledged writes that the final reads miss. The count heads the report of a
-//! violation; it never causes one.
+//! Finds the acknowledged writes that the final reads miss.
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,10 +25,7 @@ impl Access<'_> {
 /// Returns the count. Operations from the event `finals_from` on are final reads; keys without one
 /// count nothing.
 pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64) -> u64 {
-    let is_final = |operation: &&Operation| {
-        u64::from(operation.called) >= finals_from && operation.outcome == Outcome::Ok
-    };
-    let reads = operations.iter().filter(is_final).flat_map(reads);
+    let reads = final_reads(operations, finals_from);
     let finals: HashMap<&Value, &Value> = reads.map(|read| (read.key, read.value)).collect();
     let writes = Vec::from_iter(operations.iter().flat_map(writes));
     let acknowledged = writes
@@ -81,6 +77,55 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
         _ => 0,
     };
     lost as u64
+}
+
+/// Acknowledged writes that the final reads miss, and that no other write can have replaced.
+pub(crate) struct AbsentWrites {
+    pub(crate) count: u64,
+    /// Describes the first one and its final read.
+    pub(crate) example: String,
+    /// The indexes of the events of these two operations.
+    pub(crate) events: Vec<u64>,
+}
+
+/// Unlike [`count`], this does not assume that writes take effect in the order of real time.
+pub(crate) fn absent(
+    model: DataModel,
+    operations: &[Operation],
+    finals_from: u64,
+) -> Option<AbsentWrites> {
+    let finals = final_reads(operations, finals_from).map(|read| (read.key, read));
+    let finals: HashMap<&Value, Access<'_>> = finals.collect();
+    let acknowledged = operations.iter().filter(|one| one.outcome == Outcome::Ok);
+    let mut absent = acknowledged.flat_map(writes).filter_map(|write| {
+        let read = finals.get(write.key)?;
+        let is_absent = match model {
+            DataModel::Append => !items(read.value).contains(write.value),
+            DataModel::Register | DataModel::RwRegister | DataModel::Kv => {
+                *read.value == Value::Nil || read.value.as_text() == Some("")
+            }
+            _ => false,
+        };
+        is_absent.then_some((write, read))
+    });
+    let (write, read) = absent.next()?;
+    let [first, last] =
+        [write.operation, read.operation].map(|one| [one.called, one.returned].map(u64::from));
+    Some(AbsentWrites {
+        count: 1 + absent.count() as u64,
+        example: format!(
+            "{} was written to key {} at index {}, and the final read at index {} still lacks it",
+            write.value, write.key, first[1], last[1]
+        ),
+        events: [first, last].concat(),
+    })
+}
+
+fn final_reads(operations: &[Operation], finals_from: u64) -> impl Iterator<Item = Access<'_>> {
+    let is_final = move |operation: &&Operation| {
+        u64::from(operation.called) >= finals_from && operation.outcome == Outcome::Ok
+    };
+    operations.iter().filter(is_final).flat_map(reads)
 }
 
 /// Returns whether reads succeeded, and none of them found anything.

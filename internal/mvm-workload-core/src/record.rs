@@ -101,7 +101,10 @@ impl ViolationKind {
             IncidentKind::Crash => Some(ViolationKind::Crash),
             IncidentKind::Exit => incident.fails.then_some(ViolationKind::Exit),
             IncidentKind::ForbiddenLog => Some(ViolationKind::ForbiddenLog),
-            IncidentKind::OutOfMemory | IncidentKind::Kernel | IncidentKind::Machine => None,
+            IncidentKind::Panic
+            | IncidentKind::OutOfMemory
+            | IncidentKind::Kernel
+            | IncidentKind::Machine => None,
         }
     }
 }

@@ -6,7 +6,9 @@ use mvm_lab_core::fault::NemesisKind::{self, Kill, Partition, Power};
 
 use crate::{
     coverage::Coverage,
-    faults::{Action, Casting, PlannedFault, Planner, Shape, Target, split_off_reboots},
+    faults::{
+        Action, Casting, PlannedFault, Planner, SearchRound, Shape, Target, split_off_reboots,
+    },
     hunt::Hunt,
     load::Load,
     spec::{Request, tests::spec_in},
@@ -77,6 +79,44 @@ fn the_shortest_run_hits_each_role_and_cuts_between_roles() {
 }
 
 #[test]
+fn a_hunt_ends_with_what_its_roles_still_lack() {
+    let shape = shape("machines = 'all', kinds = ['kill']");
+    let (hunt, planner) = (Hunt::new(1), Planner::new(1, shape.clone()));
+    let run_episode = || {
+        let mut coverage = Coverage::default();
+        for fault in hunt.episode(&planner, Duration::from_millis(1), &[]) {
+            coverage.count_hit(&fault, &shape.sites);
+        }
+        hunt.add_coverage(&coverage);
+    };
+    run_episode();
+    assert_eq!(hunt.close(), []);
+    assert!(hunt.missing_of_roles().contains("kill of etcd"));
+    run_episode();
+    assert!(hunt.missing_of_roles().is_empty());
+}
+
+#[test]
+fn a_hunt_cuts_the_leader_from_the_coordinator_until_a_failover() {
+    let planner = Planner::new(1, shape("machines = 'all'"));
+    let first = Hunt::new(1).episode(&planner, Duration::from_millis(1), &[]);
+    assert!(
+        first
+            .iter()
+            .any(|fault| fault.until_failover && fault.from == ["etcd"])
+    );
+}
+
+#[test]
+fn without_a_leader_a_failover_is_sought_where_the_data_is() {
+    let section = mvm_topology::FaultSection::default();
+    let probes =
+        SearchRound::earned(MINUTE, &section)[1].probes(&shape("machines = 'all'"), None, &section);
+    let machines = probes.iter().flatten().map(|probe| &probe.machines[0]);
+    assert_eq!(Vec::from_iter(machines), ["db2", "db3", "db1"]);
+}
+
+#[test]
 fn servers_alone_stay_the_targets_and_the_others_are_named() {
     let (shape, mut coverage) = (shape(""), Coverage::default());
     coverage.system.expect(&shape.sites);
@@ -89,7 +129,10 @@ fn servers_alone_stay_the_targets_and_the_others_are_named() {
     }
     assert_eq!(
         coverage.system.remarks(),
-        ["no faults for db1, db2, db3, etcd (faults.machines = \"all\" includes them)"]
+        [
+            "no faults for db1, db2, db3, etcd (faults.machines = \"all\" includes them)",
+            "no kill or power loss for web"
+        ]
     );
 }
 
@@ -133,4 +176,15 @@ fn acknowledgements_trigger_power_losses_under_each_load() {
                 .any(|fault| fault.load == load && fault.on_acknowledgement)
         );
     }
+}
+
+#[test]
+fn a_triggered_power_loss_of_an_idle_system_spares_no_replica() {
+    let mut schedule = Planner::new(
+        1,
+        shape("machines = ['db1', 'db2', 'db3'], kinds = ['power']"),
+    )
+    .fill(10 * MINUTE);
+    schedule.retain(|fault| fault.load == Load::Idle && fault.on_acknowledgement);
+    assert!(schedule.len() > 5 && schedule.iter().all(|fault| fault.machines.len() == 3));
 }

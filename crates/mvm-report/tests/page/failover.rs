@@ -53,12 +53,12 @@ fn a_browser_opens_on_the_whole_cut_with_its_leaders_and_crashes() {
         Leader n1 n2 Machines n1 up
         Impossible result: process 4 (n2): read k93 1: ok (150 ms)
         Leader: n2
-        Fault: isolate n1
+        Likely cause, at 20.0 s: isolate n1
         17 s to 56 s of 70 s
         Leader n1 n2 Machines n1 up ✗
         db on n1: crash (signal 6)
         Leader: n2
-        Ended 2 s earlier: isolate n1
+        Likely cause, at 20.0 s: isolate n1
     "#]]
     .assert_eq(&notes);
 }

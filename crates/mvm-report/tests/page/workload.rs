@@ -109,12 +109,14 @@ fn every_workload_can_be_replayed_and_a_broken_one_shrunk() {
 }
 
 #[test]
-fn a_cut_of_clients_is_among_the_faults() {
+fn cuts_of_clients_and_the_time_after_a_kill_are_among_the_faults() {
     let cut = json!({"fault": "client-cut", "replies": true, "machines": ["n1"]});
-    let file = json!({"faults": [{}, cut], "spans_ms": [[0, 1], [2000, 3000]]});
+    let kill = json!({"fault": "kill", "machines": ["n2"]});
+    let file = json!({"faults": [kill, cut], "spans_ms": [[1000, 4000], [2000, 3000]]});
     let page = page("run", &file, &verdict());
     let faults = words(between(&page, "Faults as a list", "</details>"));
     assert!(faults.contains("n1: replies to clients are lost 2.000 s 3.000 s"));
+    assert!(faults.contains("n2: killed, and not yet restarted by the lab 1.000 s 4.000 s"));
 }
 
 #[test]

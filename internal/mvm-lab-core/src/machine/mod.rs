@@ -6,6 +6,7 @@
 mod client_port;
 mod commands;
 mod container;
+mod crash_reports;
 mod error;
 mod etc_settings;
 mod exit;
@@ -64,6 +65,7 @@ use crate::{
 pub use self::{
     client_port::{ClientCut, ClientPort, Lost, PortState},
     container::MachineContainer,
+    crash_reports::CrashReport,
     error::{MachineError, is_refused_fault},
     faults::{Clock, Disk, Errors, Guard, Hit},
     server::Server,

@@ -324,7 +324,7 @@ impl Machine {
         self.output_of(command).await.map(drop)
     }
 
-    async fn output_of(&self, command: &str) -> Result<Output, MachineError> {
+    pub(super) async fn output_of(&self, command: &str) -> Result<Output, MachineError> {
         self.require_success(command, self.run_setup(command).await?)
     }
 

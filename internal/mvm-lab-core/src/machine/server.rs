@@ -130,12 +130,8 @@ impl Machine {
         let services = services.filter(|(name, _)| self.has_service(name));
         let services =
             services.map(|(name, group)| (format!("{name}.service"), name, Owner::Group(group)));
-        let units = config
-            .provision
-            .units
-            .iter()
-            .filter(|(name, text)| name.ends_with(".service") && !is_one_shot(text));
-        let units = units.map(|(name, _)| (name.clone(), name.clone(), Owner::Unit(name.clone())));
+        let units = self.declared_units().into_iter();
+        let units = units.map(|name| (name.clone(), name.clone(), Owner::Unit(name)));
         let declared = Vec::from_iter(services.chain(units));
         for (process, name, owner) in declared {
             if !found.iter().any(|other| other.process == process)
@@ -160,6 +156,15 @@ impl Machine {
             )
         });
         Ok(found)
+    }
+
+    /// Returns the topology's units that are meant to keep running.
+    pub fn declared_units(&self) -> Vec<String> {
+        let units = self.member.config.provision.units.iter();
+        let lasting = units.filter(|(name, text)| {
+            name.ends_with(".service") && !name.ends_with("@.service") && !is_one_shot(text)
+        });
+        lasting.map(|(name, _)| name.clone()).collect()
     }
 
     /// Starts a server's service unless it runs or is being started, and returns whether it had to.

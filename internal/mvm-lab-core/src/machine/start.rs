@@ -120,6 +120,7 @@ impl Machine {
             if !was_on {
                 self.run_first_start().await?;
             }
+            self.resume_crash_reports().await?;
             self.apply_before_services().await?;
             drop(suspended_faults);
             self.start_services(was_on, ordering).await

@@ -35,6 +35,7 @@ pub(super) struct RuntimeState {
     pub(super) gateway: Option<Gateway>,
     pub(super) connection: Option<AgentConnection>,
     pub(super) private_bytes_max: u64,
+    pub(super) reports_crashes: bool,
 }
 
 impl RuntimeState {
@@ -48,6 +49,7 @@ impl RuntimeState {
             gateway: None,
             connection: None,
             private_bytes_max: 0,
+            reports_crashes: false,
         }
     }
 

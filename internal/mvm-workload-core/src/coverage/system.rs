@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_lab_core::fault::NemesisKind;
+use mvm_lab_core::fault::NemesisKind::{self, Kill, Power};
 use mvm_text::{duration::show, listed};
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,22 @@ impl SystemCoverage {
             ));
         }
         for site in targets {
+            if let (Some(_), [], Some(reason)) =
+                (&site.service, &site.kinds[..], site.omitted.values().next())
+            {
+                self.spared
+                    .insert(format!("no faults for {} ({reason})", site.role_name()));
+                continue;
+            }
+            if site.omitted.contains_key(&Power)
+                && !site
+                    .kinds
+                    .iter()
+                    .any(|kind| kind.reboots() || *kind == Kill)
+            {
+                self.spared
+                    .insert(format!("no kill or power loss for {}", site.role));
+            }
             self.roles.entry(site.role_name()).or_default();
             self.hits.entry(site.name()).or_default();
             for (kind, reason) in &site.omitted {
@@ -75,6 +91,18 @@ impl SystemCoverage {
             .is_some_and(|kinds| kinds.contains_key(&kind))
     }
 
+    /// Returns the essential kinds that have not hit a role, such as `kill of db`.
+    pub(crate) fn missing(&self, sites: &Sites) -> BTreeSet<String> {
+        let missing = sites.0.iter().flat_map(|site| {
+            let (role, mut kinds) = (site.role_name(), site.essential_kinds());
+            kinds.retain(|kind| !kind.damages() && !self.has_hit(&role, *kind));
+            kinds
+                .into_iter()
+                .map(move |kind| format!("{kind} of {role}"))
+        });
+        missing.collect()
+    }
+
     pub(crate) fn note_hold(&mut self, lasted: Duration) {
         self.longest_hold_ms = self.longest_hold_ms.max(Some(millis(lasted)));
     }
@@ -106,7 +134,14 @@ impl SystemCoverage {
     /// Returns clauses for the verdict line about what no fault hit.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let missed = self.hits.iter().filter(|(_, count)| **count == 0);
-        let missed = Vec::from_iter(missed.map(|(name, _)| name));
+        let missed = Vec::from_iter(missed.map(|(name, _)| {
+            let further = format!("{name}/");
+            if self.hits.keys().any(|other| other.starts_with(&further)) {
+                format!("the main server of {name}")
+            } else {
+                name.clone()
+            }
+        }));
         let missed = (!missed.is_empty()).then(|| format!("no fault hit {}", listed(missed)));
         self.spared.iter().cloned().chain(missed).collect()
     }

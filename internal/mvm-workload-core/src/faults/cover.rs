@@ -7,6 +7,18 @@ use super::{PlannedFault, Planner, Site, Target, burst::Burst, windows::Window};
 /// Each role gets those of these kinds that can hit it.
 const ESSENTIAL_KINDS: [NemesisKind; 3] = [Partition, Kill, Power];
 
+impl Site {
+    /// Returns the kinds that must hit its role: the essential ones, or else any one.
+    pub(crate) fn essential_kinds(&self) -> Vec<NemesisKind> {
+        let mut kinds = ESSENTIAL_KINDS.to_vec();
+        kinds.retain(|kind| self.kinds.contains(kind));
+        if kinds.is_empty() {
+            kinds.extend(self.kinds.first());
+        }
+        kinds
+    }
+}
+
 impl Planner {
     /// Appends bursts until `schedule` has each of `kinds` that the planner has.
     pub(crate) fn cover(&mut self, schedule: &mut Vec<PlannedFault>, kinds: &[NemesisKind]) {
@@ -26,8 +38,8 @@ impl Planner {
         }
     }
 
-    /// Appends bursts until each role has its essential kinds, or else any: in `schedule`, or
-    /// according to `has_happened`.
+    /// Appends bursts until each role has its essential kinds: in `schedule`, or according
+    /// to `has_happened`.
     pub(crate) fn cover_roles(
         &mut self,
         schedule: &mut Vec<PlannedFault>,
@@ -37,15 +49,7 @@ impl Planner {
         for site in &sites.0 {
             let role = site.role_name();
             let members = Vec::from_iter(sites.0.iter().filter(|other| other.role_name() == role));
-            let mut kinds = Vec::from_iter(
-                ESSENTIAL_KINDS
-                    .into_iter()
-                    .filter(|kind| site.kinds.contains(kind)),
-            );
-            if kinds.is_empty() {
-                kinds.extend(site.kinds.first());
-            }
-            for kind in kinds {
+            for kind in site.essential_kinds() {
                 let hits = |fault: &PlannedFault| {
                     fault.action.kind() == kind
                         && members.iter().any(|member| member.is_hit_by(fault))
@@ -74,6 +78,7 @@ impl Planner {
         for from in self.partial_cuts(&machines[..1]) {
             let is_planned = schedule
                 .iter()
+                .filter(|fault| fault.action.kind() == Partition && fault.until_failover)
                 .any(|fault| fault.from == from && fault.target == Target::Leader);
             if is_planned || from.iter().any(|name| machines.contains(name)) {
                 continue;

@@ -49,6 +49,7 @@ impl System<'_> {
             machine: machine.name.clone(),
             role,
             is_server: self.workload.is_server(machine),
+            has_disk: self.has_disk(machine),
             is_target: self.is_target(machine),
             neighbours: names(&self.all(|other| are_linked(machine, other))),
             ..Site::default()

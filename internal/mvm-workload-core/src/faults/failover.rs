@@ -107,13 +107,13 @@ impl SearchRound {
             .collect()
     }
 
-    /// Returns a fault that waits for a failover for each machine that may lead.
+    /// Returns a fault that waits for a failover for each machine that may lead, by role.
     pub(crate) fn probes(
         self,
         shape: &Shape,
         leader: Option<&str>,
         section: &FaultSection,
-    ) -> Vec<PlannedFault> {
+    ) -> Vec<Vec<PlannedFault>> {
         if leader.is_some() && self.0 >= ROUNDS_WITH_LEADER {
             return Vec::new();
         }
@@ -142,11 +142,29 @@ impl SearchRound {
         let may_lead = |site: &&Site| {
             leader.is_none_or(|name| name == site.machine) && shape.sites.has_peer(&site.machine)
         };
-        let mut probes = Vec::from_iter(shape.sites.machines().filter(may_lead).filter_map(probe));
-        let first = self.0 as usize % probes.len().max(1);
-        probes.rotate_left(first);
-        probes.truncate(ROUNDS_MAX as usize);
-        probes
+        let mut left = Vec::from_iter(shape.sites.machines().filter(may_lead));
+        // Front ends without a disk have nothing to hand over.
+        if left
+            .iter()
+            .any(|site| site.has_disk && probe(site).is_some())
+        {
+            left.retain(|site| site.has_disk);
+        }
+        let mut roles = Vec::new();
+        while let Some(&site) = left.first() {
+            let peers = left.extract_if(.., |other| other.is_peer_of(site));
+            let mut probes = Vec::from_iter(peers.filter_map(probe));
+            let first = self.0 as usize % probes.len().max(1);
+            probes.rotate_left(first);
+            probes.truncate(ROUNDS_MAX as usize);
+            roles.push(probes);
+        }
+        roles.retain(|probes| !probes.is_empty());
+        roles
+    }
+
+    pub(crate) const fn is_first(self) -> bool {
+        self.0 == 0
     }
 
     /// Returns whether a system without a named leader gets a probe of the full length, since it
@@ -198,7 +216,7 @@ mod tests {
                     probe.failover_limit_ms.unwrap() / 1000
                 )
             };
-            Vec::from_iter(probes.map(show)).join(", ")
+            Vec::from_iter(probes.flatten().map(show)).join(", ")
         };
         assert_eq!(search(29, Some("b"), None), "");
         assert_eq!(search(1, Some("b"), Some(600)), "partition b 600");

@@ -212,12 +212,20 @@ impl Planner {
             |fault: &PlannedFault| fault.until_failover || fault.action.layer() == FaultLayer::Cut;
         let mut loads = vec![(Load::Normal, 2), (Load::Saturated, 9)];
         if !burst.iter().any(needs_clients) {
-            loads.push((Load::Idle, if has_trigger { 3 } else { 13 }));
+            loads.push((Load::Idle, if has_trigger { 2 } else { 13 }));
         }
         let loads = loads
             .into_iter()
             .map(|(load, cost)| ((has_trigger, load), cost));
         let (_, load) = self.loads.draw(&mut self.random, loads).unwrap_or_default();
+        // A lone write reaches every machine at once, so one that is spared would restore it.
+        if let (Load::Idle, [fault]) = (load, &mut *burst)
+            && has_trigger
+            && fault.target == Target::Majority
+        {
+            fault.target = Target::All;
+            fault.machines.clone_from(&self.scope().machines);
+        }
         for fault in burst {
             fault.load = load;
             if let (Load::Idle, Action::Power { stall_ms }) = (load, &mut fault.action) {

@@ -17,6 +17,7 @@ pub(crate) struct Site {
     pub(crate) role: String,
     /// Whether clients use the machine.
     pub(crate) is_server: bool,
+    pub(crate) has_disk: bool,
     /// Whether the topology lets faults hit it.
     pub(crate) is_target: bool,
     /// The machines that share a segment with it.

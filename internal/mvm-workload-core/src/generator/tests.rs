@@ -51,6 +51,22 @@ fn values_are_unique_keys_skewed_and_all_read_in_the_end() {
 }
 
 #[test]
+fn only_lists_are_still_written_after_they_were_sealed() {
+    for (kind, write, expected) in [
+        (DataModel::Append, r#"["append","k1""#, true),
+        (DataModel::RwRegister, r#"["w","k1""#, false),
+    ] {
+        let mut generator = Generator::new(kind, 1);
+        let writes = |generator: &mut Generator| {
+            (0..100).any(|_| generator.next(0).line().replace(' ', "").contains(write))
+        };
+        assert!(writes(&mut generator));
+        generator.seal();
+        assert_eq!(writes(&mut generator), expected);
+    }
+}
+
+#[test]
 fn a_key_with_unknown_writes_is_given_up() {
     let mut generator = Generator::new(DataModel::Register, 1);
     let key = generator.keys[0].name.clone();

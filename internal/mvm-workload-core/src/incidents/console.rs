@@ -1,7 +1,7 @@
 //! Parses the lines of a console: messages of the kernel, of systemd, and of other processes in the
 //! journal.
 
-use mvm_lab_core::ExitStatus;
+use mvm_lab_core::{ExitStatus, machine::CrashReport};
 
 use super::IncidentKind;
 
@@ -23,6 +23,8 @@ const KERNEL_FAILURE: [&str; 8] = [
     "invalid opcode: ",
     "divide error: ",
 ];
+/// It also contains the topology's services.
+const AGENT_UNIT: &str = "mvm-agent.service";
 /// The beginnings of the names of the base image's units. They are not under test, and a hang or a
 /// stalled disk makes systemd abort some of them.
 const SYSTEM_UNITS: [&str; 16] = [
@@ -36,7 +38,7 @@ const SYSTEM_UNITS: [&str; 16] = [
     "logrotate.",
     "man-db.",
     "modprobe@",
-    "mvm-agent.",
+    AGENT_UNIT,
     "mvm-ssh-keys.",
     "serial-getty@",
     "systemd-",
@@ -54,6 +56,9 @@ pub(super) enum ConsoleLine<'a> {
         status: ExitStatus,
         is_main: bool,
     },
+    /// This unit has ended, whether or not systemd has logged the exit.
+    UnitStopped(&'a str),
+    ProcessCrashed(CrashReport<'a>),
     /// systemd is about to abort this unit, because it has not responded or has asked for it.
     WatchdogTimeout(&'a str),
     /// The output of this process, such as `etcd[412]`.
@@ -64,6 +69,12 @@ pub(super) enum ConsoleLine<'a> {
 /// Returns the meaning of a line, and its message without the prefix.
 pub(super) fn parse(line: &str) -> (ConsoleLine<'_>, &str) {
     let stamped = || Some(line.strip_prefix('[')?.split_once("] ")?.1);
+    if let Some(mut report) = CrashReport::parse(stamped().unwrap_or(line)) {
+        report.unit.take_if(|unit| *unit == AGENT_UNIT);
+        if !starts_with_any(report.unit.unwrap_or_default(), &SYSTEM_UNITS) {
+            return (ConsoleLine::ProcessCrashed(report), line);
+        }
+    }
     if let Some(message) = line.strip_prefix("kernel: ").or_else(stamped) {
         let meaning = if starts_with_any(message, &OUT_OF_MEMORY) {
             ConsoleLine::KernelTrouble(IncidentKind::OutOfMemory)
@@ -94,6 +105,9 @@ fn parse_systemd(message: &str) -> Option<ConsoleLine<'_>> {
     }
     if starts_with_any(message, &["Watchdog timeout", "Watchdog request"]) {
         return Some(ConsoleLine::WatchdogTimeout(unit));
+    }
+    if starts_with_any(message, &["Deactivated successfully", "Failed with result"]) {
+        return Some(ConsoleLine::UnitStopped(unit));
     }
     let (process, result) = message.split_once(" process exited, code=")?;
     let (code, status) = result.split_once(", status=")?;

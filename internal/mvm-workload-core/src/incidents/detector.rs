@@ -11,20 +11,16 @@ use mvm_topology::{ExitPolicy, Exits, LogPattern, MachineConfig, WorkloadSection
 
 use super::{
     Incident, IncidentKind,
+    boot::{BootState, ENTRIES_MAX, ExitOrigin, PendingExit, SETTLING_TIME, stem},
     console::{self, ConsoleLine},
-    output::{Cause, OutputTail, SIGKILL, shortened, signal_of},
+    output::{Cause, SIGKILL, is_panic, shortened, signal_of},
 };
 
-/// An exit is classified after this time. The kernel's report of a lack of memory comes on another
-/// channel, and the journal may have a unit's last lines after its exit.
-const SETTLING_TIME: Duration = Duration::from_secs(1);
 /// A full disk explains ends for so much longer, as a process may take long to give up, and the
 /// journal lags.
 const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
 /// The time within which the end of a killed process is reported, even on a stalled disk.
 const KILL_AFTERMATH: Duration = Duration::from_secs(300);
-/// The limit of each collection that a guest can fill.
-const ENTRIES_MAX: usize = 100;
 
 pub(crate) struct IncidentDetector {
     machines: BTreeMap<String, WatchedMachine>,
@@ -39,39 +35,9 @@ struct WatchedMachine {
     /// A full disk explains all ends before this time.
     excused_until: Duration,
     is_damaged: bool,
+    /// The programs that ran when the clients began.
+    programs: BTreeSet<String>,
     boot: BootState,
-}
-
-/// The state that a restart of the machine resets.
-#[derive(Default)]
-struct BootState {
-    is_losing_power: bool,
-    last_kill: Option<Duration>,
-    /// The services and units that were killed and have not ended yet, without `.service`.
-    killed: BTreeSet<String>,
-    /// The units that systemd's watchdog aborts.
-    timed_out: BTreeSet<String>,
-    /// The units that have had an exit.
-    known_units: BTreeSet<String>,
-    services: BTreeMap<String, OutputTail>,
-    /// The output of each process in the journal, and when it began.
-    journal: BTreeMap<String, (Duration, OutputTail)>,
-}
-
-struct PendingExit {
-    machine: String,
-    service: String,
-    at: Duration,
-    status: ExitStatus,
-    origin: ExitOrigin,
-}
-
-enum ExitOrigin {
-    Service(OutputTail),
-    MainProcess,
-    /// A command such as `ExecStartPre`, or a daemon that has not forked yet.
-    ControlProcess,
-    Watchdog,
 }
 
 impl IncidentDetector {
@@ -84,6 +50,7 @@ impl IncidentDetector {
                 config: config.clone(),
                 excused_until: Duration::ZERO,
                 is_damaged: false,
+                programs: BTreeSet::new(),
                 boot: BootState::default(),
             };
             (config.name.clone(), machine)
@@ -106,6 +73,14 @@ impl IncidentDetector {
         self.incidents
             .last()
             .filter(|last| last.kind.remedy().is_some())
+    }
+
+    /// Sets the programs whose crash fails the run even if their service continues. Others may be
+    /// tools, such as those of a health check.
+    pub(crate) fn set_programs(&mut self, machine: &str, programs: BTreeSet<String>) {
+        if let Some(machine) = self.machines.get_mut(machine) {
+            machine.programs = programs;
+        }
     }
 
     /// Forgets what has happened so far, except the incidents of one kind.
@@ -131,6 +106,7 @@ impl IncidentDetector {
                     .or_default()
                     .push(now, line);
                 self.check_line(now, name, Some(service), line, line);
+                self.check_panic(now, name, service, line);
             }
             Activity::ServiceExited(service, status) => {
                 let output = boot.services.remove(service).unwrap_or_default();
@@ -209,10 +185,28 @@ impl IncidentDetector {
                 };
                 self.exited(now, name, unit, status, origin);
             }
+            ConsoleLine::UnitStopped(unit) => _ = machine.boot.killed.remove(stem(unit)),
+            ConsoleLine::ProcessCrashed(report) => {
+                let was_killed = report
+                    .unit
+                    .is_some_and(|unit| machine.boot.killed.contains(stem(unit)));
+                if !was_killed && !machine.is_excused(now) && self.pending.len() < ENTRIES_MAX {
+                    self.pending.push_back(PendingExit::of(now, name, report));
+                }
+            }
             ConsoleLine::WatchdogTimeout(unit) if machine.boot.timed_out.len() < ENTRIES_MAX => {
+                machine.boot.last_watchdog = Some(now);
                 machine.boot.timed_out.insert(unit.to_owned());
             }
-            ConsoleLine::Output(process) => machine.boot.push_journal(now, process, message),
+            ConsoleLine::Output(process) => {
+                machine.boot.push_journal(now, process, message);
+                self.check_panic(
+                    now,
+                    name,
+                    process.split('[').next().unwrap_or(process),
+                    message,
+                );
+            }
             ConsoleLine::WatchdogTimeout(_) | ConsoleLine::Other => {}
         }
     }
@@ -240,6 +234,22 @@ impl IncidentDetector {
         }
     }
 
+    /// Lists a panic. If its service then crashes, that incident replaces this one.
+    fn check_panic(&mut self, now: Duration, name: &str, service: &str, line: &str) {
+        if is_panic(line)
+            && self
+                .machines
+                .get(name)
+                .is_some_and(|machine| !machine.is_excused(now))
+        {
+            self.add(Incident {
+                service: Some(shortened(service)),
+                lines: vec![shortened(line)],
+                ..incident(now, name, IncidentKind::Panic, "panic")
+            });
+        }
+    }
+
     fn exited(
         &mut self,
         at: Duration,
@@ -251,6 +261,9 @@ impl IncidentDetector {
         let Some(machine) = self.machines.get_mut(name) else {
             return;
         };
+        if let Some(signal @ 1..32) = signal_of(status) {
+            machine.boot.last_signals.insert(signal, at);
+        }
         // A parent may see its child die, and end in any way just before its own signal arrives.
         let was_target = machine.boot.killed.remove(stem(service));
         let was_killed = (was_target || signal_of(status) == Some(SIGKILL))
@@ -258,7 +271,7 @@ impl IncidentDetector {
                 .boot
                 .last_kill
                 .is_some_and(|kill| at < kill + KILL_AFTERMATH);
-        let is_explained = status == ExitStatus::Code(0) || was_killed || machine.is_excused(at);
+        let is_explained = was_killed || machine.is_excused(at);
         if !is_explained && self.pending.len() < ENTRIES_MAX {
             let (machine, service) = (name.to_owned(), service.to_owned());
             self.pending.push_back(PendingExit {
@@ -273,17 +286,38 @@ impl IncidentDetector {
 
     fn classify(&mut self, exit: PendingExit) -> Option<Incident> {
         let machine = self.machines.get_mut(&exit.machine)?;
-        let policy = self.policies.policy(&machine.config, &exit.service);
+        let mut policy = self.policies.policy(&machine.config, &exit.service);
         let (cause, lines) = match &exit.origin {
             ExitOrigin::Service(output) => output.diagnose(exit.at, exit.status),
+            ExitOrigin::Kernel(_) if machine.boot.explains(&exit) => return None,
+            ExitOrigin::Kernel(program) if *program == exit.service => {
+                let config = &machine.config;
+                let mut policies = config
+                    .services
+                    .iter()
+                    .map(|service| self.policies.policy(config, &service.name));
+                policy = policies
+                    .find(|one| *one == ExitPolicy::Expected)
+                    .unwrap_or(policy);
+                machine.boot.diagnose_process(&exit)
+            }
             _ => machine.boot.diagnose_unit(&exit),
         };
         let (kind, detail) = match (&exit.origin, cause) {
+            // A pipeline, or a main thread that outlives the others, exits with 0 after a panic.
+            _ if exit.status == ExitStatus::Code(0) && cause != Cause::Panic => return None,
             // A pause or a stop is enough to make the watchdog send SIGABRT.
             (ExitOrigin::Watchdog, _) => (IncidentKind::Exit, Some("from systemd's watchdog")),
             // Commands such as `ExecStop` fail after each kill.
             (ExitOrigin::ControlProcess, Cause::Error | Cause::UncaughtException) => return None,
             (_, Cause::OutOfMemory) => (IncidentKind::OutOfMemory, None),
+            // SIGQUIT also dumps core, and some servers stop their workers with it.
+            (ExitOrigin::Kernel(_), Cause::Error) => return None,
+            (ExitOrigin::Kernel(program), Cause::Signal(name))
+                if policy == ExitPolicy::Expected || !machine.programs.contains(program) =>
+            {
+                (IncidentKind::Exit, Some(name))
+            }
             (_, Cause::Signal(name)) => (IncidentKind::Crash, Some(name)),
             (_, Cause::Panic) => (IncidentKind::Crash, Some("after a panic")),
             // In these languages, an exception is also a usual way to exit on purpose.
@@ -294,15 +328,22 @@ impl IncidentDetector {
         };
         let fails = match (kind, policy) {
             (IncidentKind::Exit, ExitPolicy::Expected) => return None,
-            (IncidentKind::Exit, ExitPolicy::Failure) | (IncidentKind::Crash, _) => true,
+            (IncidentKind::Exit, ExitPolicy::Failure) => {
+                !matches!(exit.origin, ExitOrigin::Kernel(_))
+            }
+            (IncidentKind::Crash, _) => true,
             _ => false,
         };
         let status = match detail {
             Some(detail) => format!("{}, {detail}", exit.status),
             None => exit.status.to_string(),
         };
+        let service = match exit.origin {
+            ExitOrigin::Kernel(program) => format!("process {program}"),
+            _ => exit.service,
+        };
         Some(Incident {
-            service: Some(exit.service),
+            service: Some(service),
             fails,
             lines,
             ..incident(exit.at, &exit.machine, kind, &status)
@@ -313,6 +354,10 @@ impl IncidentDetector {
         // All that follows trouble may be its consequence.
         if self.trouble().is_some() {
             return;
+        }
+        if new.kind == IncidentKind::Crash {
+            self.incidents
+                .retain(|old| old.kind != IncidentKind::Panic || old.machine != new.machine);
         }
         let is_same = |old: &&mut Incident| {
             (&old.machine, &old.service, old.kind, &old.status)
@@ -335,64 +380,6 @@ impl WatchedMachine {
     }
 }
 
-impl BootState {
-    fn push_journal(&mut self, now: Duration, process: &str, message: &str) {
-        let entry = self.journal.entry(process.to_owned());
-        let (_, output) = entry.or_insert_with(|| (now, OutputTail::default()));
-        output.push(now, message);
-        if self.journal.len() > ENTRIES_MAX {
-            let oldest = self
-                .journal
-                .iter()
-                .min_by_key(|(_, (_, output))| output.last_at);
-            let oldest = oldest.map(|(process, _)| process.clone());
-            self.journal.remove(&oldest.unwrap_or_default());
-        }
-    }
-
-    /// The journal's lines name their process, but not its unit. This prefers a process that is
-    /// named like the unit, then one whose output explains the exit, then the last to write before
-    /// it. The lines keep their prefix, so that a wrong guess is evident.
-    fn diagnose_unit(&mut self, exit: &PendingExit) -> (Cause, Vec<String>) {
-        let candidates = self
-            .journal
-            .iter()
-            .filter_map(|(process, (began, output))| {
-                let program = process.split('[').next()?;
-                let is_named_like =
-                    |unit: &String| unit.starts_with(program) || program.starts_with(stem(unit));
-                let is_namesake = is_named_like(&exit.service);
-                if !is_namesake && self.known_units.iter().any(is_named_like) {
-                    return None;
-                }
-                let is_recent = output.is_recent(exit.at);
-                let (cause, lines) = output.diagnose(exit.at, exit.status);
-                let rank = (
-                    is_recent,
-                    is_namesake,
-                    cause != Cause::Error,
-                    *began <= exit.at,
-                    output.last_at,
-                );
-                (is_namesake || is_recent).then(|| (rank, process.clone(), cause, lines))
-            });
-        let Some((_, process, cause, lines)) = candidates.max_by_key(|(rank, ..)| *rank) else {
-            return OutputTail::default().diagnose(exit.at, exit.status);
-        };
-        // A report must not explain a second exit.
-        if cause != Cause::Error {
-            self.journal.remove(&process);
-        }
-        (
-            cause,
-            lines
-                .iter()
-                .map(|line| format!("{process}: {line}"))
-                .collect(),
-        )
-    }
-}
-
 /// Returns an incident of a whole machine that does not fail the run.
 fn incident(at: Duration, machine: &str, kind: IncidentKind, status: &str) -> Incident {
     Incident {
@@ -405,8 +392,4 @@ fn incident(at: Duration, machine: &str, kind: IncidentKind, status: &str) -> In
         count: 1,
         lines: Vec::new(),
     }
-}
-
-fn stem(unit: &str) -> &str {
-    unit.strip_suffix(".service").unwrap_or(unit)
 }

@@ -4,6 +4,7 @@
 //! `detector` finds them in the lab's activity, with the parsers in `console` and `output`. None of
 //! these does I/O; `run::monitor` connects them to a run.
 
+mod boot;
 mod console;
 mod detector;
 mod output;
@@ -49,6 +50,8 @@ pub enum IncidentKind {
     Crash,
     /// A service ended with another error, or a guest powered off.
     Exit,
+    /// A service logged a panic, as of one thread or child, and did not crash.
+    Panic,
     /// A line matched a pattern of `forbidden_logs`.
     ForbiddenLog,
     /// A process or the guest ran out of memory.
@@ -63,7 +66,7 @@ impl IncidentKind {
     /// Returns the remedy for a kind that makes the verdict unknown, and `None` for the others.
     pub(crate) const fn remedy(self) -> Option<&'static str> {
         match self {
-            Self::Crash | Self::Exit | Self::ForbiddenLog => None,
+            Self::Crash | Self::Exit | Self::Panic | Self::ForbiddenLog => None,
             Self::OutOfMemory => {
                 Some("raise memory_mib of this machine, or adjust the memory limits of its servers")
             }
@@ -101,6 +104,7 @@ impl fmt::Display for Incident {
             IncidentKind::Crash => "crashed",
             IncidentKind::Exit => "exited by itself",
             IncidentKind::ForbiddenLog => "logged a line that matches forbidden_logs",
+            IncidentKind::Panic => "logged a panic",
             IncidentKind::OutOfMemory => "ran out of memory",
             IncidentKind::Kernel => "had an oops or a panic of its kernel",
             IncidentKind::Machine => "was lost",
@@ -114,15 +118,19 @@ impl fmt::Display for Incident {
     }
 }
 
-/// Describes the exits that fail no run, in one remark for each service.
+/// Describes the exits and panics that fail no run, in one remark for each service.
 pub fn remarks(incidents: &[Incident]) -> Vec<String> {
     let mut by_service = BTreeMap::<_, Vec<_>>::new();
     for exit in incidents {
-        if exit.kind == IncidentKind::Exit && !exit.fails {
-            by_service.entry(&exit.service).or_default().push(exit);
+        let is_panic = exit.kind == IncidentKind::Panic;
+        if is_panic || exit.kind == IncidentKind::Exit && !exit.fails {
+            by_service
+                .entry((&exit.service, is_panic))
+                .or_default()
+                .push(exit);
         }
     }
-    let remarks = by_service.into_iter().map(|(service, exits)| {
+    let remarks = by_service.into_iter().map(|((service, is_panic), exits)| {
         let service = service.as_deref().unwrap_or("the guest");
         let machines = listed(BTreeSet::from_iter(exits.iter().map(|exit| &exit.machine)));
         let statuses = listed(BTreeSet::from_iter(exits.iter().map(|exit| &exit.status)));
@@ -131,6 +139,9 @@ pub fn remarks(incidents: &[Incident]) -> Vec<String> {
             .map(|exit| exit.count)
             .fold(0, u64::saturating_add);
         let times = counted(count, "time", "times");
+        if is_panic {
+            return format!("{service} on {machines} logged a panic {times} (forbidden_logs makes that a failure)");
+        }
         format!("{service} on {machines} exited by itself {times} ({statuses})")
     });
     remarks.collect()

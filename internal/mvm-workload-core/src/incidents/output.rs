@@ -200,6 +200,13 @@ fn report_begun_by(line: &str) -> Option<Runtime> {
     }
 }
 
+/// Returns whether a line reports a panic of Rust or Go, also one that was caught.
+pub(super) fn is_panic(line: &str) -> bool {
+    line.contains("panicked at ")
+        || line.contains(": panic serving ")
+        || line.starts_with("panic: ")
+}
+
 fn is_out_of_memory(line: &str) -> bool {
     let lower = line.to_lowercase();
     line.starts_with("MemoryError") || OUT_OF_MEMORY.iter().any(|words| lower.contains(words))

@@ -24,6 +24,7 @@ fn detect(keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
     let topology = Topology::parse(&text, "t.toml".as_ref()).unwrap();
     let mut detector =
         IncidentDetector::new(topology.workload.as_ref().unwrap(), &topology.machines);
+    detector.set_programs("a", ["db".to_owned()].into());
     for (activity, step) in activities.iter().zip(0..) {
         detector.observe(Duration::from_millis(100 * step), "a", *activity);
     }
@@ -61,8 +62,9 @@ fn crashes_differ_from_deliberate_exits() {
         ("", Code(255), "Exit"),
         (RUST, Code(101), "Crash!"),
         (RUST, Code(1), "Crash!"),
-        (RUST, Signal(15), "Exit"),
-        (&format!("{RUST}\nlost the quorum"), Code(1), "Exit"),
+        (RUST, Code(0), "Crash!"),
+        (RUST, Signal(15), "Panic Exit"),
+        (&format!("{RUST}\nlost the quorum"), Code(1), "Panic Exit"),
         (GO, Code(2), "Crash!"),
         (&format!("http: {GO}"), Code(2), "Exit"),
         ("fatal error: lost the quorum", Code(2), "Exit"),
@@ -80,6 +82,19 @@ fn crashes_differ_from_deliberate_exits() {
     ] {
         check("", &ending(output, status), expected);
     }
+}
+
+#[test]
+fn a_panic_that_the_service_survives_is_listed() {
+    let panic = ServiceLine("db", "thread 'sync' panicked at src/log.rs:3:5:");
+    let listed = "db on a logged a panic 2 times (forbidden_logs makes that a failure)";
+    assert_eq!(remarks(&detect("", &[panic, panic])), [listed]);
+    check(
+        "",
+        &console("db[7]: http: panic serving [::1]:9: nil"),
+        "Panic",
+    );
+    check("", &[Damaging, panic], "");
 }
 
 #[test]
@@ -107,6 +122,8 @@ fn only_a_kill_damage_or_a_full_disk_explain_an_end() {
     check("", &[kill, ABORT], "");
     check("", &[kill, killed, ABORT], "Crash!");
     check("", &[kill, ServiceStarting("db"), ABORT], "Crash!");
+    let stopped = ConsoleLine("systemd[1]: db.service: Deactivated successfully.");
+    check("", &[kill, stopped, ABORT], "Crash!");
     check("", &[Killing("proxy.service"), ABORT], "Crash!");
     check("", &[Damaging, Connected, ABORT], "");
     check("", &[ABORT, Damaging], "Crash!");
@@ -145,6 +162,55 @@ fn units_are_followed_in_the_journal() {
         "  server[7]: panic: late",
     ];
     assert_eq!(detect("", &console(journal))[0].explanation(), explanation);
+}
+
+#[test]
+fn the_kernel_reports_crashes_that_a_service_survives() {
+    let line = "[  9.1] mvm-ci: fatal signal 6 in 0::/: db";
+    let report = ConsoleLine(line);
+    let explanation = [
+        "process db on a crashed at 0.1 s (killed by signal 6, SIGABRT); its last lines:",
+        "  db: bad page",
+    ];
+    let found = detect("", &[ServiceLine("db", "bad page"), report]);
+    assert_eq!(found[0].explanation(), explanation);
+    check("", &[report, ABORT], "Crash!");
+    check("", &[ABORT, report], "Crash!");
+    check("", &[report, Killing("db.service")], "Crash!");
+    check("", &[Killing("db.service"), report], "");
+    check("", &[Damaging, report], "");
+    check(
+        "exits.db = 'expected'",
+        &console(&line.replace("db", "worker")),
+        "",
+    );
+    check(
+        "exits = 'failure'",
+        &console(&line.replace("db", "check")),
+        "Exit",
+    );
+    let lines = [
+        ServiceLine("db", "std::bad_alloc"),
+        report,
+        ServiceLine("web", "GET /"),
+    ];
+    check("", &lines, "OutOfMemory");
+    check("", &console(&line.replace('6', "3")), "");
+
+    let of = |unit| format!("mvm-ci: fatal signal 6 in 0::/system.slice/{unit}.service: db");
+    check("", &console(&of("db")), "Crash!");
+    check("", &console(&of("mvm-agent")), "Crash!");
+    check("", &console(&of("systemd-journald")), "");
+    let watchdog = of("db") + "\nsystemd[1]: db.service: Watchdog timeout (limit 3s)!";
+    check("", &console(&watchdog), "");
+    let exit = "\nsystemd[1]: db.service: Main process exited, code=exited, status=1/FAILURE";
+    check("", &console(&(watchdog + exit)), "Exit");
+    let (line, lag) = (of("db"), [ConsoleLine(""); 100]);
+    check(
+        "",
+        &[&[Killing("db.service")][..], &lag, &console(&line)].concat(),
+        "",
+    );
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Injects the faults of a schedule into the lab, starts servers again after them, and always ends
 //! with everything healed.
 
+mod restarts;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -9,7 +11,7 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
-use mvm_clock::{Instant, sleep, timeout};
+use mvm_clock::Instant;
 use mvm_lab_core::{
     PowerLoss,
     fault::{Fault, FaultId, NetworkFault},
@@ -25,14 +27,6 @@ use crate::{
     pool::ClientPool,
     spec::Spec,
 };
-
-/// A server that takes longer to listen, and longer than twice any before it, may be waiting for
-/// its peers.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between a fault that is repeated and the next start.
-const REPEAT_DOWNTIME: Duration = Duration::from_millis(50);
-/// A guest that takes longer to say whether its server listens is busy, and so taken to run.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The faults of the lab that one of a schedule has put in force.
 #[derive(Default)]
@@ -69,6 +63,8 @@ struct InjectorState {
     /// Machines whose clock is behind after a pause.
     paused: BTreeSet<String>,
     damaged: BTreeSet<String>,
+    /// Machines whose server was not seen to listen after its last restart.
+    late: BTreeSet<String>,
     /// The notes about servers that were not running. One that keeps exiting is reported once per
     /// recovery.
     reported: BTreeSet<String>,
@@ -315,18 +311,6 @@ impl<'r> FaultInjector<'r> {
         self.services.get(machine)?.get(None)
     }
 
-    /// Returns whether a machine is on, and listens on all of these ports.
-    async fn listens(&self, machine: &str, ports: &[u16]) -> bool {
-        let machine = self.run.machine(machine);
-        let open = join_all(ports.iter().map(|port| machine.is_listening(*port))).await;
-        open.iter().all(|is_open| matches!(is_open, Ok(true))) && machine.is_on().await
-    }
-
-    pub(super) async fn is_running(&self, machine: &str) -> bool {
-        let listens = self.listens(machine, self.services[machine].port.as_slice());
-        timeout(LOOK_TIMEOUT, listens).await.unwrap_or(true)
-    }
-
     /// Ends a cut of clients. Unlike other faults, it ends at once.
     pub(super) fn reconnect_clients(&self) {
         let cuts = std::mem::take(&mut self.state.lock().client_cuts);
@@ -384,111 +368,6 @@ impl<'r> FaultInjector<'r> {
             self.state.lock().paused.remove(machine.name());
         }
         Ok(())
-    }
-
-    /// Waits until the server of a machine listens again after `fault`, and measures how long that
-    /// took.
-    pub(super) async fn await_server(&self, fault: &PlannedFault, machine: &str) {
-        let began = Instant::now();
-        let ports = self.services[machine].ports_after(fault);
-        if fault.action.ends_server() && self.await_ports(machine, &ports).await {
-            let mut state = self.state.lock();
-            state.restarts[usize::from(fault.action.reboots())] = Some(began.elapsed());
-            state.longest_restart = state.longest_restart.max(began.elapsed());
-        }
-    }
-
-    /// Waits until the main server of each machine listens, or has had its time for that.
-    pub(super) async fn await_all_servers(&self) {
-        let all = self.services.iter();
-        join_all(all.map(|(name, found)| self.await_ports(name, found.port.as_slice()))).await;
-    }
-
-    async fn await_ports(&self, machine: &str, ports: &[u16]) -> bool {
-        let began = Instant::now();
-        let longest = self.longest_restart();
-        let is_damaged = self.damaged().iter().any(|name| name == machine);
-        let allowed = (2 * longest).max(if is_damaged {
-            REPEAT_DOWNTIME
-        } else {
-            LISTEN_TIMEOUT
-        });
-        while !self.listens(machine, ports).await {
-            if began.elapsed() > allowed {
-                // It takes this long at least. Not more than the first wait, or waits for a server
-                // that is gone would keep doubling.
-                let mut state = self.state.lock();
-                state.longest_restart = state
-                    .longest_restart
-                    .max(allowed.min(LISTEN_TIMEOUT) * u32::from(!is_damaged));
-                return false;
-            }
-            sleep(
-                (began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(400)),
-            )
-            .await;
-        }
-        true
-    }
-
-    /// Hits the machines of a fault again while they recover, once for each of its shares. Keeps
-    /// only the shares that hit, and returns the faults of the lab that are in force.
-    pub(super) async fn repeat(
-        &self,
-        fault: &mut PlannedFault,
-        mut ids: Vec<FaultId>,
-    ) -> Outcome<Vec<FaultId>> {
-        let reboots = fault.action.reboots();
-        // Data and other faults change the time of a restart, so it is measured now, unless that is
-        // slow and it is known.
-        let is_known = self.state.lock().restarts[usize::from(reboots)].is_some();
-        if !(reboots && self.boots_slowly && is_known) {
-            self.end(fault, &ids).await?;
-            join_all(
-                fault
-                    .machines
-                    .iter()
-                    .map(|name| self.await_server(fault, name)),
-            )
-            .await;
-            ids = self.inject_again(fault, Duration::ZERO).await;
-        }
-        let shares = std::mem::take(&mut fault.again);
-        let Some(restart) = self.state.lock().restarts[usize::from(reboots)] else {
-            self.run.note(format!(
-                "could not repeat {fault} during recovery: its server did not listen again"
-            ));
-            return Ok(ids);
-        };
-        let mut hits = Vec::new();
-        for share in shares {
-            sleep(REPEAT_DOWNTIME).await;
-            self.end(fault, &ids).await?;
-            sleep(Duration::try_from_secs_f64(restart.as_secs_f64() * share).unwrap_or_default())
-                .await;
-            ids = self.inject_again(fault, restart).await;
-            if !ids.is_empty() {
-                hits.push(share);
-            }
-        }
-        fault.again = hits;
-        Ok(ids)
-    }
-
-    /// A kill finds no process if it comes too early in a restart, so this keeps trying for
-    /// `allowed`.
-    async fn inject_again(&self, fault: &PlannedFault, allowed: Duration) -> Vec<FaultId> {
-        let began = Instant::now();
-        loop {
-            match self.inject_action(fault).await {
-                Ok(injection) => return injection.ids,
-                Err(_) if began.elapsed() < allowed => sleep(REPEAT_DOWNTIME).await,
-                Err(why) => {
-                    self.run.note(format!("could not repeat {fault}: {why}"));
-                    return Vec::new();
-                }
-            }
-        }
     }
 
     fn own_faults(&self) -> Vec<FaultId> {

@@ -16,6 +16,8 @@ pub(super) struct Services {
     /// The server that clients use, or else the first one; or why none was found.
     pub(super) main: Result<Server, String>,
     further: Vec<Server>,
+    /// The topology's units that should run.
+    units: Vec<String>,
     /// The TCP port of `main`. That of the clients is known even if its process was not found.
     pub(super) port: Option<u16>,
     /// Whether the machine only set the system up, or only forwards packets.
@@ -50,6 +52,7 @@ impl Services {
         Services {
             main,
             further,
+            units: machine.declared_units(),
             port,
             is_auxiliary,
         }
@@ -109,6 +112,18 @@ impl Services {
             let server = self.get(site.service.as_deref());
             site.rule_out(|kind| self.why_not(kind, &machine.machine, server, spec));
         }
+        let is_idle = |unit: &&String| {
+            !machine.kinds.is_empty()
+                && self
+                    .all()
+                    .all(|server| server.service.as_ref() != Some(unit))
+        };
+        sites.extend(self.units.iter().filter(is_idle).map(|unit| Site {
+            service: Some(unit.clone()),
+            kinds: Vec::new(),
+            omitted: [(Kill, format!("{unit} was not running"))].into(),
+            ..machine.clone()
+        }));
         sites
     }
 

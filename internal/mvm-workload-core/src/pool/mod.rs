@@ -16,12 +16,10 @@ use std::{convert::Infallible, fs::File, io, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, join3};
-use mvm_check_core::{
-    checkers::{Validity, function_name},
-    operations::Function,
-};
+use mvm_check_core::{checkers::function_name, operations::Function};
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
+use mvm_topology::Reads;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -33,6 +31,7 @@ use self::{
     turns::Turns,
 };
 use crate::{
+    checker::HistorySnapshot,
     load::Load,
     process::ClientProcess,
     protocol::{Answer, Completion},
@@ -232,22 +231,32 @@ impl<'s> ClientPool<'s> {
             if !self.read_all(healed, allowed).await {
                 return false;
             }
-            let Some(snapshot) = self
-                .state()
-                .checker
-                .convergence_snapshot()
-                .filter(|_| !is_last)
-            else {
-                return true;
-            };
-            let (finals_from, limit) = (self.state().finals_from(), check_timeout(ROUND_TIMEOUT));
-            let checked = mvm_clock::blocking(move || snapshot.check(limit, finals_from)).await;
-            if checked.is_ok_and(|checked| checked.verdict.validity == Validity::Valid) {
+            if is_last || self.has_converged().await {
                 return true;
             }
             sleep(pause.min(convergence_timeout.saturating_sub(begun.elapsed()))).await;
             // Each time, the history grows by all elements.
             pause *= 2;
+        }
+    }
+
+    /// Returns false if the last final reads miss writes that may only be late.
+    pub(crate) async fn has_converged(&self) -> bool {
+        let Some(snapshot) = self.convergence_snapshot() else {
+            return true;
+        };
+        let (finals_from, limit) = (self.state().finals_from(), check_timeout(ROUND_TIMEOUT));
+        let checked = mvm_clock::blocking(move || snapshot.has_converged(limit, finals_from));
+        checked.await.unwrap_or(false)
+    }
+
+    fn convergence_snapshot(&self) -> Option<HistorySnapshot> {
+        let checker = &mut self.state().checker;
+        // A replica may be delayed on purpose.
+        if checker.allows_late_reads() || self.launcher.spec.section.reads == Reads::Local {
+            checker.convergence_snapshot()
+        } else {
+            checker.durability_snapshot()
         }
     }
 

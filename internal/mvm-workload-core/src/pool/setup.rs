@@ -24,8 +24,9 @@ use crate::{
 /// An operation that no client has. One that takes `ready` for `read`, because it matches a part of
 /// the name, mistakes this one too.
 const UNKNOWN_OPERATION: &str = "read-unknown";
-/// The pause between two attempts.
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause between two attempts is a tenth of the time so far, within these limits. Each attempt
+/// takes processor time from servers that are starting.
+const RETRY_INTERVAL: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(3)];
 /// A machine that serves no read by then may be one that never does, such as a standby.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the topology has no credentials, a server may refuse clients for this time: it may listen
@@ -37,7 +38,7 @@ impl ClientLauncher<'_> {
     pub(crate) async fn set_up(&self, allowed: Duration) -> Result<ClientProcess, ClientFailure> {
         let mut session = Session::new(self, self.machine_of(self.observer()));
         let done = timeout(allowed, session.set_up()).await;
-        let failure = ClientFailure::Refused(session.last_error);
+        let failure = session.timed_out();
         done.map_err(|_| failure.clone())??;
         session.program.ok_or(failure)
     }
@@ -67,12 +68,17 @@ impl ClientLauncher<'_> {
                 let probed = timeout(allowed.min(PROBE_TIMEOUT), session.probe(read)).await;
                 probed.unwrap_or(Ok(()))?;
             }
+            // An `open` that fails while the server starts is no evidence about `ready`.
+            if machine < self.observer() {
+                session.open_within(allowed.max(OPEN_TIMEOUT)).await?;
+            } else {
+                let _ = session.open_within(OPEN_TIMEOUT).await;
+            }
             if !session.must_wait().await {
                 return Ok(());
             }
             let ready = timeout(allowed, session.until_ready()).await;
-            let why = format!("on {}, {}", self.name(machine), session.last_error);
-            ready.unwrap_or(Err(ClientFailure::Refused(why)))
+            ready.unwrap_or(Err(session.timed_out()))
         });
         try_join_all(servers).await.map(drop)
     }
@@ -96,6 +102,7 @@ struct Session<'a> {
     machine: usize,
     program: Option<ClientProcess>,
     last_error: String,
+    began: Instant,
 }
 
 impl<'a> Session<'a> {
@@ -104,8 +111,14 @@ impl<'a> Session<'a> {
             launcher,
             machine,
             program: None,
+            began: Instant::now(),
             last_error: "the client has not responded".to_owned(),
         }
+    }
+
+    fn timed_out(&self) -> ClientFailure {
+        let name = self.launcher.name(self.machine);
+        ClientFailure::Refused(format!("on {name}, {}", self.last_error))
     }
 
     /// Only this stops at refused credentials. A replica may get its users later.
@@ -140,6 +153,21 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    async fn open_within(&mut self, allowed: Duration) -> Result<(), ClientFailure> {
+        let (launcher, began) = (self.launcher, Instant::now());
+        while self.program.is_none() {
+            match launcher.open(launcher.observer(), self.machine).await {
+                Ok(program) => self.program = Some(program),
+                Err(failure) if began.elapsed() < allowed => self.pause_after(failure).await?,
+                Err(failure) => {
+                    self.last_error = failure.into_message();
+                    return Err(self.timed_out());
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether the client knows `ready`, and has not succeeded at it.
     ///
     /// A program may fail, hang or exit at any operation that it does not know. So its failure
@@ -147,18 +175,6 @@ impl<'a> Session<'a> {
     async fn must_wait(&mut self) -> bool {
         if matches!(self.launcher.spec.section.client, ClientPlan::BuiltIn(_)) {
             return true;
-        }
-        // An `open` that fails while the server starts is no evidence about the client.
-        let (launcher, began) = (self.launcher, Instant::now());
-        while self.program.is_none() && began.elapsed() < OPEN_TIMEOUT {
-            match launcher.open(launcher.observer(), self.machine).await {
-                Ok(program) => self.program = Some(program),
-                Err(failure) => {
-                    if self.pause_after(failure).await.is_err() {
-                        return false;
-                    }
-                }
-            }
         }
         if self.ask(protocol::READY, OPERATION_TIMEOUT).await.is_ok() {
             return false;
@@ -218,7 +234,8 @@ impl<'a> Session<'a> {
     async fn pause_after(&self, failure: ClientFailure) -> Result<(), ClientFailure> {
         match failure {
             ClientFailure::Refused(_) | ClientFailure::Silent(_) => {
-                sleep(RETRY_INTERVAL).await;
+                let [least, most] = RETRY_INTERVAL;
+                sleep((self.began.elapsed() / 10).clamp(least, most)).await;
                 Ok(())
             }
             ClientFailure::Died(_) | ClientFailure::Broken(_) => Err(failure),

@@ -7,6 +7,8 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
+use mvm_check_core::checkers::Validity;
+
 use super::*;
 use crate::spec::{Request, Spec, tests::spec_in};
 

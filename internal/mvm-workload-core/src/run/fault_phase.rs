@@ -93,11 +93,28 @@ impl RunPhases<'_> {
         Ok(())
     }
 
-    /// Takes one machine after the other out until the system reacts. At most one fault of a round
-    /// lasts for its whole limit.
+    /// Searches each role apart: a coordinator may react at once, and the store after a minute.
     async fn search_failover(&mut self, round: SearchRound) -> Result<(), PhaseError> {
         let leader = self.pool.state().leader.clone();
-        let probes = round.probes(&self.shape, leader.as_deref(), &self.spec.faults);
+        let roles = round.probes(&self.shape, leader.as_deref(), &self.spec.faults);
+        let was_timed = self.nemesis.failovers.is_timed && !(round.is_first() && roles.len() > 1);
+        let mut are_timed = true;
+        for probes in roles {
+            self.nemesis.failovers.is_timed = was_timed;
+            self.search_role(round, probes).await?;
+            are_timed &= self.nemesis.failovers.is_timed;
+            self.nemesis.failovers.is_timed = are_timed;
+        }
+        Ok(())
+    }
+
+    /// Takes one machine after the other out until the system reacts. At most one of these faults
+    /// lasts for its whole limit.
+    async fn search_role(
+        &mut self,
+        round: SearchRound,
+        probes: Vec<PlannedFault>,
+    ) -> Result<(), PhaseError> {
         for probe in &probes {
             let before = self.nemesis.failovers;
             if before.is_timed {
@@ -109,7 +126,7 @@ impl RunPhases<'_> {
             }
         }
         if let Some(mut hold) = probes.into_iter().next()
-            && leader.is_none()
+            && hold.leader.is_none()
             && round.holds_blindly(self.nemesis.failovers)
         {
             hold.until_failover = false;

@@ -166,7 +166,7 @@ fn setup_failure(spec: &Spec, failure: ClientFailure) -> Failure {
     unknown(match failure {
         ClientFailure::Refused(why) | ClientFailure::Silent(why) => {
             format!(
-                "the system was not ready within {}: {why}",
+                "the system was not ready within {}: {why}; if it is only slow, raise setup in [workload]",
                 show(spec.section.setup)
             )
         }

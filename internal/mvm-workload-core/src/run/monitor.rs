@@ -79,6 +79,16 @@ impl<'r> IncidentMonitor<'r> {
     /// Ends the set-up. Its exits do not count, as a unit may be restarted until its peers are up.
     /// Nor does anything that a script has caused.
     pub(super) async fn begin(&self, spec: &Spec) {
+        let watched = self.run.machines().map(|machine| async move {
+            let name = machine.name();
+            match machine.report_crashes().await {
+                Some(programs) => self.detector.lock().set_programs(name, programs),
+                None => self.run.remark(format!(
+                    "could not set kernel.core_pattern on {name}, so a worker's crash may be missed"
+                )),
+            }
+        });
+        join_all(watched).await;
         self.sync_journals().await;
         let is_scripted = spec.request.has_script || spec.request.is_prepared;
         let kept = (!is_scripted).then_some(IncidentKind::ForbiddenLog);

@@ -7,6 +7,7 @@ use mvm_clock::Instant;
 use mvm_lab_core::{
     fault::NemesisKind,
     scenario::{Failure, Outcome, Run},
+    starvation::LoadMeter,
 };
 use mvm_text::{counted, duration::show};
 
@@ -14,7 +15,7 @@ use super::{
     cluster::RunningCluster,
     downgrade_to_unknown,
     ports::failed_service,
-    recovery::{PhaseError, Recovery, describe},
+    recovery::{PhaseError, Recovery, describe, overload},
     status::{with_status, with_wait_status},
     unknown,
 };
@@ -123,10 +124,14 @@ impl<'a> RunPhases<'a> {
                 format!("{}; {operations} succeeded", *position.borrow())
             };
             ended = with_status(text, self.inject()).await;
-            match (self.pool.state().checker.violation(), &ended) {
+            let state = self.pool.state();
+            match (state.checker.violation(), &ended) {
                 (Some(violation), _) => Err(Failure::broken(format!(
                     "the checker found a violation during the faults: {violation}"
                 ))),
+                _ if state.has_violation() => {
+                    Err(Failure::broken("a service failed during the faults"))
+                }
                 (None, Err(stopped)) => Err(stopped.failure()),
                 (None, Ok(())) => Ok(()),
             }
@@ -226,6 +231,11 @@ impl<'a> RunPhases<'a> {
         let is_complete =
             |state: &PoolState| state.coverage.missing_operations().is_empty() || is_decided(state);
         self.pool.within(SUCCESS_TIMEOUT, is_complete).await;
+        if !is_decided(&self.pool.state()) {
+            for remark in self.recovery.machines.missing_servers().await {
+                self.run.remark(remark);
+            }
+        }
         Ok(())
     }
 
@@ -246,9 +256,11 @@ impl<'a> RunPhases<'a> {
             };
             (has_read, allowed)
         };
+        let (began, mut meter) = (Instant::now(), LoadMeter::start(&self.run.lab).await);
         let read = async {
             tokio::select! {
                 biased;
+                never = meter.watch() => match never {},
                 ended = read(allowed) => ended,
                 // A client that ends at a final read would be started again and again.
                 () = pool.until(|state| state.died.is_some()), if is_patient => read(FINAL_TIMEOUT[1]).await,
@@ -256,6 +268,15 @@ impl<'a> RunPhases<'a> {
         };
         let text = || format!("waiting up to {} for each final read", show(allowed));
         let (has_read, allowed) = with_status(text, read).await;
+        if has_read
+            && began.elapsed() >= convergence_timeout
+            && let Some(doubt) = overload(&meter.load(|_| true).await)
+            && !pool.has_converged().await
+        {
+            return Err(unknown(format!(
+                "the final reads still miss acknowledged writes; but {doubt}"
+            )));
+        }
         let state = self.pool.state();
         match state.checker.violation() {
             Some(violation) if !had_violation => Err(Failure::broken(violation)),

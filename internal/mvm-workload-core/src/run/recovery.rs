@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use mvm_clock::{Instant, sleep};
 use mvm_lab_core::{
     scenario::{Failure, Run},
-    starvation::LoadMeter,
+    starvation::{HostLoad, LoadMeter},
 };
 use mvm_text::duration::show;
 
@@ -69,7 +69,7 @@ impl From<Failure> for PhaseError {
 pub(super) struct Recovery<'a> {
     run: &'a Run,
     pool: &'a ClientPool<'a>,
-    machines: &'a FaultInjector<'a>,
+    pub(super) machines: &'a FaultInjector<'a>,
     has_script: bool,
     pub(super) allowed: Duration,
     /// When the faults were last healed.
@@ -173,6 +173,7 @@ impl<'a> Recovery<'a> {
             .allowed
             .max(restart)
             .max(2 * failovers.longest().unwrap_or_default());
+        self.allowed = allowed;
         let is_back = |state: &PoolState| {
             state.serves_all(healed, &excused) && state.makes_progress(healed, &[])
         };
@@ -216,13 +217,8 @@ impl<'a> Recovery<'a> {
         );
         let is_dispensable =
             failovers.were_seen() && self.machines.count() > 2 && state.writes_outside(&excused);
-        let doubt = if let Some(starvation) = load.starvation() {
-            format!("{starvation}; use a quieter host, or a longer recovery in [faults]")
-        } else if load.busy > OVERLOAD_SHARE {
-            format!(
-                "a machine was busy for {:.0} % of that time, so it may only be too slow; unless its server spins, use fewer clients, or a longer recovery in [faults]",
-                load.busy * 100.0
-            )
+        let doubt = if let Some(overload) = overload(&load) {
+            overload
         } else if state.lacks_only_silent_clients(healed, &excused) {
             "these clients hang in open; have them report an error within 10s".to_owned()
         } else if let Some(machine) = excused.iter().find(|name| {
@@ -261,6 +257,21 @@ impl<'a> Recovery<'a> {
             let _ = self.machines.start_servers().await;
         }
     }
+}
+
+/// Returns the cause and the remedy, if a lack of processor time may explain a timeout.
+pub(super) fn overload(load: &HostLoad) -> Option<String> {
+    if let Some(starvation) = load.starvation() {
+        return Some(format!(
+            "{starvation}; use a quieter host, or a longer recovery in [faults]"
+        ));
+    }
+    (load.busy > OVERLOAD_SHARE).then(|| {
+        format!(
+            "a machine was busy for {:.0} % of that time, so it may only be too slow; unless its server spins, use fewer clients, or a longer recovery in [faults]",
+            load.busy * 100.0
+        )
+    })
 }
 
 /// Returns what is missing of a recovery.

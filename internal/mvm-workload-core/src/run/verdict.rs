@@ -66,6 +66,9 @@ pub(super) async fn conclude(
     let mut end = Err(unknown("the history was not checked"));
     let step = async {
         let mut checked = check(pool, &ended).await;
+        if ended.is_ok() && spec.section.reads != Reads::Local {
+            checked.require_durability();
+        }
         if checked.verdict.validity == Validity::Invalid {
             pool.state().doubt_violation();
         }

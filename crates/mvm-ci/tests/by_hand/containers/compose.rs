@@ -197,3 +197,20 @@ fn a_replay_asks_for_the_digest_and_the_client_of_its_run() {
         &["does not have", &digest],
     );
 }
+
+#[test]
+fn a_workload_sees_a_worker_crash_in_a_container() {
+    let project = project(
+        "services: { web: { image: archive:image.tar, user: app, command: sh /web.sh, volumes: ['./web.sh:/web.sh:ro'] } }
+x-mvm-ci: { workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1 } }",
+    );
+    let server =
+        "test -e /store/used && sh -c 'kill -SEGV $$'; touch /store/used; sync; httpd -f; exit";
+    project.write("web.sh", server);
+    let client = "import json, sys, uuid
+for line in sys.stdin:
+    print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
+    project.write("client.py", client);
+    let said = project.check(&["test", ".", "--faults", "crash"], 1);
+    assert_has(&said, &["process sh on web crashed at "]);
+}

@@ -3,7 +3,7 @@
 use super::{EXACT, Test};
 
 const TOPOLOGY: &str = r#"
-workload = { kind = "register", program = ["bash", "client.sh"], port = 80, clients = 1, time = "20s" }
+workload = { kind = "register", program = ["bash", "client.sh"], port = 80, clients = 1, time = "4s" }
 faults = { kinds = ["kill"], every = "2s" }
 [machines.one]
 services.web.command = ["httpd", "-f"]

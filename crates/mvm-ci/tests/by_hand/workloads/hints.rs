@@ -29,3 +29,34 @@ fn a_pass_names_the_weakest_violated_level() {
     let remark = "the history satisfies sequential, but violates linearizable";
     Test::new(&topology, "pass").expect("test .", 0, remark);
 }
+
+#[test]
+fn a_weak_level_lets_writes_be_late_but_not_lost() {
+    // Reads do not see `k1`, until `LATE` of them have followed the last change.
+    let client = r#"
+import json, sys
+lists, misses = {}, 0
+for line in sys.stdin:
+    call = json.loads(line)
+    parts = call["value"] if call["f"] == "txn" else []
+    changes = any(f == "append" for f, _, _ in parts)
+    if changes and len(parts) > 1:
+        print('{"type": "fail"}')
+        continue
+    misses = 0 if changes else misses + (parts == [["r", "k1", None]])
+    for part in parts:
+        f, key, value = part
+        if f == "append":
+            lists.setdefault(key, []).append(value)
+        else:
+            part[2] = [] if key == "k1" and misses <= LATE else lists.get(key, [])
+    print(json.dumps({"type": "ok", "value": parts or None}))
+"#;
+    let kind = "'append', consistency = 'read-committed'";
+    let topology = TOPOLOGY.replace("\"register\"", kind).replace("2m", "3s");
+    for (late, code, words) in [("1", 0, "passed"), ("1e9", 1, "was written to key \"k1\"")] {
+        let test = Test::new(&topology, "pass");
+        test.write("client.py", &client.replace("LATE", late));
+        test.expect("test . --seed 1 --time 3s", code, words);
+    }
+}

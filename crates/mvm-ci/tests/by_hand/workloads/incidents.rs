@@ -19,10 +19,23 @@ fn a_crash_fails_the_run() {
     let test = with_service("echo last words; kill -ABRT $$", "");
     let said = test.expect("test . --time 1h", 1, "db on one crashed at ");
     assert!(said.contains("SIGABRT); its last lines:"), "{said}");
+    assert!(said.contains("NOT OK  inject faults"), "{said}");
     let run = test.run_of(&said);
     assert_eq!(test.saved(&run)["broken"], "crash");
     let verdict: Value = serde_json::from_str(&test.read(&run, "verdict.json")).unwrap();
     assert_eq!(verdict["exits"][0]["lines"][0], "last words");
+}
+
+#[test]
+fn a_crash_of_a_worker_fails_the_run_also_after_a_restart() {
+    let service = r#"data_disk = true
+services.db.command = ['sh', '-c', 'test -e /data/used && sh -c "kill -SEGV \$\$"; touch /data/used; sync; sleep 1h; exit']"#;
+    let test = Test::new(&format!("{TOPOLOGY}{service}"), "pass");
+    test.expect(
+        "test . --faults crash --time 1m",
+        1,
+        "process sh on one crashed at ",
+    );
 }
 
 #[test]
@@ -111,4 +124,28 @@ for line in sys.stdin:
         assert!(!said.contains("did not recover"), "{said}");
         assert_eq!(test.saved(&test.run_of(&said))["broken"], "safety");
     }
+}
+
+#[test]
+fn units_that_hide_a_crash_or_never_ran_are_found() {
+    let units = r#"[machines.one]
+image = "debian"
+[machines.one.units."web.service"]
+Install.WantedBy = "multi-user.target"
+Service.ExecStart = "/usr/bin/systemd-socket-activate -a -l 80 /bin/true"
+[machines.one.units."broken.service"]
+Install.WantedBy = "multi-user.target"
+Service.ExecStart = "/bin/false"
+[machines.one.units."db.service"]
+Install.WantedBy = "multi-user.target"
+Service.ExecStart = "-/bin/sh -c 'mkdir /run/lock/db || kill -SEGV 0; sleep 1h; exit'"
+"#;
+    let head = TOPOLOGY.split_once("[machines.one]").unwrap().0;
+    let test = Test::new(&format!("{head}{units}"), "pass");
+    test.expect(
+        "test . --faults stop",
+        0,
+        "(broken.service was not running)",
+    );
+    test.expect("test . --faults kill", 1, "process sh on one crashed at ");
 }

@@ -40,6 +40,34 @@ fn other_machines_and_services_are_hit_or_named() {
 }
 
 #[test]
+fn other_services_that_are_spared_or_stay_down_are_named() {
+    let more = "services.worker.command = ['sleep', '1000']\n\
+                services.db.command = ['sh', '-c', 'mkdir /tmp/lock && exec httpd -f -p 81; sleep 1000']\n";
+    let topology = TOPOLOGY.replace("kinds = []", "only.worker = []") + more;
+    let down = "one no longer listens on port 81";
+    let said = Test::new(&topology, "pass").expect("test . --faults kill --seed 1", 0, down);
+    assert!(
+        said.contains("no faults for one/worker (faults.only"),
+        "{said}"
+    );
+}
+
+#[test]
+fn without_a_leader_or_a_standstill_one_cut_lasts_for_the_whole_limit() {
+    let topology = two_machines().replace("kinds = []", "kinds = ['partition'], failover = '4s'");
+    let test = Test::new(&topology, "answer['node'] = ['one', 'two'][count % 2]");
+    let said = test.expect("test . --seed 1", 0, "passed");
+    let saved = test.saved(&test.run_of(&said));
+    let mut faults = saved["faults"].as_array().unwrap().iter();
+    // A starved client may look like a standstill.
+    assert_ne!(
+        faults.any(|fault| fault["lasts_ms"] == 4000),
+        said.contains("failovers took"),
+        "{said}"
+    );
+}
+
+#[test]
 fn a_fault_on_a_server_that_is_down_does_not_count() {
     let faults = json!([
         {"at_ms": 100, "lasts_ms": 900, "fault": "kill", "target": "one", "machines": ["one"]},

@@ -70,7 +70,7 @@ impl Episodes<'_> {
                 if started > 0 && spent >= allowed {
                     if !running.is_empty()
                         || late == EXTRA_EPISODES_MAX
-                        || self.hunt.close().is_empty()
+                        || self.hunt.close().is_empty() && self.hunt.missing_of_roles().is_empty()
                     {
                         break;
                     }
@@ -152,7 +152,11 @@ impl Episodes<'_> {
                 .iter()
                 .map(|report| EpisodeDetails::read(&report.folder)),
         );
-        let remarks = [self.hunt.remarks(), episode::exits(&details)].concat();
+        let mut remarks = [self.hunt.remarks(), episode::exits(&details)].concat();
+        let missed = self.hunt.missing_of_roles();
+        if passed == reports.len() && !missed.is_empty() {
+            remarks.push(format!("never happened: {}", listed(missed)));
+        }
         text += &episode::other_remarks(&details, &remarks);
         text += &format!(
             "{passed} of {episodes} passed in {}; seed {}\n",

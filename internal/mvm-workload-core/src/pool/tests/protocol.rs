@@ -69,6 +69,17 @@ async fn ready_is_repeated_until_each_server_is() {
 }
 
 #[tokio::test]
+async fn a_server_at_which_no_client_opens_is_not_ready() {
+    let (folder, spec) = two_machines("if config['node'] == 'n2': fail('it starts')", "");
+    let never = launcher(&spec, folder.path()).until_ready(PACE).await;
+    let message = never.unwrap_err().into_message();
+    assert!(
+        message.starts_with("on n2, ") && message.contains("it starts"),
+        "{message}"
+    );
+}
+
+#[tokio::test]
 async fn a_client_need_not_know_ready() {
     for reaction in [
         "pass",

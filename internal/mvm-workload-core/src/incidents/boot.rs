@@ -1,0 +1,158 @@
+//! What a machine has logged since its last boot, and which of that belongs to an exit.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use mvm_lab_core::{ExitStatus, machine::CrashReport};
+
+use super::output::{Cause, OutputTail, shortened, signal_of};
+
+/// An exit is classified after this time. The kernel's report of a lack of memory comes on another
+/// channel, and the journal may have a unit's last lines after its exit.
+pub(super) const SETTLING_TIME: Duration = Duration::from_secs(1);
+/// The watchdog aborts all processes of a unit, some of them after the main one has ended.
+const WATCHDOG_AFTERMATH: Duration = Duration::from_secs(30);
+/// The limit of each collection that a guest can fill.
+pub(super) const ENTRIES_MAX: usize = 100;
+
+/// The state that a restart of the machine resets.
+#[derive(Default)]
+pub(super) struct BootState {
+    pub(super) is_losing_power: bool,
+    pub(super) last_kill: Option<Duration>,
+    pub(super) last_watchdog: Option<Duration>,
+    /// When a service or unit last ended by each signal.
+    pub(super) last_signals: BTreeMap<i32, Duration>,
+    /// The services and units that were killed and have not ended yet, without `.service`.
+    pub(super) killed: BTreeSet<String>,
+    /// The units that systemd's watchdog aborts.
+    pub(super) timed_out: BTreeSet<String>,
+    /// The units that have had an exit.
+    pub(super) known_units: BTreeSet<String>,
+    pub(super) services: BTreeMap<String, OutputTail>,
+    /// The output of each process in the journal, and when it began.
+    journal: BTreeMap<String, (Duration, OutputTail)>,
+}
+
+pub(super) struct PendingExit {
+    pub(super) machine: String,
+    pub(super) service: String,
+    pub(super) at: Duration,
+    pub(super) status: ExitStatus,
+    pub(super) origin: ExitOrigin,
+}
+
+pub(super) enum ExitOrigin {
+    Service(OutputTail),
+    MainProcess,
+    /// A command such as `ExecStartPre`, or a daemon that has not forked yet.
+    ControlProcess,
+    Watchdog,
+    /// The kernel reported a process of this program.
+    Kernel(String),
+}
+
+impl PendingExit {
+    pub(super) fn of(at: Duration, machine: &str, report: CrashReport<'_>) -> PendingExit {
+        PendingExit {
+            machine: machine.to_owned(),
+            service: shortened(report.unit.unwrap_or(report.program)),
+            at,
+            status: ExitStatus::Signal(report.signal),
+            origin: ExitOrigin::Kernel(shortened(report.program)),
+        }
+    }
+}
+
+impl BootState {
+    /// Returns whether a report of the kernel only repeats the end of a service, or follows from
+    /// a kill or from systemd's watchdog.
+    pub(super) fn explains(&self, exit: &PendingExit) -> bool {
+        let is_near = |at: &Duration| at.abs_diff(exit.at) <= SETTLING_TIME;
+        let same_end = signal_of(exit.status).and_then(|signal| self.last_signals.get(&signal));
+        same_end.is_some_and(is_near)
+            || self
+                .last_kill
+                .is_some_and(|kill| kill <= exit.at && is_near(&kill))
+            || self
+                .last_watchdog
+                .is_some_and(|at| exit.at < at + WATCHDOG_AFTERMATH)
+    }
+
+    /// The kernel does not know the topology's services, so this takes one that lacks memory, or
+    /// else the last to write. The lines get its name, so that a wrong guess is evident.
+    pub(super) fn diagnose_process(&self, exit: &PendingExit) -> (Cause, Vec<String>) {
+        let candidates = self.services.iter().map(|(service, output)| {
+            let (cause, lines) = output.diagnose(exit.at, exit.status);
+            let rank = (cause == Cause::OutOfMemory, output.last_at);
+            (rank, (cause, prefixed(service, &lines)))
+        });
+        match candidates.max_by_key(|(rank, _)| *rank) {
+            Some((_, diagnosis)) => diagnosis,
+            None => OutputTail::default().diagnose(exit.at, exit.status),
+        }
+    }
+
+    pub(super) fn push_journal(&mut self, now: Duration, process: &str, message: &str) {
+        let entry = self.journal.entry(process.to_owned());
+        let (_, output) = entry.or_insert_with(|| (now, OutputTail::default()));
+        output.push(now, message);
+        if self.journal.len() > ENTRIES_MAX {
+            let oldest = self
+                .journal
+                .iter()
+                .min_by_key(|(_, (_, output))| output.last_at);
+            let oldest = oldest.map(|(process, _)| process.clone());
+            self.journal.remove(&oldest.unwrap_or_default());
+        }
+    }
+
+    /// The journal's lines name their process, but not its unit. This prefers a process that is
+    /// named like the unit, then one whose output explains the exit, then the last to write before
+    /// it. The lines keep their prefix, so that a wrong guess is evident.
+    pub(super) fn diagnose_unit(&mut self, exit: &PendingExit) -> (Cause, Vec<String>) {
+        let candidates = self
+            .journal
+            .iter()
+            .filter_map(|(process, (began, output))| {
+                let program = process.split('[').next()?;
+                let is_named_like =
+                    |unit: &String| unit.starts_with(program) || program.starts_with(stem(unit));
+                let is_namesake = is_named_like(&exit.service);
+                if !is_namesake && self.known_units.iter().any(is_named_like) {
+                    return None;
+                }
+                let is_recent = output.is_recent(exit.at);
+                let (cause, lines) = output.diagnose(exit.at, exit.status);
+                let rank = (
+                    is_recent,
+                    is_namesake,
+                    cause != Cause::Error,
+                    *began <= exit.at,
+                    output.last_at,
+                );
+                (is_namesake || is_recent).then(|| (rank, process.clone(), cause, lines))
+            });
+        let Some((_, process, cause, lines)) = candidates.max_by_key(|(rank, ..)| *rank) else {
+            return OutputTail::default().diagnose(exit.at, exit.status);
+        };
+        // A report must not explain a second exit.
+        if cause != Cause::Error {
+            self.journal.remove(&process);
+        }
+        (cause, prefixed(&process, &lines))
+    }
+}
+
+fn prefixed(source: &str, lines: &[String]) -> Vec<String> {
+    lines
+        .iter()
+        .map(|line| format!("{source}: {line}"))
+        .collect()
+}
+
+pub(super) fn stem(unit: &str) -> &str {
+    unit.strip_suffix(".service").unwrap_or(unit)
+}
