@@ -187,3 +187,19 @@ fn without_privileges_replicas_must_be_read_only() {
         .set_up("register")
         .until_ok(&call("ready", ()));
 }
+
+#[test]
+fn abandoned_commits_leave_connections_for_others() {
+    let settings = ["--log-bin=binlog", "--max-connections=12"];
+    let Some(server) = start(&settings) else {
+        return;
+    };
+    let mut client = Cluster::new("mysql", [&server]).set_up("register");
+    sql(&server, "set global rpl_semi_sync_master_timeout = 600000");
+    sql(&server, "set global rpl_semi_sync_master_enabled = 1");
+    for (value, expected) in [(1, "info"), (2, "info"), (3, "info"), (4, "fail")] {
+        assert_eq!(client.ask(&on("k1", "write", value))["type"], expected);
+    }
+    sql(&server, "set global rpl_semi_sync_master_enabled = 0");
+    client.until_ok(&on("k1", "write", 5));
+}

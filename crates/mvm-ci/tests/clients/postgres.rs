@@ -185,6 +185,23 @@ fn commits_that_wait_for_a_paused_standby_are_unknown() {
 }
 
 #[test]
+fn abandoned_commits_leave_connections_for_others() {
+    let Some(postgres) = Installation::new() else {
+        return;
+    };
+    let settings = ["synchronous_standby_names=*", "max_connections=8"];
+    let primary = postgres.start(None, &settings);
+    let standby = postgres.start(Some(&primary), &[]);
+    let mut client = Cluster::new("postgres", [&primary]).set_up("register");
+    standby.pause();
+    for (value, expected) in [(1, "info"), (2, "info"), (3, "fail")] {
+        assert_eq!(client.ask(&on("k1", "write", value))["type"], expected);
+    }
+    standby.resume();
+    client.until(&on("k1", "write", 4), ());
+}
+
+#[test]
 fn the_primary_is_the_server_of_the_newest_timeline() {
     let Some(postgres) = Installation::new() else {
         return;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::ClientError;
 use crate::protocol::{self, Call};
@@ -47,6 +47,11 @@ impl Deadline {
 
     pub(super) fn has_passed(self) -> bool {
         Instant::now() >= self.end
+    }
+
+    /// Sleeps, but not past the deadline.
+    pub(super) async fn sleep(self, time: Duration) {
+        sleep_until(self.end.min(Instant::now() + time)).await;
     }
 
     /// Waits for a request. After a timeout its outcome is unknown, and the caller must drop the

@@ -196,6 +196,8 @@ impl SqlConnection for Connection {
         id_type: "bigint auto_increment",
         or_update: "on duplicate key update",
         or_keep: "on duplicate key update balance = balance",
+        congested: "select count(*) from information_schema.processlist \
+            where command = 'Query' and time > 0 having count(*) * 4 >= @@max_connections",
         generate: "insert into ids values (null)",
     };
 

@@ -137,6 +137,9 @@ impl SqlConnection for Connection {
         id_type: "bigserial",
         or_update: "on conflict (key) do update set",
         or_keep: "on conflict do nothing",
+        congested: "select 1 from pg_stat_get_activity(null) \
+            where wait_event_type = 'Lock' or wait_event = 'SyncRep' \
+            having count(*) * 4 >= current_setting('max_connections')::int",
         generate: "insert into ids default values returning id",
     };
 

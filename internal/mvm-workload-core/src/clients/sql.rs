@@ -3,6 +3,8 @@
 
 mod operations;
 
+use std::time::Duration;
+
 use mvm_check_core::checkers::Level;
 use serde_json::{Value, json};
 
@@ -20,6 +22,10 @@ use crate::protocol::{self, Answer, Call, ClientConfig};
 const AMBIGUOUS: &str = "several servers are writable, and the user may not see which are \
     replicas; set read_only on these, or allow the user SHOW REPLICA STATUS";
 
+const CONGESTED: &str = "a quarter of the server's connections wait for a lock or a replica";
+/// Each attempt at a congested server costs it a new connection.
+const CONGESTED_PAUSE: Duration = Duration::from_secs(2);
+
 /// The parts of statements in which systems differ.
 pub(super) struct Dialect {
     /// The column `key`, which may be a reserved word.
@@ -34,6 +40,8 @@ pub(super) struct Dialect {
     pub(super) or_keep: &'static str,
     /// Inserts a row into `ids`, and returns its id.
     pub(super) generate: &'static str,
+    /// Has a row if a quarter of the possible connections wait in a statement.
+    pub(super) congested: &'static str,
 }
 
 /// The result of a statement.
@@ -97,12 +105,23 @@ fn isolation(level: Level) -> &'static str {
     }
 }
 
+/// A system that only speaks the protocol may not know the query.
+async fn is_congested<C: SqlConnection>(connection: &mut C) -> Result<bool, ClientError> {
+    match connection.query(C::DIALECT.congested).await {
+        Err(error) if connection.is_closed() => Err(error),
+        found => Ok(found.is_ok_and(|found| !found.rows.is_empty())),
+    }
+}
+
 pub(super) struct SqlClient<C> {
     /// The primary's machine and the connection to it, until an error.
     primary: Option<(String, C)>,
     /// The same for the server of the client's machine.
     local: Option<(String, C)>,
     node: Option<String>,
+    /// Whether the last statement was abandoned. Its session may live on in the server, and enough
+    /// of these would lock out the very replica that they wait for.
+    has_timed_out: bool,
     leader_finder: LeaderFinder<C>,
     config: ClientConfig,
 }
@@ -113,6 +132,7 @@ impl<C: SqlConnection> Client for SqlClient<C> {
             primary: None,
             local: None,
             node: None,
+            has_timed_out: false,
             leader_finder: LeaderFinder::new(&config),
             config,
         }
@@ -171,8 +191,15 @@ impl<C: SqlConnection> SqlClient<C> {
         let is_local = is_local(&self.config, call);
         let (node, mut connection) = deadline.connect(self.connect(is_local)).await?;
         self.node = Some(node.clone());
+        if self.has_timed_out && deadline.connect(is_congested(&mut connection)).await? {
+            drop(connection);
+            deadline.sleep(CONGESTED_PAUSE).await;
+            return Err(ClientError::NotDone(CONGESTED.to_owned()));
+        }
         let mut session = Session::new(&mut connection, &self.config, deadline);
-        let answer = session.execute(call).await?;
+        let answer = session.execute(call).await;
+        self.has_timed_out = deadline.has_passed();
+        let answer = answer?;
         if !is_local && self.config.nodes.len() > 1 {
             match deadline.request(connection.is_demoted()).await {
                 Ok(false) => {}
@@ -213,7 +240,7 @@ impl<C: SqlConnection> SqlClient<C> {
                 Err(_) if deadline.has_passed() => break,
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(Answer::fail(format!(
             "{node} has not replicated a write of the primary"
@@ -223,6 +250,8 @@ impl<C: SqlConnection> SqlClient<C> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use mvm_check_core::checkers::DataModel;
 
     use super::*;

@@ -200,7 +200,8 @@ fn a_replay_asks_for_the_digest_and_the_client_of_its_run() {
 
 #[test]
 fn a_workload_sees_a_worker_crash_in_a_container() {
-    let project = project(
+    let project = Project::new(&json!({}));
+    project.write("compose.yaml",
         "services: { web: { image: archive:image.tar, user: app, command: sh /web.sh, volumes: ['./web.sh:/web.sh:ro'] } }
 x-mvm-ci: { workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1 } }",
     );
