@@ -250,8 +250,6 @@ impl<C: SqlConnection> SqlClient<C> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use mvm_check_core::checkers::DataModel;
 
     use super::*;

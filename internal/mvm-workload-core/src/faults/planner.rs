@@ -198,7 +198,9 @@ impl Planner {
         let possible = Window::ALL
             .into_iter()
             .filter(|window| aims && window.is_possible(self.scope()));
-        let possible = Vec::from_iter(possible.map(|window| ((self.place, window), 1)));
+        // Chance decides which writes survive a power loss, so it takes more attempts than others.
+        let cost = |window| 2 - u32::from(window == Window::Blackout && !self.shape.boots_slowly);
+        let possible = Vec::from_iter(possible.map(|window| ((self.place, window), cost(window))));
         match self.windows.draw(&mut self.random, possible) {
             Some((_, window)) => window.draw(Burst::new(self)),
             None => self.overlap(&self.scope().kinds.clone()),

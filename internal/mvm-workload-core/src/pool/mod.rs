@@ -192,7 +192,9 @@ impl<'s> ClientPool<'s> {
     /// Sets the load from the next operations on.
     pub(crate) fn set_load(&self, load: Load) {
         let mut state = self.state();
-        (state.load, state.turns) = (load, Turns::default());
+        if state.load != load {
+            (state.load, state.turns) = (load, Turns::default());
+        }
     }
 
     /// Has clients write to other keys from now on, so that reads can show what a fault did to

@@ -14,6 +14,7 @@ use mvm_text::duration::show;
 use super::{downgrade_to_unknown, phases::is_decided, status::with_wait_status, unknown};
 use crate::{
     faults::Failovers,
+    load::Load,
     nemesis::FaultInjector,
     pool::{ClientPool, PoolState},
     protocol::MISSING,
@@ -25,6 +26,9 @@ use crate::{
 const DECIDED_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts to start servers that have ended.
 const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
+/// After this time of a recovery, clients take turns. Those that are served would otherwise keep a
+/// server too busy to bring its replicas up to date.
+const FULL_LOAD_MAX: Duration = Duration::from_secs(20);
 /// The time for a second `setup`, and then for the clients to succeed.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// A machine may be overloaded if it wanted a processor for more than this share of the time. Three
@@ -97,7 +101,9 @@ impl<'a> Recovery<'a> {
 
     /// Heals all faults, and waits until each client and one change have succeeded.
     pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
-        match self.recover(failovers).await {
+        let recovered = self.recover(failovers).await;
+        self.pool.set_load(Load::Normal);
+        match recovered {
             // Not after an inconclusive one: a client's setup may erase a correct system's data.
             Err(PhaseError::NotRecovered(failed)) => Err(PhaseError::NotRecovered(
                 self.look_for_lost_data(failed).await,
@@ -196,6 +202,7 @@ impl<'a> Recovery<'a> {
             never = meter.watch() => match never {},
         };
         if has_recovered {
+            self.allowed = allowed.max(2 * healed.elapsed());
             return Ok(());
         }
         // Machines that serve may well be busy. That is no excuse for one that idles and does not.
@@ -253,6 +260,9 @@ impl<'a> Recovery<'a> {
     async fn supervise(&self) -> Infallible {
         loop {
             sleep(SUPERVISE_INTERVAL).await;
+            if self.healed.elapsed() >= FULL_LOAD_MAX {
+                self.pool.set_load(Load::Idle);
+            }
             // If it fails, the machine is reported as not serving.
             let _ = self.machines.start_servers().await;
         }
