@@ -315,8 +315,10 @@ fn every_kind_happens_however_short_the_time() {
             "no {name} in {faults}"
         );
     }
+    // The damage of files comes last, and a lying disk may have ruined the file system by then.
+    let is_ruined = said.contains("stayed off after damage");
     assert!(
-        faults.contains("clock_") && faults.contains("_files"),
+        faults.contains("clock_") && (faults.contains("_files") || is_ruined),
         "{faults}"
     );
 }

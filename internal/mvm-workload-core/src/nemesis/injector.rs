@@ -63,6 +63,8 @@ struct InjectorState {
     /// Machines whose clock is behind after a pause.
     paused: BTreeSet<String>,
     damaged: BTreeSet<String>,
+    /// Damaged machines that cannot mount their disk any more, and stay off.
+    unbootable: BTreeSet<String>,
     /// Machines whose server was not seen to listen after its last restart.
     late: BTreeSet<String>,
     /// The notes about servers that were not running. One that keeps exiting is reported once per
@@ -123,6 +125,10 @@ impl<'r> FaultInjector<'r> {
     /// Returns the machines whose data was damaged. A correct server may refuse to run there.
     pub(crate) fn damaged(&self) -> Vec<String> {
         self.state.lock().damaged.iter().cloned().collect()
+    }
+
+    pub(crate) fn has_unbootable(&self) -> bool {
+        !self.state.lock().unbootable.is_empty()
     }
 
     pub(crate) fn longest_restart(&self) -> Duration {
@@ -320,6 +326,14 @@ impl<'r> FaultInjector<'r> {
     }
 
     async fn revert(&self, ids: &[FaultId]) -> Outcome {
+        // The start of a damaged machine may fail, so it is left to `ensure_on`.
+        let damaged = self.damaged();
+        let is_down_by = |id| {
+            damaged
+                .iter()
+                .any(|name| self.run.machine(name).is_down_by(id))
+        };
+        let ids = Vec::from_iter(ids.iter().filter(|id| !is_down_by(**id)).copied());
         // One that fails must not keep the others from it.
         let reverted = join_all(ids.iter().map(|id| self.run.lab.revert(*id))).await;
         Ok(reverted.into_iter().collect::<Result<(), _>>()?)
@@ -340,8 +354,7 @@ impl<'r> FaultInjector<'r> {
         self.revert(ids).await?;
         if fault.action.ends_server() || fault.action == Action::Pause {
             let revived = machines().map(|machine| async move {
-                self.ensure_on(machine).await?;
-                if fault.action.ends_server() {
+                if self.ensure_on(machine).await? && fault.action.ends_server() {
                     for server in self.services[machine.name()].all() {
                         machine.start_server(server).await?;
                     }
@@ -356,18 +369,35 @@ impl<'r> FaultInjector<'r> {
         Ok(())
     }
 
-    /// Starts a machine that is off and sets its clock after a pause.
-    async fn ensure_on(&self, machine: &Machine) -> Result<(), MachineError> {
+    /// Starts a machine that is off and sets its clock after a pause. Returns false if damage keeps
+    /// it from starting.
+    async fn ensure_on(&self, machine: &Machine) -> Result<bool, MachineError> {
+        let name = machine.name();
+        if self.state.lock().unbootable.contains(name) {
+            return Ok(false);
+        }
         if !machine.is_on().await {
             self.state.lock().starting.insert(machine.name().to_owned());
-            machine.start().await?;
+            let is_damaged = self.state.lock().damaged.contains(name);
+            match machine.start().await {
+                // The agent's errors have no kinds.
+                Err(error) if is_damaged && error.to_string().contains("could not mount") => {
+                    machine.crash().await;
+                    self.state.lock().unbootable.insert(name.to_owned());
+                    self.run.note(error.to_string());
+                    self.run
+                        .remark(format!("{name} stayed off after damage to its file system"));
+                    return Ok(false);
+                }
+                started => started?,
+            }
         }
         self.state.lock().starting.remove(machine.name());
         if self.state.lock().paused.contains(machine.name()) {
             machine.resync_clock().await?;
             self.state.lock().paused.remove(machine.name());
         }
-        Ok(())
+        Ok(true)
     }
 
     fn own_faults(&self) -> Vec<FaultId> {
@@ -411,7 +441,9 @@ impl<'r> FaultInjector<'r> {
     /// Starts the machines and servers that have ended by themselves, as a supervisor would.
     pub(crate) async fn start_servers(&self) -> Result<(), MachineError> {
         let started = self.machines.iter().map(|machine| async move {
-            self.ensure_on(machine).await?;
+            if !self.ensure_on(machine).await? {
+                return Ok(());
+            }
             for (server, place) in self.services[machine.name()].all().zip(0..) {
                 let listens = match server.port {
                     Some(port) => machine.is_listening(port).await.unwrap_or(false),

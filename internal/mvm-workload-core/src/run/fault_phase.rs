@@ -160,7 +160,8 @@ impl RunPhases<'_> {
         for kind in state.coverage.missing_faults() {
             let was_injected = self.nemesis.spans.iter().any(|span| span.kind == kind);
             // A damaged server may rightly refuse to start.
-            if was_injected && (is_replay || kind.damages()) {
+            let was_tried = was_injected || self.recovery.machines.has_unbootable();
+            if was_tried && (is_replay || kind.damages()) {
                 let reason = "its target was not running".to_owned();
                 state.coverage.leave_out(OmittedFault { kind, reason });
             }

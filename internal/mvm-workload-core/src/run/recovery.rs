@@ -26,8 +26,8 @@ use crate::{
 const DECIDED_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts to start servers that have ended.
 const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
-/// After this time of a recovery, clients take turns. Those that are served would otherwise keep a
-/// server too busy to bring its replicas up to date.
+/// After this time of a recovery, clients send one operation at a time. Reads that succeed would
+/// otherwise keep a server too busy to bring its replicas up to date.
 const FULL_LOAD_MAX: Duration = Duration::from_secs(20);
 /// The time for a second `setup`, and then for the clients to succeed.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -68,6 +68,25 @@ fn without_a_leader_or_a_standstill_one_cut_lasts_for_the_whole_limit() {
 }
 
 #[test]
+fn a_damaged_machine_need_not_boot_again() {
+    // It overwrites the magic number of its file system.
+    let ruin = r#"data_disk = true
+first_start = "set -- $(grep ' /data ' /proc/mounts); echo | dd of=$1 bs=1 seek=1080; sync"
+"#;
+    let test = Test::new(&(two_machines() + ruin), "pass");
+    let on_two = |at_ms, fault| json!({"at_ms": at_ms, "lasts_ms": 50, "fault": fault, "lie_ms": 1, "stall_ms": 1, "target": "one", "machines": ["two"]});
+    let kinds = ["disk-lie", "kill", "stop", "power", "pause", "disk-full"];
+    let faults = Value::from_iter(
+        kinds
+            .iter()
+            .zip(1..)
+            .map(|(kind, step)| on_two(100 * step, *kind)),
+    );
+    let (said, _) = replay(&test, &faults);
+    assert!(said.contains("two stayed off after damage"), "{said}");
+}
+
+#[test]
 fn a_fault_on_a_server_that_is_down_does_not_count() {
     let faults = json!([
         {"at_ms": 100, "lasts_ms": 900, "fault": "kill", "target": "one", "machines": ["one"]},
