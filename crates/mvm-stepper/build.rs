@@ -1,4 +1,4 @@
-//! Gives the build script of `mvm-machine` this crate's path: it builds the library from there.
+//! Gives the build script of `mvm-machine-core` this crate's path: it builds the library from there.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

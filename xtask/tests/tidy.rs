@@ -30,7 +30,7 @@ const LAB: [&str; 11] = [
     "mvm-fabric",
     "mvm-disk",
     "mvm-agent",
-    "mvm-machine",
+    "mvm-machine-core",
     "mvm-share",
     "mvm-lab-core",
     "mvm-script",
@@ -244,15 +244,15 @@ fn a_heavy_dependency_is_caught_behind_others() {
             { name = "mvm-share" },
             { name = "mvm-script" },
             { name = "mvm-test" },
-            { name = "mvm-machine", dependencies = ["innocent 2.0.0"] },
-            { name = "mvm-lab-core", dependencies = ["mvm-machine"] },
+            { name = "mvm-machine-core", dependencies = ["innocent 2.0.0"] },
+            { name = "mvm-lab-core", dependencies = ["mvm-machine-core"] },
             { name = "innocent", dependencies = ["mvm-agent"] },
             { name = "innocent", dependencies = ["iroh-blobs"] },
             { name = "iroh-blobs" },
         ]
     "#;
     let expected = [
-        "mvm-machine reaches iroh-blobs through innocent",
+        "mvm-machine-core reaches iroh-blobs through innocent",
         "mvm-lab-core reaches iroh-blobs through innocent",
     ];
     assert_eq!(heavy_dependencies(&lock.parse().unwrap()), expected);
@@ -363,7 +363,7 @@ const USER_FACING: [&str; 12] = [
     "internal/mvm-lab-core/src",
     "internal/mvm-script/src",
     "internal/mvm-share/src",
-    "crates/mvm-machine/src",
+    "internal/mvm-machine-core/src",
     "internal/mvm-workload-core/src",
     "crates/mvm-test/src",
 ];

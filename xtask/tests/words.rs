@@ -65,12 +65,12 @@ const ALLOWED: [(&str, &str, &str); 6] = [
         "reads run folders of format 1",
     ),
     (
-        "crates/mvm-machine/src/image.rs",
+        "internal/mvm-machine-core/src/image.rs",
         "nobody:",
         "the Unix user in /etc/passwd",
     ),
     (
-        "crates/mvm-machine/src/debian/mod.rs",
+        "internal/mvm-machine-core/src/debian/mod.rs",
         "somebody else's",
         "a comment in a unit file; a change would rebuild every cached image",
     ),

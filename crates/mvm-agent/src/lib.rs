@@ -9,7 +9,7 @@
 //! - [`watch`]: the orders for the watcher, a mode of the same binary that cleans up after a runner that
 //!   was killed.
 //!
-//! Not here: QEMU, images and everything else about starting a machine; that is `mvm-machine`.
+//! Not here: QEMU, images and everything else about starting a machine; that is `mvm-machine-core`.
 
 pub mod boot;
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_machine::cache::Cache;
+use mvm_machine_core::cache::Cache;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The watcher promises 2 s; a loaded host gets more.

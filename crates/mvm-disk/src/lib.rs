@@ -2,7 +2,7 @@
 //!
 //! One thread serves all disks of a lab over socket pairs. QEMU is the client, with
 //! `-blockdev driver=nbd,server.type=fd,server.str=N,export=NAME`. When machines are started and disturbed is decided
-//! elsewhere (`mvm-machine`, `mvm-lab-core`).
+//! elsewhere (`mvm-machine-core`, `mvm-lab-core`).
 //!
 //! ```text
 //!  QEMU ──socket──▶ session ──▶ faults ──▶ volatile writes ──flush──▶ top layer      (one disk's own)

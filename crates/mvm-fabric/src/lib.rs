@@ -6,7 +6,7 @@
 //! [`Switch`] is the rim: one thread that moves frames between the sockets of virtual machines and a segment.
 //! [`simulated`] is a network of plain messages over the same links, for tests without machines.
 //! [`PacketCapture`] writes down what passed through switches and what did not. What machines are, and when to
-//! disturb them, is decided elsewhere (`mvm-machine`, `mvm-lab-core`).
+//! disturb them, is decided elsewhere (`mvm-machine-core`, `mvm-lab-core`).
 //!
 //! ```text
 //!  QEMU ──socket──▶ deframer ──▶ runt? ──▶ learn source ──▶ egress ports ──┐

@@ -266,7 +266,7 @@ impl Topology {
 
     fn find_mvm_ci(&self) -> Result<PathBuf> {
         let name = self.mvm_ci_path.as_deref().unwrap_or(Path::new(MVM_CI));
-        mvm_machine::elf::find_program(&name.to_string_lossy()).map_err(|_| {
+        mvm_machine_core::elf::find_program(&name.to_string_lossy()).map_err(|_| {
             Error::unknown(format!(
                 "could not find the program {}, which the workload's client or the image needs; \
                  install it, or name it with Topology::mvm_ci_path",

@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use async_recursion::async_recursion as boxed;
 use mvm_lab_core::environment as internal;
-use mvm_machine::cache::ContentKey;
+use mvm_machine_core::cache::ContentKey;
 
 use crate::topology::{ImageContents, Topology};
 

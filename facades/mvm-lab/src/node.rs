@@ -5,7 +5,7 @@ use std::{net::SocketAddr, ops::Range, path::PathBuf, sync::Arc, time::Duration}
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Agent, DialedStream};
 use mvm_lab_core::machine as internal;
-use mvm_machine::{console::Console, machine::MemoryUse, qmp::QmpEvent};
+use mvm_machine_core::{console::Console, machine::MemoryUse, qmp::QmpEvent};
 use tokio::sync::broadcast;
 
 use crate::{Forward, Output, PowerLoss, topology::Member, wait::Seen};

@@ -19,7 +19,7 @@ use mvm_lab_core::{
     simulation::{OriginalRunError, SimulationError},
     warm::WarmError,
 };
-use mvm_machine::{cache::CacheError, kernel::KernelError};
+use mvm_machine_core::{cache::CacheError, kernel::KernelError};
 use mvm_node_core::{ServeError, auth::TokenFileError, config::ConfigError};
 use mvm_report::ReportError;
 use mvm_script::{PythonError, ScriptError};
@@ -117,7 +117,7 @@ exit_code!(USAGE for BadLimits, BadSecrets, ConfigError, OptionsError);
 exit_code!(USAGE for FileError, OriginalRunError, RecordError, SpecError, TopologyError);
 exit_code!(UNFIT for CacheError, ImageError, OpenError, SetupError, UnfitError);
 exit_code!(FAILED for CannotRun, KernelError, ProbeError, SandboxError, TokenFileError, WarmError);
-exit_code!(FAILED for mvm_machine::files::FileError, mvm_machine::image::ImageError);
+exit_code!(FAILED for mvm_machine_core::files::FileError, mvm_machine_core::image::ImageError);
 exit_code!(FAILED for jiff::Error, serde_json::Error, tokio::task::JoinError);
 
 impl From<io::Error> for CommandError {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mvm_disk::Chain;
 use mvm_fabric::SwitchState;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{ContentKey, Lease},
     kept_disk::KeptDisk,
     qmp::StateMemory,

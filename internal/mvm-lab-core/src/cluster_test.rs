@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The variable that sets the parent of run folders, as for `mvm-ci test`.
-const RUNS_VARIABLE: &str = mvm_machine::path_variable::RUNS;
+const RUNS_VARIABLE: &str = mvm_machine_core::path_variable::RUNS;
 /// The default name of the parent of run folders.
 const DEFAULT_RUNS_FOLDER: &str = "mvm-ci-runs";
 /// Limits the wait for other threads after the verdict, so that they cannot block the test.
@@ -201,7 +201,7 @@ fn command(test: Option<&str>) -> Vec<String> {
 
 /// Returns the parent of run folders: [`RUNS_VARIABLE`], or else a folder in cargo's target folder.
 fn runs() -> PathBuf {
-    if let Some(runs) = mvm_machine::path_variable::read(RUNS_VARIABLE) {
+    if let Some(runs) = mvm_machine_core::path_variable::read(RUNS_VARIABLE) {
         return runs;
     }
     // Such as target/debug/deps/cluster-1f2e3d.

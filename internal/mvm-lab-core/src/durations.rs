@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 
-use mvm_machine::cache::Cache;
+use mvm_machine_core::cache::Cache;
 
 /// The durations of earlier runs, by test name.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! The host resources of a run: QEMU, a kernel, images and an accelerator.
 //!
-//! `mvm_machine::host` inspects the host and describes problems to the user.
+//! `mvm_machine_core::host` inspects the host and describes problems to the user.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator::{self, Accelerator, Choice},
     cache::{Cache, CacheError, ContentKey, Lease},
     container::Root,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mvm_machine::cache::{ContentKey, Workspace};
+use mvm_machine_core::cache::{ContentKey, Workspace};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_machine::host::memory_available_bytes;
+use mvm_machine_core::host::memory_available_bytes;
 use mvm_text::counted;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 //! journald could forward to the serial port itself, but that port is slow under emulation and
 //! would block it.
 
-use mvm_machine::console::{Console, OpenConsole};
+use mvm_machine_core::console::{Console, OpenConsole};
 
 /// Prints the journal in the format that [`console_message`] parses.
 pub(crate) const COMMAND: &str =

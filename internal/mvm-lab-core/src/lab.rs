@@ -17,7 +17,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use mvm_disk::{Chain, PowerLoss, Server};
 use mvm_fault_core::Fault;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, Lease},
     console::Console,
     data_disk::{self, DataDisk, DataDiskError},

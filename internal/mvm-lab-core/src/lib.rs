@@ -1,7 +1,7 @@
 //! The lab: runs tests on clusters of virtual machines, injects faults and reports a verdict.
 //!
 //! A [`scenario::Scenario`] defines machines and steps. [`runner::run`] inspects the host, builds
-//! the [`lab::Lab`], runs the steps and writes a run folder. `mvm-machine` runs individual
+//! the [`lab::Lab`], runs the steps and writes a run folder. `mvm-machine-core` runs individual
 //! machines, and `mvm-fabric` provides the switch. This crate does not depend on the coordinator.
 //!
 //! In a plain test function, [`test_cluster`] does all of this in one call.

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, future::Future, pin::Pin, sync::Arc};
 
 use mvm_clock::Instant;
-use mvm_machine::cache::ContentKey;
+use mvm_machine_core::cache::ContentKey;
 use mvm_topology::Topology;
 
 use crate::{

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::Cache,
     process::{Keeper, PathGuard},
 };

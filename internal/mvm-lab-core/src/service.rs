@@ -15,7 +15,7 @@ use mvm_agent::client::{
     Agent, AgentError, ChannelEnd, ExitStatus, FollowedService, ServiceCommand, ServiceEvent,
 };
 use mvm_clock::Watched;
-use mvm_machine::console::{Console, LineSplitter};
+use mvm_machine_core::console::{Console, LineSplitter};
 use mvm_text::{listed, quoted};
 use mvm_topology::ServiceSpec;
 use tokio::task::JoinHandle;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{BYTES_MAX_DEFAULT, Cache, Entry, Freed, Shelf},
     container,
     data_disk::DATA_DISKS,

@@ -1,4 +1,4 @@
-//! The warm pool: ready machines of `mvm-machine` that can be connected to a lab's switch.
+//! The warm pool: ready machines of `mvm-machine-core` that can be connected to a lab's switch.
 //!
 //! A run opts in through [`EnvironmentOptions`](crate::environment::EnvironmentOptions), and runs
 //! in one process can share a pool. `machine` decides when to take a machine from it.
@@ -6,7 +6,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use mvm_fabric::Connection;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, CacheError},
     pool::{Cable, Pool, PoolError, PoolOptions},
 };

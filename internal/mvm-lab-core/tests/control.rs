@@ -23,7 +23,7 @@ use mvm_lab_core::{
     scenario::{Failure, Outcome, Run, Scenario},
     verdict::Verdict,
 };
-use mvm_machine::console::Said;
+use mvm_machine_core::console::Said;
 use mvm_topology::{MachineConfig, Topology};
 use support::{ALLOWED, signal};
 use tokio::sync::oneshot;

@@ -22,7 +22,7 @@ use mvm_lab_core::{
     lab::Lab,
     scenario::{Failure, Outcome, Run},
 };
-use mvm_machine::cache::Cache;
+use mvm_machine_core::cache::Cache;
 use mvm_topology::MemoryPlan;
 
 /// Enough to tell a leak from a beginning; a soak says how many in [`ROUNDS_VARIABLE`].

@@ -8,7 +8,7 @@ use mvm_lab_core::{
     event::{Event, LogLevel, Recorder},
     machine::Machine,
 };
-use mvm_machine::console::Console;
+use mvm_machine_core::console::Console;
 use parking_lot::Mutex as SyncMutex;
 use serde_json::{Value, json};
 

@@ -16,7 +16,7 @@ use mvm_lab_core::{
     machine::{Machine, MachineError},
     wait::ProbeResult,
 };
-use mvm_machine::qmp::QmpEvent;
+use mvm_machine_core::qmp::QmpEvent;
 use parking_lot::Mutex as SyncMutex;
 use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard, broadcast, watch};

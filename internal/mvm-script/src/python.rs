@@ -26,8 +26,8 @@ use mvm_lab_core::{
     scratch,
     verdict::Verdict,
 };
-use mvm_machine::path_variable;
-use mvm_machine::process::{Child, Exit, Keeper, PathGuard, ProcessError};
+use mvm_machine_core::path_variable;
+use mvm_machine_core::process::{Child, Exit, Keeper, PathGuard, ProcessError};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},

@@ -13,7 +13,7 @@ use mvm_lab_core::{
     scenario::Run,
     verdict::Verdict,
 };
-use mvm_machine::cache::ContentKey;
+use mvm_machine_core::cache::ContentKey;
 use parking_lot::Mutex as SyncMutex;
 use serde_json::Value;
 

@@ -21,7 +21,7 @@ use mvm_agent::{
     client::{AgentError, ChannelEnd, Share},
     protocol::SHARED_FOLDER,
 };
-use mvm_machine::machine::Stream;
+use mvm_machine_core::machine::Stream;
 use mvm_text::quoted;
 use rustix::io::Errno;
 

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_machine::cache::{Cache, ContentKey};
+use mvm_machine_core::cache::{Cache, ContentKey};
 use rustix::fs::{FileType, Stat, StatVfs};
 
 const BLOCK_BYTES: i64 = 4096;

@@ -9,7 +9,7 @@ use std::{
     str::FromStr,
 };
 
-use mvm_machine::machine::{MacAddress, Mtu};
+use mvm_machine_core::machine::{MacAddress, Mtu};
 use mvm_text::quoted;
 
 /// A network interface of a machine.

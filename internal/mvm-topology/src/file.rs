@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_machine::machine::Mtu;
+use mvm_machine_core::machine::Mtu;
 use mvm_text::{listed, quoted};
 use schemars::{JsonSchema, Schema, schema_for};
 use serde::{Deserialize, Deserializer, de::Error as _};

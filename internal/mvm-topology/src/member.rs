@@ -1,6 +1,6 @@
 //! A machine with its number, network interfaces and image.
 
-use mvm_machine::{cache::ContentKey, machine::Mtu};
+use mvm_machine_core::{cache::ContentKey, machine::Mtu};
 
 use crate::{
     card::{Card, card_name},

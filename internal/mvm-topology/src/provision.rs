@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn changes_can_be_kept_in_every_folder_on_the_disk() {
-        let layers = mvm_machine::data_disk::DataDisk::layers();
+        let layers = mvm_machine_core::data_disk::DataDisk::layers();
         for folder in layers.folders.iter().chain(&layers.plain) {
             assert!(ROOT_DISK_FOLDERS.contains(&folder.as_str()), "{folder}");
         }

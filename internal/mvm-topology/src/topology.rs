@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_machine::machine::Mtu;
+use mvm_machine_core::machine::Mtu;
 
 use crate::{
     container::Container,

@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::FutureExt;
 use mvm_clock::timeout;
-use mvm_machine::process::{Child, Exit, Keeper, ProcessError};
+use mvm_machine_core::process::{Child, Exit, Keeper, ProcessError};
 use mvm_text::{duration::show, quoted};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader},

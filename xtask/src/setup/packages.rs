@@ -269,7 +269,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    use mvm_machine::host::{HostView, survey};
+    use mvm_machine_core::host::{HostView, survey};
 
     use super::{PACKAGES, Purpose};
 

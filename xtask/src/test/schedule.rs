@@ -43,7 +43,7 @@ impl Load {
             }
             // Their nodes and servers are processes.
             ("mvm-ci", "clients" | "commands" | "workflows") | (_, "lib") => Self::Light,
-            ("mvm-ci" | "mvm-lab-core" | "mvm-machine" | "mvm-test", _)
+            ("mvm-ci" | "mvm-lab-core" | "mvm-machine-core" | "mvm-test", _)
             | ("mvm-yardstick", "hunt") => Self::Machines,
             _ => Self::Light,
         }

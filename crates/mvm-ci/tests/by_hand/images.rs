@@ -7,7 +7,7 @@ use std::{
     process::{Command, Output},
 };
 
-use mvm_machine::{cache::Cache, image::IMAGES};
+use mvm_machine_core::{cache::Cache, image::IMAGES};
 
 /// Makes a cache that has what the user's has, but for images: they are built without a network.
 fn cache_without_images(folder: &Path) {

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
-use mvm_machine::cache::Cache;
+use mvm_machine_core::cache::Cache;
 
 /// Runs the program in `folder`, whose subfolder `home` is the home. Returns whether it succeeded, and both of its outputs.
 fn run(folder: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> (bool, String) {

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Output},
 };
 
-use mvm_machine::{cache::Cache, debian::ROOTS};
+use mvm_machine_core::{cache::Cache, debian::ROOTS};
 
 fn write(folder: &Path, name: &str, script: &str) {
     let topology = "[machines.one]\nmemory_mib = 128\n";

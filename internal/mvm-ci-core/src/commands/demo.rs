@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use mvm_lab_core::{
     environment::UnfitError, report, run_folder::shell_line, runner, verdict::Verdict,
 };
-use mvm_machine::host::{HostView, Installer, survey};
+use mvm_machine_core::host::{HostView, Installer, survey};
 
 use super::{doctor, run};
 use crate::{cli::DemoArgs, command_error::CommandResult};

@@ -4,7 +4,7 @@ use std::{io::Write, process::ExitCode, sync::Arc};
 
 use mvm_exec::{Isolation, Kind};
 use mvm_lab_core::verdict::Verdict;
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator,
     cache::{Cache, CacheError},
     host::{self, Finding, HostView, Installer, State, Survey, survey},

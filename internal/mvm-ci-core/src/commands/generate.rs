@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::symlink, path::Path, process::ExitCode};
 
 use clap::CommandFactory;
 use clap_complete::Shell;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::Cache,
     guests, image,
     kernel::{Kernel, KernelSource, Origin},

@@ -11,7 +11,7 @@ use mvm_lab_core::{
     environment::{ReadyImage, build_images},
     storage,
 };
-use mvm_machine::cache::{Cache, Entry, Freed};
+use mvm_machine_core::cache::{Cache, Entry, Freed};
 use mvm_text::counted;
 use mvm_topology::{Container, ImageKind};
 use serde_json::json;

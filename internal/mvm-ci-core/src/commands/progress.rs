@@ -1,5 +1,5 @@
 //! The log of the lab's commands: plain lines, and on a terminal a spinner for each
-//! [`mvm_machine::status::Status`].
+//! [`mvm_machine_core::status::Status`].
 
 use std::{
     collections::HashMap,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use mvm_machine::status;
+use mvm_machine_core::status;
 use tracing::{
     Event, Level, Subscriber,
     field::Field,
@@ -35,9 +35,10 @@ use super::{
 use crate::log_filter;
 
 const TICK: Duration = Duration::from_millis(120);
-const LINES: &str = "warn,mvm_machine::debian=info,mvm_lab_core::container=info";
+const LINES: &str = "warn,mvm_machine_core::debian=info,mvm_lab_core::container=info";
 /// Omits the phases of an image build, which a spinner already shows.
-const LINES_BESIDE_SPINNERS: &str = "warn,mvm_machine::debian=info,mvm_machine::debian::phase=off";
+const LINES_BESIDE_SPINNERS: &str =
+    "warn,mvm_machine_core::debian=info,mvm_machine_core::debian::phase=off";
 
 /// Whether a command may draw spinners. It must not if it prints JSON, or has a prompt.
 #[derive(Clone, Copy)]

@@ -10,7 +10,7 @@ use mvm_lab_core::{
     run_folder::shell_line,
     runner::{Report, RunOptions},
 };
-use mvm_machine::accelerator::Accelerator;
+use mvm_machine_core::accelerator::Accelerator;
 use rustix::io::Errno;
 
 pub(super) use super::live::live;

@@ -16,7 +16,7 @@ use mvm_lab_core::{
     simulation::OriginalRun,
     verdict::Verdict,
 };
-use mvm_machine::status::Status;
+use mvm_machine_core::status::Status;
 use mvm_text::{counted, duration::show};
 use mvm_workload_core::{
     faults::PlannedFault,

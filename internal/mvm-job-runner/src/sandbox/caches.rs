@@ -9,7 +9,7 @@ use std::{
 
 use mvm_disk::Layer;
 use mvm_lab_core::ExitStatus;
-use mvm_machine::data_disk::DataDisk;
+use mvm_machine_core::data_disk::DataDisk;
 
 use super::{Sandbox, SandboxError, host_error};
 

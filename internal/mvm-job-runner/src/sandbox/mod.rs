@@ -35,7 +35,7 @@ use mvm_lab_core::{
     seed::Seed,
     wait::POLL_INTERVAL,
 };
-use mvm_machine::{accelerator::Accelerator, cache::Lease, data_disk::DataDisk};
+use mvm_machine_core::{accelerator::Accelerator, cache::Lease, data_disk::DataDisk};
 use mvm_topology::{Container, Content, Hook, MachineConfig, Mount, ServiceStart, Topology};
 use rustix::process::Signal;
 

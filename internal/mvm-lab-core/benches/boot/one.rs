@@ -8,7 +8,7 @@ use std::{
 
 use super::print;
 use mvm_agent::{boot::PROBE_WORD, client::Identity};
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator::{self, Accelerator},
     cache::{Cache, ContentKey},
     console::Console,

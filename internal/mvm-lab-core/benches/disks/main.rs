@@ -16,7 +16,7 @@ use std::{
 };
 
 use mvm_agent::client::Agent;
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator,
     cache::Cache,
     console::Console,

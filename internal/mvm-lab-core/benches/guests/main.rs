@@ -23,7 +23,7 @@ use mvm_lab_core::{
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
     verdict::Verdict,
 };
-use mvm_machine::machine::Mtu;
+use mvm_machine_core::machine::Mtu;
 use mvm_topology::{ImageContents, MachineConfig, SegmentConfig, ServiceSpec, Topology};
 
 /// Where a child's QEMU finds `vde_switch`, and how a child is told to measure.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{Accelerator, Loaded, MachineSpec, Memory, SavedState, unconnected},
     qmp::StateMemory,
 };
@@ -69,7 +69,7 @@ pub(super) async fn separate(
 mod tests {
     use std::{os::fd::AsFd, sync::Arc, time::Instant};
 
-    use mvm_machine::{
+    use mvm_machine_core::{
         cache::Cache,
         console::Console,
         host::{self, HostView},

@@ -32,7 +32,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::AgentError;
 use mvm_fabric::{CaptureError, RestoreError, Stopped};
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, ContentKey, Lease},
     data_disk::DataDisk,
     files::FileError,

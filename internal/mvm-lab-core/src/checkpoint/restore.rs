@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use mvm_clock::Instant;
 use mvm_fabric::Switch;
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{Loaded, MachineSpec, Memory, SavedState},
     qmp::StateMemory,
 };

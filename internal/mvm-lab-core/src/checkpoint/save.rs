@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::{join_all, try_join_all};
 use mvm_fabric::SwitchState;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::ContentKey,
     data_disk::DataDisk,
     files,
@@ -442,7 +442,7 @@ fn parted<'a>(
         .filter_map(|subject| Some((subject.machine, subject.parted.as_ref()?)))
 }
 
-fn monitor(machine: &Machine, source: mvm_machine::qmp::QmpError) -> CheckpointError {
+fn monitor(machine: &Machine, source: mvm_machine_core::qmp::QmpError) -> CheckpointError {
     CheckpointError::Monitor {
         machine: machine.name().to_owned(),
         source,

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, ContentKey},
     files::FileError,
 };

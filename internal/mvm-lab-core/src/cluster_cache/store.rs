@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, ContentKey, Workspace},
     files::{self, FileError},
 };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mvm_agent::container::CONTENT;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, ContentKey},
     files::FileError,
 };

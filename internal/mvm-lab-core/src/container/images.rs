@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, Entry, Freed},
     container::{ROOTS, Root, RootError},
     status::Status,

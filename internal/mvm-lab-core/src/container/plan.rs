@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use mvm_agent::container::{Mount, Plan, Process, Source};
-use mvm_machine::cache::ContentKey;
+use mvm_machine_core::cache::ContentKey;
 use mvm_oci::Config;
 use mvm_text::quoted;
 use mvm_topology::{Container, Content, MachineConfig};

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     process::{Keeper, PathGuard},
     stepping::Conductor,
 };

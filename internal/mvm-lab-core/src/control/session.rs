@@ -3,7 +3,7 @@
 use std::io;
 
 use mvm_agent::client::{self, AgentError, Event, ExitStatus, Running, Stdin, TerminalInput};
-use mvm_machine::console::{Listener, Said};
+use mvm_machine_core::console::{Listener, Said};
 use mvm_text::counted;
 use tokio::{
     io::{AsyncWriteExt, BufReader},
@@ -172,7 +172,7 @@ impl FrameSink for Option<Stdin> {
 }
 
 pub(super) struct ConsoleSession {
-    console: mvm_machine::console::Console,
+    console: mvm_machine_core::console::Console,
     listener: Listener,
     /// The past lines, until they have been sent.
     before: Option<Vec<String>>,
@@ -193,7 +193,7 @@ impl ConsoleSession {
 }
 
 impl Session for ConsoleSession {
-    type Input = mvm_machine::console::Console;
+    type Input = mvm_machine_core::console::Console;
 
     fn input(&mut self) -> Self::Input {
         self.console.clone()
@@ -216,7 +216,7 @@ impl Session for ConsoleSession {
     }
 }
 
-impl FrameSink for mvm_machine::console::Console {
+impl FrameSink for mvm_machine_core::console::Console {
     async fn deliver(&mut self, frame: Frame) {
         match frame {
             // Input to a machine that is off is discarded.

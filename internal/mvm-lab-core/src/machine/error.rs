@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 use mvm_agent::client::AgentError;
 use mvm_fabric::AttachError;
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{BootError, LaunchError},
     process::Exit,
     qmp::QmpError,

@@ -3,7 +3,7 @@
 //! Files from the topology, and files left from an earlier start, are reloaded before services
 //! start.
 
-use mvm_machine::data_disk::{DataDisk, LAYERS_MOUNT_POINT};
+use mvm_machine_core::data_disk::{DataDisk, LAYERS_MOUNT_POINT};
 
 use super::{Machine, MachineError};
 use crate::event::Event;

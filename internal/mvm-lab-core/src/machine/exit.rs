@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use mvm_clock::timeout;
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{Running, Stopped},
     process::Exit,
     qmp::QmpError,

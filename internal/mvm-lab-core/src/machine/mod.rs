@@ -1,7 +1,7 @@
 //! A machine of the lab, and the operations that a scenario performs on it.
 //!
 //! `state` defines its lifecycle and locking, and `start`, `shutdown` and `exit` make the
-//! transitions. `mvm-machine` runs QEMU, and [`crate::lab`] operates on several machines.
+//! transitions. `mvm-machine-core` runs QEMU, and [`crate::lab`] operates on several machines.
 
 mod client_port;
 mod commands;
@@ -35,7 +35,7 @@ use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Agent, AgentError};
 use mvm_clock::Watched;
 use mvm_fault_core::FaultId;
-use mvm_machine::{
+use mvm_machine_core::{
     data_disk::DataDisk,
     machine::{MachineSpec, MemoryUse, Running},
     process::PathGuard,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mvm_agent::client::Output;
-use mvm_machine::data_disk::DataDisk;
+use mvm_machine_core::data_disk::DataDisk;
 use mvm_topology::{GuestContent, GuestFile, MachineConfig, router_commands};
 
 use super::{Machine, MachineError, commands::COMMAND_TIMEOUT, units::aliases};

@@ -8,7 +8,7 @@ use std::{io, os::fd::OwnedFd};
 use mvm_agent::client::{Identity, Interface};
 use mvm_fabric::Connection;
 use mvm_gateway::{GUEST, Gateway, NAME_SERVER, PREFIX, Policy, ROUTER};
-use mvm_machine::machine::MacAddress;
+use mvm_machine_core::machine::MacAddress;
 
 use super::{Machine, MachineError, START, container::dummy_interface};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{Memory, Running, Stopped},
     process::Exit,
 };

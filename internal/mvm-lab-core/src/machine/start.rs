@@ -5,7 +5,7 @@ use std::{io, os::fd::OwnedFd, path::PathBuf};
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{Identity, Interface};
 use mvm_clock::{Instant, on_host};
-use mvm_machine::{
+use mvm_machine_core::{
     boot_tokens,
     data_disk::DataDisk,
     files,

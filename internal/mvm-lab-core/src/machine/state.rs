@@ -7,7 +7,7 @@ use std::{mem, sync::Arc};
 
 use mvm_agent::client::Agent;
 use mvm_gateway::Gateway;
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{MachineSpec, Running},
     process::{Exit, Held},
     qmp::QmpEvent,

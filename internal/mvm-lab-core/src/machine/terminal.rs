@@ -1,7 +1,7 @@
 //! Interactive access to a machine: terminals, piped commands and the serial console.
 
 use mvm_agent::client::{Agent, Running};
-use mvm_machine::console::Console;
+use mvm_machine_core::console::Console;
 
 use super::{Machine, MachineError};
 

@@ -47,7 +47,7 @@ use mvm_fabric::{
     AttachError, ChangeError, Link, LinkError, Links, Scope, Stopped, Switch, SwitchOptions, Vlan,
 };
 use mvm_fault_core::FaultId;
-use mvm_machine::{descriptors, stepping::Conductor};
+use mvm_machine_core::{descriptors, stepping::Conductor};
 use mvm_topology::{LinkPlan, Member, PlanError, SegmentConfig};
 use parking_lot::Mutex;
 use wiring::{Edge, SegmentPort, Wiring};

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, ContentKey},
     elf::find_program,
     files::FileError,

@@ -11,7 +11,7 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use mvm_clock::Instant;
-use mvm_machine::stepping::Conductor;
+use mvm_machine_core::stepping::Conductor;
 use mvm_text::quoted;
 use mvm_topology::Topology;
 

@@ -3,7 +3,7 @@
 //! The checkpoint is valid only for the same topology, images, QEMU and executable, since another
 //! build may prepare differently. If it is unusable for any reason, the run continues without it.
 
-use mvm_machine::cache::{CacheError, ContentKey, Workspace};
+use mvm_machine_core::cache::{CacheError, ContentKey, Workspace};
 use mvm_topology::{MemoryPlan, Topology};
 
 use super::RunFactory;

@@ -18,7 +18,7 @@ use mvm_agent::{
     client::{Command, Identity},
     protocol::SHARED_FOLDER,
 };
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator::Accelerator,
     cache::{ContentKey, Lease},
     console::Console,

@@ -1,6 +1,6 @@
 //! Deterministic runs, which run the lab on a thread with a virtual clock.
 //!
-//! `mvm_machine::stepping` steps the machines, switch and disks. This module rejects
+//! `mvm_machine_core::stepping` steps the machines, switch and disks. This module rejects
 //! nondeterministic settings, and `replay` records and compares runs. See `docs/deterministic.md`.
 
 mod clients;
@@ -8,7 +8,7 @@ mod clients;
 use std::{io, path::PathBuf, sync::Arc};
 
 use async_recursion::async_recursion as boxed;
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator::Accelerator,
     stepping::{
         self, Hurry,

@@ -313,7 +313,7 @@ fn preparing_is_done_once_and_again_when_its_checkpoint_is_damaged() {
 
 /// Cuts a memory file of the checkpoint that was used last.
 fn damage_newest_checkpoint_of(file: &str) -> std::path::PathBuf {
-    let cache = mvm_machine::cache::Cache::for_user().unwrap();
+    let cache = mvm_machine_core::cache::Cache::for_user().unwrap();
     let checkpoints = std::fs::read_dir(cache.root().join("checkpoints")).unwrap();
     let used = |path: &std::path::PathBuf| path.metadata().unwrap().modified().unwrap();
     let newest = checkpoints

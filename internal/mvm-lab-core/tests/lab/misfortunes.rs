@@ -21,7 +21,7 @@ use mvm_lab_core::{
     machine::MachineError,
     scenario::{Failure, Outcome, Run},
 };
-use mvm_machine::{cache::Cache, snapshot::sealed};
+use mvm_machine_core::{cache::Cache, snapshot::sealed};
 use mvm_topology::{MachineConfig, MemoryPlan, Topology};
 
 use crate::support::{ALLOWED, check, signal, two_machines};

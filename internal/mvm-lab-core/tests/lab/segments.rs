@@ -8,7 +8,7 @@ use mvm_lab_core::{
     network::Cause,
     scenario::{Outcome, Run, ScenarioFuture},
 };
-use mvm_machine::machine::Mtu;
+use mvm_machine_core::machine::Mtu;
 use mvm_topology::{MachineConfig, Route, SegmentConfig, Topology};
 use tokio::{io::AsyncWriteExt, net::TcpListener};
 

@@ -10,7 +10,7 @@ use mvm_lab_core::{
     lab::StartBy,
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
 };
-use mvm_machine::{
+use mvm_machine_core::{
     cache::{Cache, Shelf},
     debian::ROOTS,
     image::IMAGES,

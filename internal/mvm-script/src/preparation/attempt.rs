@@ -12,7 +12,7 @@ use std::{
 };
 
 use mvm_lab_core::{cluster_cache::FormationRequest, scenario::Outcome};
-use mvm_machine::cache::{ContentKey, Workspace};
+use mvm_machine_core::cache::{ContentKey, Workspace};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};

@@ -1,7 +1,7 @@
 //! The results of a script's earlier runs, which decide the record to replay first and whether a
 //! checkpoint is worth taking.
 
-use mvm_machine::cache::ContentKey;
+use mvm_machine_core::cache::ContentKey;
 use serde::{Deserialize, Serialize};
 
 /// One miss may come from an edited file. After this many in a row, the script is taken to differ

@@ -21,7 +21,7 @@ use mvm_lab_core::{
     cluster_cache::{ClusterStore, uncacheable_reason},
     scenario::Run,
 };
-use mvm_machine::cache::ContentKey;
+use mvm_machine_core::cache::ContentKey;
 
 pub(super) use self::attempt::ScriptAttempt;
 use self::{attempt::ReplayMiss, history::ReplayHistory, record::PreparationRecord};

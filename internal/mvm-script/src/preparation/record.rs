@@ -8,7 +8,7 @@ use std::{
 
 use mvm_fault_core::{Fault, FaultId};
 use mvm_lab_core::checkpoint::{self, Checkpoint, blocking};
-use mvm_machine::cache::{Cache, ContentKey, KeyBuilder};
+use mvm_machine_core::cache::{Cache, ContentKey, KeyBuilder};
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{MachineVerb, NetworkVerb, RequestResult, ScriptRequest, TestVerb};

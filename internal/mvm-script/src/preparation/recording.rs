@@ -1,6 +1,6 @@
 //! Builds a record. Each error is the reason why the preparation cannot be cached.
 
-use mvm_machine::cache::{ContentKey, Workspace};
+use mvm_machine_core::cache::{ContentKey, Workspace};
 use serde_json::Value;
 
 use super::record::{ConsoleRecord, Exchange, PreparationRecord};

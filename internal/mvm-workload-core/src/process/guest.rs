@@ -8,7 +8,7 @@ use std::{
 
 use mvm_agent::client::{AgentError, Command, Event, ExitStatus, Running, Stdin};
 use mvm_clock::Watched;
-use mvm_machine::process::Exit;
+use mvm_machine_core::process::Exit;
 use tokio::{
     io::{AsyncWriteExt, DuplexStream, duplex},
     task::JoinSet,

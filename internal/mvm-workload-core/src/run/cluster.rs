@@ -12,7 +12,7 @@ use mvm_lab_core::{
     scenario::{Failure, Outcome, Run},
     simulation::ClientMachine,
 };
-use mvm_machine::cache::Cache;
+use mvm_machine_core::cache::Cache;
 
 use super::{
     downgrade_to_unknown, inputs, ports, setup_failure, status::with_wait_status, unknown,

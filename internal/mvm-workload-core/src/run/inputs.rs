@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_machine::cache::Cache;
+use mvm_machine_core::cache::Cache;
 use mvm_topology::ClientPlan;
 
 use crate::spec::Spec;

@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use mvm_check_core::checkers::Settings;
 use mvm_clock::{sleep, timeout};
 use mvm_lab_core::{run_folder::shell_line, scenario::Run};
-use mvm_machine::status::Status;
+use mvm_machine_core::status::Status;
 use mvm_text::duration::show;
 
 use crate::{

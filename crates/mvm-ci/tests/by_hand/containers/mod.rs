@@ -14,7 +14,7 @@ use std::{
     process::{Command, Output},
 };
 
-use mvm_machine::{cache::Cache, image};
+use mvm_machine_core::{cache::Cache, image};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -16,7 +16,7 @@ use mvm_lab_core::{
     seed::Seed,
     verdict::Verdict,
 };
-use mvm_machine::status::Status;
+use mvm_machine_core::status::Status;
 use mvm_text::{counted, duration::show, listed};
 use mvm_workload_core::hunt::{FAULT_STEP, Hunt};
 

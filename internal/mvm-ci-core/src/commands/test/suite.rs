@@ -20,7 +20,7 @@ use mvm_lab_core::{
     seed::Seed,
     verdict::Verdict,
 };
-use mvm_machine::{cache::Cache, pool::Pool};
+use mvm_machine_core::{cache::Cache, pool::Pool};
 
 use super::{
     super::{deterministic, run, workload::Test},

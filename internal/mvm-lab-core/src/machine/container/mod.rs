@@ -15,7 +15,7 @@ use mvm_agent::{
     client::{Identity, Interface},
     container::RESOLVER,
 };
-use mvm_machine::data_disk::DataDisk;
+use mvm_machine_core::data_disk::DataDisk;
 use mvm_oci::Image;
 use mvm_topology::Container;
 use tokio::sync::Mutex;

@@ -9,7 +9,7 @@ use mvm_agent::{
     container::{PID_FILE, Restart},
 };
 use mvm_clock::sleep;
-use mvm_machine::status::Status;
+use mvm_machine_core::status::Status;
 use mvm_text::duration::show;
 use mvm_topology::{Container, Hook};
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use mvm_clock::Instant;
-use mvm_machine::machine::Running;
+use mvm_machine_core::machine::Running;
 
 use crate::machine::Machine;
 

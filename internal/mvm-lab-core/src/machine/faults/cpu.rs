@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use mvm_clock::{Instant, sleep};
 use mvm_fault_core::Fault;
-use mvm_machine::{machine::Running, process::Brake};
+use mvm_machine_core::{machine::Running, process::Brake};
 use tokio::task::JoinHandle;
 
 use super::state::MachineSetting;

@@ -8,7 +8,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::FutureExt;
 use mvm_disk::{Choice, IoErrors, Likelihood, Operation, WriteSummary};
 use mvm_fault_core::Fault;
-use mvm_machine::{
+use mvm_machine_core::{
     data_disk::{DataDisk, DataDiskError},
     qmp::QmpEvent,
 };

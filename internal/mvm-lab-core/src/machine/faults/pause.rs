@@ -5,7 +5,7 @@
 
 use async_recursion::async_recursion as boxed;
 use mvm_fault_core::Fault;
-use mvm_machine::machine::Running;
+use mvm_machine_core::machine::Running;
 
 use super::state::MachineSetting;
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::fs::OpenOptions;
 
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{BootError, Booting, Memory},
     process::Exit,
 };

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_machine::{
+use mvm_machine_core::{
     cache::Cache,
     snapshot::{SNAPSHOTS, Snapshot},
 };

@@ -6,7 +6,7 @@
 use std::{fs::File, io, net::IpAddr, os::fd::OwnedFd, time::Duration};
 
 use mvm_agent::client::{Agent, Identity, Interface};
-use mvm_machine::{
+use mvm_machine_core::{
     machine::{
         Booting, Gateway, Loaded, MacAddress, MachineSpec, Memory, Mtu, Nic, Running, SavedState,
         unconnected,

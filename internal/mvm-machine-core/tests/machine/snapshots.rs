@@ -7,7 +7,7 @@ use std::{
 };
 
 use mvm_agent::client::Agent;
-use mvm_machine::{
+use mvm_machine_core::{
     data_disk::DataDisk,
     machine::{Booting, MachineSpec, Nic, Running},
     snapshot::{Obtained, SNAPSHOTS, Snapshot},

@@ -17,7 +17,7 @@ const PHASES: &[(&str, &str)] = &[
     ("I: creating tarball", "packing"),
 ];
 /// The target of the log lines for phases. A terminal shows them as a status instead.
-pub(super) const TARGET: &str = "mvm_machine::debian::phase";
+pub(super) const TARGET: &str = "mvm_machine_core::debian::phase";
 /// Nobody wants to know sooner.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Far more than is said between two looks. A longer line would end the telling, and nothing else.

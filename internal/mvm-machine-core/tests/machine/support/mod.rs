@@ -6,7 +6,7 @@ use std::{
 };
 
 use mvm_agent::client::{Identity, Interface};
-use mvm_machine::{
+use mvm_machine_core::{
     accelerator::{self, Accelerator},
     boot_tokens::{self, BootToken},
     cache::Cache,

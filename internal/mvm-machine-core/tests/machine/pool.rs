@@ -10,7 +10,7 @@ use std::{
 };
 
 use mvm_agent::client::Agent;
-use mvm_machine::{
+use mvm_machine_core::{
     cache::Cache,
     data_disk::DataDisk,
     machine::{MachineSpec, Memory, Nic},
@@ -306,7 +306,8 @@ async fn another_kind_is_none_and_is_kept_from_then_on() {
     assert!(pool.take(&other).await.is_some());
     drop(pool);
     let key = Snapshot::key(&host.cache, &other).unwrap();
-    host.cache.remove(mvm_machine::snapshot::SNAPSHOTS, &key);
+    host.cache
+        .remove(mvm_machine_core::snapshot::SNAPSHOTS, &key);
 }
 
 #[tokio::test]

@@ -8,7 +8,6 @@ pub mod host;
 pub mod agent_binary;
 pub mod apt;
 pub mod cache;
-#[doc(hidden)]
 pub mod container;
 pub mod data_disk;
 pub mod deb;
@@ -20,9 +19,7 @@ pub mod guests;
 pub mod image;
 pub mod kept_disk;
 pub mod kernel;
-#[doc(hidden)]
 pub mod path_variable;
-#[doc(hidden)]
 pub mod status;
 
 mod codec;
@@ -40,7 +37,6 @@ pub mod pool;
 pub mod process;
 pub mod qmp;
 pub mod snapshot;
-#[doc(hidden)]
 pub mod stepping;
 
 mod build_machine;
