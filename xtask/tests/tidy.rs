@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used)]
 
 #[path = "../src/test/full/scenarios.rs"]
+#[allow(dead_code, reason = "only the names are read here")]
 mod full_tier;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -113,14 +113,14 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
 fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, build: Build) -> Part {
     let mut test = match build {
         Build::Containers => with_registry(program),
-        Build::Nothing | Build::Hiqlite | Build::P2p | Build::Packages => in_root(program),
+        Build::Nothing | Build::Script(_) | Build::P2p | Build::Packages => in_root(program),
     };
     // With more jobs, which are the default on large hosts, lines may have a prefix before the verdict.
     test.args(["test", name, "--jobs", "1", "--runs"]).arg(runs);
     let (builds, limit) = match build {
         Build::Nothing => (Vec::new(), TEST_LIMIT),
         Build::Containers => (vec![images()], TEST_LIMIT),
-        Build::Hiqlite => (vec![hiqlite()], LONG_LIMIT),
+        Build::Script(path) => (vec![script(path)], LONG_LIMIT),
         Build::P2p => (vec![relay(), with_p2p()], LONG_LIMIT),
         Build::Packages => {
             let lower = package(&["--version-suffix", "~1"]);
@@ -151,9 +151,9 @@ fn with_registry(program: &Path) -> Command {
     command
 }
 
-fn hiqlite() -> Command {
+fn script(path: &str) -> Command {
     let mut command = in_root("sh");
-    command.arg("xtask/src/test/full/hiqlite.sh");
+    command.arg(path);
     command
 }
 

@@ -6,11 +6,14 @@ pub(super) enum Build {
     Nothing,
     /// Container images, which a registry on loopback serves during the test.
     Containers,
-    Hiqlite,
+    /// Whatever this script for `sh` builds. It runs in the workspace's root.
+    Script(&'static str),
     /// mvm-ci with the feature `p2p`, and a relay.
     P2p,
     Packages,
 }
+
+const HIQLITE: &str = "xtask/src/test/full/hiqlite.sh";
 
 /// The folders of `scenarios/`, each with the verdict that `mvm-ci test` must print. Those with long builds come last.
 pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
@@ -28,7 +31,7 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("containers/etcd", "passed", Build::Containers),
     ("containers/postgres-java", "passed", Build::Containers),
     ("containers/redis", "failed", Build::Containers),
-    ("hiqlite", "passed", Build::Hiqlite),
+    ("hiqlite", "passed", Build::Script(HIQLITE)),
     ("p2p", "passed", Build::P2p),
     ("install-bookworm", "passed", Build::Packages),
     ("install-trixie", "passed", Build::Packages),
