@@ -6,37 +6,43 @@
   outputs =
     { nixpkgs, ... }:
     let
-      system = "x86_64-linux";
-      pkgs = nixpkgs.legacyPackages.${system};
-      mvm-ci = pkgs.callPackage ./nix/package.nix { };
+      forEachSystem = output: {
+        aarch64-linux = output nixpkgs.legacyPackages.aarch64-linux;
+        x86_64-linux = output nixpkgs.legacyPackages.x86_64-linux;
+      };
+      package = pkgs: pkgs.callPackage ./nix/package.nix { };
     in
     {
-      packages.${system}.default = mvm-ci;
+      packages = forEachSystem (pkgs: {
+        default = package pkgs;
+      });
 
       nixosModules.default = ./nix/module.nix;
 
-      checks.${system} = {
-        inherit mvm-ci;
+      checks = forEachSystem (pkgs: {
+        mvm-ci = package pkgs;
         simple-network = import ./tests/simple-network-test.nix { inherit pkgs; };
         vm-cluster = import ./tests/vm-cluster-test.nix { inherit pkgs; };
-      };
+      });
 
-      devShells.${system}.default = pkgs.mkShell {
-        packages = [
-          pkgs.cargo
-          pkgs.clippy
-          pkgs.rustc
-          pkgs.rustfmt
-          # What tests and scenarios start.
-          pkgs.e2fsprogs
-          pkgs.python3
-          pkgs.qemu_kvm
-          # For the public client of workflows, in tests.
-          pkgs.openssl
-          pkgs.pkg-config
-        ];
-        # The agent that runs in machines is static.
-        LIBRARY_PATH = "${pkgs.glibc.static}/lib";
-      };
+      devShells = forEachSystem (pkgs: {
+        default = pkgs.mkShell {
+          packages = [
+            pkgs.cargo
+            pkgs.clippy
+            pkgs.rustc
+            pkgs.rustfmt
+            # What tests and scenarios start.
+            pkgs.e2fsprogs
+            pkgs.python3
+            pkgs.qemu_kvm
+            # For the public client of workflows, in tests.
+            pkgs.openssl
+            pkgs.pkg-config
+          ];
+          # The agent that runs in machines is static.
+          LIBRARY_PATH = "${pkgs.glibc.static}/lib";
+        };
+      });
     };
 }

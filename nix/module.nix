@@ -59,6 +59,8 @@ in
     systemd.packages = [ cfg.package ];
     systemd.services.mvm-ci = {
       wantedBy = [ "multi-user.target" ];
+      # Checkouts need git, and machines need QEMU. The default `PATH` of a service has neither.
+      path = [ "/run/current-system/sw" ];
       serviceConfig = {
         # The first takes back the command of the unit.
         ExecStart = [

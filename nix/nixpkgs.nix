@@ -7,4 +7,8 @@ let
     sha256 = locked.narHash;
   };
 in
-import source { system = "x86_64-linux"; }
+# Without the user's own settings, as in a flake.
+import source {
+  config = { };
+  overlays = [ ];
+}

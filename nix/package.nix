@@ -29,6 +29,8 @@ let
     cargoLock.lockFile = ../Cargo.lock;
     # Its C libraries are those that its crates bring.
     dontCargoUseSystemLibs = true;
+    # Plain cargo, which xtask/tests/nix/build.rs can run too.
+    auditable = false;
     # Tests boot machines, for which they fetch Debian's packages.
     doCheck = false;
   };
@@ -61,6 +63,7 @@ rustPlatform.buildRustPackage (
     buildFeatures = [ "p2p" ];
     env.MVM_AGENT_BINARY = "${agent}/bin/mvm-agent";
     nativeBuildInputs = [ installShellFiles ];
+    passthru = { inherit agent; };
 
     # Where jobs find programs: NixOS has none in the folders of other systems.
     postPatch = ''
@@ -84,7 +87,10 @@ rustPlatform.buildRustPackage (
         lib.licenses.asl20
       ];
       mainProgram = "mvm-ci";
-      platforms = [ "x86_64-linux" ];
+      platforms = [
+        "aarch64-linux"
+        "x86_64-linux"
+      ];
     };
   }
 )

@@ -1,4 +1,4 @@
-# What our files use of nixpkgs, to evaluate them without it (xtask/tests/nix.rs). Nothing here can be built.
+# What our files use of nixpkgs, to evaluate them without it (xtask/tests/nix). Nothing here can be built.
 
 let
   lib = import ./lib.nix;

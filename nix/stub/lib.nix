@@ -149,7 +149,7 @@ in
       let
         missing = filter (path: !pathExists path) fileset;
       in
-      if missing == [ ] then root else throw "${toString (head missing)} does not exist";
+      if missing == [ ] then { inherit root fileset; } else throw "${toString (head missing)} does not exist";
   };
 
   genAttrs =

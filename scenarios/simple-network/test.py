@@ -10,6 +10,9 @@ for node in machines:
     node.wait_for_unit("page.service")
     node.wait_for_open_port(3020)
 
+# NixOS does not flush the accounts that its first boot creates, and this machine will crash.
+node3.succeed("sync")
+
 with subtest("every machine has its name and address"):
     for number, node in enumerate(machines, start=1):
         t.assertEqual(node.succeed("hostname").strip(), node.name)

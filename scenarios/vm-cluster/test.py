@@ -27,6 +27,9 @@ for node in machines:
     node.wait_for_open_port(3020)
     node.wait_for_open_port(27288)
 
+# NixOS does not flush the accounts that its first boot creates, and this machine will crash.
+node3.succeed("sync")
+
 with subtest("the cluster forms"):
     for node in machines:
         node.wait_until_succeeds(f"{CURL} http://localhost:3020/ready", timeout=120)

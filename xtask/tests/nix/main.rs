@@ -3,6 +3,8 @@
 // Helpers of tests may unwrap as tests do, and what is skipped is said where the output goes.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod build;
+
 use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
@@ -49,7 +51,9 @@ fn check(expression: &str, expected: Expect) {
     let expression = format!(
         "let
           pkgs = import ./nix/stub;
-          flake = (import ./flake.nix).outputs {{ nixpkgs.legacyPackages.x86_64-linux = pkgs; }};
+          flake = (import ./flake.nix).outputs {{
+            nixpkgs.legacyPackages = {{ aarch64-linux = pkgs; x86_64-linux = pkgs; }};
+          }};
         in {expression}"
     );
     let arguments = ["--eval", "--strict", "--json", "--expr", &expression];
@@ -86,6 +90,11 @@ fn the_flake_has_its_outputs() {
         expect![[r#"
             {
               "checks": {
+                "aarch64-linux": {
+                  "mvm-ci": "/nix/store/mvm-ci",
+                  "simple-network": "/nix/store/vm-test-run-simple-network",
+                  "vm-cluster": "/nix/store/vm-test-run-vm-cluster"
+                },
                 "x86_64-linux": {
                   "mvm-ci": "/nix/store/mvm-ci",
                   "simple-network": "/nix/store/vm-test-run-simple-network",
@@ -93,11 +102,17 @@ fn the_flake_has_its_outputs() {
                 }
               },
               "devShells": {
+                "aarch64-linux": {
+                  "default": "/nix/store/shell"
+                },
                 "x86_64-linux": {
                   "default": "/nix/store/shell"
                 }
               },
               "packages": {
+                "aarch64-linux": {
+                  "default": "/nix/store/mvm-ci"
+                },
                 "x86_64-linux": {
                   "default": "/nix/store/mvm-ci"
                 }
@@ -131,6 +146,9 @@ fn the_module_runs_a_node() {
               ],
               "services": {
                 "mvm-ci": {
+                  "path": [
+                    "/run/current-system/sw"
+                  ],
                   "serviceConfig": {
                     "ExecStart": [
                       "",
