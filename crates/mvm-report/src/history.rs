@@ -150,11 +150,7 @@ impl History {
         operations.sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));
         mark(&mut operations, roles);
         let all = operations.len();
-        let mut place = 0;
-        operations.retain(|operation| {
-            place += 1;
-            place <= OPERATIONS_MAX || operation.role.is_some()
-        });
+        sample(&mut operations, OPERATIONS_MAX);
         let cut = all - operations.len();
         History { operations, cut }
     }
@@ -220,6 +216,24 @@ fn mark(operations: &mut [Operation], roles: &[(u64, Role)]) {
     }
 }
 
+/// Keeps at most about `room` operations: those of violations, all around the first culprit, and an
+/// even sample of the whole run.
+fn sample(operations: &mut Vec<Operation>, room: usize) {
+    if operations.len() <= room {
+        return;
+    }
+    let marked = operations.iter().enumerate();
+    let culprit = marked
+        .filter_map(|(place, operation)| Some((operation.role?, place)))
+        .min();
+    let (around, mut places) = (room / 10, 0_usize..);
+    let stride = operations.len().div_ceil(room - 2 * around);
+    let is_kept = |place: usize| {
+        place.is_multiple_of(stride) || culprit.is_some_and(|(_, at)| at.abs_diff(place) < around)
+    };
+    operations.retain(|operation| places.next().is_some_and(is_kept) || operation.role.is_some());
+}
+
 /// A value in short, without the quotes of a plain word.
 fn plain(value: &Value) -> String {
     match value {
@@ -240,6 +254,17 @@ mod tests {
 {"index":3,"time":3000000,"process":3,"type":"ok","f":"read","key":"k1","value":7}
 {"index":4,"time":4000000,"process":9,"type":"ok","f":"read"}
 {"index":5,"time":5000000,"process":4,"ty"#;
+
+    #[test]
+    fn a_long_history_is_sampled_to_its_end_and_whole_around_the_culprit() {
+        let begun = |index| Operation::begun(Entry::new(0.0, "invoke"), Some(index), 0.0);
+        let mut operations = Vec::from_iter((0..160).map(begun));
+        mark(&mut operations, &[(3, Role::Witness), (135, Role::Culprit)]);
+        sample(&mut operations, 20);
+        let kept = Vec::from_iter(operations.iter().filter_map(Operation::index));
+        assert_eq!(kept[..3], [0, 3, 10]);
+        assert_eq!(kept[14..], [130, 134, 135, 136, 140, 150]);
+    }
 
     #[test]
     fn beginnings_find_their_ends() {

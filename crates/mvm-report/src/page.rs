@@ -320,7 +320,7 @@ fn time_line(story: &Story, history: &History) -> String {
     if history.cut > 0 {
         let _ = writeln!(
             section,
-            "<p class=\"quiet\">{} later operations are only in <a href=\"./history.jsonl\">history.jsonl</a>.</p>",
+            "<p class=\"quiet\">The chart and its counts have an even sample of the operations, and all of them around the first violation. {} more are only in <a href=\"./history.jsonl\">history.jsonl</a>.</p>",
             history.cut
         );
     }

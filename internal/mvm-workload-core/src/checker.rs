@@ -16,8 +16,8 @@ use mvm_check_core::{
         Analysis, DataModel, Level, Limits, Online, Settings, Validity, analyze, function_name,
     },
     operations::{
-        Builder, Event, Function, History, HistoryLimits, Kind, Operation, PairError, Value,
-        event_line, mark_final_reads, rename_operations,
+        Builder, Event, Function, History, HistoryLimits, Kind, PairError, Value, event_line,
+        mark_final_reads, rename_operations,
     },
 };
 
@@ -26,9 +26,11 @@ use crate::lost_writes::{self, AbsentWrites};
 
 /// The work limit of one online check of a key; about 50 ms.
 const WORK_MAX: u64 = 50_000;
-/// The size limit of a history before its final reads, which must also fit into [`HistoryLimits`].
-/// Histories of lists reach it first.
-const BYTES_MAX: usize = 768 << 20;
+/// The limit of [`HistoryChecker::bytes`] before the final reads, which must also fit into
+/// [`HistoryLimits`].
+pub(crate) const BYTES_MAX: usize = 1000 << 20;
+/// A value is in its event, in the history of a round, and in the tables of the check.
+const VALUE_COPIES: usize = 3;
 /// Checks that only add hints and remarks get the time limit of the verdict divided by this.
 const ADVICE_DIVISOR: u32 = 24;
 
@@ -56,7 +58,6 @@ pub struct HistoryChecker {
     /// The events since.
     new: Vec<Event>,
     count: u64,
-    /// The approximate size of all operations in the checker.
     bytes: usize,
     /// The first violation.
     violation: Option<HistoryVerdict>,
@@ -108,9 +109,10 @@ impl HistoryChecker {
                 self.violation = Some(HistoryVerdict::of(analysis));
             }
         }
-        self.bytes += event.value.heap_bytes();
+        self.bytes += VALUE_COPIES * event.value.heap_bytes()
+            + event.error.as_ref().map_or(0, Value::heap_bytes);
         if event.kind == Kind::Invoke {
-            self.bytes += size_of::<Operation>();
+            self.bytes += operation_bytes(self.settings.model);
         }
         self.new.push(event);
         self.count += 1;
@@ -143,6 +145,11 @@ impl HistoryChecker {
     /// Returns the number of events.
     pub const fn count(&self) -> u64 {
         self.count
+    }
+
+    /// Returns an estimate of the memory that it takes to keep and check the history.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Whether a much larger history could not be checked.
@@ -378,6 +385,13 @@ impl HistorySnapshot {
         }
         checked
     }
+}
+
+/// Returns the memory that an operation takes without its values. Transactions are also nodes of a
+/// dependency graph.
+fn operation_bytes(model: DataModel) -> usize {
+    let has_graph = matches!(model, DataModel::Append | DataModel::RwRegister);
+    if has_graph { 2048 } else { 1024 }
 }
 
 fn allows_late_reads(settings: &Settings) -> bool {

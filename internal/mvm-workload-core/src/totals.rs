@@ -47,6 +47,10 @@ impl RunTotals {
             leader_changes,
             ..RunTotals::default()
         };
+        let all = SpanIndex::of(faults.iter());
+        let cuts = SpanIndex::of(faults.iter().filter(|fault| {
+            fault.kind != NemesisKind::ClientCut && FaultLayer::of(fault.kind) == FaultLayer::Cut
+        }));
         let mut called = std::collections::HashMap::new();
         for event in events {
             if event.kind == Kind::Invoke {
@@ -54,19 +58,14 @@ impl RunTotals {
                 continue;
             }
             let from = called.remove(&event.process).unwrap_or(event.time);
-            let overlaps = |fault: &&FaultSpan| fault.from <= event.time && from <= fault.to;
             totals.done += u64::from(event.kind == Kind::Ok);
             totals.unknown += u64::from(event.kind == Kind::Info);
-            totals.during_faults += u64::from(faults.iter().any(|fault| overlaps(&fault)));
+            totals.during_faults += u64::from(all.overlaps(from, event.time));
             let reads = matches!(
                 event.function,
                 Function::Read | Function::Get | Function::Txn
             );
-            let parted = faults
-                .iter()
-                .filter(overlaps)
-                .filter(|fault| fault.kind != NemesisKind::ClientCut)
-                .any(|fault| FaultLayer::of(fault.kind) == FaultLayer::Cut);
+            let parted = cuts.overlaps(from, event.time);
             totals.reads_in_partitions += u64::from(reads && parted && event.kind == Kind::Ok);
         }
         totals
@@ -111,6 +110,28 @@ impl RunTotals {
             counted(*during_faults, "operation", "operations"),
             counted(*reads_in_partitions, "read", "reads"),
         )
+    }
+}
+
+/// The starts of faults in order, each with the latest end so far. A long run has too many faults
+/// to compare each with each operation.
+struct SpanIndex(Vec<(u64, u64)>);
+
+impl SpanIndex {
+    fn of<'f>(faults: impl Iterator<Item = &'f FaultSpan>) -> SpanIndex {
+        let mut spans = Vec::from_iter(faults.map(|fault| (fault.from, fault.to)));
+        spans.sort_unstable();
+        let mut latest = 0;
+        for (_, end) in &mut spans {
+            latest = latest.max(*end);
+            *end = latest;
+        }
+        SpanIndex(spans)
+    }
+
+    fn overlaps(&self, from: u64, to: u64) -> bool {
+        let begun = self.0.partition_point(|(start, _)| *start <= to);
+        self.0[..begun].last().is_some_and(|(_, end)| from <= *end)
     }
 }
 

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     faults::{Action, Casting, Failovers, FaultLayer, PlannedFault, machines_needed, millis},
     load::Load,
-    pool::{ClientPool, PoolState},
+    pool::{ClientPool, PoolState, ScheduleProgress},
     record::Record,
     totals::FaultSpan,
 };
@@ -130,11 +130,17 @@ impl<'a> Nemesis<'a> {
     pub(super) fn publish_position(&self, clock: ScheduleClock) {
         let active = self.active.iter().map(|active| &active.fault);
         let ends = active.chain(&self.queue).map(PlannedFault::end_ms);
+        let end_ms = ends.fold(self.time_ms.max(self.now_ms), u64::max);
+        self.pool.follow(Some(ScheduleProgress {
+            done: Duration::from_millis(self.now_ms),
+            end: Duration::from_millis(end_ms),
+            is_running: matches!(clock, ScheduleClock::RunsSince(_)),
+        }));
         self.position.send_replace(SchedulePosition {
             injected: self.spans.len(),
             queued: self.queue.len(),
             now_ms: self.now_ms,
-            end_ms: ends.fold(self.time_ms.max(self.now_ms), u64::max),
+            end_ms,
             clock,
         });
     }
@@ -192,6 +198,7 @@ impl<'a> Nemesis<'a> {
         };
         let ended = try_join(beginning, ending).await;
         self.pool.set_load(Load::Normal);
+        self.pool.follow(None);
         Ok(ended?.0)
     }
 
@@ -296,6 +303,7 @@ impl<'a> Nemesis<'a> {
             fault.failover_limit_ms = Some(millis(self.failovers.next_wait(self.section)));
         }
         let down = self.not_running(&fault).await;
+        self.pool.sprint_into_fault().await;
         let from = self.history_time();
         match self.machines.inject(&fault, self.pool).await {
             Ok(Injection { ids, missed, error }) => {
@@ -422,6 +430,7 @@ impl<'a> Nemesis<'a> {
             self.pool.set_load(Load::Normal);
         }
         self.publish_disturbed();
+        self.pool.sprint();
         // If the receiver has failed, that error ends the schedule.
         let _ = endings.sender.send(active);
     }

@@ -97,9 +97,11 @@ impl Nemesis<'_> {
             return;
         }
         self.extend_limit(place, took);
+        // Paced clients stand still by themselves, and may only read between two rests.
+        let rests = 3 * self.pool.state().pacer.last_rest;
         // If a follower was hit, the others just continue.
-        let stood_still =
-            fault.leader.is_none() && took >= STANDSTILL_MIN.0.max(usual * STANDSTILL_MIN.1);
+        let stood_still = fault.leader.is_none()
+            && took >= STANDSTILL_MIN.0.max(usual * STANDSTILL_MIN.1).max(rests);
         if has_happened.is_some() && (fault.hits_leader() || stood_still) {
             self.failovers.observe(&fault.action, Some(took));
             let served = self.pool.within(self.section.every * 3, works_without);

@@ -6,6 +6,7 @@ mod ambiguity;
 mod backoff;
 mod launcher;
 mod observer;
+mod pacer;
 mod setup;
 mod state;
 #[cfg(test)]
@@ -41,6 +42,7 @@ use crate::{
 pub(crate) use self::{
     addresses::{Addresses, ServerPort},
     launcher::{ClientFailure, ClientLauncher, try_client},
+    pacer::ScheduleProgress,
     state::PoolState,
 };
 
@@ -53,6 +55,8 @@ const PACE: Duration = Duration::from_millis(5);
 /// In a deterministic run, most operations begin at multiples of this. A virtual second of busy
 /// machines costs the host many seconds, and operations that begin together still overlap.
 const SIMULATED_PACE: Duration = Duration::from_millis(200);
+/// The longest time that a fault waits for clients that rested.
+const SPRINT_TIMEOUT: Duration = Duration::from_millis(50);
 /// A program that only reads is started again after so many errors in a row while no fault is in
 /// force. It may not reconnect by itself, and never has the unknown outcome after which the others
 /// are started again.
@@ -100,6 +104,8 @@ pub(crate) struct ClientPool<'s> {
     changed: Notify,
     /// Wakes the observer for an immediate poll.
     leader_wanted: Notify,
+    /// Wakes the clients that rest.
+    rest_ended: Notify,
 }
 
 impl<'s> ClientPool<'s> {
@@ -127,6 +133,7 @@ impl<'s> ClientPool<'s> {
             launcher,
             changed: Notify::new(),
             leader_wanted: Notify::new(),
+            rest_ended: Notify::new(),
         })
     }
 
@@ -194,6 +201,32 @@ impl<'s> ClientPool<'s> {
         let mut state = self.state();
         if state.load != load {
             (state.load, state.turns) = (load, Turns::default());
+        }
+    }
+
+    /// Paces the clients by the position of the schedule; `None` once its injection has returned.
+    pub(crate) fn follow(&self, progress: Option<ScheduleProgress>) {
+        self.state().pacer.follow(progress, Instant::now());
+        if progress.is_none() {
+            self.rest_ended.notify_waiters();
+        }
+    }
+
+    /// Lets paced clients work at full speed for a moment. Returns whether they were resting.
+    pub(crate) fn sprint(&self) -> bool {
+        let were_resting = self.state().pacer.sprint(Instant::now());
+        if were_resting {
+            self.rest_ended.notify_waiters();
+        }
+        were_resting
+    }
+
+    /// Begins a sprint, and waits until operations are in flight for a fault to hit.
+    pub(crate) async fn sprint_into_fault(&self) {
+        if self.sprint() {
+            let goal = self.state().checker.count() + u64::from(self.launcher.spec.clients);
+            self.within(SPRINT_TIMEOUT, |state| state.checker.count() >= goal)
+                .await;
         }
     }
 
@@ -269,6 +302,7 @@ impl<'s> ClientPool<'s> {
             let mut program = self.open(client, &mut backoff).await;
             backoff.restarted();
             let pause = loop {
+                self.rest().await;
                 match self.operate(client, &mut program, &mut backoff).await {
                     Next::Continue(pause) => sleep(paced(pause)).await,
                     Next::Retry(pause) => self.back_off(client, &backoff, paced(pause)).await,
@@ -278,6 +312,21 @@ impl<'s> ClientPool<'s> {
             // Its process ends before the next begins.
             drop(program);
             self.back_off(client, &backoff, pause).await;
+        }
+    }
+
+    /// Waits while the history grows too fast for the run's time.
+    async fn rest(&self) {
+        let ended = self.rest_ended.notified();
+        let rest = {
+            let state = &mut *self.state();
+            let rest = || state.pacer.rest(state.checker.bytes(), Instant::now());
+            matches!(state.phase, ClientPhase::Work)
+                .then(rest)
+                .flatten()
+        };
+        if let Some(rest) = rest {
+            let _ = timeout(rest, ended).await;
         }
     }
 

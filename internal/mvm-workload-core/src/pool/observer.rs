@@ -121,12 +121,15 @@ impl ClientPool<'_> {
 
     fn learn(&self, address: Option<&str>, asked: Instant) {
         let found = address.and_then(|address| self.launcher.addresses.machine_at(address));
-        self.change(|state| {
+        let has_changed = self.change(|state| {
             state.leader_asked = Some(asked);
-            if let Some(found) = found {
-                let old = state.leader.replace(found.to_owned());
-                state.leader_changes += u64::from(old.is_some_and(|old| old != found));
-            }
+            let old = found.and_then(|found| state.leader.replace(found.to_owned()));
+            let has_changed = old.is_some() && old != state.leader;
+            state.leader_changes += u64::from(has_changed);
+            has_changed
         });
+        if has_changed {
+            self.sprint();
+        }
     }
 }

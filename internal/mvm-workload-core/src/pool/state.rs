@@ -13,6 +13,7 @@ use mvm_clock::Instant;
 use super::{
     ambiguity::{self, Ambiguities},
     launcher::{ClientFailure, is_unsupported},
+    pacer::Pacer,
     turns::Turns,
 };
 use crate::{
@@ -24,8 +25,6 @@ use crate::{
     spec::Spec,
 };
 
-/// A longer history takes gigabytes of memory, and longer to check than there is time.
-const EVENTS_MAX: u64 = 4_000_000;
 /// So many draws find an operation that one client supports, but for a chance of one in a billion.
 const DRAWS_MAX: usize = 200;
 
@@ -98,6 +97,7 @@ pub(crate) struct PoolState {
     pub(super) generator: Generator,
     pub(super) load: Load,
     pub(super) turns: Turns,
+    pub(crate) pacer: Pacer,
     /// The start of the last change that each machine has acknowledged.
     changes: BTreeMap<String, Instant>,
     has_one_server: bool,
@@ -168,6 +168,7 @@ impl PoolState {
             generator,
             load: Load::default(),
             turns: Turns::default(),
+            pacer: Pacer::new(spec.section.time, Instant::now()),
             changes: BTreeMap::new(),
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
@@ -483,7 +484,7 @@ impl PoolState {
 
     /// Returns whether the history must end, because a longer one could not be checked.
     pub(crate) fn is_full(&self) -> bool {
-        self.checker.count() >= EVENTS_MAX || self.checker.is_full()
+        self.checker.is_full()
     }
 
     /// Returns whether the client supports an operation that shows what the system holds.

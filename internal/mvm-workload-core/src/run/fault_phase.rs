@@ -168,7 +168,9 @@ impl RunPhases<'_> {
         }
         if state.is_full() {
             self.run
-                .note("the faults end early, because a longer history could not be checked");
+                .remark("the faults end early, because a longer history could not be checked");
+        } else if !state.pacer.last_rest.is_zero() {
+            self.run.note("the clients were paced, so that the history fits into memory; short episodes (--for) run more operations");
         }
         // A hunt says it for all of its episodes together.
         if !state.has_violation() && !matches!(self.spec.request.source, Source::Hunt(_)) {

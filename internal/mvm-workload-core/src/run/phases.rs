@@ -124,6 +124,7 @@ impl<'a> RunPhases<'a> {
                 format!("{}; {operations} succeeded", *position.borrow())
             };
             ended = with_status(text, self.inject()).await;
+            pool.follow(None);
             let state = self.pool.state();
             match (state.checker.violation(), &ended) {
                 (Some(violation), _) => Err(Failure::broken(format!(

@@ -102,8 +102,10 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
         builds: Vec::new(),
         test,
         expected: Expected::OneTest,
-        // They take a quarter of an hour on a quiet host.
-        limit: match name.starts_with("deterministic::scenarios::") {
+        // On a quiet host, these take a quarter of an hour, and over an hour.
+        limit: match name.starts_with("deterministic::scenarios::")
+            || name.contains("::endurance::")
+        {
             true => LONG_LIMIT,
             false => TEST_LIMIT,
         },
