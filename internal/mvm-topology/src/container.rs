@@ -67,6 +67,9 @@ pub struct Container {
     pub is_one_shot: bool,
     /// Whether it runs only at the machine's first start.
     pub runs_once: bool,
+    /// Whether the writes of its first start stay unflushed, so that a power loss tests its set-up.
+    #[serde(default)]
+    pub skips_flush: bool,
 }
 
 /// What a container waits for in another.
@@ -181,8 +184,13 @@ pub struct Hook {
 impl Container {
     /// The name of the service that runs the entrypoint.
     pub const SERVICE: &str = "main";
-    /// The default memory of a container machine in topology and compose files: enough for a JVM.
-    pub const MEMORY_MIB: u32 = 1024;
+    /// The usual default memory of a container machine: enough for a JVM with a heap of 1 GiB.
+    pub const MEMORY_MIB: u32 = 2048;
+
+    /// Returns [`Container::MEMORY_MIB`], or half of it if the host is too small to map that much.
+    pub fn default_memory_mib() -> u32 {
+        default_memory_mib(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+    }
 
     /// Creates a container that runs `image` with its default settings.
     pub fn new(image: impl Into<String>) -> Container {
@@ -233,6 +241,15 @@ impl Container {
     }
 }
 
+fn default_memory_mib(meminfo: &str) -> u32 {
+    let mut words = meminfo.split_ascii_whitespace();
+    let total = words.find(|word| *word == "MemTotal:").and(words.next());
+    match total.and_then(|kib| kib.parse::<u64>().ok()) {
+        Some(kib) if kib >> 10 <= Container::MEMORY_MIB.into() => Container::MEMORY_MIB / 2,
+        _ => Container::MEMORY_MIB,
+    }
+}
+
 /// The part of a [`Container`] that identifies its image.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ContainerImage {
@@ -254,5 +271,16 @@ impl From<&Container> for ContainerImage {
             place: container.place.clone(),
             build: container.build,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_memory_fits_into_the_host() {
+        let hosts = ["MemTotal: 2027236 kB", "MemTotal: 4027236 kB", ""];
+        assert_eq!(hosts.map(default_memory_mib), [1024, 2048, 2048]);
     }
 }

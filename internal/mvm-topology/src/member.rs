@@ -12,6 +12,8 @@ use crate::{
 const DATA_DISK_MIB: u32 = 1024;
 
 const ROOT_DISK_MIB: u32 = 4096;
+/// Some databases reserve several GiB at their start, or refuse writes with less free space.
+const CONTAINER_DISK_MIB: u32 = 16384;
 
 /// A validated machine with its assigned number and addresses.
 #[derive(Clone, Debug)]
@@ -81,7 +83,9 @@ impl Member {
 
     /// Returns the size of its private disk, if it has one.
     pub fn data_disk_bytes(&self) -> Option<u64> {
-        let default_mib = if self.image.has_root_disk() {
+        let default_mib = if self.config.container.is_some() {
+            Some(CONTAINER_DISK_MIB)
+        } else if self.image.has_root_disk() {
             Some(ROOT_DISK_MIB)
         } else {
             self.config.data_disk.then_some(DATA_DISK_MIB)

@@ -50,7 +50,7 @@ impl Container {
     pub const SERVICE: &str = "main";
 
     /// The default memory of its machine in files: enough for a JVM.
-    pub const MEMORY_MIB: u32 = 1024;
+    pub const MEMORY_MIB: u32 = mvm_topology::Container::MEMORY_MIB;
 }
 
 impl From<internal::Container> for Container {

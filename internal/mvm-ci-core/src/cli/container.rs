@@ -82,7 +82,7 @@ pub struct OneShotArgs {
     #[arg(long)]
     pub user: Option<String>,
     /// Memory in MiB
-    #[arg(long, value_name = "MIB", default_value_t = Container::MEMORY_MIB)]
+    #[arg(long, value_name = "MIB", default_value_t = Container::default_memory_mib())]
     pub memory_mib: u32,
     /// Number of CPUs
     #[arg(long, value_name = "COUNT", default_value_t = 1)]

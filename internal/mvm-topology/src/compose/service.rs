@@ -55,7 +55,7 @@ pub(super) fn machines(
                 .memory_mib
                 .or(limit)
                 .or(defaults.memory_mib)
-                .unwrap_or(Container::MEMORY_MIB),
+                .unwrap_or_else(Container::default_memory_mib),
             cpus: own.cpus.or(cpus).or(defaults.cpus).unwrap_or(1),
             segments: segments.iter().map(|segment| segment.number).collect(),
             addresses: addresses.collect(),

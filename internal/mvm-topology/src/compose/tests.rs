@@ -37,7 +37,7 @@ services:
             .iter()
             .map(|machine| (machine.name.as_str(), machine.memory_mib, machine.cpus)),
     );
-    let usual = Container::MEMORY_MIB;
+    let usual = Container::default_memory_mib();
     assert_eq!(
         sizes,
         [

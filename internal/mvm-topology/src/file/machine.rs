@@ -31,7 +31,7 @@ pub(super) struct MachineTable {
     #[serde(deserialize_with = "count")]
     #[schemars(range(min = 1, max = 250))]
     pub(super) count: Option<u8>,
-    /// Memory in MiB. Default: 256, or 1024 with a container image.
+    /// Memory in MiB. Default: 256, or 2048 with a container image.
     #[schemars(with = "u32", extend("default" = MEMORY_MIB_DEFAULT))]
     memory_mib: Option<u32>,
     /// The number of CPUs.
@@ -53,7 +53,7 @@ pub(super) struct MachineTable {
     network_allow: Vec<FromString<Allowed>>,
     /// Whether the machine has a private disk at /data, kept across crashes.
     data_disk: bool,
-    /// The size of the private disk in MiB; implies `data_disk`. Default: 1024, or 4096 with a Debian or container image.
+    /// The size of the private disk in MiB; implies `data_disk`. Default: 1024; 4096 with Debian; 16384 with a container image.
     data_disk_mib: Option<u32>,
     /// More disks by size in MiB, /dev/vdb and up: empty when a run begins, kept across crashes.
     disks_mib: Vec<u32>,
@@ -304,7 +304,7 @@ impl MachineTable {
         };
         let default_memory = container
             .as_ref()
-            .map_or(MEMORY_MIB_DEFAULT, |_| Container::MEMORY_MIB);
+            .map_or(MEMORY_MIB_DEFAULT, |_| Container::default_memory_mib());
         let mut config = MachineConfig {
             group: self.count.map(|_| name.clone()),
             name,
