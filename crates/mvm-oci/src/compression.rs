@@ -2,14 +2,19 @@
 
 use std::io::{self, BufReader, Cursor, Read};
 
+use liblzma::stream::{CONCATENATED, Stream};
+
 /// The size of buffers for bulk data: large enough that system calls do not count, small enough for the processor's cache.
 pub(crate) const CHUNK_BYTES: usize = 128 << 10;
+/// The output of `xz -9` needs 65 MiB.
+const XZ_MEMORY_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
     Plain,
     Gzip,
     Zstd,
+    Xz,
 }
 
 /// Detects the compression of `input` and undoes it, across all members or frames.
@@ -22,9 +27,10 @@ pub(crate) fn decompress<'a>(
         [0x1f, 0x8b, 8, ..] => Compression::Gzip,
         // The second is a skippable frame.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Compression::Zstd,
-        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] | [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => {
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Compression::Xz,
+        [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => {
             return Err(io::Error::other(
-                "xz and bzip2 are not supported; use gzip, zstd or plain tar",
+                "bzip2 is not supported; use gzip, zstd, xz or plain tar",
             ));
         }
         _ => Compression::Plain,
@@ -33,6 +39,10 @@ pub(crate) fn decompress<'a>(
     let output: Box<dyn Read> = match compression {
         Compression::Plain => Box::new(input),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
+        Compression::Xz => {
+            let stream = Stream::new_stream_decoder(XZ_MEMORY_MAX, CONCATENATED)?;
+            Box::new(liblzma::bufread::XzDecoder::new_stream(input, stream))
+        }
         Compression::Zstd => Box::new(zstd::Decoder::with_buffer(input)?),
     };
     Ok((compression, output))

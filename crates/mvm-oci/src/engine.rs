@@ -11,15 +11,52 @@ use tokio::process::Command;
 
 use crate::digest::Digest;
 use crate::error::Cause;
+use crate::reference::Reference;
 
 /// An engine without a daemon fails at once. This limit is for one that hangs; a shorter one would miss local images on a busy host.
 const INSPECT_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) struct LocalImage<'a> {
-    engine: &'a Path,
+    pub(crate) engine: &'a Path,
     pub(crate) id: Digest,
     /// The engine's report in the form of an OCI configuration.
     pub(crate) configuration: Vec<u8>,
+    /// Its names, if the engine reports them.
+    tags: Option<Vec<Reference>>,
+    /// Its copies in registries, as `NAME@DIGEST`.
+    pub(crate) repo_digests: Vec<Reference>,
+}
+
+/// Asks each engine for the image with this name, or with `localhost/` before it, as Podman names
+/// the images that it builds. Podman would also return `vendor/redis:7` for `redis:7`.
+pub(crate) async fn find_named<'a>(
+    engines: &'a [PathBuf],
+    reference: &Reference,
+) -> Option<LocalImage<'a>> {
+    let written = reference.versioned();
+    let exact = [format!("localhost/{written}"), reference.canonical()];
+    let has_name = |image: &LocalImage<'_>| {
+        let is_exact = |tag: &Reference| exact.contains(&tag.canonical());
+        reference.digest.is_some()
+            || image
+                .tags
+                .as_ref()
+                .is_none_or(|tags| tags.iter().any(is_exact))
+    };
+    for engine in engines.chunks(1) {
+        match find(engine, &written).await {
+            Some(image) if has_name(&image) => return Some(image),
+            Some(_) => {}
+            None => continue,
+        }
+        // The loose match may hide an exact one.
+        for name in &exact {
+            if let Some(image) = find(engine, name).await.filter(has_name) {
+                return Some(image);
+            }
+        }
+    }
+    None
 }
 
 /// Asks each engine for the image with a name or an ID.
@@ -85,8 +122,16 @@ fn parse<'a>(engine: &'a Path, output: &[u8]) -> Option<LocalImage<'a>> {
         "config": config,
         "rootfs": { "diff_ids": image.get("RootFS")?["Layers"] },
     });
+    let references = |key: &str| {
+        let names = image[key].as_array()?.iter();
+        Some(Vec::from_iter(
+            names.filter_map(|name| Reference::parse(name.as_str()?).ok()),
+        ))
+    };
     Some(LocalImage {
         engine,
+        tags: references("RepoTags"),
+        repo_digests: references("RepoDigests").unwrap_or_default(),
         id,
         configuration: configuration.to_string().into_bytes(),
     })

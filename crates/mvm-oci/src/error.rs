@@ -31,7 +31,10 @@ impl Error {
     pub fn is_permanent(&self) -> bool {
         let is_unusable = matches!(
             *self.cause,
-            Cause::Several(_) | Cause::Platform(_) | Cause::Invalid { .. } | Cause::Limit { .. }
+            Cause::Several(_)
+                | Cause::Platform { .. }
+                | Cause::Invalid { .. }
+                | Cause::Limit { .. }
         );
         is_unusable || self.is_missing()
     }
@@ -77,8 +80,8 @@ pub(crate) enum Cause {
         "the source does not have {0}; it was replaced, deleted or only partly saved: restore that version of the image"
     )]
     Gone(Digest),
-    #[error("it is not available for linux/amd64, only for {}; build or pull it with --platform linux/amd64", listed(.0.iter().map(quoted)))]
-    Platform(Vec<String>),
+    #[error("it is not available for linux/{wanted}, only for {}; build or pull it with --platform linux/{wanted}", listed(found.iter().map(quoted)))]
+    Platform { wanted: String, found: Vec<String> },
     #[error(
         "{what} has the wrong digest: expected {expected}, found {found}; the source is damaged: build, save or push the image again"
     )]

@@ -23,7 +23,11 @@ use crate::manifest::{self, Contents, Walk};
 use crate::source::Source;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Folder(pub(crate) PathBuf);
+pub(crate) struct Folder {
+    pub(crate) root: PathBuf,
+    /// The architecture that names and indexes are resolved for.
+    pub(crate) architecture: String,
+}
 
 /// The last resolution of a source.
 #[derive(PartialEq, Deserialize, Serialize)]
@@ -57,7 +61,7 @@ impl Stamp {
 
 impl Folder {
     pub(crate) fn error(&self, error: io::Error) -> Cause {
-        let path = self.0.clone();
+        let path = self.root.clone();
         Cause::Store { path, error }
     }
 
@@ -78,7 +82,7 @@ impl Folder {
     }
 
     pub(crate) fn walk(&self, digest: &Digest) -> Result<Walk, Cause> {
-        manifest::walk(digest, |digest| self.document(digest))
+        manifest::walk(digest, &self.architecture, |digest| self.document(digest))
     }
 
     /// The image with this digest, if it was ever resolved.
@@ -86,7 +90,12 @@ impl Folder {
         if let Ok(Walk::Found(contents)) = self.walk(digest) {
             return Some(*contents);
         }
-        manifest::contents(&fs::read(self.path("local", digest)).ok()?, None).ok()
+        manifest::contents(
+            &fs::read(self.path("local", digest)).ok()?,
+            None,
+            &self.architecture,
+        )
+        .ok()
     }
 
     pub(crate) fn record(&self, source: &Source) -> Option<Record> {
@@ -165,21 +174,26 @@ impl Folder {
     }
 
     fn path(&self, folder: &str, digest: &Digest) -> PathBuf {
-        self.0.join(folder).join(digest.hex())
+        self.root.join(folder).join(digest.hex())
     }
 
     fn record_path(&self, source: &Source) -> PathBuf {
-        self.path("names", &Digest::of(source.canonical().as_bytes()))
+        let key = match self.architecture.as_str() {
+            // Earlier releases had no other architecture.
+            "amd64" => source.canonical(),
+            other => format!("{} {other}", source.canonical()),
+        };
+        self.path("names", &Digest::of(key.as_bytes()))
     }
 
     fn made(&self, folder: &str) -> Result<PathBuf, Cause> {
-        let path = self.0.join(folder);
+        let path = self.root.join(folder);
         fs::create_dir_all(&path).map_err(|error| self.error(error))?;
         Ok(path)
     }
 
     fn files(&self, folder: &str) -> Result<Vec<PathBuf>, Cause> {
-        match fs::read_dir(self.0.join(folder)) {
+        match fs::read_dir(self.root.join(folder)) {
             Ok(entries) => Ok(entries.flatten().map(|entry| entry.path()).collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(self.error(error)),

@@ -25,7 +25,7 @@ mod tar_reader;
 
 pub use self::config::{Config, Healthcheck};
 pub use self::error::Error;
-pub use self::image::Image;
+pub use self::image::{Image, Origin};
 pub use self::options::{Limits, Options};
 pub use self::source::{Source, SourceError};
 pub use self::store::Store;

@@ -1,4 +1,4 @@
-//! Indexes, manifests and configurations ("documents"), and the walk from a digest to the linux/amd64 image below it.
+//! Indexes, manifests and configurations ("documents"), and the walk from a digest to the image of one architecture.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -38,12 +38,12 @@ pub(crate) struct Platform {
 
 impl Platform {
     /// Absent values fit, as they do for Docker.
-    fn fits(&self) -> bool {
+    fn fits(&self, wanted: &str) -> bool {
         matches!(self.os.as_deref(), None | Some("" | "linux"))
-            && matches!(
-                self.architecture.as_deref(),
-                None | Some("" | "amd64" | "x86_64")
-            )
+            && self
+                .architecture
+                .as_deref()
+                .is_none_or(|stated| stated.is_empty() || canonical_architecture(stated) == wanted)
     }
 
     pub(crate) fn is_attestation(&self) -> bool {
@@ -57,6 +57,15 @@ impl Platform {
             .filter(|part| !part.is_empty())
             .collect::<Vec<_>>()
             .join("/")
+    }
+}
+
+/// Translates the kernel's name of an architecture into that of images.
+pub(crate) fn canonical_architecture(name: &str) -> &str {
+    match name {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        _ => name,
     }
 }
 
@@ -104,6 +113,7 @@ pub(crate) enum Walk {
 /// Follows `digest` through the documents that `known` has, and stops at the first that it lacks.
 pub(crate) fn walk(
     digest: &Digest,
+    architecture: &str,
     known: impl Fn(&Digest) -> Option<Vec<u8>>,
 ) -> Result<Walk, Cause> {
     let mut digest = digest.clone();
@@ -113,10 +123,11 @@ pub(crate) fn walk(
         };
         let document: Document = parse(&bytes, "the manifest")?;
         if document.rootfs.is_some() {
-            return contents(&bytes, None).map(|contents| Walk::Found(contents.into()));
+            return contents(&bytes, None, architecture)
+                .map(|contents| Walk::Found(contents.into()));
         }
         if let Some(entries) = document.manifests {
-            digest = choose(&entries)?;
+            digest = choose(&entries, architecture)?;
             continue;
         }
         let Some(config) = document.config.and_then(|link| link.digest) else {
@@ -128,7 +139,9 @@ pub(crate) fn walk(
         };
         let blobs = Some(document.layers.unwrap_or_default());
         return match known(&config) {
-            Some(bytes) => contents(&bytes, blobs).map(|contents| Walk::Found(contents.into())),
+            Some(bytes) => {
+                contents(&bytes, blobs, architecture).map(|contents| Walk::Found(contents.into()))
+            }
             None => Ok(Walk::NeedsConfiguration(config)),
         };
     }
@@ -143,12 +156,14 @@ pub(crate) fn too_large() -> Cause {
     Cause::too_large(DOCUMENT_BYTES_MAX, "per manifest or configuration")
 }
 
-/// Chooses linux/amd64 in its oldest variant, or else an entry that states no platform.
-pub(crate) fn choose(entries: &[IndexEntry]) -> Result<Digest, Cause> {
+/// Chooses the architecture in its oldest variant, or else an entry that states no platform.
+pub(crate) fn choose(entries: &[IndexEntry], architecture: &str) -> Result<Digest, Cause> {
     let stated = entries
         .iter()
         .filter_map(|entry| Some((entry, entry.platform.as_ref()?)));
-    let fitting = stated.clone().filter(|(_, platform)| platform.fits());
+    let fitting = stated
+        .clone()
+        .filter(|(_, platform)| platform.fits(architecture));
     let best = fitting.min_by_key(|(_, platform)| platform.variant.clone());
     let unstated = entries.iter().find(|entry| entry.platform.is_none());
     if let Some(entry) = best.map(|(entry, _)| entry).or(unstated) {
@@ -158,16 +173,26 @@ pub(crate) fn choose(entries: &[IndexEntry]) -> Result<Digest, Cause> {
     let others: Vec<String> = others.map(|(_, platform)| platform.name()).collect();
     Err(match others.is_empty() {
         true => Cause::invalid("the index", "it lists no image"),
-        false => Cause::Platform(others),
+        false => Cause::Platform {
+            wanted: architecture.to_owned(),
+            found: others,
+        },
     })
 }
 
 /// Reads a configuration, and checks it against the manifest's layers.
-pub(crate) fn contents(bytes: &[u8], blobs: Option<Vec<Descriptor>>) -> Result<Contents, Cause> {
+pub(crate) fn contents(
+    bytes: &[u8],
+    blobs: Option<Vec<Descriptor>>,
+    architecture: &str,
+) -> Result<Contents, Cause> {
     let what = "the configuration";
     let platform: Platform = parse(bytes, what)?;
-    if !platform.fits() {
-        return Err(Cause::Platform(vec![platform.name()]));
+    if !platform.fits(architecture) {
+        return Err(Cause::Platform {
+            wanted: architecture.to_owned(),
+            found: vec![platform.name()],
+        });
     }
     let configuration: Configuration = parse(bytes, what)?;
     let Some(rootfs) = configuration.rootfs else {

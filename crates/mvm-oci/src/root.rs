@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::cancel::blocking;
 use crate::digest::Digest;
-use crate::engine;
+use crate::engine::{self, LocalImage};
 use crate::error::Cause;
 use crate::files::{Files, Slice};
 use crate::image::Image;
@@ -18,7 +18,7 @@ use crate::manifest::Descriptor;
 use crate::merge::{self, Layer};
 use crate::reference::Reference;
 use crate::registry::{Meter, Registry};
-use crate::source::Kind;
+use crate::source::{Kind, Source};
 use crate::store::Store;
 
 /// Downloads at once, as in Docker.
@@ -35,12 +35,33 @@ pub(crate) async fn write(
         (Kind::Registry(reference), Some(blobs)) => {
             download(store, &reference, blobs, &image.diff_ids).await?
         }
-        (Kind::Registry(_), None) => export(store, image).await?,
-        (Kind::Layout(path, _), _) => Files::layout(&path)?.layers(image)?,
+        (Kind::Registry(_), None) => {
+            let Some(local) = engine::find(&store.options.engines, &image.digest).await else {
+                return Err(Cause::NoEngine(Digest::parse(&image.digest)?));
+            };
+            match export(store, image, &local).await {
+                Ok(layers) => layers,
+                Err(cause) => {
+                    let Some(copy) = registry_copy(store, image, &local).await else {
+                        return Err(cause);
+                    };
+                    tracing::warn!(
+                        "{} did not export all of {}; pulling the same layers from {}",
+                        local.engine.display(),
+                        image.source,
+                        copy.source
+                    );
+                    return write(store, &copy, out).await;
+                }
+            }
+        }
+        (Kind::Layout(path, _), _) => Files::layout(&path)?.layers(image, &folder.architecture)?,
         (Kind::Archive(path, _), _) => {
             let (folder, image) = (folder.clone(), image.clone());
-            blocking(move |cancel| Files::archive(&path, &folder, limits, cancel)?.layers(&image))
-                .await?
+            blocking(move |cancel| {
+                Files::archive(&path, &folder, limits, cancel)?.layers(&image, &folder.architecture)
+            })
+            .await?
         }
     };
     (store.progress)(&format!(
@@ -53,10 +74,30 @@ pub(crate) async fn write(
     blobs.try_for_each(|blob| store.folder.remove_blob(&blob.digest))
 }
 
-async fn export(store: &Store, image: &Image) -> Result<Vec<Layer>, Cause> {
-    let Some(local) = engine::find(&store.options.engines, &image.digest).await else {
-        return Err(Cause::NoEngine(Digest::parse(&image.digest)?));
-    };
+/// Finds the layers of a local image in a registry that it was pulled from or pushed to. With the
+/// containerd store, `docker save` may omit layers.
+async fn registry_copy(store: &Store, image: &Image, local: &LocalImage<'_>) -> Option<Image> {
+    // Podman lists the images that it has built under `localhost`.
+    for name in local
+        .repo_digests
+        .iter()
+        .filter(|name| name.registry() != "localhost")
+    {
+        match store
+            .ask_registry(&Source(Kind::Registry(name.clone())), name)
+            .await
+        {
+            Ok(copy) if copy.blobs.is_some() && copy.diff_ids == image.diff_ids => {
+                return Some(copy);
+            }
+            Ok(_) | Err(Cause::NotLocal) => {}
+            Err(cause) => tracing::warn!("image {name}: {cause}"),
+        }
+    }
+    None
+}
+
+async fn export(store: &Store, image: &Image, local: &LocalImage<'_>) -> Result<Vec<Layer>, Cause> {
     (store.progress)(&format!("exporting the local image {}", image.source));
     let (folder, limits, image) = (store.folder.clone(), store.options.limits, image.clone());
     let archive = folder.scratch()?;
@@ -64,7 +105,10 @@ async fn export(store: &Store, image: &Image) -> Result<Vec<Layer>, Cause> {
         .save(archive.try_clone().map_err(|error| folder.error(error))?)
         .await?;
     let archive = Slice::whole(archive).map_err(|error| folder.error(error))?;
-    blocking(move |cancel| Files::from_tar(archive, &folder, limits, cancel)?.layers(&image)).await
+    blocking(move |cancel| {
+        Files::from_tar(archive, &folder, limits, cancel)?.layers(&image, &folder.architecture)
+    })
+    .await
 }
 
 async fn download(

@@ -10,7 +10,9 @@ use crate::digest::Digest;
 use crate::reference::Reference;
 
 const ARCHIVE_PREFIXES: [&str; 3] = ["archive:", "docker-archive:", "oci-archive:"];
-const ARCHIVE_SUFFIXES: [&str; 3] = [".tar", ".tar.gz", ".tgz"];
+const ARCHIVE_SUFFIXES: [&str; 8] = [
+    ".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst", ".tar.xz", ".txz", ".tar.bz2",
+];
 
 /// The name of an image.
 ///
@@ -206,6 +208,8 @@ mod tests {
             ("archive:f.tar:host:5000/a:1", Some("/x:y/f.tar")),
             ("docker-archive:/f:a:1", Some("/f")),
             ("oci-archive:f.tgz", Some("/x:y/f.tgz")),
+            ("f.tar.zst", Some("/x:y/f.tar.zst")),
+            ("f.tar.xz", Some("/x:y/f.tar.xz")),
             ("./f.tar.gz", Some("/x:y/f.tar.gz")),
         ] {
             let text = text.replace('D', &Digest::of(b"").to_string());

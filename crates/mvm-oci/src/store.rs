@@ -9,12 +9,12 @@ use async_recursion::async_recursion as boxed;
 
 use crate::cancel::blocking;
 use crate::digest::Digest;
-use crate::engine;
+use crate::engine::{self, LocalImage};
 use crate::error::{Cause, Error};
 use crate::files::Files;
 use crate::folder::{Folder, Stamp};
-use crate::image::Image;
-use crate::manifest::{self, Contents, DEPTH_MAX, Walk};
+use crate::image::{Image, Origin};
+use crate::manifest::{self, DEPTH_MAX, Walk};
 use crate::options::Options;
 use crate::reference::Reference;
 use crate::registry::Registry;
@@ -32,7 +32,7 @@ impl fmt::Debug for Store {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_tuple("Store")
-            .field(&self.folder.0)
+            .field(&self.folder.root)
             .finish()
     }
 }
@@ -46,7 +46,10 @@ impl Store {
     /// A store with the given options.
     pub fn with_options(folder: impl Into<PathBuf>, options: Options) -> Self {
         Self {
-            folder: Folder(folder.into()),
+            folder: Folder {
+                root: folder.into(),
+                architecture: options.architecture.clone(),
+            },
             options: Arc::new(options),
             progress: Arc::new(|_| {}),
         }
@@ -115,6 +118,8 @@ impl Store {
         });
         let mut images: Vec<Image> = images.collect();
         images.sort_by(|a, b| a.source.cmp(&b.source));
+        // A name has one record per architecture.
+        images.dedup();
         Ok(images)
     }
 
@@ -154,7 +159,7 @@ impl Store {
     async fn look_up(&self, source: &Source, remembered: Option<Image>) -> Result<Image, Cause> {
         // Taken first, so that a change during the read is noticed by the next call.
         let stamp = stamp(source)?;
-        let (digest, contents) = match (&source.0, remembered) {
+        let image = match (&source.0, remembered) {
             (
                 Kind::Archive(..)
                 | Kind::Registry(Reference {
@@ -166,15 +171,19 @@ impl Store {
                 self.read_files(source, selector.clone()).await?
             }
             (Kind::Registry(reference), remembered) => {
-                match (self.ask_engines(&reference.versioned()).await?, remembered) {
-                    (Some(local), _) => local,
+                match (
+                    engine::find_named(&self.options.engines, reference).await,
+                    remembered,
+                ) {
+                    (Some(local), _) => self.add_local(source, &local)?,
                     (None, Some(image)) => return Ok(image),
-                    (None, None) => self.ask_registry(reference).await?,
+                    (None, None) => self.ask_registry(source, reference).await?,
                 }
             }
         };
-        self.folder.remember(source, &digest, stamp)?;
-        Ok(Image::new(source, &digest, contents))
+        self.folder
+            .remember(source, &Digest::parse(&image.digest)?, stamp)?;
+        Ok(image)
     }
 
     async fn look_up_digest(&self, source: &Source, digest: &str) -> Result<Image, Cause> {
@@ -182,50 +191,52 @@ impl Store {
         if let Some(contents) = self.folder.contents(&digest) {
             return Ok(Image::new(source, &digest, contents));
         }
-        let (_, contents) = match &source.0 {
+        let mut image = match &source.0 {
             Kind::Layout(..) | Kind::Archive(..) => {
                 self.read_files(source, Selector::Digest(digest.clone()))
                     .await?
             }
-            Kind::Registry(reference) => match self.ask_engines(&digest.to_string()).await? {
-                Some(local) => local,
-                None => {
-                    let mut pinned = reference.clone();
-                    pinned.digest = Some(digest.clone());
-                    self.ask_registry(&pinned).await?
+            Kind::Registry(reference) => {
+                match engine::find(&self.options.engines, &digest.to_string()).await {
+                    Some(local) => self.add_local(source, &local)?,
+                    None => {
+                        let mut pinned = reference.clone();
+                        pinned.digest = Some(digest.clone());
+                        self.ask_registry(source, &pinned).await?
+                    }
                 }
-            },
+            }
         };
-        Ok(Image::new(source, &digest, contents))
+        image.digest = digest.to_string();
+        Ok(image)
     }
 
-    async fn read_files(
-        &self,
-        source: &Source,
-        selector: Selector,
-    ) -> Result<(Digest, Contents), Cause> {
+    async fn read_files(&self, source: &Source, selector: Selector) -> Result<Image, Cause> {
         let (store, kind) = (self.clone(), source.0.clone());
         let path = source.path().map(PathBuf::from).unwrap_or_default();
-        blocking(move |cancel| {
+        let (digest, contents) = blocking(move |cancel| {
             let files = match matches!(kind, Kind::Layout(..)) {
                 true => Files::layout(&path)?,
                 false => Files::archive(&path, &store.folder, store.options.limits, cancel)?,
             };
             files.resolve(&selector, &store.folder)
         })
-        .await
+        .await?;
+        Ok(Image::new(source, &digest, contents))
     }
 
-    async fn ask_engines(&self, name: &str) -> Result<Option<(Digest, Contents)>, Cause> {
-        let Some(local) = engine::find(&self.options.engines, name).await else {
-            return Ok(None);
-        };
-        let contents = manifest::contents(&local.configuration, None)?;
+    fn add_local(&self, source: &Source, local: &LocalImage<'_>) -> Result<Image, Cause> {
+        let contents = manifest::contents(&local.configuration, None, &self.options.architecture)?;
         self.folder.add_local(&local.id, &local.configuration)?;
-        Ok(Some((local.id, contents)))
+        Ok(Image::new(source, &local.id, contents)
+            .with_origin(Origin::Engine(local.engine.to_owned())))
     }
 
-    async fn ask_registry(&self, reference: &Reference) -> Result<(Digest, Contents), Cause> {
+    pub(crate) async fn ask_registry(
+        &self,
+        source: &Source,
+        reference: &Reference,
+    ) -> Result<Image, Cause> {
         if self.options.is_local_only {
             return Err(Cause::NotLocal);
         }
@@ -235,9 +246,12 @@ impl Store {
             .document("manifests", &reference.version(), reference.digest.as_ref())
             .await?;
         let digest = self.folder.add_document(&top)?;
+        let origin = Origin::Registry(registry.last_host().to_owned());
         for _ in 0..DEPTH_MAX {
             let (route, needed) = match self.folder.walk(&digest)? {
-                Walk::Found(contents) => return Ok((digest, *contents)),
+                Walk::Found(contents) => {
+                    return Ok(Image::new(source, &digest, *contents).with_origin(origin));
+                }
                 Walk::NeedsManifest(needed) => ("manifests", needed),
                 Walk::NeedsConfiguration(needed) => ("blobs", needed),
             };

@@ -44,8 +44,8 @@ impl Files {
         let candidates = self.candidates(folder)?;
         let digest = match selector {
             Selector::Digest(digest) => digest.clone(),
-            Selector::Only => only(&candidates)?,
-            Selector::Name(name) => named(&candidates, name)?,
+            Selector::Only => only(&candidates, &folder.architecture)?,
+            Selector::Name(name) => named(&candidates, name, &folder.architecture)?,
         };
         for _ in 0..=DEPTH_MAX {
             match folder.walk(&digest)? {
@@ -63,10 +63,10 @@ impl Files {
         Err(manifest::too_deep())
     }
 
-    pub(crate) fn layers(&self, image: &Image) -> Result<Vec<Layer>, Cause> {
+    pub(crate) fn layers(&self, image: &Image, architecture: &str) -> Result<Vec<Layer>, Cause> {
         let names = match &image.blobs {
             Some(blobs) => blobs.iter().map(|blob| blob_name(&blob.digest)).collect(),
-            None => self.saved_layers(image)?,
+            None => self.saved_layers(image, architecture)?,
         };
         let layer = |(name, diff_id): (&String, &Digest)| {
             let digest = name
@@ -83,9 +83,9 @@ impl Files {
     }
 
     /// The members with the layers of `image`. They are found by `diff_id`, because an engine's ID need not be a configuration's digest.
-    fn saved_layers(&self, image: &Image) -> Result<Vec<String>, Cause> {
+    fn saved_layers(&self, image: &Image, architecture: &str) -> Result<Vec<String>, Cause> {
         for saved in self.saved()?.unwrap_or_default() {
-            let contents = manifest::contents(&self.configuration(&saved)?, None);
+            let contents = manifest::contents(&self.configuration(&saved)?, None, architecture);
             if !contents.is_ok_and(|contents| contents.diff_ids == image.diff_ids) {
                 continue;
             }
@@ -174,18 +174,18 @@ impl Files {
     }
 }
 
-fn only(candidates: &[Candidate]) -> Result<Digest, Cause> {
+fn only(candidates: &[Candidate], architecture: &str) -> Result<Digest, Cause> {
     let differs = |pair: &[Candidate]| {
         pair[0].names != pair[1].names && pair[0].entry.digest != pair[1].entry.digest
     };
     match candidates.windows(2).any(differs) {
         true => Err(Cause::Several(names(candidates))),
-        false => choose(candidates.iter()),
+        false => choose(candidates.iter(), architecture),
     }
 }
 
 /// Selects by the exact name, or else by another spelling of it or by its tag alone.
-fn named(candidates: &[Candidate], name: &str) -> Result<Digest, Cause> {
+fn named(candidates: &[Candidate], name: &str, architecture: &str) -> Result<Digest, Cause> {
     let canonical = |name: &str| {
         Reference::parse(name)
             .ok()
@@ -209,7 +209,7 @@ fn named(candidates: &[Candidate], name: &str) -> Result<Digest, Cause> {
             .clone()
             .all(|other| other.names == first.names || other.entry.digest == first.entry.digest)
         {
-            true => choose(found),
+            true => choose(found, architecture),
             false => Err(Cause::Several(names(candidates))),
         };
     }
@@ -219,11 +219,14 @@ fn named(candidates: &[Candidate], name: &str) -> Result<Digest, Cause> {
     })
 }
 
-fn choose<'a>(candidates: impl Iterator<Item = &'a Candidate>) -> Result<Digest, Cause> {
+fn choose<'a>(
+    candidates: impl Iterator<Item = &'a Candidate>,
+    architecture: &str,
+) -> Result<Digest, Cause> {
     let entries: Vec<IndexEntry> = candidates
         .map(|candidate| candidate.entry.clone())
         .collect();
-    manifest::choose(&entries)
+    manifest::choose(&entries, architecture)
 }
 
 fn names(candidates: &[Candidate]) -> Vec<String> {

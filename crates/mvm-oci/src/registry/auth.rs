@@ -102,7 +102,7 @@ impl Challenge {
         }
         let body = http
             .body(
-                http::successful(response, &credentials.description)?,
+                http.successful(response, &credentials.description).await?,
                 TOKEN_RESPONSE_BYTES_MAX,
             )
             .await?;

@@ -1,12 +1,11 @@
 //! One server that may have a repository: the registry or a mirror. Each has its own credentials and token.
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use reqwest::header::HeaderValue;
 use reqwest::{Response, StatusCode};
 use tokio::sync::{Mutex, OnceCell};
-use url::{Position, Url};
+use url::Url;
 
 use super::auth::Challenge;
 use super::credentials::{self, Credentials};
@@ -25,7 +24,7 @@ pub(super) struct Endpoint {
     encrypted: Option<Url>,
     is_encrypted: AtomicBool,
     repository: String,
-    credential_files: Vec<PathBuf>,
+    options: Options,
     credentials: OnceCell<Credentials>,
     authorization: Mutex<Option<HeaderValue>>,
 }
@@ -40,7 +39,7 @@ pub(super) fn all(reference: &Reference, options: &Options) -> Result<Vec<Endpoi
             encrypted: encrypted.map(|server| repository_url(server, &repository)),
             is_encrypted: AtomicBool::new(false),
             repository,
-            credential_files: options.credential_files.clone(),
+            options: options.clone(),
             credentials: OnceCell::new(),
             authorization: Mutex::new(None),
         }
@@ -50,11 +49,7 @@ pub(super) fn all(reference: &Reference, options: &Options) -> Result<Vec<Endpoi
     for (number, mirror) in (1..).zip(&options.mirrors) {
         let (mirrored, url) = parse_mirror(mirror).ok_or(Cause::Mirror(number))?;
         if mirrored == registry {
-            endpoints.push(endpoint(
-                &url[Position::BeforeHost..Position::AfterPort],
-                &url,
-                None,
-            ));
+            endpoints.push(endpoint(http::host_and_port(&url), &url, None));
         }
     }
     let host = if registry == DOCKER_HUB {
@@ -123,14 +118,51 @@ impl Endpoint {
             let authorization = self.log_in(http, &challenge, used).await?;
             response = self.send(http, path, offset, Some(authorization)).await?;
         }
-        http::successful(
+        if response.status() == StatusCode::UNAUTHORIZED
+            && response.url().origin() != self.base().origin()
+        {
+            return self.get_anonymously(http, response, offset).await;
+        }
+        let credentials = self.credentials.get();
+        http.successful(
             response,
-            self.credentials
-                .get()
-                .map_or(credentials::ANONYMOUS, |credentials| {
-                    &credentials.description
-                }),
+            credentials.map_or(credentials::ANONYMOUS, |used| &used.description),
         )
+        .await
+    }
+
+    /// Answers the challenge of a redirect's host with an anonymous token.
+    async fn get_anonymously(
+        &self,
+        http: &Http,
+        mut response: Response,
+        offset: u64,
+    ) -> Result<Response, Failure> {
+        let url = response.url().clone();
+        let credentials = credentials::anonymous(Some(format!(
+            "after a redirect to {}",
+            http::host_and_port(&url)
+        )));
+        if let Some(challenge) = Challenge::of(&response) {
+            // The path is `/v2/REPOSITORY/ROUTE/VERSION`.
+            let repository = url
+                .path()
+                .strip_prefix("/v2/")
+                .and_then(|path| path.rsplitn(3, '/').nth(2));
+            let token = challenge.answer(
+                http,
+                &url,
+                repository.unwrap_or(&self.repository),
+                &credentials,
+            );
+            let request = Request {
+                authorization: Some(token.await?),
+                form: None,
+                offset,
+            };
+            response = http.send(url, request).await?;
+        }
+        http.successful(response, &credentials.description).await
     }
 
     async fn log_in(
@@ -144,7 +176,8 @@ impl Endpoint {
         if let Some(newer) = current.as_ref().filter(|_| *current != rejected) {
             return Ok(newer.clone());
         }
-        let find = || credentials::find(&self.credential_files, &self.host, http.stall_limit);
+        let repository = &self.base.path()["/v2/".len()..];
+        let find = || credentials::find(&self.options, &self.host, repository);
         let credentials = self.credentials.get_or_init(find).await;
         let authorization = challenge
             .answer(http, self.base(), &self.repository, credentials)
@@ -197,6 +230,7 @@ impl Endpoint {
                 self.is_encrypted.store(true, Ordering::Relaxed);
                 Ok(response)
             }
+            Err(failure) if failure.is_about_certificate() => Err(failure),
             Err(failure) if result.is_ok() => Err(Failure::Protocol(format!(
                 "status 400 without TLS, and with TLS: {failure}"
             ))),

@@ -1,24 +1,32 @@
 //! HTTP requests with a stall limit, and with redirects that carry no credentials to another origin.
 
+use std::collections::HashMap;
 use std::error::Error as _;
-use std::sync::OnceLock;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, RANGE};
 use reqwest::{Client, Response, StatusCode, redirect};
-use url::{Host, Url};
+use serde_json::Value;
+use url::{Host, Origin, Position, Url};
 
 use super::failure::Failure;
+use super::tls;
+use crate::options::Options;
 
 const REDIRECTS_MAX: usize = 10;
+const ERROR_BYTES_MAX: u64 = 64 << 10;
+const MESSAGE_CHARACTERS_MAX: usize = 500;
 /// Without these, registries answer 404 or convert a manifest to an older schema.
 const MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json, */*";
 
 pub(super) struct Http {
     pub(super) stall_limit: Duration,
-    /// By whether the URL is encrypted, and whether it is on loopback.
-    clients: [[OnceLock<Result<Client, String>>; 2]; 2],
+    certificate_folders: Vec<PathBuf>,
+    registry: String,
+    clients: Mutex<HashMap<Origin, Client>>,
 }
 
 /// A GET, or a POST if it has a form. The authorization and the form are secrets.
@@ -31,9 +39,11 @@ pub(super) struct Request {
 }
 
 impl Http {
-    pub(super) fn new(stall_limit: Duration) -> Self {
+    pub(super) fn new(options: &Options, registry: &str) -> Self {
         Self {
-            stall_limit,
+            stall_limit: options.stall_limit,
+            certificate_folders: options.certificate_folders.clone(),
+            registry: registry.to_owned(),
             clients: Default::default(),
         }
     }
@@ -72,7 +82,9 @@ impl Http {
         &self,
         response: &mut Response,
     ) -> Result<Option<impl AsRef<[u8]> + use<>>, Failure> {
-        self.limited(response.chunk()).await
+        self.limited(response.chunk())
+            .await?
+            .map_err(|error| Failure::Connection(describe(error)))
     }
 
     /// Reads a whole body. Returns `None` if it is longer than `bytes_max`.
@@ -91,6 +103,37 @@ impl Http {
         Ok(Some(body))
     }
 
+    /// Turns an unsuccessful response into a failure. `credentials` says which were used.
+    pub(super) async fn successful(
+        &self,
+        response: Response,
+        credentials: &str,
+    ) -> Result<Response, Failure> {
+        let status = response.status();
+        let failure = match status {
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT => return Ok(response),
+            StatusCode::NOT_FOUND => Failure::NotFound,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                Failure::Denied(credentials.to_owned())
+            }
+            StatusCode::TOO_MANY_REQUESTS => {
+                let seconds = header(&response, "retry-after")
+                    .and_then(|seconds| seconds.parse::<u32>().ok());
+                Failure::RateLimited(seconds.map(|seconds| Duration::from_secs(seconds.into())))
+            }
+            _ => Failure::Status(status),
+        };
+        let body = self.body(response, ERROR_BYTES_MAX).await.ok().flatten();
+        Err(match body.as_deref().and_then(error_message) {
+            Some(message) => Failure::Explained {
+                failure: failure.into(),
+                status,
+                message,
+            },
+            None => failure,
+        })
+    }
+
     async fn send_once(&self, url: &Url, request: &Request) -> Result<Response, Failure> {
         let client = self.client(url)?;
         let mut builder = match &request.form {
@@ -106,39 +149,42 @@ impl Http {
         if request.offset > 0 {
             builder = builder.header(RANGE, format!("bytes={}-", request.offset));
         }
-        self.limited(builder.send()).await
+        self.limited(builder.send()).await?.map_err(|error| {
+            tls::failure(&error, host_and_port(url))
+                .unwrap_or_else(|| Failure::Connection(describe(error)))
+        })
     }
 
-    async fn limited<T>(
-        &self,
-        step: impl Future<Output = reqwest::Result<T>>,
-    ) -> Result<T, Failure> {
-        match tokio::time::timeout(self.stall_limit, step).await {
-            Ok(result) => result.map_err(|error| Failure::Connection(describe(error))),
-            Err(_) => Err(Failure::Stalled(self.stall_limit)),
+    async fn limited<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
+        let result = tokio::time::timeout(self.stall_limit, step).await;
+        result.map_err(|_| Failure::Stalled(self.stall_limit))
+    }
+
+    fn client(&self, url: &Url) -> Result<Client, Failure> {
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = clients.get(&url.origin()) {
+            return Ok(client.clone());
         }
-    }
-
-    fn client(&self, url: &Url) -> Result<&Client, Failure> {
-        let (is_encrypted, is_loopback) = (url.scheme() == "https", is_loopback(url));
-        let client =
-            self.clients[usize::from(is_encrypted)][usize::from(is_loopback)].get_or_init(|| {
-                mvm_http::install_crypto_provider();
-                let mut builder = Client::builder()
-                    .user_agent(concat!("mvm-ci/", env!("CARGO_PKG_VERSION")))
-                    .redirect(redirect::Policy::none());
-                if is_loopback {
-                    builder = builder.no_proxy();
-                }
-                if !is_encrypted {
-                    // Plain HTTP must work on a host without certificate authorities.
-                    builder = builder.tls_certs_only([]);
-                }
-                builder.build().map_err(describe)
-            });
-        client
-            .as_ref()
-            .map_err(|why| Failure::Protocol(format!("TLS is not available: {why}")))
+        mvm_http::install_crypto_provider();
+        let mut builder = Client::builder()
+            .user_agent(concat!("mvm-ci/", env!("CARGO_PKG_VERSION")))
+            .redirect(redirect::Policy::none());
+        if is_loopback(url) {
+            builder = builder.no_proxy();
+        }
+        builder = match url.scheme() {
+            "https" => builder.tls_backend_preconfigured(tls::config(
+                &self.certificate_folders,
+                host_and_port(url),
+                &self.registry,
+            )?),
+            // Plain HTTP must work on a host without certificate authorities.
+            _ => builder.tls_certs_only([]),
+        };
+        let client = builder.build().map_err(|error| {
+            Failure::Protocol(format!("TLS is not available: {}", describe(error)))
+        })?;
+        Ok(clients.entry(url.origin()).or_insert(client).clone())
     }
 }
 
@@ -160,23 +206,19 @@ pub(super) fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> 
     response.headers().get(name)?.to_str().ok()
 }
 
-/// Turns an unsuccessful response into a failure. `credentials` says which were used.
-pub(super) fn successful(response: Response, credentials: &str) -> Result<Response, Failure> {
-    match response.status() {
-        StatusCode::OK | StatusCode::PARTIAL_CONTENT => Ok(response),
-        StatusCode::NOT_FOUND => Err(Failure::NotFound),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Err(Failure::Denied(credentials.to_owned()))
-        }
-        StatusCode::TOO_MANY_REQUESTS => {
-            let seconds =
-                header(&response, "retry-after").and_then(|seconds| seconds.parse::<u32>().ok());
-            Err(Failure::RateLimited(
-                seconds.map(|seconds| Duration::from_secs(seconds.into())),
-            ))
-        }
-        status => Err(Failure::Status(status)),
-    }
+pub(super) fn host_and_port(url: &Url) -> &str {
+    &url[Position::BeforeHost..Position::AfterPort]
+}
+
+/// Extracts the messages from the JSON error of a registry or a token service.
+fn error_message(body: &[u8]) -> Option<String> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let errors = body["errors"].as_array().into_iter().flatten();
+    let messages = errors
+        .map(|error| &error["message"])
+        .chain([&body["details"], &body["message"]]);
+    let text = Vec::from_iter(messages.filter_map(Value::as_str)).join("; ");
+    (!text.is_empty()).then(|| text.chars().take(MESSAGE_CHARACTERS_MAX).collect())
 }
 
 /// The innermost cause, without the URL, whose query may be a signed grant.

@@ -10,6 +10,7 @@ mod endpoint;
 mod failure;
 mod http;
 mod meter;
+mod tls;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -63,10 +64,15 @@ impl Registry {
         Ok(Self {
             store: store.clone(),
             name: reference.to_string(),
-            http: Http::new(store.options.stall_limit),
+            http: Http::new(&store.options, reference.registry()),
             endpoints: endpoint::all(reference, &store.options)?,
             preferred: AtomicUsize::new(0),
         })
+    }
+
+    /// The host of the registry or mirror that last succeeded.
+    pub(crate) fn last_host(&self) -> &str {
+        &self.endpoints[self.preferred.load(Ordering::Relaxed)].host
     }
 
     /// Fetches a manifest or a configuration. `route` is `manifests` or `blobs`.
@@ -93,6 +99,7 @@ impl Registry {
     }
 
     /// Downloads a blob into `file`, and checks its digest. A retry continues where the download stopped.
+    /// Only attempts without progress count towards the limit.
     pub(crate) async fn blob(
         &self,
         blob: &Descriptor,
@@ -101,6 +108,7 @@ impl Registry {
     ) -> Result<(), Cause> {
         let mut attempts = Attempts::new(self, &blob.digest.to_string());
         let mut received = Received::default();
+        let mut furthest = 0;
         loop {
             let index = attempts.next().await?;
             let result = match self
@@ -110,6 +118,10 @@ impl Registry {
                 Err(Failure::Store(error)) => return Err(self.store.folder.error(error)),
                 result => result,
             };
+            if received.bytes > furthest {
+                furthest = received.bytes;
+                attempts.retries = 0;
+            }
             if attempts.record(index, result).is_some() {
                 return file
                     .set_len(received.bytes)

@@ -224,6 +224,7 @@ pub(crate) struct Place {
 impl Place {
     pub(crate) fn new() -> Self {
         let mut options = Options::default();
+        options.architecture = "amd64".to_owned();
         options.retry_delays = vec![Duration::ZERO; 3];
         let folder = tempfile::tempdir().unwrap();
         Self { folder, options }

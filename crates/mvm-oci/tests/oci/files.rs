@@ -136,7 +136,7 @@ async fn files_that_are_no_images_are_refused() {
         (&b"text"[..], "not a tar archive"),
         (&layer(&["bin/"]), "not `docker export`"),
         (&whole[..520], "truncated"),
-        (b"\xfd7zXZ\0", "xz and bzip2"),
+        (b"BZh91AY", "bzip2 is not supported"),
     ] {
         place.write("a.tar", bytes);
         place.refuses("a.tar", message).await;
@@ -198,4 +198,14 @@ async fn layers_may_have_several_members_or_frames() {
         place.layout(&[("1", &image)]);
         assert_eq!(place.root("oci:layout").await, ["a=1", "b=2"]);
     }
+}
+
+#[tokio::test]
+async fn an_archive_in_xz_is_read() {
+    let (place, archive) = (
+        Place::new(),
+        docker_archive(&[("a:1", &TestImage::with("x"))]),
+    );
+    place.write("a.tar.xz", liblzma::encode_all(&archive[..], 0).unwrap());
+    assert_eq!(place.root("a.tar.xz").await, ["f=x"]);
 }

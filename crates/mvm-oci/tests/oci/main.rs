@@ -6,6 +6,7 @@
 mod build;
 mod mock;
 
+mod certificates;
 mod engines;
 mod files;
 mod merge;

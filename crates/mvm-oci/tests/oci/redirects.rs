@@ -58,18 +58,30 @@ async fn the_default_policy_of_reqwest_leaks_the_token() {
 }
 
 #[tokio::test]
-async fn the_host_of_a_redirect_cannot_ask_for_a_login() {
-    let other = Server::start(|request| demand_token(request, |_| true).unwrap()).await;
-    let target = format!("http://{}/x", other.host);
-    let registry = Server::start(move |_| Reply::redirect(&target)).await;
+async fn the_host_of_a_redirect_gets_only_its_own_anonymous_token() {
+    let other = Server::start(|request| {
+        demand_token(request, |_| true).unwrap_or_else(|| serve(&TestImage::with("x"), request))
+    })
+    .await;
+    let host = other.host.clone();
+    let registry = Server::start(move |request| match request.header("authorization") {
+        Some("Basic dTpw") => Reply::redirect(&format!("http://{host}{}", request.path)),
+        _ => Reply::new(401, &["WWW-Authenticate: Basic"], b""),
+    })
+    .await;
     let mut place = Place::new();
     let file = place.write(
         "auth.json",
         format!(r#"{{"auths":{{"{}":{{"auth":"dTpw"}}}}}}"#, registry.host),
     );
     place.options.credential_files = vec![file];
-    place.refuses(&registry.image(), "access denied").await;
-    assert_eq!(authorizations(&other), [None]);
+    assert_eq!(place.root(&registry.image()).await, ["f=x"]);
+    assert!(
+        authorizations(&other)
+            .iter()
+            .flatten()
+            .all(|sent| sent == "Bearer T")
+    );
 }
 
 #[tokio::test]

@@ -142,6 +142,7 @@ async fn a_credential_helper_is_asked() {
         command.args(["--exact", "registry::a_credential_helper_is_asked"]);
         let output = command
             .env("HAS_TEST_HELPER", "1")
+            .env("TEST_AUTH_CONFIG", r#"{"credsStore":"test"}"#)
             .env("PATH", place.path(""))
             .output()
             .unwrap();
@@ -159,7 +160,11 @@ async fn a_credential_helper_is_asked() {
     place
         .refuses(&server.image(), "helper could not be run")
         .await;
-    place.write("config.json", r#"{"credsStore":"test"}"#);
+    let mut other = Place::new();
+    other.options.credential_variable = Some("TEST_AUTH_CONFIG".to_owned());
+    assert_eq!(other.root(&server.image()).await, ["f=x"]);
+    let config = json!({ "credsStore": "test", "auths": { &server.host: { "auth": "" } } });
+    place.write("config.json", config.to_string());
     assert_eq!(place.root(&server.image()).await, ["f=x"]);
 }
 
@@ -390,4 +395,62 @@ async fn several_stores_share_a_folder() {
     let roots = tokio::join!(place.root(&name), place.root(&name), place.root(&name));
     assert_eq!([roots.0, roots.1, roots.2], [["f=x"]; 3]);
     assert_eq!(place.downloads(), 0);
+}
+
+#[tokio::test]
+async fn the_registrys_message_is_shown() {
+    for (status, message, remedy) in [
+        (403, "over quota", "ask the registry's"),
+        (412, "not signed", "ask the registry's"),
+        (403, "access is denied", "either the image"),
+        (404, "manifest unknown", "check the name"),
+    ] {
+        let body = json!({ "errors": [{ "message": message }] }).to_string();
+        let server = Server::start(move |_| Reply::new(status, &[], body.as_bytes())).await;
+        Place::new()
+            .refuses(&server.image(), &format!("\"{message}\"; {remedy}"))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn only_attempts_without_progress_count() {
+    for step in [5, 0] {
+        let mut missing = 40;
+        let server = registry(move |image, request| {
+            request.is_for(&image.blobs[0]).then(|| {
+                missing -= step;
+                serve(image, request).cut(missing)
+            })
+        });
+        let result = Place::new().stream(&server.await.image()).await;
+        assert_eq!(result.is_ok(), step > 0);
+    }
+}
+
+#[tokio::test]
+async fn one_store_serves_two_architectures() {
+    let images = ["amd64", "arm64"].map(|architecture| {
+        let mut image = TestImage::with(architecture);
+        image.config["architecture"] = architecture.into();
+        image
+    });
+    let entries = images.each_ref().map(|image| {
+        let mut entry = descriptor(MANIFEST, &image.manifest());
+        entry["platform"] = json!({ "architecture": image.config["architecture"] });
+        entry
+    });
+    let index = json!({ "manifests": entries }).to_string();
+    let server = Server::start(move |request| {
+        let has_blob = |image: &&TestImage| image.all_blobs().iter().any(|it| request.is_for(it));
+        match images.iter().find(has_blob) {
+            Some(image) => serve(image, request),
+            None => Reply::new(200, &[], index.as_bytes()),
+        }
+    });
+    let (name, mut place) = (server.await.image(), Place::new());
+    for architecture in ["amd64", "arm64", "amd64"] {
+        place.options.architecture = architecture.to_owned();
+        assert_eq!(place.root(&name).await, [format!("f={architecture}")]);
+    }
 }
