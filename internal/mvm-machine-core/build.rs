@@ -7,7 +7,6 @@ use std::{
     process::Command,
 };
 
-const TARGET: &str = "x86_64-unknown-linux-gnu";
 const GIVEN: &str = "MVM_AGENT_BINARY";
 
 /// What a published crate needs to be built outside our workspace: to be one of its own, and the profile that ours has.
@@ -70,6 +69,11 @@ fn built_stepper() -> PathBuf {
     library
 }
 
+/// Guests have the architecture of the program that is being built.
+fn agent_target() -> String {
+    format!("{}-unknown-linux-gnu", variable("CARGO_CFG_TARGET_ARCH"))
+}
+
 fn given_agent(given: &Path) -> PathBuf {
     println!("cargo::rerun-if-changed={}", given.display());
     // The compiler would look for it beside the source that embeds it.
@@ -102,7 +106,7 @@ fn built_agent() -> PathBuf {
     };
     let target_folder = output.join("agent");
     build_agent(&agent, &target_folder);
-    target_folder.join(TARGET).join("agent/mvm-agent")
+    target_folder.join(agent_target()).join("agent/mvm-agent")
 }
 
 /// Copies a published crate to where cargo can build it: its registry is not to be written to.
@@ -141,7 +145,7 @@ fn build_agent(agent: &Path, target_folder: &Path) {
             "--profile",
             "agent",
             "--target",
-            TARGET,
+            &agent_target(),
             "--bin",
             "mvm-agent",
         ])

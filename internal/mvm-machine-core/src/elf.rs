@@ -17,17 +17,11 @@ use object::{
     read::elf::{Dyn, FileHeader, ProgramHeader},
 };
 
-use crate::files::{self, FileError};
+use crate::{
+    arch::{Arch, GUEST},
+    files::{self, FileError},
+};
 
-/// Where ld.so looks at last, on Debian's multiarch and elsewhere.
-const DEFAULT_FOLDERS: [&str; 6] = [
-    "/lib/x86_64-linux-gnu",
-    "/usr/lib/x86_64-linux-gnu",
-    "/lib64",
-    "/usr/lib64",
-    "/lib",
-    "/usr/lib",
-];
 /// Where ldconfig notes the libraries of the folders that the configuration adds.
 const LINKER_CACHE: &str = "/etc/ld.so.cache";
 /// The kernel's limit of a `#!` line (BINPRM_BUF_SIZE).
@@ -53,7 +47,7 @@ pub enum ElfError {
         needed_by: PathBuf,
     },
     /// A file is damaged or for another processor.
-    #[error("could not read {path} as an x86-64 program: {reason}", path = mvm_text::quoted(path.display()))]
+    #[error("could not read {path} as an {arch} program: {reason}", arch = GUEST.title, path = mvm_text::quoted(path.display()))]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -232,7 +226,7 @@ impl Search {
             return Some(place);
         }
         let place = within(&self.configured);
-        let default = within(&DEFAULT_FOLDERS.map(PathBuf::from));
+        let default = within(&default_folders());
         // In a guest the linker knows its default folders, and the others from this file only. What the
         // file names beyond the guest's content does no harm.
         if place.as_ref().is_some_and(|place| !is_default(place))
@@ -244,19 +238,24 @@ impl Search {
     }
 }
 
+/// The folders that ld.so searches last, on Debian's multiarch and elsewhere.
+fn default_folders() -> Vec<PathBuf> {
+    let multiarch = ["/lib", "/usr/lib"].map(|folder| Path::new(folder).join(GUEST.triplet));
+    let plain = ["/lib64", "/usr/lib64", "/lib", "/usr/lib"].map(PathBuf::from);
+    multiarch.into_iter().chain(plain).collect()
+}
+
 fn is_default(library: &Path) -> bool {
-    library.parent().is_some_and(|folder| {
-        DEFAULT_FOLDERS
-            .iter()
-            .any(|default| folder == Path::new(default))
-    })
+    default_folders()
+        .iter()
+        .any(|folder| library.parent() == Some(folder))
 }
 
 /// A library for another processor may bear the same name; ld.so passes over it, and so do we.
 fn is_library(path: &Path) -> bool {
     let mut head = [0; 20];
     let read = fs::File::open(path).and_then(|mut file| io::Read::read_exact(&mut file, &mut head));
-    read.is_ok() && head.starts_with(&elf::ELFMAG) && head[18..20] == elf::EM_X86_64.to_le_bytes()
+    read.is_ok() && Arch::of_elf(&head) == Some(*GUEST)
 }
 
 /// What an ELF file says of the files it needs.
@@ -278,7 +277,7 @@ impl Links {
             // An object file, as BPF programs and kernel modules are: nothing that ld.so loads.
             return Ok(links);
         }
-        if header.e_machine(LittleEndian) != elf::EM_X86_64 {
+        if header.e_machine(LittleEndian) != GUEST.elf_machine {
             return Err(format!(
                 "it is for machine type {}",
                 header.e_machine(LittleEndian)
@@ -402,7 +401,7 @@ pub(crate) mod tests {
             .filter_map(|path| path.file_name()?.to_str())
             .collect();
         assert!(
-            names.contains(&"libc.so.6") && names.contains(&"ld-linux-x86-64.so.2"),
+            names.contains(&"libc.so.6") && names.iter().any(|name| name.starts_with("ld-linux-")),
             "{names:?}"
         );
         // Needed only through another library.

@@ -11,7 +11,7 @@ use crate::path_variable::{self, GUESTS as VARIABLE};
 /// Where a kit lies in a folder like `/usr`.
 const PLACE: &str = "share/mvm-ci/guests";
 
-/// The kernel's ELF file. Its modules are in [`MODULES`] beside it, in a folder named after its release.
+/// The uncompressed kernel. Its modules are in [`MODULES`] beside it, in a folder named after its release.
 pub const KERNEL: &str = "vmlinux";
 /// The folder of modules.
 pub const MODULES: &str = "lib/modules";
@@ -27,8 +27,9 @@ const PARTS: [&str; 5] = [KERNEL, MODULES, BUSYBOX, TOOLS, BASH];
 /// The environment names a folder that is no kit, or only a part of one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "could not find {part} in {}, which {VARIABLE} names; unpack mvm-ci-guests-VERSION.tar.gz and name its folder `guests`",
-    folder.display()
+    "could not find {part} in {}, which {VARIABLE} names; unpack mvm-ci-guests-VERSION{}.tar.gz and name its folder `guests`",
+    folder.display(),
+    crate::arch::GUEST.suffix
 )]
 pub struct NoKit {
     folder: PathBuf,

@@ -24,8 +24,8 @@ use mvm_agent::{
 pub use self::programs::{bash, busybox, tools};
 use self::shared::{SHARED_MOUNT, SharedContent};
 use crate::{
-    agent_binary,
     apt::AptError,
+    arch,
     cache::{Cache, ContentKey, KeyBuilder, Lease, Shelf},
     container, data_disk,
     deb::DebError,
@@ -378,7 +378,7 @@ impl ImageBuilder<'_> {
     fn tree(&self, cache: &Cache, shared: &SharedContent) -> Result<Tree, ImageError> {
         let mut tree = Tree::default();
         skeleton(&mut tree);
-        tree.file(INIT_PATH, 0o755, agent_binary::BYTES);
+        tree.file(INIT_PATH, 0o755, arch::guest_agent());
         add_busybox(&mut tree, &busybox(cache)?)?;
         if shared.files.contains_key(TOOLS) {
             for tool in STATIC_TOOLS {
@@ -396,7 +396,7 @@ impl ImageBuilder<'_> {
     fn debian_tree(&self, shared: &SharedContent) -> Result<Tree, ImageError> {
         let mut tree = Tree::default();
         add_console(&mut tree);
-        tree.file(INIT_PATH, 0o755, agent_binary::BYTES);
+        tree.file(INIT_PATH, 0o755, arch::guest_agent());
         let programs = self.programs.iter().map(|(name, guest)| match guest {
             Some(guest) => Ok(guest.clone()),
             None => Ok(text(&elf::find_program(name)?)),
@@ -417,7 +417,7 @@ impl ImageBuilder<'_> {
     fn container_tree(&self, shared: &SharedContent) -> Result<Tree, ImageError> {
         let mut tree = Tree::default();
         skeleton(&mut tree);
-        tree.file(INIT_PATH, 0o755, agent_binary::BYTES);
+        tree.file(INIT_PATH, 0o755, arch::guest_agent());
         let folder = guest::TOOLS.trim_start_matches(guest::OURS);
         let commands = shared
             .files

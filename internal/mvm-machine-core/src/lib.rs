@@ -3,6 +3,7 @@
 //! Several machines, their network and faults in time live in `mvm-lab-core`; what runs inside the guest and
 //! the protocol to it live in `mvm-agent`.
 
+pub mod arch;
 pub mod host;
 
 pub mod agent_binary;

@@ -9,6 +9,7 @@ use std::{ffi::OsString, os::fd::RawFd, path::Path};
 use mvm_agent::boot::{DETERMINISTIC_WORD, PORT_NAME, SHARED_PORT_NAME};
 
 use crate::{
+    arch::{self, Arch},
     debian::ROOT_SERIAL,
     image::SHARED_SERIAL,
     machine::{Accelerator, Gateway, MacAddress, MachineSpec, Memory, Mtu},
@@ -52,16 +53,8 @@ pub(crate) enum Start {
 const TRANSLATED_SHARE: u32 = 4;
 /// Less than this is translated again and again.
 const TRANSLATED_MIB_MIN: u32 = 32;
-/// All that can be emulated, less a promise told in two flags: byte-wise string instructions are not fast where an emulator
-/// goes through them byte by byte. Kernel and libraries copy and clear by words without it: half the cost. Linux takes `fsrm`,
-/// which newer QEMU has, to come with `erms`: with one of them alone it does not boot. And less what guards a kernel
-/// from its users' memory: QEMU keeps a table of addresses more for it, to be filled anew at each change of process. Programs
-/// start a twentieth sooner without.
-const TCG_PROCESSOR: &str = "max,-erms,-fsrm,-smap,-smep";
-/// The state of QEMU's random generator is not saved with a machine, so a stepped guest has no access to it.
-const STEPPED_PROCESSOR: &str = ",-rdrand,-rdseed";
-/// Kernel parameters for stepped guests. Their time stamp counter counts virtual nanoseconds.
-const STEPPED_KERNEL_PARAMETERS: [&str; 2] = ["tsc_early_khz=1000000", DETERMINISTIC_WORD];
+/// The cycle counter of a stepped guest counts virtual nanoseconds.
+const STEPPED_COUNTER_KHZ: u32 = 1_000_000;
 /// [`mvm_clock::EPOCH`], on the guest's own clock.
 const STEPPED_RTC: &str = "base=2027-01-01T00:00:00,clock=vm";
 /// A network card that neither boots from its network nor has its driver announce it after a migration: a machine does that
@@ -79,12 +72,7 @@ const TCG_KERNEL_PARAMETERS: [&str; 2] = [
 /// which would be asked at each start of a program all the same: a fifteenth of what a small one costs.
 const MINIMAL_KERNEL_PARAMETERS: [&str; 1] = ["lsm=landlock,yama"];
 /// Kernel parameters that cut a second off a TCG boot; each one's reason is its comment.
-///
-/// `acpi=off`, or anything that keeps ACPI from interrupts, would cut off 0.3 s more. But without ACPI's word this kernel
-/// has no local APIC: no message-signalled interrupts, and a timer that wakes an idle guest forty times a second. A
-/// hundred of them fill two processors.
 const KERNEL_PARAMETERS: &[&str] = &[
-    "console=ttyS0",
     // Panics still print; a chatty serial console costs 0.1 s and more under TCG.
     "quiet",
     // A panic resets, and `-action reboot=shutdown` makes that QEMU's end: no hung machine.
@@ -94,14 +82,8 @@ const KERNEL_PARAMETERS: &[&str] = &[
     "nosoftlockup",
     // Crypto self-tests: 0.4 s.
     "cryptomgr.notests",
-    // The watchdog of clocks wakes an idle guest twice a second, and takes a host that is busy for a bad clock.
-    "tsc=reliable",
     // Debian's kernel clears all memory that it hands out to itself: 0.1 s.
     "init_on_alloc=0",
-    // Patching lock prefixes out, where there is one processor, takes 0.3 s under TCG.
-    "noreplace-smp",
-    // Without it q35 once panicked "IO-APIC + timer doesn't work" on a loaded host.
-    "no_timer_check",
     "random.trust_cpu=on",
     // Twice a second it would look whether memory is worth compacting.
     "sysctl.vm.compaction_proactiveness=0",
@@ -111,6 +93,15 @@ const KERNEL_PARAMETERS: &[&str] = &[
 
 /// Returns the arguments after the program name.
 pub(crate) fn arguments(
+    spec: &MachineSpec,
+    start: Start,
+    descriptors: &Descriptors,
+) -> Vec<OsString> {
+    arguments_for(&arch::GUEST, spec, start, descriptors)
+}
+
+fn arguments_for(
+    arch: &Arch,
     spec: &MachineSpec,
     start: Start,
     descriptors: &Descriptors,
@@ -128,10 +119,7 @@ pub(crate) fn arguments(
         "-sandbox",
         "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny",
     );
-    line.option(
-        "-machine",
-        "q35,vmport=off,usb=off,hpet=off,sata=off,smbus=off,memory-backend=ram",
-    );
+    line.option("-machine", format!("{},memory-backend=ram", arch.machine));
     match spec.accelerator {
         Accelerator::Kvm => {
             line.option("-accel", "kvm");
@@ -140,8 +128,12 @@ pub(crate) fn arguments(
         Accelerator::Tcg => {
             let translated_mib = (spec.memory_mib / TRANSLATED_SHARE).max(TRANSLATED_MIB_MIN);
             line.option("-accel", format!("tcg,tb-size={translated_mib}"));
-            let less = if is_stepped { STEPPED_PROCESSOR } else { "" };
-            line.option("-cpu", format!("{TCG_PROCESSOR}{less}"));
+            let less = if is_stepped {
+                arch.no_random_instructions
+            } else {
+                ""
+            };
+            line.option("-cpu", format!("{}{less}", arch.tcg_processor));
         }
     }
     if is_stepped {
@@ -175,12 +167,19 @@ pub(crate) fn arguments(
     line.option("-action", "reboot=shutdown,panic=shutdown");
     line.path("-kernel", "", &spec.image.kernel);
     line.path("-initrd", "", &spec.image.initramfs);
-    let mut parameters = KERNEL_PARAMETERS.to_vec();
+    let console = format!("console={}", arch.console);
+    let stepped_rate = arch
+        .counter_rate_parameter
+        .map(|name| format!("{name}={STEPPED_COUNTER_KHZ}"));
+    let mut parameters = vec![console.as_str()];
+    parameters.extend(KERNEL_PARAMETERS);
+    parameters.extend(arch.kernel_parameters);
     if spec.accelerator == Accelerator::Tcg {
         parameters.extend(TCG_KERNEL_PARAMETERS);
     }
     if is_stepped {
-        parameters.extend(STEPPED_KERNEL_PARAMETERS);
+        parameters.extend(stepped_rate.as_deref());
+        parameters.push(DETERMINISTIC_WORD);
     }
     if !spec.image.has_systemd() {
         parameters.extend(MINIMAL_KERNEL_PARAMETERS);
@@ -404,6 +403,10 @@ mod tests {
     }
 
     fn line(spec: &MachineSpec) -> String {
+        line_for(&arch::X86_64, spec)
+    }
+
+    fn line_for(arch: &Arch, spec: &MachineSpec) -> String {
         let descriptors = Descriptors {
             served_files: None,
             console: 10,
@@ -420,7 +423,7 @@ mod tests {
                 })
                 .collect(),
         };
-        let arguments = arguments(spec, Start::Cold, &descriptors);
+        let arguments = arguments_for(arch, spec, Start::Cold, &descriptors);
         let text: Vec<_> = arguments
             .iter()
             .map(|argument| argument.to_string_lossy())
@@ -445,7 +448,7 @@ mod tests {
             -action reboot=shutdown,panic=shutdown
             -kernel /cache/vmlinux
             -initrd /cache/initramfs
-            -append console=ttyS0 quiet panic=-1 nowatchdog nosoftlockup cryptomgr.notests tsc=reliable init_on_alloc=0 noreplace-smp no_timer_check random.trust_cpu=on sysctl.vm.compaction_proactiveness=0 net.ifnames=0 norandmaps mitigations=off lsm=landlock,yama mvm.probe
+            -append console=ttyS0 quiet panic=-1 nowatchdog nosoftlockup cryptomgr.notests init_on_alloc=0 random.trust_cpu=on sysctl.vm.compaction_proactiveness=0 net.ifnames=0 tsc=reliable noreplace-smp no_timer_check norandmaps mitigations=off lsm=landlock,yama mvm.probe
             -chardev socket,id=console,fd=10
             -serial chardev:console
             -chardev socket,id=monitor,fd=11
@@ -462,6 +465,23 @@ mod tests {
             -device virtio-blk-pci,drive=data,write-cache=on,werror=report,serial=data
             -netdev stream,id=net0,server=off,addr.type=fd,addr.str=13
             -device virtio-net-pci,romfile=,guest_announce=off,netdev=net0,mac=52:54:00:12:00:00"#]].assert_eq(&line(&spec()));
+    }
+
+    #[test]
+    fn arm64_under_kvm_has_the_processor_and_interrupt_controller_of_the_host() {
+        let spec = MachineSpec {
+            accelerator: Accelerator::Kvm,
+            ..spec()
+        };
+        let line = line_for(&arch::AARCH64, &spec);
+        for part in [
+            "-machine virt,gic-version=max,",
+            "-cpu host\n",
+            "console=ttyAMA0 ",
+        ] {
+            assert!(line.contains(part), "{line}");
+        }
+        assert!(!line.contains("tsc"), "{line}");
     }
 
     #[test]

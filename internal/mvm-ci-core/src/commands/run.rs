@@ -80,7 +80,13 @@ fn qemu_options(arguments: &RunArgs) -> Vec<String> {
         .map(str::to_owned)
         .collect();
     if let Some(display) = &arguments.display {
-        options.extend(["-vga", "std", "-display", display].map(str::to_owned));
+        options.extend(
+            mvm_machine_core::arch::GUEST
+                .graphics
+                .iter()
+                .map(|&word| word.to_owned()),
+        );
+        options.extend(["-display", display].map(str::to_owned));
     }
     options
 }

@@ -13,6 +13,7 @@ use super::memory::memory_available_bytes;
 use super::probe;
 use super::version::Version;
 use super::view::HostView;
+use crate::arch::GUEST;
 use crate::debian::{BUILD_TOOLS, Rights, Tool, keyring};
 
 /// What mmdebstrap downloads packages with. Debian has it in any case, other distributions may lack it.
@@ -41,31 +42,30 @@ pub struct Qemu {
     pub version: Version,
 }
 
-const QEMU_NAME: &str = "qemu-system-x86_64";
-
 /// Finds a QEMU that is new enough; otherwise the finding tells what is wrong. Blocks some 20 ms.
 pub fn find_qemu(view: &HostView) -> Result<Qemu, Box<Finding>> {
-    match program(view, QEMU_NAME, QEMU_OLDEST) {
+    match program(view, GUEST.qemu, QEMU_OLDEST) {
         Ok((path, version)) => Ok(Qemu { path, version }),
         Err(_) => Err(Box::new(qemu(view, &Distribution::detect(&view.root)))),
     }
 }
 
 pub(super) fn qemu(view: &HostView, distribution: &Distribution) -> Finding {
-    let (state, found) = program_state(view, QEMU_NAME, QEMU_OLDEST);
+    let (state, found) = program_state(view, GUEST.qemu, QEMU_OLDEST);
     let remedy = match state {
         State::Ok => None,
         State::Missing => Some(package(
-            "qemu-system-x86",
-            "QEMU 7.2 or newer (qemu-system-x86_64)",
+            GUEST.qemu_package,
+            &format!("QEMU {QEMU_OLDEST} or newer ({})", GUEST.qemu),
             distribution,
         )),
         State::TooOld => Some(Remedy::advice(format!(
             "put QEMU {QEMU_OLDEST} or newer, which has `-netdev stream`, first in PATH; Debian 12 and Ubuntu 24.04 package one"
         ))),
-        State::Unfit => Some(Remedy::advice(
-            "put a working qemu-system-x86_64 first in PATH, or reinstall its package",
-        )),
+        State::Unfit => Some(Remedy::advice(format!(
+            "put a working {} first in PATH, or reinstall its package",
+            GUEST.qemu
+        ))),
     };
     let without =
         "no machine boots; `mvm-ci serve` still works and its loopback tests pass".to_owned();
@@ -136,7 +136,7 @@ pub(super) fn kernel(view: &HostView, distribution: &Distribution) -> Finding {
         found,
         without: "no machine boots".to_owned(),
         remedy: (state != State::Ok)
-            .then(|| Remedy::advice("unpack the guest kit: `mkdir -p ~/.local/share/mvm-ci && tar -xzf mvm-ci-guests-VERSION.tar.gz -C ~/.local/share/mvm-ci`; or name a readable Linux kernel with `--kernel PATH`")),
+            .then(|| Remedy::advice(format!("unpack the guest kit: `mkdir -p ~/.local/share/mvm-ci && tar -xzf mvm-ci-guests-VERSION{}.tar.gz -C ~/.local/share/mvm-ci`; or name a readable Linux kernel with `--kernel PATH`", GUEST.suffix))),
     }
 }
 

@@ -1,13 +1,11 @@
 //! BusyBox and bash for guests: from the guest kit, the cache or the distribution's packages.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::{Path, PathBuf};
 
 use super::ImageError;
 use crate::{
     apt::Apt,
+    arch,
     cache::{Cache, ContentKey, Shelf},
     deb, elf,
     files::Naming,
@@ -65,7 +63,7 @@ fn fetch(cache: &Cache, shelf: Shelf, package: &str, file: &str) -> Result<PathB
     let key = ContentKey::of("the distribution's")
         .text(&distribution.id)
         .text(&distribution.version)
-        .text(package)
+        .text(&format!("{package}{}", arch::GUEST.suffix))
         .finish();
     let entry = cache.entry::<ImageError>(shelf, &key, |place| {
         let fetched = cache.workspace(shelf, &ContentKey::of("fetch").text(package).finish())?;
@@ -81,7 +79,7 @@ fn fetch(cache: &Cache, shelf: Shelf, package: &str, file: &str) -> Result<PathB
 
 /// Lists the commands of a BusyBox.
 pub(super) fn commands(path: &Path) -> Result<Vec<String>, ImageError> {
-    let output = Command::new(path)
+    let output = arch::guest_command(path)
         .arg("--list")
         .output()
         .naming("run", path)?;

@@ -11,20 +11,21 @@ use object::elf::{FileHeader64, PT_NOTE};
 use object::read::elf::{FileHeader, ProgramHeader};
 use object::{Endianness, elf};
 
+use crate::arch::{GUEST, KernelFormat};
 use crate::codec::{self, Codec};
 
 /// A file could not be used as a kernel.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelImageError {
-    /// Neither an ELF file nor a bzImage.
-    #[error("recognise it as an x86-64 kernel: it is neither an ELF file nor a bzImage")]
+    /// It has none of the formats of this architecture's kernels.
+    #[error("recognise it as an {} kernel: it is {}", GUEST.title, expected_formats())]
     NotAKernel,
     /// The file ends before the part its header points to, or the header is older than 2.08.
     #[error("read its setup header: {0}")]
     Header(&'static str),
     /// The compression is one of those the kernel's build offers, but not one read here.
     #[error(
-        "unpack its payload: {0} is not supported; use gzip, xz, zstd or lz4, or give the vmlinux file"
+        "unpack its payload: {0} is not supported; use gzip, xz, zstd or lz4, or give the uncompressed kernel"
     )]
     UnknownCompression(&'static str),
     /// The payload does not decode.
@@ -41,6 +42,13 @@ pub enum KernelImageError {
     /// Its release, which names its modules, is not in it.
     #[error("find its release: there is no 'Linux version' in it")]
     NoRelease,
+}
+
+fn expected_formats() -> &'static str {
+    match GUEST.kernel_format {
+        KernelFormat::PvhElf => "neither an ELF file nor a bzImage",
+        KernelFormat::Arm64Image => "not the Image, Image.gz or vmlinuz.efi of arch/arm64/boot",
+    }
 }
 
 /// No kernel unpacks to more; Debian's cloud kernel is 53 MB.
@@ -104,7 +112,7 @@ fn payload(image: &[u8]) -> Result<&[u8], KernelImageError> {
     ))
 }
 
-fn unpack(payload: &[u8]) -> Result<Vec<u8>, KernelImageError> {
+pub(super) fn unpack(payload: &[u8]) -> Result<Vec<u8>, KernelImageError> {
     match payload {
         [0x02, 0x21, 0x4c, 0x18, ..] => {
             return Ok(codec::decode_lz4_legacy(payload, ELF_BYTES_MAX)?);
@@ -267,8 +275,8 @@ pub(crate) mod tests {
     #[test]
     fn bad_images_are_refused() {
         let image = bzimage(&good());
-        refuses(b"", "neither an ELF file nor a bzImage");
-        refuses(b"#!/bin/sh\n", "neither an ELF file nor a bzImage");
+        refuses(b"", expected_formats());
+        refuses(b"#!/bin/sh\n", expected_formats());
         refuses(&image[..0x24a], "cut off");
         refuses(&image[..1100], "beyond the end");
         refuses(&bzimage(b"BZh91AY"), "bzip2");

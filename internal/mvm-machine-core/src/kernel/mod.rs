@@ -4,6 +4,7 @@
 //! an ordinary user and unpacked by us; the host's own kernel, where it may be read. What goes into an
 //! initramfs beside the modules is decided in [`crate::image`].
 
+mod arm64;
 mod bzimage;
 mod modinfo;
 mod modules;
@@ -20,6 +21,7 @@ pub use self::modinfo::ModuleFileError;
 use self::modules::ModuleTree;
 pub use self::modules::{ModuleError, ModuleFile};
 use crate::apt::AptError;
+use crate::arch::{GUEST, KernelFormat};
 use crate::cache::{Cache, ContentKey, Shelf};
 use crate::deb::DebError;
 use crate::files::{self, FileError, Naming};
@@ -91,7 +93,7 @@ fn nowhere(distribution: &KernelError, host: &KernelError) -> String {
 /// Where a kernel is taken from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KernelSource {
-    /// This file: a `vmlinux` ELF file or a bzImage.
+    /// This file: a `vmlinux` ELF file or a bzImage; on arm64 an `Image`, which may be compressed.
     ///
     /// Its modules are looked for in `lib/modules/RELEASE` beside it, above it, and on the host. Where there
     /// are none the kernel is taken to have everything built in.
@@ -194,7 +196,7 @@ impl Kernel {
         }
     }
 
-    /// The ELF file, for QEMU's `-kernel`.
+    /// The ELF file, or arm64's `Image`, for QEMU's `-kernel`.
     pub fn elf(&self) -> &Path {
         &self.elf
     }
@@ -251,10 +253,10 @@ impl Kernel {
         let path = std::fs::canonicalize(path).naming("find the kernel", path)?;
         let key = ContentKey::of("given kernel 1")
             .key(&cache.file_key(&path)?)
-            .text(&path.to_string_lossy())
+            .text(&format!("{}{}", path.display(), GUEST.suffix))
             .finish();
         let entry = cache.entry::<KernelError>(GIVEN_KERNELS, &key, |place| {
-            let release = write_elf(&path, &place.join(ELF_NAME))?;
+            let release = write_bootable(&path, &place.join(ELF_NAME))?;
             let modules = modules_beside(&path, &release);
             if modules.is_none() {
                 tracing::warn!(
@@ -300,16 +302,20 @@ impl Kernel {
     }
 }
 
-/// Extracts the ELF file of a kernel image, and gives the kernel's release.
-fn write_elf(image: &Path, place: &Path) -> Result<String, KernelError> {
+/// Writes a kernel in the format that QEMU starts directly, and gives the kernel's release.
+fn write_bootable(image: &Path, place: &Path) -> Result<String, KernelError> {
     let content = files::read(image)?;
     let wrong = |cause| KernelError::Image {
         path: image.to_owned(),
         cause,
     };
-    let elf = bzimage::extract_elf(&content).map_err(wrong)?;
-    files::write(place, &elf)?;
-    bzimage::release(&elf).map_err(wrong)
+    let bootable = match GUEST.kernel_format {
+        KernelFormat::PvhElf => bzimage::extract_elf(&content),
+        KernelFormat::Arm64Image => arm64::extract_image(&content),
+    };
+    let bootable = bootable.map_err(wrong)?;
+    files::write(place, &bootable)?;
+    bzimage::release(&bootable).map_err(wrong)
 }
 
 fn write_record(entry: &Path, record: &Record) -> Result<(), KernelError> {
@@ -344,6 +350,15 @@ mod tests {
     use super::modules::tests::module;
     use super::*;
 
+    /// A kernel for this host, and the same as a distribution packs it.
+    fn sample() -> (Vec<u8>, Vec<u8>) {
+        let (elf, image) = (elf_kernel(b"Xen\0", 62), arm64::tests::image());
+        match GUEST.kernel_format {
+            KernelFormat::PvhElf => (elf.clone(), bzimage(&elf)),
+            KernelFormat::Arm64Image => (image.clone(), arm64::tests::gzip(&image)),
+        }
+    }
+
     fn host() -> (tempfile::TempDir, Cache) {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::at(directory.path().join("cache")).unwrap();
@@ -354,8 +369,8 @@ mod tests {
     fn a_given_kernel_comes_with_the_modules_beside_it() {
         let (directory, cache) = host();
         let path = directory.path().join("boot/vmlinuz");
-        let elf = elf_kernel(b"Xen\0", 62);
-        files::write(&path, &bzimage(&elf)).unwrap();
+        let (elf, packed) = sample();
+        files::write(&path, &packed).unwrap();
         files::write(
             &directory.path().join("lib/modules/6.1.0-9-test/virtio.ko"),
             &module(&[]),
@@ -374,7 +389,7 @@ mod tests {
     fn a_kit_s_kernel_takes_its_modules_unsigned() {
         let (directory, cache) = host();
         let kit = directory.path();
-        files::write(&kit.join(guests::KERNEL), &elf_kernel(b"Xen\0", 62)).unwrap();
+        files::write(&kit.join(guests::KERNEL), &sample().0).unwrap();
         files::write(
             &kit.join("lib/modules/6.1.0-9-test/virtio.ko"),
             &module(&[]),
@@ -389,7 +404,7 @@ mod tests {
     fn a_kernel_without_modules_has_everything_built_in() {
         let (directory, cache) = host();
         let path = directory.path().join("vmlinux");
-        files::write(&path, &elf_kernel(b"Xen\0", 62)).unwrap();
+        files::write(&path, &sample().0).unwrap();
         let kernel = Kernel::obtain(&cache, &KernelSource::Path(path)).unwrap();
         assert!(kernel.resolve(&["anything"]).unwrap().is_empty());
     }
@@ -398,7 +413,7 @@ mod tests {
     fn modules_that_are_installed_later_are_found() {
         let (directory, cache) = host();
         let path = directory.path().join("vmlinux");
-        files::write(&path, &elf_kernel(b"Xen\0", 62)).unwrap();
+        files::write(&path, &sample().0).unwrap();
         let obtain = || Kernel::obtain(&cache, &KernelSource::Path(path.clone())).unwrap();
         assert_eq!(obtain().modules_directory(), None);
         files::write(
@@ -425,6 +440,9 @@ mod tests {
         );
         files::write(&path, b"hello").unwrap();
         let message = obtain();
-        assert!(message.ends_with("notes.txt as a kernel: could not recognise it as an x86-64 kernel: it is neither an ELF file nor a bzImage"), "{message}");
+        assert!(
+            message.contains("notes.txt as a kernel: could not recognise it as an "),
+            "{message}"
+        );
     }
 }

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ELF_NAME, KERNELS, Kernel, KernelError, MODULES_NAME, Origin, Record, write_elf, write_record,
+    ELF_NAME, KERNELS, Kernel, KernelError, MODULES_NAME, Origin, Record, write_bootable,
+    write_record,
 };
 use crate::apt::{Apt, AptError};
+use crate::arch::GUEST;
 use crate::cache::{Cache, ContentKey};
 use crate::deb;
 use crate::files::{self, Naming};
@@ -13,7 +15,7 @@ use crate::host::Distribution;
 
 /// Empty packages which depend on the newest kernel, in the order tried. Kernels made for virtual machines
 /// are smaller and boot faster: Debian's cloud kernel by a quarter of a second.
-const DEBIAN_NAMES: &[&str] = &["linux-image-cloud-amd64", "linux-image-amd64"];
+const DEBIAN_PREFIXES: [&str; 2] = ["linux-image-cloud-", "linux-image-"];
 const UBUNTU_NAMES: &[&str] = &["linux-image-virtual", "linux-image-generic"];
 
 pub(super) fn obtain(cache: &Cache) -> Result<Kernel, KernelError> {
@@ -46,7 +48,9 @@ fn pointer(cache: &Cache, distribution: &Distribution) -> PathBuf {
             }
         })
         .collect();
-    cache.root().join(format!("kernel-of-{name}.json"))
+    cache
+        .root()
+        .join(format!("kernel-of-{name}{}.json", GUEST.suffix))
 }
 
 /// Which kernel in the cache spares the fetching.
@@ -86,10 +90,12 @@ fn fetch(cache: &Cache, reuse: Reuse) -> Result<Kernel, KernelError> {
 }
 
 fn download(apt: &Apt, distribution: &Distribution) -> Result<Vec<PathBuf>, AptError> {
+    let debian = DEBIAN_PREFIXES.map(|prefix| format!("{prefix}{}", GUEST.debian));
+    let debian = debian.each_ref().map(String::as_str);
     let names = match distribution.id.as_str() {
         "ubuntu" => UBUNTU_NAMES.to_vec(),
-        "debian" => DEBIAN_NAMES.to_vec(),
-        _ => [DEBIAN_NAMES, UBUNTU_NAMES].concat(),
+        "debian" => debian.to_vec(),
+        _ => [&debian[..], UBUNTU_NAMES].concat(),
     };
     for name in &names {
         let Some(image) = apt
@@ -131,7 +137,7 @@ fn unpack(packages: &[PathBuf], place: &Path) -> Result<(), KernelError> {
             .collect()
     };
     let image = image.ok_or_else(|| KernelError::NoImage { packages: names() })?;
-    let release = write_elf(&image, &place.join(ELF_NAME))?;
+    let release = write_bootable(&image, &place.join(ELF_NAME))?;
     std::fs::remove_dir_all(place.join(IMAGES_NAME)).naming("remove", &image)?;
     write_record(
         place,

@@ -302,11 +302,12 @@ impl Process {
         let mut launched = spec.clone();
         if spec.accelerator == super::Accelerator::Tcg
             && !sockets.is_stepped()
+            && let Some(parameter) = crate::arch::GUEST.counter_rate_parameter
             && let Some(khz) = crate::snapshot::ticks::khz()
         {
             launched
                 .kernel_parameters
-                .insert(0, format!("tsc_early_khz={khz}"));
+                .insert(0, format!("{parameter}={khz}"));
         }
         let mut command = Command::new(&spec.qemu);
         command

@@ -38,6 +38,7 @@ pub use self::{
     sealed::StaleError,
 };
 use crate::{
+    arch::host_processor,
     boot_tokens,
     cache::{Cache, ContentKey, Lease, Shelf, Workspace},
     console::Console,
@@ -222,7 +223,14 @@ impl Snapshot {
         let key = blocking({
             let (cache, spec, is_stepped) =
                 (cache.clone(), spec.clone(), mvm_clock::is_simulated());
-            move || Ok(Snapshot::key_on(&cache, &spec, &processor(), is_stepped)?)
+            move || {
+                Ok(Snapshot::key_on(
+                    &cache,
+                    &spec,
+                    &host_processor(),
+                    is_stepped,
+                )?)
+            }
         })
         .await?;
         let workspace = blocking({
@@ -275,7 +283,7 @@ impl Snapshot {
 
     /// The key of everything that a guest could tell: under it the cache has the snapshot. Blocks.
     pub fn key(cache: &Cache, spec: &MachineSpec) -> Result<ContentKey, FileError> {
-        Snapshot::key_on(cache, spec, &processor(), false)
+        Snapshot::key_on(cache, spec, &host_processor(), false)
     }
 
     fn key_on(
@@ -530,14 +538,6 @@ impl Example {
         })
         .await
     }
-}
-
-/// The host processor's name and abilities, which KVM shows to guests and TCG's translations may rest on.
-fn processor() -> String {
-    let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let first = text.split("\n\n").next().unwrap_or_default();
-    let telling = |line: &&str| line.starts_with("model name") || line.starts_with("flags");
-    first.lines().filter(telling).collect::<Vec<_>>().join("\n")
 }
 
 /// Runs work that blocks on a thread for that.

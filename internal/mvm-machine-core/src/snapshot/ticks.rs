@@ -1,8 +1,5 @@
 //! How fast this host's processor counts time. An emulated guest sees that count as its own, and measures its rate
 //! once, when it boots; a guest saved here would keep wrong time where the rate is another.
-//!
-//! Reading the counter is an intrinsic that the compiler calls unsafe; this module is the one place for it.
-#![allow(unsafe_code)]
 
 use std::{
     sync::OnceLock,
@@ -41,23 +38,12 @@ fn measure() -> Option<u64> {
 fn reading() -> Option<(u64, Instant)> {
     let tries = (0..5).filter_map(|_| {
         let before = Instant::now();
-        let count = counter()?;
+        let count = crate::arch::cycle_counter()?;
         let after = Instant::now();
         Some((after - before, count, before + (after - before) / 2))
     });
     let (_, count, at) = tries.min_by_key(|(distance, ..)| *distance)?;
     Some((count, at))
-}
-
-#[cfg(target_arch = "x86_64")]
-fn counter() -> Option<u64> {
-    // SAFETY: every x86-64 processor has the instruction, and Linux lets programs use it.
-    Some(unsafe { std::arch::x86_64::_rdtsc() })
-}
-
-#[cfg(not(target_arch = "x86_64"))]
-fn counter() -> Option<u64> {
-    None
 }
 
 #[cfg(test)]
