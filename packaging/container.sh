@@ -19,7 +19,7 @@ created=$(date --utc --date="@$SOURCE_DATE_EPOCH" +%Y-%m-%dT%H:%M:%SZ)
 layer=$(sha256sum "$work/layer.tar" | cut -d ' ' -f 1)
 cat >"$work/config.json" <<END
 {
-  "architecture": "amd64",
+  "architecture": "$DEBIAN_ARCH",
   "os": "linux",
   "created": "$created",
   "config": {

@@ -1,4 +1,4 @@
-# The Debian package OUT, of VERSION, for a program that needs the glibc GLIBC.
+# The Debian package OUT, of VERSION, for a program for DEBIAN_ARCH that needs GLIBC and QEMU_PACKAGE.
 #
 # TREE holds what lies below /usr on any system; WORK is a folder to build in.
 set -eu
@@ -30,6 +30,7 @@ chmod -R u+rwX,go+rX,go-w "$root"
 chmod 600 "$root/etc/mvm-ci/worker.env"
 chmod 755 "$control/postinst" "$control/prerm" "$control/postrm"
 size=$(du --summarize --apparent-size --block-size=1024 "$root" | cut -f1)
-sed "s/@VERSION@/$VERSION/; s/@GLIBC@/$GLIBC/; s/@SIZE@/$size/" packaging/debian/control >"$control/control"
+sed "s/@VERSION@/$VERSION/; s/@GLIBC@/$GLIBC/; s/@SIZE@/$size/; s/@ARCH@/$DEBIAN_ARCH/; s/@QEMU@/$QEMU_PACKAGE/" \
+    packaging/debian/control >"$control/control"
 (cd "$root" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$control/md5sums"
 dpkg-deb --build --root-owner-group "$root" "$OUT"

@@ -3,7 +3,7 @@
 # PROGRAM is mvm-ci. The kit is made in WORK, of links, which the archive replaces by their files.
 set -eu
 kit=$WORK/guests
-"$PROGRAM" generate guests "$kit"
+${CROSS_RUNNER-} "$PROGRAM" generate guests "$kit"
 
 licences=$kit/licences
 mkdir "$licences"
@@ -14,8 +14,8 @@ cp /usr/share/doc/libc6/copyright "$licences/glibc"
 # Each of them says which package it is from.
 system=$(. /etc/os-release && echo "$PRETTY_NAME")
 kernel=$(grep --text --only-matching --max-count=1 'Linux version .* Debian [^ ]*' "$kit/vmlinux" | sed 's/.* Debian /Linux /')
-busybox=$("$kit/busybox" | head -n 1)
-bash=$("$kit/bash-static" --version | head -n 1)
+busybox=$(${CROSS_RUNNER-} "$kit/busybox" | head -n 1)
+bash=$(${CROSS_RUNNER-} "$kit/bash-static" --version | head -n 1)
 cat >"$kit/README" <<END
 The guest kit of mvm-ci: what its minimal machines boot on hosts without apt. docs/install.md says how to use it.
 

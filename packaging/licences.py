@@ -13,7 +13,7 @@ from typing import Any
 
 METADATA = ["metadata", "--format-version=1", "--locked", "--features=mvm-ci/p2p"]
 # The program is built for this one; crates for other systems are not in it.
-METADATA += ["--filter-platform=x86_64-unknown-linux-gnu"]
+METADATA += [f"--filter-platform={os.environ.get('ARCH', os.uname().machine)}-unknown-linux-gnu"]
 
 # Their texts, not sources that are called so.
 NAMES = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)

@@ -1,6 +1,6 @@
 # What the archive and the Debian package have in common, as it lies below /usr: the program, its manual, completions, documents.
 #
-# PROGRAM is the program as it was built, TREE the folder to fill.
+# PROGRAM is the program as it was built, TREE the folder to fill. cross.sh sets CROSS_*.
 set -eu
 share=$TREE/share
 documents=$share/doc/mvm-ci
@@ -10,12 +10,12 @@ fish=$share/fish/vendor_completions.d
 mkdir -p "$TREE/bin" "$documents/licences" "$bash" "$zsh" "$fish"
 
 # Symbols are a fifth of it.
-strip -o "$TREE/bin/mvm-ci" "$PROGRAM"
+"${CROSS_PREFIX-}strip" -o "$TREE/bin/mvm-ci" "$PROGRAM"
 
-"$PROGRAM" generate man "$share/man/man1"
+${CROSS_RUNNER-} "$PROGRAM" generate man "$share/man/man1"
 gzip -9n "$share/man/man1"/*.1
 
-"$PROGRAM" generate completions "$TREE/completions"
+${CROSS_RUNNER-} "$PROGRAM" generate completions "$TREE/completions"
 mv "$TREE/completions/mvm-ci.bash" "$bash/mvm-ci"
 mv "$TREE/completions/_mvm-ci" "$zsh/"
 mv "$TREE/completions/mvm-ci.fish" "$fish/"

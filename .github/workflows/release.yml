@@ -1,5 +1,5 @@
 # A tag such as v0.1.0 runs the tests and builds the packages. If both succeed, it drafts a release,
-# uploads the wheel to PyPI and publishes the release.
+# uploads the wheels to PyPI and publishes the release.
 name: release
 
 on:
@@ -20,8 +20,13 @@ jobs:
       contents: read # to check out the sources
 
   build:
-    name: Build packages
+    name: Build packages for ${{ matrix.arch }}
+    strategy:
+      matrix:
+        arch: [x86_64, aarch64]
     runs-on: ubuntu-24.04
+    env:
+      ARCH: ${{ matrix.arch }}
     # Programs that are built on Debian 12 run on every newer system.
     container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
     timeout-minutes: 90
@@ -35,12 +40,14 @@ jobs:
         run: |
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          cargo xtask package
+          rustup target add "$ARCH-unknown-linux-gnu"
+          cargo xtask package --arch "$ARCH"
+          mv target/package/SHA256SUMS "target/package/$ARCH.sums"
       - name: Compare the tag with the version
-        run: test -f "target/package/mvm-ci-${GITHUB_REF_NAME#v}-x86_64-linux.tar.gz"
+        run: test -f "target/package/mvm-ci-${GITHUB_REF_NAME#v}-$ARCH-linux.tar.gz"
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: packages
+          name: packages-${{ matrix.arch }}
           path: target/package/*
           if-no-files-found: error
 
@@ -54,10 +61,11 @@ jobs:
     steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: packages
+          pattern: packages-*
+          merge-multiple: true
           path: packages
       - name: Check the packages
-        run: cd packages && sha256sum --check SHA256SUMS
+        run: cd packages && cat ./*.sums >SHA256SUMS && rm ./*.sums && sha256sum --check SHA256SUMS
       - name: Create a draft with the packages
         run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes packages/*
         env:
@@ -65,7 +73,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
 
   pypi:
-    name: Upload the wheel to PyPI
+    name: Upload the wheels to PyPI
     needs: draft
     runs-on: ubuntu-24.04
     timeout-minutes: 10
@@ -75,9 +83,10 @@ jobs:
     steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: packages
+          pattern: packages-*
+          merge-multiple: true
           path: packages
-      - name: Select the wheel
+      - name: Select the wheels
         run: mkdir dist && mv packages/*.whl dist/
       - uses: pypa/gh-action-pypi-publish@dc37677b2e1c63e2034f94d8a5b11f265b73ba33 # v1.14.2
 

@@ -110,7 +110,7 @@ def given_program() -> Path | None:
 
 def released_program(folder: Path) -> Path:
     version = os.environ.get("INPUT_VERSION", "").removeprefix("v") or own_version()
-    name = f"mvm-ci-{version}-x86_64-linux.tar.gz"
+    name = f"mvm-ci-{version}-{os.uname().machine}-linux.tar.gz"
     release = f"{os.environ['GITHUB_SERVER_URL']}/{os.environ['INPUT_REPOSITORY']}/releases/download/v{version}"
     archive = download(f"{release}/{name}")
     expected = os.environ.get("INPUT_SHA256") or listed_sha256(download(f"{release}/SHA256SUMS").decode(), name)
@@ -201,7 +201,7 @@ def keep_cache() -> None:
     if "MVM_CI_CACHE_GIB" not in os.environ:
         add_line("GITHUB_ENV", f"MVM_CI_CACHE_GIB={CACHE_GIB}")
     # Frozen machines continue only on the processor that they know.
-    processor = re.search(r"^model name.*$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    processor = re.search(r"^(model name|CPU part).*$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     host = Path("/etc/os-release").read_text() + (processor[0] if processor else "")
     add_line("GITHUB_OUTPUT", f"cache={cache}")
     add_line("GITHUB_OUTPUT", f"cache-prefix=mvm-ci-{digest(host)}-")

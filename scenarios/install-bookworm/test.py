@@ -60,7 +60,7 @@ def as_alice(command):
 current = built("mvm-ci_*_amd64.deb")
 older = built("mvm-ci_*_amd64.deb", lower=True)
 archive = built("mvm-ci-*-x86_64-linux.tar.gz")
-wheel = built("mvm_ci-*.whl")
+wheel = built("mvm_ci-*_x86_64.whl")
 
 start_all()
 with subtest("apt installs the package, and no server starts"):

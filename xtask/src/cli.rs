@@ -254,6 +254,19 @@ pub(crate) struct PackageOptions {
     /// Also build a container image, which takes minutes and needs a network
     #[arg(long)]
     pub(crate) container: bool,
+    /// Architecture to build for: amd64 or arm64 [default: the host's, or the given program's]
+    #[arg(long, value_parser = architecture)]
+    pub(crate) arch: Option<&'static crate::arch::Arch>,
+    /// Package this mvm-ci instead of building one
+    #[arg(long, value_name = "FILE")]
+    pub(crate) program: Option<PathBuf>,
+}
+
+fn architecture(name: &str) -> Result<&'static crate::arch::Arch, &'static str> {
+    let found = crate::arch::ALL
+        .into_iter()
+        .find(|arch| [arch.debian, arch.name].contains(&name));
+    found.ok_or("expected amd64 or arm64")
 }
 
 /// Debian's packages and Python's have to understand it.

@@ -313,7 +313,7 @@ fn a_release_is_installed_if_its_checksum_is_right() {
     let release = runner.path(&format!("server/OWNER/mvm-ci/releases/download/v{version}"));
     fs::create_dir_all(&release).unwrap();
     // As `cargo xtask package` packs it.
-    let tree = format!("mvm-ci-{version}-x86_64-linux");
+    let tree = format!("mvm-ci-{version}-{}-linux", std::env::consts::ARCH);
     let archive = format!("{tree}.tar.gz");
     let pack = r#"
         mkdir -p "$1/bin"

@@ -212,7 +212,10 @@ fn starts(toolchain: &Path) -> anyhow::Result<()> {
 }
 
 fn libraries(toolchain: &Path) -> OsString {
-    let mut libraries = toolchain.join("usr/lib/x86_64-linux-gnu").into_os_string();
+    let mut libraries = toolchain
+        .join("usr/lib")
+        .join(crate::arch::HOST.triplet)
+        .into_os_string();
     if let Some(others) = env::var_os("LD_LIBRARY_PATH") {
         libraries.push(":");
         libraries.push(others);

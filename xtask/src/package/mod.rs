@@ -6,30 +6,39 @@ mod commit;
 mod glibc;
 mod version;
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
 
+use crate::arch::{AARCH64, Arch, HOST};
 use crate::cargo::{cargo, root, target};
 use crate::cli::PackageOptions;
 use crate::runner::Runner;
 use crate::setup::{self, Purpose};
+use crate::stop::Stop;
 use crate::talk;
 use commit::Commit;
 use version::Version;
 
 pub(crate) async fn package(runner: &mut Runner, options: PackageOptions) -> anyhow::Result<()> {
+    let arch = architecture(&options)?;
     let mut purposes = vec![Purpose::Build, Purpose::Scripts];
+    purposes.extend((arch != HOST).then_some(Purpose::CrossBuild));
     purposes.extend(options.container.then_some(Purpose::DebianImages));
     setup::install(runner, &purposes, &[]).await?;
 
     let commit = Commit::read();
-    let program = build(runner, commit.as_ref()).await?;
+    let program = match options.program {
+        Some(given) => std::path::absolute(given)?,
+        None => build(runner, arch, commit.as_ref()).await?,
+    };
     let making = Making {
         glibc: glibc::needed(&program)?,
         program,
+        arch,
         version: Version::new(env!("CARGO_PKG_VERSION"), options.version_suffix.as_deref()),
         epoch: commit::epoch(commit.as_ref()),
         out: match options.out {
@@ -51,9 +60,58 @@ pub(crate) async fn package(runner: &mut Runner, options: PackageOptions) -> any
     Ok(())
 }
 
+/// Chooses the packages' architecture, and refuses one that cannot be made on this host.
+fn architecture(options: &PackageOptions) -> anyhow::Result<&'static Arch> {
+    let unfit = |reason| Err(Stop::Unfit { reason }.into());
+    let mut arch = options.arch.unwrap_or(HOST);
+    if let Some(program) = &options.program {
+        let shown = program.display();
+        let content = fs::read(program).with_context(|| format!("could not read {shown}"))?;
+        match Arch::of_elf(&content) {
+            Some(found) if options.arch.is_none() || found == arch => arch = found,
+            _ => return unfit(format!("{shown} is not a program for {}", arch.title)),
+        }
+    }
+    if arch != HOST && (options.container || *arch != AARCH64) {
+        let what = if options.container {
+            "container images"
+        } else {
+            "packages"
+        };
+        return unfit(format!("{what} for {0} need an {0} host", arch.title));
+    }
+    Ok(arch)
+}
+
+/// Returns a command that runs `program` in the repository, with cross tools if `arch` needs them.
+fn with_tools(arch: &Arch, program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(&program);
+    if arch != HOST {
+        command = Command::new("sh");
+        command
+            .arg("packaging/cross.sh")
+            .arg(program)
+            .env("CARGO_TARGET_DIR", target());
+    }
+    command.current_dir(root());
+    command
+}
+
 /// With the features that this program alone has, unlike the tests' build.
-async fn build(runner: &mut Runner, commit: Option<&Commit>) -> anyhow::Result<PathBuf> {
-    let mut build = cargo(["build", "--release", "--locked"]);
+async fn build(
+    runner: &mut Runner,
+    arch: &Arch,
+    commit: Option<&Commit>,
+) -> anyhow::Result<PathBuf> {
+    let mut build = cargo(["build"]);
+    let mut folder = target();
+    if arch != HOST {
+        let triple = format!("{}-unknown-linux-gnu", arch.name);
+        build = with_tools(arch, build.get_program());
+        build.args(["build", "--target", &triple]);
+        folder.push(triple);
+    }
+    build.args(["--release", "--locked"]);
     build.args([
         "--package",
         "mvm-ci",
@@ -69,12 +127,13 @@ async fn build(runner: &mut Runner, commit: Option<&Commit>) -> anyhow::Result<P
         build.env("MVM_CI_COMMIT", commit.to_string());
     }
     runner.run("package: build", build).await?;
-    Ok(target().join("release/mvm-ci"))
+    Ok(folder.join("release/mvm-ci"))
 }
 
 /// What the scripts are told.
 struct Making {
     program: PathBuf,
+    arch: &'static Arch,
     version: Version,
     /// The second number of the oldest glibc that the program runs with; the first is 2.
     glibc: u32,
@@ -105,12 +164,12 @@ impl Making {
         let pack = self.archive(&tree, &archive);
         runner.run("package: archive", pack).await?;
 
-        let debian = format!("mvm-ci_{}_amd64.deb", self.version.plain);
+        let debian = format!("mvm-ci_{}_{}.deb", self.version.plain, self.arch.debian);
         let mut pack = self.script("deb.sh");
         pack.env("OUT", self.out.join(&debian));
         runner.run("package: Debian", pack).await?;
 
-        let tag = format!("manylinux_2_{}_x86_64", self.glibc);
+        let tag = format!("manylinux_2_{}_{}", self.glibc, self.arch.name);
         let wheel = format!("mvm_ci-{}-py3-none-{tag}.whl", self.version.python);
         let mut pack = Command::new("python3");
         pack.arg("packaging/wheel.py")
@@ -121,7 +180,10 @@ impl Making {
             .current_dir(root());
         runner.run("package: wheel", pack).await?;
 
-        let guests = format!("mvm-ci-guests-{}.tar.gz", self.version.plain);
+        let guests = format!(
+            "mvm-ci-guests-{}{}.tar.gz",
+            self.version.plain, self.arch.suffix
+        );
         let collect = self.script("guests.sh");
         runner.run("package: guest kit", collect).await?;
         let pack = self.archive("guests", &guests);
@@ -129,7 +191,10 @@ impl Making {
 
         let mut files = vec![archive, debian, wheel, guests];
         if container {
-            let image = format!("mvm-ci-{}-container.tar", self.version.plain);
+            let image = format!(
+                "mvm-ci-{}-container{}.tar",
+                self.version.plain, self.arch.suffix
+            );
             let mut pack = self.script("container.sh");
             pack.env("DEB", self.out.join(&files[1]))
                 .env("OUT", self.out.join(&image));
@@ -151,7 +216,7 @@ impl Making {
 
     /// What archive, Debian package and wheel have in common; it is also the folder in the archive.
     fn tree_name(&self) -> String {
-        format!("mvm-ci-{}-x86_64-linux", self.version.plain)
+        format!("mvm-ci-{}-{}-linux", self.version.plain, self.arch.name)
     }
 
     fn tree(&self) -> PathBuf {
@@ -159,10 +224,12 @@ impl Making {
     }
 
     fn script(&self, name: &str) -> Command {
-        let mut command = Command::new("sh");
+        let mut command = with_tools(self.arch, "sh");
         command
             .arg(Path::new("packaging").join(name))
-            .current_dir(root())
+            .env("ARCH", self.arch.name)
+            .env("DEBIAN_ARCH", self.arch.debian)
+            .env("QEMU_PACKAGE", self.arch.qemu_package)
             .env("SOURCE_DATE_EPOCH", &self.epoch)
             .env("PROGRAM", &self.program)
             .env("VERSION", &self.version.plain)

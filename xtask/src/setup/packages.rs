@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::arch::HOST;
 use crate::search;
 
 /// What a package is for.
@@ -21,6 +22,8 @@ pub(crate) enum Purpose {
     Tests,
     /// `cargo xtask test --full`.
     FullTier,
+    /// Building for arm64 on x86-64.
+    CrossBuild,
     /// Two of the tests.
     BrowserTest,
     /// `bench containers`.
@@ -64,14 +67,14 @@ const fn package(
 const PACKAGES: &[Package] = &[
     package(
         Purpose::Build,
-        "/usr/lib/x86_64-linux-gnu/libc.a",
+        HOST.static_libc,
         "libc6-dev",
         "the agent that runs in machines cannot be built",
     ),
     package(
         Purpose::Machines,
-        "qemu-system-x86_64",
-        "qemu-system-x86",
+        HOST.qemu,
+        HOST.qemu_package,
         "no machine boots",
     ),
     package(
@@ -195,6 +198,24 @@ const PACKAGES: &[Package] = &[
         "pkg-config",
         "pkg-config",
         "the client of flawless cannot be built",
+    ),
+    package(
+        Purpose::CrossBuild,
+        "aarch64-linux-gnu-gcc",
+        "gcc-aarch64-linux-gnu",
+        "nothing can be built for arm64",
+    ),
+    package(
+        Purpose::CrossBuild,
+        "/usr/aarch64-linux-gnu/lib/libc.a",
+        "libc6-dev-arm64-cross",
+        "nothing can be built for arm64",
+    ),
+    package(
+        Purpose::FullTier,
+        "qemu-system-aarch64",
+        "qemu-system-arm",
+        "arm64 is not tested",
     ),
     package(
         Purpose::BrowserTest,

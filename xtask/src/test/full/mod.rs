@@ -22,7 +22,7 @@ use crate::setup::{self, Purpose};
 use crate::{program, talk};
 use run::Settings;
 
-const PURPOSES: [Purpose; 7] = [
+const PURPOSES: [Purpose; 8] = [
     Purpose::Build,
     Purpose::Machines,
     Purpose::Scripts,
@@ -30,6 +30,7 @@ const PURPOSES: [Purpose; 7] = [
     Purpose::Firewalls,
     Purpose::Tests,
     Purpose::FullTier,
+    Purpose::CrossBuild,
 ];
 
 pub(super) async fn full(runner: &mut Runner, options: FullOptions) -> anyhow::Result<()> {

@@ -1,0 +1,58 @@
+# sh packaging/cross.sh COMMAND...
+#
+# Runs a command on x86-64 Debian with tools for arm64: cargo can build for aarch64-unknown-linux-gnu,
+# apt downloads arm64 packages, and $CROSS_RUNNER runs arm64 programs. The packages
+# gcc-aarch64-linux-gnu and libc6-dev-arm64-cross must be installed. The other tools are unpacked into
+# the target folder, because installing them could replace the host's Rust or QEMU.
+set -eu
+tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/cross")
+
+# configure_apt NATIVE ALL: apt uses these architectures, and package lists of our own.
+configure_apt() {
+    mkdir -p "$tools/apt/lists/partial"
+    export APT_CONFIG="$tools/apt/$1.conf"
+    cat >"$APT_CONFIG" <<END
+APT::Architecture "$1";
+APT::Architectures "$2";
+APT::Sandbox::User "";
+Dir::State "$tools/apt";
+Dir::State::status "/dev/null";
+Dir::Cache "$tools/apt";
+END
+}
+
+# unpack FOLDER PACKAGE...: the folder gets its name when it is complete.
+unpack() (
+    folder=$tools/$1
+    shift
+    rm -rf "$folder.new"
+    mkdir "$folder.new"
+    cd "$folder.new"
+    apt-get download "$@" >&2
+    for package in *.deb; do dpkg-deb --extract "$package" .; done
+    rm ./*.deb
+    mv "$folder.new" "$folder"
+)
+
+configure_apt amd64 amd64,arm64
+if [ -z "$(find "$tools/apt" -name updated -mtime -1)" ]; then
+    apt-get update >&2
+    touch "$tools/apt/updated"
+fi
+[ -d "$tools/qemu" ] || unpack qemu qemu-user-static
+
+# Debian's compiler stands in, unless `rustup target add` has brought the standard library.
+if [ ! -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ]; then
+    [ -d "$tools/rust" ] || unpack rust rustc-web libstd-rust-web-dev:arm64 \
+        $(apt-cache depends --recurse --important rustc-web | grep -E '^(libstd-rust-web|libllvm|libz3|libedit|libxml2|libicu|libbsd)[^:]*$')
+    # Unlike RUSTC, this variable also reaches the nested build of the agent.
+    export CARGO_BUILD_RUSTC="$tools/rust/usr/bin/rustc"
+    export LD_LIBRARY_PATH="$tools/rust/usr/lib/x86_64-linux-gnu"
+    unset RUSTC
+fi
+
+configure_apt arm64 arm64
+export CROSS_PREFIX=aarch64-linux-gnu- CROSS_RUNNER=qemu-aarch64-static
+export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER="${CROSS_PREFIX}gcc"
+export PATH="$PATH:$tools/qemu/usr/bin" QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
+exec "$@"
