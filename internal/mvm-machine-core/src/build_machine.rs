@@ -1,12 +1,6 @@
 //! Builds the root of a Debian image in a machine of ours, for hosts that let their plain users be root nowhere else.
 //!
 //! What is built and how is [`crate::debian`]'s, which knows of no machines: so [`ImageBuilder::build`] is here.
-//!
-//! ```text
-//!   host: mmdebstrap extracts itself and what it runs with ── a disk
-//!                                                              │ read by
-//!   machine, its root: mmdebstrap as ever ── an archive over the agent's channel ── host: packed as ever
-//! ```
 
 use std::{
     error::Error,
@@ -26,36 +20,27 @@ use crate::{
     cache::Cache,
     console::Console,
     data_disk::DataDisk,
-    debian::{BuildCommand, BuildMachine, Ending},
+    debian::{BuildCommand, BuildMachine, Ending, INSTALL_SCRIPT},
     host::{self, Finding, HostView, Installer},
     image::{Image, ImageBuilder, ImageError},
     kernel::Kernel,
     machine::{Booting, Gateway, MachineSpec, Memory},
 };
 
-/// The serial number of the disk that mmdebstrap is on.
-const TOOLS_SERIAL: &str = "tools";
+/// The serial number of the disk with the packages.
+const STAGE_SERIAL: &str = "stage";
 /// Where it is mounted.
-const TOOLS: &str = "/tools";
-/// Enough for a suite's larger packages, twice: as they come and installed. It takes the space that is written.
+const STAGE: &str = "/stage";
+/// Enough for a suite's larger packages. It takes the space that is written.
 const DISK_BYTES: u64 = 16 << 30;
-/// apt reads the lists of a whole suite.
+/// The scripts of some packages start a JVM or a database.
 const MEMORY_MIB: u32 = 1024;
 /// Of an image of ours, on a loaded host; a host that boots slowly gets more.
 const BOOT_ALLOWED: Duration = Duration::from_secs(120);
 /// Only a hang takes this long, under an emulator too.
 const BUILD_ALLOWED: Duration = Duration::from_secs(2 * 3600);
-/// Runs its arguments on the tools' disk. The machine's own disk is written without care: nobody asks for it after a
-/// power cut.
-const ON_TOOLS: &str = "\
-set -e
-mount -o remount,barrier=0 /data
-for folder in proc sys; do mount -o bind /$folder /tools/$folder; done
-mount -o bind /data /tools/build
-mount -o bind /etc/resolv.conf /tools/etc/resolv.conf
-exec chroot /tools \"$@\"
-";
-const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+/// Runs the script `$2` of the disk at `$1`. The machine's own disk need not survive a power loss.
+const INSTALL: &str = r#"mount -o remount,barrier=0 /data && exec sh "$1/$2" "$1" /data/root"#;
 
 impl ImageBuilder<'_> {
     /// Builds the image or finds it in the cache. Blocks.
@@ -75,7 +60,7 @@ fn run(
     kernel: &Kernel,
     command: BuildCommand<'_>,
 ) -> Result<Ending, Box<dyn Error + Send + Sync>> {
-    let (tools, scratch) = (command.tools, command.scratch);
+    let (stage, scratch) = (command.stage, command.scratch);
     let boot_allowed = command.boot_allowed;
     let image = Image::minimal(kernel).module("squashfs").data_disk();
     let image = Arc::new(image.build(cache)?);
@@ -84,7 +69,7 @@ fn run(
         .build()?;
     runtime.block_on(async {
         let (disk, _lease) = DataDisk::create(cache, &scratch.join("disk"), DISK_BYTES)?;
-        let spec = spec(cache, image, disk, tools, scratch).await?;
+        let spec = spec(cache, image, disk, stage, scratch).await?;
         let token = boot_tokens::acquire(&cache.root().join("locks")).await;
         let running = Booting::launch(spec, Vec::new()).await?;
         let running = running.ready(boot_allowed).await?;
@@ -101,7 +86,7 @@ async fn spec(
     cache: &Cache,
     image: Arc<Image>,
     disk: DataDisk,
-    tools: &Path,
+    stage: &Path,
     scratch: &Path,
 ) -> Result<MachineSpec, Box<dyn Error + Send + Sync>> {
     let view = HostView::of_this_host(cache.root().to_owned());
@@ -109,13 +94,13 @@ async fn spec(
     let qemu = host::find_qemu(&view).map_err(missing)?;
     let version = qemu.version.to_string();
     let choice = accelerator::choose(cache, &qemu.path, &version, &image, scratch).await;
-    let file = tools.display().to_string().replace(',', ",,");
-    let drive = format!("if=none,id=tools,format=raw,readonly=on,file.locking=off,file={file}");
+    let file = stage.display().to_string().replace(',', ",,");
+    let drive = format!("if=none,id=stage,format=raw,readonly=on,file.locking=off,file={file}");
     let options = [
         ["-drive", &drive],
         [
             "-device",
-            &format!("virtio-blk-pci,drive=tools,serial={TOOLS_SERIAL}"),
+            &format!("virtio-blk-pci,drive=stage,serial={STAGE_SERIAL}"),
         ],
     ];
     Ok(MachineSpec {
@@ -138,11 +123,11 @@ async fn spec(
 }
 
 fn identity() -> Identity {
-    let tools = Mount {
+    let stage = Mount {
         source: MountSource::Disk {
-            serial: TOOLS_SERIAL.to_owned(),
+            serial: STAGE_SERIAL.to_owned(),
         },
-        target: TOOLS.to_owned(),
+        target: STAGE.to_owned(),
         filesystem: "squashfs".to_owned(),
         read_only: true,
         optional: false,
@@ -153,7 +138,7 @@ fn identity() -> Identity {
         interfaces: vec![Gateway.interface()],
         hosts: Vec::new(),
         name_servers: Gateway.name_servers(),
-        mounts: vec![DataDisk::mount(), tools],
+        mounts: vec![DataDisk::mount(), stage],
         layers: None,
     }
 }
@@ -165,9 +150,7 @@ async fn run_on(
     let (mut archive, mut said) = (command.archive, command.said);
     let mut shell = agent
         .command("/bin/sh")
-        .args(["-c", ON_TOOLS, "sh"])
-        .args(command.words)
-        .env("PATH", PATH)
+        .args(["-c", INSTALL, "sh", STAGE, INSTALL_SCRIPT])
         .timeout(BUILD_ALLOWED);
     for (name, value) in command.environment {
         shell = shell.env(name, value);
@@ -187,6 +170,7 @@ async fn run_on(
         }
     }
     Ok(Ending {
+        program: "the installation in a machine",
         success: ending.is_some_and(|status| status.success()),
         how: ending.map_or("no end".to_owned(), |status| status.to_string()),
     })

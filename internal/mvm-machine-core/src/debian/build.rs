@@ -6,6 +6,7 @@ use std::{
     fs::{self, File, Permissions},
     io::{self, PipeWriter, Read, Seek},
     net::Ipv4Addr,
+    ops::RangeBounds,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
@@ -16,9 +17,9 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::{
     DebianError, diagnosis, progress,
-    recipe::{BUILD_FOLDER, Recipe, TAKEN},
+    recipe::Recipe,
     rights::{self, Rights},
-    sources,
+    sources, staging,
 };
 use crate::{
     apt::{FailedDownload, tells_of_full_disk},
@@ -72,14 +73,12 @@ type Trouble = Box<dyn Error + Send + Sync>;
 
 /// What is to run in such a machine.
 pub(crate) struct BuildCommand<'a> {
-    /// The disk with the programs, and with room to build in.
-    pub(crate) tools: &'a Path,
+    /// The disk with the packages, and the script that installs them.
+    pub(crate) stage: &'a Path,
     /// For what the machine itself takes.
     pub(crate) scratch: &'a Path,
     /// How long the machine may take to boot.
     pub(crate) boot_allowed: Duration,
-    /// A program on that disk, and its arguments.
-    pub(crate) words: Vec<String>,
     pub(crate) environment: Vec<(&'static str, String)>,
     /// Where the program's output goes.
     pub(crate) archive: PipeWriter,
@@ -144,13 +143,15 @@ struct Build<'a> {
 
 /// How the program that writes the archive ended.
 pub(crate) struct Ending {
+    pub(crate) program: &'static str,
     pub(crate) success: bool,
     pub(crate) how: String,
 }
 
-impl From<Exit> for Ending {
-    fn from(exit: Exit) -> Ending {
+impl Ending {
+    fn of(program: &'static str, exit: Exit) -> Ending {
         Ending {
+            program,
             success: exit == Exit::Code(0),
             how: exit.to_string(),
         }
@@ -250,10 +251,11 @@ impl Build<'_> {
         if !copied.status.success() {
             let said = String::from_utf8_lossy(&copied.stderr);
             let ending = Ending {
+                program: "cp",
                 success: false,
                 how: copied.status.to_string(),
             };
-            return Err(self.explain("cp", ending, &said, &said));
+            return Err(self.explain(ending, &said, &said));
         }
         self.install("unshare", &folder.path().join(SCRIPT), target)
     }
@@ -264,12 +266,12 @@ impl Build<'_> {
         let options = sources::network_options();
         let arguments = self.recipe.arguments(mode, &options, &sources, script);
         let own_folder = mode == "root";
-        self.pack(target, |archive, said| {
+        self.pack(target, .., |archive, said| {
             self.run_builder(arguments, own_folder, archive, said)
         })
     }
 
-    /// The same in a machine, on a disk that holds whatever of the host it takes.
+    /// Downloads the packages on the host, and installs them in a machine: see [`staging`].
     fn in_machine(
         &self,
         cache: &Cache,
@@ -278,52 +280,31 @@ impl Build<'_> {
         reason: String,
         target: &Path,
     ) -> Result<(), DebianError> {
-        self.announce("about ten minutes if machines are emulated");
-        tracing::info!(
-            "the image is built in a machine ({reason}); first, creating a disk with the build tools"
-        );
-        let taken = self.scratch.join("taken");
-        files::create_dir_all(&taken)?;
-        let script = taken.join(SCRIPT);
-        files::write(&script, self.recipe.customize_elsewhere().as_bytes())?;
-        let of_suite = sources::of(self.recipe.suite)?;
-        let seen = sources::write(&of_suite.clone().seen_by_machines(machine.host), &taken)?;
-        let sources = sources::write(&of_suite, &self.scratch)?;
+        self.announce("about five minutes if machines are emulated");
+        tracing::info!("the image is built in a machine, because {reason}");
+        let script = staging::write_scripts(&self.scratch, &self.recipe.customize_in_machine())?;
+        let sources = sources::write(&sources::of(self.recipe.suite)?, &self.scratch)?;
         let options = sources::network_options();
-
-        let tools_script = self.scratch.join("tools.sh");
-        files::write(&tools_script, self.recipe.tools_script(&taken).as_bytes())?;
         // mmdebstrap refuses to work chrootless for root.
         let is_root = rustix::process::geteuid().is_root();
         let mode = if is_root { "root" } else { "chrootless" };
         let arguments = self
             .recipe
-            .tools_arguments(mode, &options, &sources, &tools_script);
-        let tools = self.scratch.join("tools.squashfs");
-        self.pack(&tools, |archive, said| {
+            .staging_arguments(mode, &options, &sources, &script);
+        let stage = self.scratch.join("stage.squashfs");
+        self.pack(&stage, ..=1, |archive, said| {
             self.run_builder(arguments, true, archive, said)
         })?;
 
-        let options: Vec<String> = options
-            .iter()
-            .map(|option| sources::seen_by_machines(option, machine.host))
-            .collect();
-        let inside = |path: &PathBuf| Path::new(TAKEN).join(path.file_name().unwrap_or_default());
-        let seen: Vec<PathBuf> = seen.iter().map(inside).collect();
-        let arguments = self
-            .recipe
-            .arguments("root", &options, &seen, &inside(&script));
-        let own = [("LC_ALL", "C"), ("TMPDIR", BUILD_FOLDER)];
-        let own = own.map(|(name, value)| (name, value.to_owned()));
+        // The scripts of a few packages download files.
         let proxies = sources::proxies()
             .map(|(name, proxy)| (name, sources::seen_by_machines(&proxy, machine.host)));
-        self.pack(target, |archive, said| {
+        self.pack(target, 2.., |archive, said| {
             let command = BuildCommand {
-                tools: &tools,
+                stage: &stage,
                 scratch: &self.scratch,
                 boot_allowed: machine.boot_allowed,
-                words: [BUILDER.to_owned()].into_iter().chain(arguments).collect(),
-                environment: own.into_iter().chain(proxies).collect(),
+                environment: proxies.collect(),
                 archive,
                 said,
             };
@@ -364,13 +345,15 @@ impl Build<'_> {
         }
         // In a user namespace it writes as users whose files we may not remove. When it fails it tells its group.
         let builder = Keeper::get()?.spawn_in_order(command)?;
-        Ok(builder.join().into())
+        Ok(Ending::of(BUILDER, builder.join()))
     }
 
-    /// Packs the archive that `write` writes into a file system.
+    /// Packs the archive that `write` writes into a file system. Shows only these `steps` of the
+    /// whole build as progress.
     fn pack(
         &self,
         target: &Path,
+        steps: impl RangeBounds<usize> + Sync,
         write: impl FnOnce(PipeWriter, File) -> Result<Ending, DebianError>,
     ) -> Result<(), DebianError> {
         let (builder_said, packer_said) = (Said::new()?, Said::new()?);
@@ -385,19 +368,22 @@ impl Build<'_> {
         let status = crate::status::Status::new("building the Debian image");
         let tell = |phase: &str| {
             let (number, total) = progress::place(phase);
+            if !steps.contains(&number) {
+                return;
+            }
             let text = format!("building the Debian image: {phase} (step {number} of {total})");
             tracing::info!(target: progress::TARGET, "{text}");
             status.set(text);
         };
         let built = progress::telling(&builder_said.0, tell, || write(archive, writer))?;
-        let packed: Ending = packer.join().into();
+        let packed = Ending::of(PACKER, packer.join());
         let (builder_said, packer_said) = (builder_said.text()?, packer_said.text()?);
         let all = format!("{builder_said}{packer_said}");
         match (built.success, packed.success) {
             (true, true) => Ok(()),
-            (true, false) => Err(self.explain(PACKER, packed, &packer_said, &all)),
+            (true, false) => Err(self.explain(packed, &packer_said, &all)),
             (false, packer_succeeded) => {
-                let mut error = self.explain(BUILDER, built, &builder_said, &all);
+                let mut error = self.explain(built, &builder_said, &all);
                 // Once the archive is being written, either program may have made the other fail.
                 if let DebianError::Failed { evidence, .. } = &mut error
                     && !packer_succeeded
@@ -412,7 +398,7 @@ impl Build<'_> {
     }
 
     /// Says what went wrong in the words of whoever asked for the image.
-    fn explain(&self, program: &'static str, ending: Ending, said: &str, all: &str) -> DebianError {
+    fn explain(&self, ending: Ending, said: &str, all: &str) -> DebianError {
         let suite = self.recipe.suite.to_owned();
         if tells_of_full_disk(all) {
             return DebianError::NoSpace {
@@ -432,7 +418,7 @@ impl Build<'_> {
         }
         DebianError::Failed {
             suite,
-            program,
+            program: ending.program,
             how: ending.how,
             evidence: missing_key.unwrap_or_else(|| diagnosis::cause(said)),
         }

@@ -13,17 +13,21 @@ mod progress;
 mod recipe;
 mod rights;
 mod sources;
+mod staging;
 
 use std::{path::PathBuf, time::Duration};
 
 use mvm_agent::boot::{AGENT_PATH, INIT_PATH, PlannedFile, RootPlan};
 
-pub(crate) use self::build::{BuildCommand, BuildMachine, Ending};
 use self::recipe::Recipe;
 pub use self::{
     build::{BUILD_TOOLS, Tool},
     error::DebianError,
     rights::Rights,
+};
+pub(crate) use self::{
+    build::{BuildCommand, BuildMachine, Ending},
+    staging::INSTALL_SCRIPT,
 };
 use crate::{
     cache::{Cache, ContentKey, Shelf},

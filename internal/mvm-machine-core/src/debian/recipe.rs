@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::staging;
 use crate::{
     cache::{Cache, ContentKey},
     files::FileError,
@@ -24,39 +25,6 @@ const BASE_PACKAGES: &[&str] = &[
     "systemd",
     "systemd-sysv",
     "udev",
-];
-/// What mmdebstrap runs with, in a tree of its own.
-const TOOLS: &[&str] = &[
-    "apt",
-    "base-files",
-    "bash",
-    "coreutils",
-    "dash",
-    "debian-archive-keyring",
-    "debianutils",
-    "diffutils",
-    "dpkg",
-    "findutils",
-    "grep",
-    "gzip",
-    "hostname",
-    "libc-bin",
-    "mmdebstrap",
-    "mount",
-    "sed",
-    "tar",
-    "util-linux",
-];
-/// Where that tree has what of the host it needs; no folder that mmdebstrap cleans.
-pub(super) const TAKEN: &str = "/host";
-/// And room to build.
-pub(super) const BUILD_FOLDER: &str = "/build";
-/// By what apt trusts archives: the host's, as its sources name it.
-const KEYS: &[&str] = &[
-    "/etc/apt/keyrings",
-    "/etc/apt/trusted.gpg.d",
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/usr/share/keyrings",
 ];
 /// What machines change beside `/etc`, `/var` and what is put on their disks as it is (`data_disk`).
 const OWN_FOLDERS: &[&str] = &["opt", "root", "usr/local"];
@@ -155,16 +123,14 @@ impl<'a> Recipe<'a> {
         if !self.packages.is_empty() {
             arguments.push(format!("--extract-hook={}", look_up(&self.packages)));
         }
-        // A build that does not end leaves nothing: there is nothing to be safe on a disk.
-        arguments.push("--dpkgopt=force-unsafe-io".to_owned());
+        arguments.push(format!("--include={}", include.join(",")));
         arguments.push(format!("--customize-hook={}", hook(script)));
-        arguments.extend(self.ending(&include, options, sources));
+        arguments.extend(self.ending(options, sources));
         arguments
     }
 
-    /// The arguments for a tree that mmdebstrap itself runs in, as root, once somebody is: nothing in it is configured,
-    /// which takes no rights.
-    pub(super) fn tools_arguments(
+    /// The arguments for the host's share of a build in a machine. `script` does all the work.
+    pub(super) fn staging_arguments(
         &self,
         mode: &str,
         options: &[String],
@@ -172,48 +138,24 @@ impl<'a> Recipe<'a> {
         script: &Path,
     ) -> Vec<String> {
         let mut arguments = vec![format!("--mode={mode}"), "--variant=extract".to_owned()];
-        arguments.push(format!("--extract-hook={}", hook(script)));
-        arguments.extend(self.ending(TOOLS, options, sources));
+        let words = [self.modules.unwrap_or(Path::new("")), Path::new(self.suite)];
+        let words = words.into_iter().chain(self.all_packages().map(Path::new));
+        let words = Vec::from_iter(words.map(quoted)).join(" ");
+        arguments.push(format!("--extract-hook={} {words}", hook(script)));
+        arguments.extend(self.ending(options, sources));
         arguments
     }
 
-    fn ending(&self, include: &[&str], options: &[String], sources: &[PathBuf]) -> Vec<String> {
-        let mut arguments = vec![
-            "--format=tar".to_owned(),
-            format!("--include={}", include.join(",")),
-        ];
+    fn ending(&self, options: &[String], sources: &[PathBuf]) -> Vec<String> {
+        let mut arguments = vec!["--format=tar".to_owned()];
+        // An interrupted build is thrown away, so nothing needs to be synced.
+        arguments.push("--dpkgopt=force-unsafe-io".to_owned());
         arguments.push(format!("--aptopt={RETRY_AT_ONCE}"));
         arguments.extend(options.iter().map(|option| format!("--aptopt={option}")));
         arguments.push(self.suite.to_owned());
         arguments.push("-".to_owned());
         arguments.extend(sources.iter().map(|path| path.display().to_string()));
         arguments
-    }
-
-    /// The script that is called with that tree: it gets the files of `folder` and the kernel's modules in [`TAKEN`], and
-    /// the host's keys.
-    pub(super) fn tools_script(&self, folder: &Path) -> String {
-        let keys: Vec<String> = KEYS.iter().map(Path::new).map(quoted).collect();
-        let modules = quoted(self.modules.unwrap_or(Path::new("")));
-        format!(
-            "\
-set -eu
-for path in {}; do
-    if [ -e \"$path\" ]; then
-        mkdir -p \"$1${{path%/*}}\"
-        cp -rL \"$path\" \"$1${{path%/*}}/\"
-    fi
-done
-mkdir \"$1{BUILD_FOLDER}\" \"$1{TAKEN}\"
-cp {}/* \"$1{TAKEN}/\"
-if [ -d {modules} ]; then
-    cp -r {modules} \"$1{TAKEN}/modules\"
-fi
-: >\"$1/etc/resolv.conf\"
-",
-            keys.join(" "),
-            quoted(folder),
-        )
     }
 
     /// The script that is called with the root when all packages are installed.
@@ -228,9 +170,9 @@ fi
         customize(&modules, self.release)
     }
 
-    /// The same where the kernel's modules were taken along to.
-    pub(super) fn customize_elsewhere(&self) -> String {
-        customize(&Path::new(TAKEN).join("modules"), self.release)
+    /// The same for a build in a machine.
+    pub(super) fn customize_in_machine(&self) -> String {
+        customize(Path::new(staging::MODULES), self.release)
     }
 }
 

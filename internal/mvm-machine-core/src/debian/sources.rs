@@ -52,19 +52,10 @@ pub(super) fn seen_by_machines(text: &str, host: Ipv4Addr) -> String {
 }
 
 /// The sources of a suite, in both of apt's formats.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Sources {
     lines: String,
     stanzas: String,
-}
-
-impl Sources {
-    pub(super) fn seen_by_machines(self, host: Ipv4Addr) -> Sources {
-        Sources {
-            lines: seen_by_machines(&self.lines, host),
-            stanzas: seen_by_machines(&self.stanzas, host),
-        }
-    }
 }
 
 /// Reads the host's sources of a suite. If none of them has Debian itself, Debian's archive is added.
@@ -216,12 +207,9 @@ mod tests {
     #[test]
     fn machines_reach_the_host_s_loopback_elsewhere() {
         let host = Ipv4Addr::new(10, 0, 2, 2);
-        let option = "Acquire::http::Proxy \"http://localhost:3142\";";
-        let seen = "Acquire::http::Proxy \"http://10.0.2.2:3142\";";
-        assert_eq!(seen_by_machines(option, host), seen);
-        let stanza = "URIs: http://127.0.0.1/debian http://deb.debian.org/debian\n";
-        let seen = "URIs: http://10.0.2.2/debian http://deb.debian.org/debian\n";
-        assert_eq!(seen_by_machines(stanza, host), seen);
+        for proxy in ["http://localhost:3142", "http://127.0.0.1:3142"] {
+            assert_eq!(seen_by_machines(proxy, host), "http://10.0.2.2:3142");
+        }
     }
 
     #[test]
