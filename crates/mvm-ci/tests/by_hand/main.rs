@@ -8,6 +8,7 @@ mod deterministic;
 mod endings;
 #[path = "../support/gitea.rs"]
 mod gitea;
+mod hosts;
 mod images;
 mod init;
 mod namespace;
