@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::staging;
 use crate::{
+    arch,
     cache::{Cache, ContentKey},
     files::FileError,
     kernel::Kernel,
@@ -48,7 +49,7 @@ const MASKED_UNITS: &[&str] = &[
     "modprobe@dm_mod.service",
     "modprobe@efi_pstore.service",
     "modprobe@loop.service",
-    "serial-getty@ttyS0.service",
+    "serial-getty@CONSOLE.service",
     "sys-kernel-tracing.mount",
     "systemd-pstore.service",
     "systemd-random-seed.service",
@@ -148,6 +149,7 @@ impl<'a> Recipe<'a> {
 
     fn ending(&self, options: &[String], sources: &[PathBuf]) -> Vec<String> {
         let mut arguments = vec!["--format=tar".to_owned()];
+        arguments.push(format!("--architectures={}", arch::GUEST.debian));
         // An interrupted build is thrown away, so nothing needs to be synced.
         arguments.push("--dpkgopt=force-unsafe-io".to_owned());
         arguments.push(format!("--aptopt={RETRY_AT_ONCE}"));
@@ -178,12 +180,13 @@ impl<'a> Recipe<'a> {
 
 fn customize(modules: &Path, release: &str) -> String {
     let modules = quoted(modules);
-    let units = MASKED_UNITS.iter().map(|unit| ("$units", unit));
+    let units = MASKED_UNITS.iter();
+    let units = units.map(|unit| format!("$units/{unit}").replace("CONSOLE", arch::GUEST.console));
     let generators = MASKED_GENERATORS.iter();
-    let generators = generators.map(|generator| ("$generators", generator));
+    let generators = generators.map(|generator| format!("$generators/{generator}"));
     let masked: Vec<String> = units
         .chain(generators)
-        .map(|(folder, name)| format!("ln -sf /dev/null \"{folder}/{name}\""))
+        .map(|path| format!("ln -sf /dev/null \"{path}\""))
         .collect();
     let own = OWN_FOLDERS.join(" ");
     let left_out = LEFT_OUT.join(" ");

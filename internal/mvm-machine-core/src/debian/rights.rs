@@ -22,6 +22,10 @@ pub enum Rights {
 impl Rights {
     /// Finds out by trying, which takes `mmdebstrap` a fraction of a second.
     pub fn on_this_host(mmdebstrap: &Path) -> Rights {
+        if crate::arch::is_foreign() {
+            let reason = "guests have another architecture than this host".to_owned();
+            return Rights::Machine { reason };
+        }
         if rustix::process::geteuid().is_root() {
             return Rights::Root;
         }

@@ -253,8 +253,9 @@ fn build_way(builder: &Path) -> String {
         Rights::Root => "built as root".to_owned(),
         Rights::Namespace => "built in a user namespace".to_owned(),
         Rights::Machine { reason } => format!(
-            "built in a machine, which takes about ten minutes if the machine is emulated: {reason}; \
-             to build faster, install the package uidmap and add entries to /etc/subuid and /etc/subgid"
+            "built in a machine, which takes about five minutes if the machine is emulated: {reason}; \
+             a faster build needs the package uidmap, entries in /etc/subuid and /etc/subgid, \
+             and a host that lets mmdebstrap use user namespaces"
         ),
     };
     format!("{}, {way}", builder.display())
