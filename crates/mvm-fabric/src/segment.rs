@@ -46,8 +46,9 @@ impl Limits {
     pub const DEFAULT: Limits = Limits {
         // A lab may have 250 machines with 8 cards each. The matrix of links is a square: so many ports make 8 MB of it.
         ports_max: 2048,
-        // Some fifteen milliseconds of the fastest guest seen (600 Mbit/s), seven hundred full frames.
-        queue_bytes_max: 1024 * 1024,
+        // Linux has at most 4 MiB of a TCP connection in flight (`tcp_wmem`). That fits with its
+        // headers, however fast the sender is and however long the receiver waits for a processor.
+        queue_bytes_max: 5 * 1024 * 1024,
         // Twenty thousand full frames: a quarter of a second at a gigabit.
         in_flight_bytes_max: 32 * 1024 * 1024,
         // One per network card, and many containers behind bridges inside a guest.

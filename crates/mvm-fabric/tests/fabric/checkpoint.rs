@@ -99,7 +99,7 @@ fn a_held_switch_delivers_nothing_and_a_released_one_all_of_it() {
 fn what_waits_in_a_held_switch_is_bounded_and_the_rest_counted() {
     let (switch, [mut a, mut b]) = acquainted_lab();
     switch.hold().unwrap();
-    let number = 1000;
+    let number = 4000;
     for _ in 0..number {
         a.send(&frame(station(2), station(1), 1, 1514));
     }
@@ -405,7 +405,7 @@ fn a_state_no_switch_can_be_in_is_refused() {
             from: 0,
             bytes: vec![0; 60_000],
         };
-        state.segment.ports[1].waiting = vec![frame; 600];
+        state.segment.ports[1].waiting = vec![frame; 700];
     });
     assert!(
         matches!(error, RestoreError::State(StateError::QueueFull { .. })),

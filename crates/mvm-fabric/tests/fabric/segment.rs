@@ -239,6 +239,16 @@ fn cutting_drops_what_waits_except_a_frame_sent_in_part() {
 }
 
 #[test]
+fn a_whole_tcp_send_buffer_waits_for_a_receiver_that_does_not_run() {
+    const PAYLOAD_BYTES: u32 = 1428;
+    let mut net = Net::acquainted(2);
+    for number in 0..=(4 << 20) / PAYLOAD_BYTES {
+        net.send(0, &frame(station(2), station(1), number, 1514));
+    }
+    assert_eq!(net.dropped_to(1, Cause::QueueFull), 0);
+}
+
+#[test]
 fn a_full_queue_drops_the_newest_and_counts_it() {
     let mut net = Net::silent(
         2,

@@ -217,7 +217,7 @@ fn a_machine_that_does_not_read_loses_frames_and_delays_nobody() {
         counters.dropped_to.frames(Cause::QueueFull) > 0,
         "{counters:?}"
     );
-    assert!(counters.queued.bytes <= 1024 * 1024, "{counters:?}");
+    assert!(counters.queued.bytes <= 5 * 1024 * 1024, "{counters:?}");
     // Two were greetings.
     let fates = counters.sent.frames - 2 + counters.queued.frames + counters.dropped_to.total();
     assert_eq!(fates, u64::from(FRAMES));
