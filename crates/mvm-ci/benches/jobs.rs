@@ -88,7 +88,10 @@ async fn main() {
             process,
             run(
                 &client,
-                JobSpec::new(mvm_job::KIND, json!({ "command": command, "image": image })),
+                JobSpec::new(
+                    mvm_job_core::KIND,
+                    json!({ "command": command, "image": image }),
+                ),
             )
             .await,
         )

@@ -5,7 +5,7 @@
 use std::{
     ffi::OsString,
     net::{IpAddr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -14,7 +14,7 @@ use mvm_job::Machines;
 use mvm_node_core::config as product;
 pub use mvm_node_core::config::{
     AccessConfig, Auth, AuthMode, ConfigError, DEFAULT_FILE, ENV_PREFIX, Member, MemberSyntax,
-    P2pConfig, Secret, TlsFiles, UnknownVariable, read_worker_file, unknown_variables,
+    P2pConfig, Secret, TlsFiles, UnknownVariable, unknown_variables,
 };
 use serde::Deserialize;
 
@@ -110,7 +110,7 @@ impl NodeConfig {
         let mut config = product::Config::load(sources.into_core())?;
         Ok(Self {
             p2p: config.p2p.take(),
-            machines: config.machines.take(),
+            machines: released_machines(config.machines.take())?,
             repositories: Arc::clone(&config.repositories),
             base: Config::part_of(config),
         })
@@ -119,7 +119,7 @@ impl NodeConfig {
     pub(crate) fn into_core(self) -> product::Config {
         product::Config {
             p2p: self.p2p,
-            machines: self.machines,
+            machines: self.machines.map(Into::into),
             repositories: self.repositories,
             ..self.base.into_core()
         }
@@ -198,4 +198,18 @@ impl Settings {
     pub fn overridden_by(self, stronger: Self) -> Self {
         Self::part_of(self.into_core().overridden_by(stronger.into_core()))
     }
+}
+
+pub fn read_worker_file(path: &Path) -> Result<Option<Machines>, ConfigError> {
+    released_machines(product::read_worker_file(path)?)
+}
+
+fn released_machines(
+    machines: Option<impl TryInto<Machines, Error = String>>,
+) -> Result<Option<Machines>, ConfigError> {
+    let released = machines.map(TryInto::try_into).transpose();
+    released.map_err(|problem| ConfigError::Inconsistent {
+        key: "machines",
+        problem,
+    })
 }

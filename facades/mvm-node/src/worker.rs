@@ -2,14 +2,18 @@
 
 #![allow(missing_docs, reason = "each type links to its documented counterpart")]
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, path::Path, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
 use mvm_job::Machines;
-pub use mvm_node_core::worker::{Directive, Failure, Update, kinds};
+pub use mvm_node_core::worker::{Directive, Failure, Update};
 use mvm_queue_core::{Claim, FencingToken, JobId, JobSpec, RawClaim, RequestId};
+
+pub fn kinds(machines: Option<&Machines>) -> BTreeSet<String> {
+    mvm_node_core::worker::kinds(machines.cloned().map(Into::into).as_ref())
+}
 
 /// The job queue for one worker. [`mvm_node_core::worker::Queue`] states each method's contract.
 pub trait Queue: Send + Sync + 'static {
@@ -51,7 +55,9 @@ impl Worker {
     }
 
     pub fn with_machines(self, settings: Option<Machines>, data_dir: &Path) -> io::Result<Self> {
-        self.0.with_machines(settings, data_dir).map(Self)
+        self.0
+            .with_machines(settings.map(Into::into), data_dir)
+            .map(Self)
     }
 
     pub async fn trial(&self) -> io::Result<()> {

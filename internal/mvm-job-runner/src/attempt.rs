@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, time::Duration};
 use async_recursion::async_recursion as boxed;
 use futures_util::{TryFutureExt as _, future::join_all};
 use mvm_gateway::Policy;
-use mvm_job::{
+use mvm_job_core::{
     Machines, Network,
     order::{Attempt, ENDING_FILE, Ending, Order, STARTED_PIPE, WORKSPACE, artifacts_folder},
 };

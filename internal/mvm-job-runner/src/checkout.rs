@@ -3,7 +3,7 @@
 
 use std::{fs, io, path::Path, process::Stdio, time::Duration};
 
-use mvm_job::{RepositoryUrl, Source, order::Attempt, read_secret};
+use mvm_job_core::{RepositoryUrl, Source, order::Attempt, read_secret};
 use mvm_text::quoted;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},

@@ -1,5 +1,5 @@
 //! Runs one attempt of a CI job in a virtual machine. A worker starts this code under its
-//! supervisor, as `mvm-ci run --job`; [`mvm_job::order`] describes their protocol.
+//! supervisor, as `mvm-ci run --job`; [`mvm_job_core::order`] describes their protocol.
 //!
 //! All files are created in the current directory. The supervisor removes it and kills all
 //! processes, however the runner exits.

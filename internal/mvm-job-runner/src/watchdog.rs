@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use mvm_job::{order::Order, retention::used_bytes};
+use mvm_job_core::{order::Order, retention::used_bytes};
 
 use crate::sandbox::SandboxError;
 

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use mvm_api_core::Artifact;
-use mvm_job::order::artifacts_folder;
+use mvm_job_core::order::artifacts_folder;
 use mvm_queue_core::{FencingToken, JobId};
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use glob::Pattern;
-use mvm_job::{
+use mvm_job_core::{
     MachineJob, Machines, Network, RepositoryUrl, Source, read_secret, script_command, size_label,
 };
 use mvm_queue_core::JobSpec;

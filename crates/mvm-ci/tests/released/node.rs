@@ -456,3 +456,19 @@ const _: () = {
     has_auto_traits::<(App<()>, NodeConfig, Worker, Keeper, Queue)>();
     has_auto_traits::<(http::Guard, http::Names, mvm_node::tls::ServerTls)>();
 };
+
+#[test]
+fn released_machine_settings_keep_their_json_and_lose_no_new_key() {
+    assert_eq!(
+        json!(mvm_job::Machines::default()),
+        json!(mvm_job_core::Machines::default())
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |key| {
+        std::fs::write(&file, format!("machines.{key} = true")).unwrap();
+        mvm_node::config::read_worker_file(file.path())
+    };
+    assert!(read("require_kvm").unwrap().unwrap().require_kvm);
+    let error = read("nested_virtualization").unwrap_err().to_string();
+    assert!(error.contains("only by the program"), "{error}");
+}

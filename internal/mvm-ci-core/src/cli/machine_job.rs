@@ -1,7 +1,7 @@
 //! The flags that make a job run in a machine, for `job submit` and `schedule add`.
 
 use clap::{Args, ValueEnum};
-use mvm_job::RepositoryUrl;
+use mvm_job_core::RepositoryUrl;
 use mvm_lab_core::container::images::Source;
 
 use super::value;

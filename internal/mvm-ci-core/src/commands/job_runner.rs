@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::ExitCode};
 
-use mvm_job::order::{ORDER_FILE, Order};
+use mvm_job_core::order::{ORDER_FILE, Order};
 
 use crate::command_error::{CommandResult, ErrorContext as _};
 

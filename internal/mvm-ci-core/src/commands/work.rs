@@ -1,6 +1,6 @@
 //! Builds and describes job specifications, for `mvm-ci job` and `schedule`.
 
-use mvm_job::{MachineJob, Network, size_label};
+use mvm_job_core::{MachineJob, Network, size_label};
 use mvm_lab_core::container::images::Source;
 use mvm_queue_core::JobSpec;
 use serde_json::{Map, Value, json};
@@ -39,7 +39,7 @@ fn machine_job(
     arguments: &WorkArgs,
     flags: &MachineArgs,
 ) -> Result<MachineJob, InputError> {
-    let secret = |(name, file): &(String, String)| match mvm_job::read_secret(file.as_ref()) {
+    let secret = |(name, file): &(String, String)| match mvm_job_core::read_secret(file.as_ref()) {
         Ok(secret) => Ok((name.clone(), secret)),
         // The file's name may be the secret itself, by mistake.
         Err(error) => Err(InputError::Flags {
@@ -50,7 +50,7 @@ fn machine_job(
         name: flags.job_name.clone(),
         image: image.relative_to(".".as_ref()).to_string(),
         command: match &arguments.script {
-            Some(script) => mvm_job::script_command(value("the script", script)?),
+            Some(script) => mvm_job_core::script_command(value("the script", script)?),
             None => arguments.command.clone(),
         },
         repository: flags.repo.clone(),

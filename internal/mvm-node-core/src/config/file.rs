@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_job::Machines;
+use mvm_job_core::Machines;
 use serde::Deserialize;
 use toml::{
     Spanned,

@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_job::Machines;
+use mvm_job_core::Machines;
 
 pub use self::{
     access::{AccessConfig, Auth, AuthMode, TlsFiles},

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_job::Machines;
+use mvm_job_core::Machines;
 use mvm_p2p::RelayUrl;
 use mvm_text::path::expand_home;
 use serde::Deserialize;

@@ -10,7 +10,7 @@ use super::{
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 25] = [
+const OTHERS: [&str; 26] = [
     "server",
     "token",
     "flow_server",
@@ -22,6 +22,7 @@ const OTHERS: [&str; 25] = [
     "cache",
     "cache_gib",
     "guests",
+    "kvm_probe_timeout",
     "image_engines",
     "registry_mirrors",
     "seed",

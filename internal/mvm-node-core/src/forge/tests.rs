@@ -285,7 +285,7 @@ fn jobs_that_this_host_cannot_run_get_a_warning() {
         { name = "elsewhere", image = "forge.example/team/a", command = "true", labels = ["gpu"] },
     ]"#;
     let (repositories, _file) = configure("gitea", "https://forge.example/team/app", jobs).unwrap();
-    let warnings = repositories[0].warnings(&mvm_job::Machines::default(), &[]);
+    let warnings = repositories[0].warnings(&mvm_job_core::Machines::default(), &[]);
     expect_test::expect![[r#"
         job "big" of https://forge.example/team/app will wait for another host: this host has no size lrage in machines.sizes
         job "private" of https://forge.example/team/app will fail here: this host does not allow the image forge.example/team/a; add its registry to machines.registries"#]].assert_eq(&warnings.join("\n"));

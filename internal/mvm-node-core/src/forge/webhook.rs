@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use axum::http::HeaderMap;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use mvm_job::RepositoryUrl;
+use mvm_job_core::RepositoryUrl;
 use mvm_text::quoted;
 use serde_json::Value;
 use sha2::Sha256;

@@ -1,4 +1,4 @@
-//! Jobs of kind `machine`. The supervised process is this program, as the runner of [`mvm_job::order`].
+//! Jobs of kind `machine`. The supervised process is this program, as the runner of [`mvm_job_core::order`].
 
 use std::{
     convert::Infallible,
@@ -16,7 +16,7 @@ use std::{
 };
 
 use mvm_exec::{DiskPriority, Isolation, Job, Outcome, Priority, Spec, Stream};
-use mvm_job::{
+use mvm_job_core::{
     Machines,
     order::{Attempt, ENDING_FILE, Ending, ORDER_FILE, Order, STARTED_PIPE},
     retention,
@@ -39,7 +39,8 @@ const PRIORITY: Priority = Priority {
 /// The worker's variables that a runner needs to find programs, the lab's cache, registries and repositories. No guest gets them.
 const INHERITED: &str = "PATH HOME XDG_CACHE_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR MVM_CI_CACHE MVM_CI_CACHE_GIB MVM_CI_GUESTS \
     MVM_CI_IMAGE_ENGINES MVM_CI_REGISTRY_MIRRORS DOCKER_CONFIG REGISTRY_AUTH_FILE SSL_CERT_FILE SSL_CERT_DIR GIT_SSL_CAINFO SSH_AUTH_SOCK \
-    DOCKER_AUTH_CONFIG http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY";
+    DOCKER_AUTH_CONFIG MVM_CI_KVM_PROBE_TIMEOUT \
+    http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY";
 
 /// The part of a worker that runs machine jobs.
 #[derive(Debug)]

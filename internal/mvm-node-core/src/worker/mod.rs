@@ -40,7 +40,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
-use mvm_job::Machines;
+use mvm_job_core::Machines;
 use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
@@ -74,7 +74,7 @@ pub fn kinds(machines: Option<&Machines>) -> BTreeSet<String> {
         .into_iter()
         .filter(|_| machines.is_none_or(|machines| machines.host_jobs));
     on_host
-        .chain(machines.map(|_| mvm_job::KIND))
+        .chain(machines.map(|_| mvm_job_core::KIND))
         .map(str::to_owned)
         .collect()
 }

@@ -1,7 +1,7 @@
 //! A claimed job's work, of whatever kind: what it says, and how it ends.
 
 use mvm_exec::{Job, Stream};
-use mvm_job::order::Attempt;
+use mvm_job_core::order::Attempt;
 use mvm_queue_core::{FETCH_KIND, JobSpec, RawClaim, Report};
 
 use super::{
@@ -51,7 +51,7 @@ impl Work {
             (FETCH_KIND, _) if has_host_jobs => {
                 Ok(Self::Fetch(Fetch::begin(job).map_err(misunderstood)?))
             }
-            (mvm_job::KIND, Some(machines)) => {
+            (mvm_job_core::KIND, Some(machines)) => {
                 let attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
                     .map_err(misunderstood)?;
                 machines

@@ -109,7 +109,7 @@ fn row(job: &JobView) -> Vec<Cell> {
     };
     let names = ["name", "branch"]
         .into_iter()
-        .filter(|_| job.spec.kind == mvm_job::KIND)
+        .filter(|_| job.spec.kind == mvm_job_core::KIND)
         .filter_map(|field| job.spec.payload[field].as_str());
     let about = Vec::from_iter(names.chain([&*about])).join(", ");
     vec![

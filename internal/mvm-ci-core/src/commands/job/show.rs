@@ -30,7 +30,7 @@ pub(super) async fn show(client: &Client, id: &JobId, json: bool) -> CommandResu
         let lost = attempts
             .iter()
             .rfind(|attempt| attempt.outcome == Some(AttemptOutcome::Lost));
-        if let Some(lost) = lost.filter(|_| job.spec.kind == mvm_job::KIND) {
+        if let Some(lost) = lost.filter(|_| job.spec.kind == mvm_job_core::KIND) {
             output::print_notice(&format!(
                 "for the cause of a lost attempt, see `mvm-ci job logs {id} --attempt {}`",
                 lost.token

@@ -101,7 +101,7 @@ impl ClusterContact {
 
     /// Returns whether a job may be claimed: the network of a machine job must exclude the members.
     async fn learn_members(&self) -> bool {
-        if !self.offer.kinds.contains(mvm_job::KIND) {
+        if !self.offer.kinds.contains(mvm_job_core::KIND) {
             return true;
         }
         let Ok(cluster) = self.client.cluster().await else {

@@ -17,7 +17,7 @@ use std::{
 
 use mvm_client::{Client, Offer};
 use mvm_exec::Isolation;
-use mvm_job::Machines;
+use mvm_job_core::Machines;
 use mvm_node_core::{
     config::read_worker_file,
     worker::{Worker, kinds},

@@ -158,7 +158,7 @@ fn check_neighbour_survives(output_mib: u64) {
         &ci.ends(&flood, "completed").replace('\0', ""),
         &["bytes are left out", "last line"],
     );
-    assert!(mvm_job::retention::used_bytes(ci.path("data/outputs").as_ref()) < 36 << 20);
+    assert!(mvm_job_core::retention::used_bytes(ci.path("data/outputs").as_ref()) < 36 << 20);
     let status = fs::read_to_string(format!("/proc/{}/status", ci.node.0.id())).unwrap();
     let peak_kib: u64 = status
         .split_once("VmHWM:")

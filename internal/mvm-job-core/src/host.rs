@@ -31,6 +31,10 @@ pub struct Machines {
     pub sizes: BTreeMap<String, Size>,
     /// Whether the host refuses to emulate.
     pub require_kvm: bool,
+    /// Whether jobs may use the processor's virtualization extensions.
+    // Released readers of an order refuse unknown keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub nested_virtualization: bool,
     /// Whether it also takes the kinds of jobs that run without a machine.
     pub host_jobs: bool,
     /// Exceptions to the rule of the public network.
@@ -83,6 +87,7 @@ impl Default for Machines {
             image_folders: Vec::new(),
             sizes: BTreeMap::new(),
             require_kvm: false,
+            nested_virtualization: false,
             host_jobs: true,
             network_allow: Vec::new(),
             sources: Vec::new(),
