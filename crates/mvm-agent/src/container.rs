@@ -5,16 +5,21 @@
 //!
 //! | arguments | what it does |
 //! |---|---|
+//! | [`JOIN`] | reads the plan, fills empty shared volumes from the image, and prints the entrypoint's `[UID,GID]` |
 //! | [`SET_UP`] | reads the plan from standard input and mounts its volumes; or prints the keys of the copies that the disk lacks |
 //! | [`COPY`] `KEY` | stores a copy, which standard input has as a tar archive with the one top entry [`CONTENT`] |
 //! | [`RUN`] | runs the entrypoint as PID 1 of new namespaces, and restarts it as the plan says |
 //! | [`EXEC`] `[PROCESS]` | becomes the entrypoint, or another [`Process`], in the current namespaces |
+
+mod volume_link;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::volume_link::{VolumeLink, invalidation};
 
 /// The initramfs, as seen from the image's root.
 pub const OURS: &str = "/.mvm";
@@ -26,6 +31,8 @@ pub const TOOLS: &str = "/.mvm/tools";
 pub const BASH: &str = "/.mvm/tools/bash";
 /// The mount point of the private disk.
 pub const DISK: &str = "/.mvm/run/mvm/disk";
+/// The mount point of the volumes that the lab serves.
+pub const SHARED_VOLUMES: &str = "/.mvm/run/volumes";
 /// Holds the process id of the entrypoint while it runs.
 pub const PID_FILE: &str = "/.mvm/run/container.pid";
 /// Where the boot plan mounts the image.
@@ -36,6 +43,7 @@ pub const WHOLE_ROOT: &str = "/";
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 pub const MODE: &str = "container";
+pub const JOIN: &str = "join";
 pub const SET_UP: &str = "set-up";
 pub const COPY: &str = "copy";
 pub const RUN: &str = "run";
@@ -58,6 +66,8 @@ pub struct Plan {
     pub records: Vec<(IpAddr, String)>,
     /// Whether the shared directory is mounted in the image's `/tmp`.
     pub has_shared_folder: bool,
+    /// Whether to make the copies of shared files again, unless the machine has changed them.
+    pub renews_copies: bool,
 }
 
 /// The settings that no image has.
@@ -134,6 +144,15 @@ pub enum Source {
     Copy {
         key: String,
         owner: Option<(u32, u32)>,
+    },
+    /// Files that the lab serves.
+    Shared {
+        /// Relative to [`SHARED_VOLUMES`].
+        path: String,
+        /// Whether it gets the image's files if it is empty.
+        is_filled: bool,
+        /// The key of a copy on the private disk, which is mounted instead.
+        copy: Option<String>,
     },
     Memory {
         bytes: Option<u64>,

@@ -1,19 +1,18 @@
-//! The rules that span services: dependencies, container names and shared volumes.
+//! The rules that span services: dependencies and container names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mvm_text::{listed, quoted};
+use mvm_text::quoted;
 
 use crate::node::Node;
 use crate::reader::Reader;
-use crate::{MountKind, Service, scalar};
+use crate::{Service, scalar};
 
 /// Checks the enabled services, and removes their optional dependencies on disabled ones.
 pub(crate) fn check(reader: &mut Reader, tree: &Node, services: &mut [Service]) {
     dependencies(reader, tree, services);
     cycle(reader, services);
     container_names(reader, tree, services);
-    shared_volumes(reader, services);
 }
 
 fn dependencies(reader: &mut Reader, tree: &Node, services: &mut [Service]) {
@@ -116,41 +115,5 @@ fn container_names(reader: &mut Reader, tree: &Node, services: &[Service]) {
             ));
             reader.report(problem.remedy("Rename one of them"));
         }
-    }
-}
-
-fn shared_volumes(reader: &mut Reader, services: &[Service]) {
-    let mut uses = BTreeMap::<_, Vec<_>>::new();
-    for service in services.iter().filter(|service| service.replicas > 0) {
-        for mount in &service.mounts {
-            if let MountKind::Volume {
-                name: Some(name), ..
-            } = &mount.value.kind
-            {
-                uses.entry(name).or_default().push((service, mount));
-            }
-        }
-    }
-    for (name, mut uses) in uses {
-        let Some(&(writer, mount)) = uses.iter().find(|(_, mount)| !mount.value.read_only) else {
-            continue;
-        };
-        uses.dedup_by_key(|(service, _)| &service.name);
-        let (users, remedy) = match uses.len() {
-            1 if writer.replicas == 1 => continue,
-            1 => (
-                format!("{} replicas of {}", writer.replicas, quoted(&writer.name)),
-                "Remove the volume's name, so that each replica gets its own",
-            ),
-            _ => (
-                listed(uses.iter().map(|(service, _)| quoted(&service.name))),
-                "Give each service a volume of its own",
-            ),
-        };
-        let problem = mount.place.problem(format!(
-            "the volume {} is writable and shared by {users}, but machines share no disks",
-            quoted(name)
-        ));
-        reader.report(problem.remedy(remedy));
     }
 }

@@ -53,7 +53,7 @@ const KEYS: &[(&str, Class, &str)] = &[
         "Use an image for linux/amd64"), "platform"),
     ("service", RefusedUnless("runc crun", OWN_KERNEL), "runtime"),
     ("service", Refused(NO_DEVICES), "devices gpus"),
-    ("service", Refused("Give each service its own `volumes`: machines share no disks"), "volumes_from"),
+    ("service", Refused("List the named volumes or folders under `volumes` of both services"), "volumes_from"),
     ("service", Refused("Remove it: names resolve through /etc/hosts, to which `extra_hosts` adds"), "dns"),
     ("service", Refused("Define the other container as a service of this project"), "external_links provider models"),
     ("service", Refused("Remove it: the lab assigns hardware addresses"), "mac_address"),

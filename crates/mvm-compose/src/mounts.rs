@@ -267,8 +267,20 @@ fn content(reader: &mut Reader, node: &Node, text: String) -> MountKind {
     }
 }
 
-/// Checks the definitions of the volumes in use, and turns those that are a tmpfs into such mounts.
+/// Checks the definitions of the volumes in use, and turns those that are a tmpfs into such
+/// mounts, unless they are shared.
 pub(crate) fn apply_volume_options(reader: &mut Reader, tree: &Node, services: &mut [Service]) {
+    let mut mount_counts = BTreeMap::<String, u64>::new();
+    for service in &*services {
+        for mount in &service.mounts {
+            if let MountKind::Volume {
+                name: Some(name), ..
+            } = &mount.value.kind
+            {
+                *mount_counts.entry(name.clone()).or_default() += u64::from(service.replicas);
+            }
+        }
+    }
     let mut replacements = BTreeMap::new();
     for mount in services.iter_mut().flat_map(|service| &mut service.mounts) {
         if let MountKind::Volume {
@@ -278,6 +290,7 @@ pub(crate) fn apply_volume_options(reader: &mut Reader, tree: &Node, services: &
             && let Some(kind) = replacements
                 .entry(name.clone())
                 .or_insert_with(|| replacement(reader, definition))
+            && mount_counts[name] <= 1
         {
             mount.value.kind = kind.clone();
         }

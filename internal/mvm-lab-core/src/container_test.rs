@@ -42,7 +42,21 @@ async fn steps(run: &Run) -> Outcome {
     .await?;
     run.step("start the services again", start_all(run, &first))
         .await
-        .map(drop)
+        .map(|_| remark_shared_data(run, &first))
+}
+
+fn remark_shared_data(run: &Run, reached: &ReadinessByMachine) {
+    let servers = run
+        .machines()
+        .filter(|machine| reached[machine.name()] != Readiness::Completed);
+    let names =
+        Vec::from_iter(servers.filter_map(|machine| machine.shared_data().map(|_| machine.name())));
+    if !names.is_empty() {
+        let names = listed(names);
+        run.remark(format!(
+            "the power loss is not covered for {names}, whose data is on a shared volume"
+        ));
+    }
 }
 
 async fn start_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<ReadinessByMachine> {

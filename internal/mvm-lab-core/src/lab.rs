@@ -140,6 +140,7 @@ impl Lab {
             network: Network::connect(members.values(), &topology.segments, seed, recorder)?,
             members: members.clone(),
             machines: OnceLock::new(),
+            volumes: OnceLock::new(),
             folder: folder.clone(),
             recorder: recorder.clone(),
             boot_timeout: topology.boot_timeout,
@@ -149,6 +150,10 @@ impl Lab {
             resuming: Semaphore::new(max_concurrent_resumes()),
             choices: AtomicU64::new(0),
         });
+        common.reset_volumes().map_err(|source| LabError::Host {
+            what: "create the shared volumes",
+            source,
+        })?;
         let mut disks = DiskFactory {
             common: &common,
             server: None,

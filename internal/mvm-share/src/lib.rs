@@ -6,7 +6,7 @@
 //!
 //! Guests are untrusted: `fuse` validates their messages, `nodes` tracks the files that they may
 //! name, and `server` confines them to the folder. `docs/design/shared-folder.md` explains why no
-//! FUSE library is used.
+//! FUSE library is used. The same port carries the requests for [`SharedVolumes`].
 
 mod fuse;
 mod nodes;
@@ -14,19 +14,24 @@ mod server;
 #[cfg(test)]
 mod tests;
 mod view;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 
 use mvm_agent::{
     client::{AgentError, ChannelEnd, Share},
+    container::VolumeLink,
     protocol::SHARED_FOLDER,
 };
 use mvm_machine_core::machine::Stream;
 use mvm_text::quoted;
 use rustix::io::Errno;
 
-pub use self::view::{HostInputs, View};
 use self::{fuse::MalformedRequest, server::FuseServer};
+pub use self::{
+    view::{HostInputs, View},
+    volumes::{MachineId, Observation, SharedVolumes, VolumeSession},
+};
 
 /// An error that stops a server.
 #[derive(Debug, thiserror::Error)]
@@ -42,16 +47,22 @@ enum ShareError {
     Malformed,
 }
 
-/// Serves `folder` to a machine until the machine or its agent channel ends. Any other error is
-/// passed to `warn` as a message.
+/// Serves `folder` and `volumes` to a machine until the machine or its agent channel ends. Any
+/// other error is passed to `warn` as a message.
 pub async fn serve(
     view: View,
     share: Result<Share<Box<dyn Stream>>, AgentError>,
     machine: String,
     folder: PathBuf,
+    volumes: Option<VolumeSession>,
     warn: impl FnOnce(String),
 ) {
-    let Err(error) = serve_requests(view, share, &folder).await else {
+    let served = serve_requests(view, share, &folder, volumes.as_ref()).await;
+    // A checkpoint may close the agent channel, but only the end of QEMU closes the port.
+    if let Ok(()) | Err(ShareError::Agent(AgentError::Closed(ChannelEnd::Io(_)))) = served {
+        volumes.iter().for_each(VolumeSession::end);
+    }
+    let Err(error) = served else {
         return;
     };
     // A channel closes normally when its machine stops or is checkpointed, or a new channel
@@ -70,6 +81,7 @@ async fn serve_requests(
     view: View,
     share: Result<Share<Box<dyn Stream>>, AgentError>,
     folder: &Path,
+    volumes: Option<&VolumeSession>,
 ) -> Result<(), ShareError> {
     let mut share = share?;
     let mut server = FuseServer::open(folder, share.session())
@@ -78,7 +90,7 @@ async fn serve_requests(
             source,
         })?
         .with_view(view);
-    while let Some(message) = share.next_request().await? {
+    while let Some(message) = next_request(&mut share, volumes).await? {
         let answered = mvm_clock::blocking(move || {
             let answer = server.answer(&message);
             (server, answer)
@@ -95,4 +107,30 @@ async fn serve_requests(
         }
     }
     Ok(())
+}
+
+/// Serves the volumes until a request for the shared directory arrives.
+async fn next_request(
+    share: &mut Share<Box<dyn Stream>>,
+    volumes: Option<&VolumeSession>,
+) -> Result<Option<Vec<u8>>, ShareError> {
+    let Some(volumes) = volumes else {
+        return Ok(share.next_request().await?);
+    };
+    loop {
+        while let Some(packet) = volumes.next_packet() {
+            share.answer(&packet).await?;
+        }
+        let request = tokio::select! {
+            biased;
+            () = volumes.news.notified() => continue,
+            request = share.next_request() => request?,
+        };
+        match request {
+            Some(packet) if VolumeLink::owns(&packet) => volumes
+                .receive(&packet)
+                .map_err(|_| ShareError::Malformed)?,
+            other => return Ok(other),
+        }
+    }
 }

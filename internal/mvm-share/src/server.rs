@@ -194,6 +194,7 @@ impl FuseServer {
                 offset,
                 flags,
                 content,
+                ..
             } => {
                 let is_appended = flags & OFlags::APPEND.bits() != 0;
                 // The guest's idea of the file size may be stale, so the host's kernel appends.
@@ -229,6 +230,10 @@ impl FuseServer {
             FuseOperation::FileSystem => Ok(FuseReply::file_system(
                 &self.view.file_system(fstatvfs(&self.folder)?),
             )),
+            // The kernel has fallbacks: locks are local to each machine, and nothing is synced.
+            FuseOperation::Sync | FuseOperation::Allocate { .. } | FuseOperation::Lock(_) => {
+                Err(Errno::NOSYS)
+            }
             FuseOperation::Destroy => {
                 self.handles.clear();
                 Ok(FuseReply::empty())
@@ -246,11 +251,14 @@ impl FuseServer {
         let node = self
             .nodes
             .record_lookup(folder, name, &self.view.identity(stat))?;
-        Ok((node, FuseReply::entry(node, &self.visible_stat(node, stat))))
+        Ok((
+            node,
+            FuseReply::entry(node, self.visible_stat(node, stat).into()),
+        ))
     }
 
     fn attributes(&self, node: u64, stat: Stat) -> FuseReply {
-        FuseReply::attributes(&self.visible_stat(node, stat))
+        FuseReply::attributes(self.visible_stat(node, stat).into())
     }
 
     fn visible_stat(&self, node: u64, stat: Stat) -> Stat {

@@ -109,7 +109,7 @@ impl Kernel {
     }
 }
 
-fn message(opcode: u32, node: u64, body: &[u8]) -> Vec<u8> {
+pub(crate) fn message(opcode: u32, node: u64, body: &[u8]) -> Vec<u8> {
     let length = 40 + body.len() as u32;
     let header = [
         words(&[length, opcode]),
@@ -119,29 +119,29 @@ fn message(opcode: u32, node: u64, body: &[u8]) -> Vec<u8> {
     [&header.concat(), body].concat()
 }
 
-fn words(numbers: &[u32]) -> Vec<u8> {
+pub(crate) fn words(numbers: &[u32]) -> Vec<u8> {
     numbers
         .iter()
         .flat_map(|number| number.to_ne_bytes())
         .collect()
 }
 
-fn longs(numbers: &[u64]) -> Vec<u8> {
+pub(crate) fn longs(numbers: &[u64]) -> Vec<u8> {
     numbers
         .iter()
         .flat_map(|number| number.to_ne_bytes())
         .collect()
 }
 
-fn text(text: &str) -> Vec<u8> {
+pub(crate) fn text(text: &str) -> Vec<u8> {
     CString::new(text).unwrap().into_bytes_with_nul()
 }
 
-fn number(bytes: &[u8], at: usize) -> u32 {
+pub(crate) fn number(bytes: &[u8], at: usize) -> u32 {
     u32::from_ne_bytes(bytes[at..at + 4].try_into().unwrap())
 }
 
-fn long(bytes: &[u8], at: usize) -> u64 {
+pub(crate) fn long(bytes: &[u8], at: usize) -> u64 {
     u64::from_ne_bytes(bytes[at..at + 8].try_into().unwrap())
 }
 

@@ -48,6 +48,9 @@ pub struct Container {
     pub ports: Vec<Port>,
     /// Its volumes, copies and temporary file systems.
     pub mounts: Vec<Mount>,
+    /// The mounts whose files other machines use too, by target.
+    #[serde(default)]
+    pub shared_mounts: BTreeMap<String, SharedMount>,
     /// Whether to omit `/tmp/shared`, which would break an entrypoint that clears `/tmp`.
     pub lacks_shared_folder: bool,
     /// Whether it is the machine of a job.
@@ -117,6 +120,18 @@ pub struct Mount {
     pub read_only: bool,
     /// The source.
     pub content: Content,
+}
+
+/// The place of a mount's files in the lab's shared volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedMount {
+    /// The number of a volume, followed by a path if the source is inside another mount's source.
+    pub path: String,
+    /// Whether the machine gets a copy on its private disk, because the other services that would
+    /// notice have finished before it starts.
+    pub is_copy: bool,
+    /// The machine's place in the order in which images fill an empty volume.
+    pub fill_order: usize,
 }
 
 /// The source of a mount.

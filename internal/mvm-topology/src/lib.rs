@@ -29,6 +29,7 @@ mod provision;
 mod references;
 mod route;
 mod service;
+mod sharing;
 mod suggestion;
 mod topology;
 mod validate;
@@ -38,6 +39,7 @@ pub use self::{
     card::{Card, CardAddress, CardAddressError},
     container::{
         Build, Condition, Container, ContainerImage, Content, HealthOverrides, Hook, Mount, Port,
+        SharedMount,
     },
     definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
     error::TopologyError,

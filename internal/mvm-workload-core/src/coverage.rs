@@ -1,6 +1,7 @@
 //! The coverage of a run or a hunt: faults by kind and target, operations by kind and outcome, and
 //! the kinds that never happened.
 
+mod shared_data;
 mod system;
 
 use std::{collections::BTreeMap, fmt};
@@ -10,7 +11,10 @@ use mvm_lab_core::fault::{FaultChoice, NemesisKind};
 use mvm_text::listed;
 use serde::{Deserialize, Serialize};
 
-use self::system::SystemCoverage;
+use self::{
+    shared_data::{StorageHit, tests_storage},
+    system::SystemCoverage,
+};
 use crate::faults::{PlannedFault, Sites, Target};
 
 /// Counts of faults and operations. It displays as a table.
@@ -22,6 +26,11 @@ pub struct Coverage {
     left_out: Vec<OmittedFault>,
     #[serde(flatten)]
     pub(crate) system: SystemCoverage,
+    #[serde(skip)]
+    storage_hits: Vec<StorageHit>,
+    /// The reason why a required kind tested nothing, although it happened.
+    #[serde(skip)]
+    pub(crate) untested: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +109,13 @@ impl Coverage {
     pub(crate) fn count_hit(&mut self, fault: &PlannedFault, sites: &Sites) {
         let kind = fault.action.kind();
         self.count_fault(kind, fault.target);
+        if tests_storage(kind) {
+            self.storage_hits.push(StorageHit {
+                kind,
+                target: fault.target,
+                machines: fault.machines.clone(),
+            });
+        }
         let on_machines = sites
             .0
             .iter()
@@ -154,7 +170,10 @@ impl Coverage {
     /// Returns the kinds that were requested and never happened.
     pub(crate) fn missing_faults(&self) -> Vec<NemesisKind> {
         let missing = self.faults.iter().filter(|count| count.targets.is_empty());
-        missing.map(|count| count.kind).collect()
+        missing
+            .map(|count| count.kind)
+            .filter(|kind| !self.system.has_discounted(*kind))
+            .collect()
     }
 
     /// Returns the operations that the client supports and that never succeeded.

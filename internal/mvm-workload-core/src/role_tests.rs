@@ -188,3 +188,37 @@ fn a_triggered_power_loss_of_an_idle_system_spares_no_replica() {
     schedule.retain(|fault| fault.load == Load::Idle && fault.on_acknowledgement);
     assert!(schedule.len() > 5 && schedule.iter().all(|fault| fault.machines.len() == 3));
 }
+
+#[test]
+fn a_power_loss_does_not_count_for_shared_data() {
+    let sites = shape("machines = 'all'").sites;
+    let after = |is_shared: fn(&str) -> bool, required: &[NemesisKind]| {
+        let mut coverage = Coverage::default();
+        let schedule = Planner::new(1, shape("machines = 'all'")).fill(20 * MINUTE);
+        schedule
+            .iter()
+            .for_each(|fault| coverage.count_hit(fault, &sites));
+        let remark = coverage.discount_shared_data(&sites, is_shared, required);
+        // A hunt expects the kind again in each episode.
+        coverage.expect_faults(&[Power], &[]);
+        assert_eq!(coverage.missing_faults(), []);
+        let table = coverage.to_string();
+        let has_power = |start| {
+            table
+                .lines()
+                .any(|line| line.starts_with(start) && line.contains("power"))
+        };
+        (
+            [has_power("power"), has_power("faults of role db")],
+            remark.is_some(),
+            coverage.untested.is_some(),
+        )
+    };
+    assert_eq!(after(|_| false, &[Power]), ([true, true], false, false));
+    assert_eq!(
+        after(|name| name.starts_with("db"), &[Power]),
+        ([true, false], true, false)
+    );
+    assert_eq!(after(|_| true, &[]), ([false, false], true, false));
+    assert_eq!(after(|_| true, &[Power]), ([false, false], true, true));
+}

@@ -79,15 +79,13 @@ where
         self.session.0
     }
 
-    /// Waits for the guest's next message; `None` once its machine is gone. Not to be dropped before it is done.
+    /// Waits for the guest's next message; `None` once its machine is gone. Cancel safe.
     ///
     /// # Errors
     ///
     /// [`AgentError::Guest`] when it could not be mounted; [`AgentError::Closed`].
     pub async fn next_request(&mut self) -> Result<Option<Vec<u8>>, AgentError> {
-        if let Some(mut mounting) = self.mounting.take() {
-            mounting.reply().await?;
-        }
+        self.mounted().await?;
         loop {
             let mut rest = self.read.as_slice();
             while let Some(content) = self.decoder.next(&mut rest) {
@@ -96,9 +94,13 @@ where
                     return Ok(Some(message.to_vec()));
                 }
             }
-            self.read.resize(READ_BYTES, 0);
-            let count = self.channel.read(&mut self.read).await.map_err(closed)?;
-            self.read.truncate(count);
+            self.read.clear();
+            self.read.reserve(READ_BYTES);
+            let count = self
+                .channel
+                .read_buf(&mut self.read)
+                .await
+                .map_err(closed)?;
             if count == 0 {
                 return Ok(None);
             }
@@ -113,9 +115,20 @@ where
     ///
     /// [`AgentError::Closed`].
     pub async fn answer(&mut self, message: &[u8]) -> Result<(), AgentError> {
+        self.mounted().await?;
         self.packet.clear();
         write_shared(self.session, message, &mut self.packet);
         self.channel.write_all(&self.packet).await.map_err(closed)
+    }
+
+    /// Waits until the guest knows the session.
+    async fn mounted(&mut self) -> Result<(), AgentError> {
+        if let Some(mounting) = &mut self.mounting {
+            let reply = mounting.reply().await;
+            self.mounting = None;
+            reply?;
+        }
+        Ok(())
     }
 }
 

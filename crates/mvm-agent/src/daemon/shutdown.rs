@@ -12,6 +12,7 @@ use rustix::system::{RebootCommand, reboot};
 
 use super::init::console;
 use super::sys;
+use crate::container::SHARED_VOLUMES;
 use crate::protocol::MachineEnd;
 
 /// How long processes have to end by themselves.
@@ -25,6 +26,8 @@ pub(super) fn end_machine(end: MachineEnd) -> ! {
         MachineEnd::PowerOff => "mvm-agent: powering off",
         MachineEnd::Reboot => "mvm-agent: restarting",
     });
+    // The host has stopped serving them, so their requests must fail instead of waiting.
+    let _ = unmount(SHARED_VOLUMES, UnmountFlags::FORCE);
     sys::signal_everybody(libc::SIGTERM);
     let deadline = Instant::now() + GRACE;
     while !all_reaped() && Instant::now() < deadline {

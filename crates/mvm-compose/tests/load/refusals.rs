@@ -153,14 +153,7 @@ fn rules_span_services() {
         &file("container_name: n", "container_name: n"),
         "compose.yaml:5: \"a\" and \"b\" have the same",
     );
-    check(
-        &file("volumes: [v:/v:ro]", "volumes: [v:/v]"),
-        "compose.yaml:5: the volume \"v\" is writable and shared by \"a\", \"b\"",
-    );
-    check(
-        &file("volumes: [v:/v], scale: 2", ""),
-        "shared by 2 replicas of \"a\"",
-    );
+    project(&file("volumes: [v:/v], scale: 2", "volumes: [v:/v]")).unwrap();
     project(&file(
         "volumes: [v:/v:ro]",
         "volumes: [v:/v:ro], depends_on: [a, c]",

@@ -365,6 +365,12 @@ impl Lab {
             for (machine, spec) in self.machines_and_routers().zip(&unused) {
                 machine.reset_to_unused(spec);
             }
+            self.common
+                .reset_volumes()
+                .map_err(|source| LabError::Host {
+                    what: "reset the shared volumes",
+                    source,
+                })?;
         }
         restored
     }
@@ -459,6 +465,22 @@ impl Lab {
             .insert(name.to_owned(), Arc::clone(&checkpoint));
         Ok(checkpoint)
     }
+}
+
+/// Saves or restores the lab's shared volumes, if it has any.
+async fn transfer_volumes(
+    lab: &Lab,
+    folder: &Path,
+    transfer: fn(&mvm_share::SharedVolumes, &Path) -> io::Result<()>,
+) -> Result<(), CheckpointError> {
+    let Some(volumes) = lab.common.volumes.get().cloned() else {
+        return Ok(());
+    };
+    let (what, path) = ("copy the shared volumes of", folder.to_owned());
+    blocking(move || {
+        transfer(&volumes, &path).map_err(|source| CheckpointError::Io { what, path, source })
+    })
+    .await
 }
 
 /// Runs `work` on the blocking thread pool, and propagates its panic.

@@ -11,7 +11,7 @@ use mvm_machine_core::{
 };
 use mvm_topology::MemoryPlan;
 
-use super::{Checkpoint, CheckpointError, WallClock};
+use super::{Checkpoint, CheckpointError, WallClock, transfer_volumes};
 use crate::{
     checkpoint_format::{RunningContent, memory_file, state_file},
     event::{Event, StartMethod, precise_ms},
@@ -52,6 +52,12 @@ async fn replace_all(
 ) -> Result<(), CheckpointError> {
     let began = Instant::now();
     end_all(lab).await;
+    transfer_volumes(
+        lab,
+        checkpoint.lease.path(),
+        mvm_share::SharedVolumes::restore,
+    )
+    .await?;
     let switch = Switch::restore(&checkpoint.content.switch)?;
     lab.common
         .network

@@ -20,6 +20,7 @@ use mvm_machine_core::{
 
 use super::{
     CHECKPOINTS, Checkpoint, CheckpointError, CheckpointLabel, blocking, memory, read_pointer,
+    transfer_volumes,
 };
 use crate::{
     checkpoint_format::{
@@ -193,7 +194,7 @@ async fn disconnect_all(subjects: &mut [CheckpointTarget<'_>]) -> Result<(), Che
         match running.part().await {
             Ok(parted) => {
                 subject.parted = Some(parted);
-                subject.machine.disconnect_agent();
+                subject.machine.withdraw_agent();
                 subject.positions = subject.machine.unfollow_services().await;
             }
             Err((running, source)) => {
@@ -235,6 +236,7 @@ async fn save_cluster(
     let (mut state, link_faults) = drain(lab, subjects).await?;
     // A new QEMU does not complete the old one's partial frame.
     state.partial.iter_mut().for_each(Vec::clear);
+    transfer_volumes(lab, folder, mvm_share::SharedVolumes::save).await?;
     // A failure must not cancel the other saves: their QEMUs must finish before they can resume.
     let machines = join_all(
         subjects

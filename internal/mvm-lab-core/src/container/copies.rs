@@ -21,11 +21,11 @@ use tar::{Builder, EntryType, Header};
 const BLOCK_BYTES: u64 = 4096;
 
 /// A file, folder or link of the host.
-struct HostFile {
-    path: PathBuf,
+pub(super) struct HostFile {
+    pub(super) path: PathBuf,
     /// Its path in the archive.
-    name: PathBuf,
-    metadata: Metadata,
+    pub(super) name: PathBuf,
+    pub(super) metadata: Metadata,
 }
 
 /// Writes a tar archive of a mount's content, skipping the folders in `excluded`. `time`, if set,
@@ -89,7 +89,11 @@ fn append(
 
 /// Lists `source` recursively, parents first. Follows no symlink except `source` itself, and skips
 /// sockets, pipes and devices.
-fn list(source: &Path, excluded: &[PathBuf], bytes_max: u64) -> io::Result<Vec<HostFile>> {
+pub(super) fn list(
+    source: &Path,
+    excluded: &[PathBuf],
+    bytes_max: u64,
+) -> io::Result<Vec<HostFile>> {
     let identity = |metadata: &Metadata| (metadata.dev(), metadata.ino());
     let excluded = Vec::from_iter(
         excluded
@@ -182,6 +186,6 @@ pub(crate) fn content_key(
     Ok(key.finish())
 }
 
-fn with_path(path: &Path, error: &io::Error) -> io::Error {
+pub(super) fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", quoted(path.display())))
 }

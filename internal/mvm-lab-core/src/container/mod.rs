@@ -5,6 +5,7 @@
 mod copies;
 pub mod images;
 pub(crate) mod plan;
+pub(crate) mod shared_volumes;
 
 use mvm_agent::{
     client::ExitStatus,

@@ -75,6 +75,7 @@ pub(crate) fn plan(
         has_shared_folder: !container.lacks_shared_folder,
         has_resolver: has_resolver(machine, container, image),
         records: Vec::new(),
+        renews_copies: false,
     })
 }
 
@@ -185,7 +186,7 @@ fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
     let convert = |mount: &mvm_topology::Mount| Mount {
         target: absolute(&mount.target),
         read_only: mount.read_only,
-        source: match mount.content {
+        source: shared_source(container, mount).unwrap_or_else(|| match mount.content {
             Content::Volume { is_empty, .. } => Source::Volume {
                 key: key(container, mount),
                 is_empty,
@@ -199,11 +200,26 @@ fn mounts(container: &Container, image: &Config) -> Vec<Mount> {
                 owner: Some(owner),
             },
             Content::Memory { bytes, mode } => Source::Memory { bytes, mode },
-        },
+        }),
     };
     let mut mounts = Vec::from_iter(all.iter().map(convert));
     mounts.sort_by_key(|mount| Path::new(&mount.target).components().count());
     mounts
+}
+
+fn shared_source(container: &Container, mount: &mvm_topology::Mount) -> Option<Source> {
+    let shared = container.shared_mounts.get(&mount.target)?;
+    Some(Source::Shared {
+        path: shared.path.clone(),
+        is_filled: matches!(
+            mount.content,
+            Content::Volume {
+                is_empty: false,
+                ..
+            }
+        ),
+        copy: shared.is_copy.then(|| key(container, mount)),
+    })
 }
 
 /// Names a mount's folder on the private disk.

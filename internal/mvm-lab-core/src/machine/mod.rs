@@ -88,6 +88,8 @@ pub(crate) struct Common {
     pub(crate) members: BTreeMap<String, Member>,
     /// All machines, for containers that wait for their dependencies.
     pub(crate) machines: OnceLock<Vec<Weak<Machine>>>,
+    /// Empty if the machines share no volumes.
+    pub(crate) volumes: OnceLock<Arc<mvm_share::SharedVolumes>>,
     pub(crate) folder: RunFolder,
     pub(crate) recorder: Recorder,
     pub(crate) boot_timeout: Duration,
@@ -284,6 +286,7 @@ impl Machine {
                 running.share_stream(),
                 machine,
                 folder,
+                self.connect_volumes(),
                 move |text| recorder.record(Event::Warning { text }),
             ));
         }
@@ -299,8 +302,14 @@ impl Machine {
         });
     }
 
-    /// Withdraws the agent and lifts the CPU limit, before the machine is stopped or saved.
+    /// Withdraws the agent of a machine that stops.
     pub(crate) fn disconnect_agent(&self) {
+        self.withdraw_agent();
+        self.leave_volumes();
+    }
+
+    /// Withdraws the agent and lifts the CPU limit, before the machine is stopped or saved.
+    pub(crate) fn withdraw_agent(&self) {
         self.client_link.modify(|link| link.agent = None);
         let mut state = self.state.lock();
         let tasks = (state.limiter.take(), state.connection.take());

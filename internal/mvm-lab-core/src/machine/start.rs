@@ -86,6 +86,7 @@ impl Machine {
             });
         }
         self.take_lost();
+        self.leave_volumes();
         self.check_disk_responds()?;
         let starting = PendingStart::new(self);
         let began = Instant::now();
@@ -115,7 +116,7 @@ impl Machine {
         let started = async {
             self.rescan_disks().await?;
             self.free_disks().await?;
-            self.set_up_container().await?;
+            self.set_up_container(was_on, ordering).await?;
             self.provision(was_on).await?;
             if !was_on {
                 self.run_first_start().await?;

@@ -264,6 +264,7 @@ impl ActiveRun {
         // If the cluster did not form, other runs must not wait while its machines are kept
         // running.
         run.formed.end();
+        let outcome = outcome.map_err(|failure| with_volume_limits(&run, failure));
         (Some(run), outcome)
     }
 
@@ -386,6 +387,20 @@ impl ActiveRun {
             folder: self.folder.path().to_owned(),
         })
     }
+}
+
+/// Makes a failure unknown if a limit of shared volumes may have caused it.
+fn with_volume_limits(run: &Run, mut failure: Failure) -> Failure {
+    if matches!(failure.verdict, Verdict::Failed | Verdict::Unknown) {
+        for limit in run
+            .machines()
+            .flat_map(|machine| machine.volume_limits_met())
+        {
+            failure.verdict = Verdict::Unknown;
+            failure.message += &format!("\n  a possible cause: {limit}");
+        }
+    }
+    failure
 }
 
 /// Prefixes `command` with the seed, so that it repeats the run's random choices.

@@ -145,6 +145,7 @@ impl ClientMachine {
             share,
             NAME.to_owned(),
             "/".into(),
+            None,
             move |text| recorder.record(Event::Warning { text }),
         ));
         let mount = format!(

@@ -23,6 +23,7 @@ use crate::{
     error::TopologyError,
     file::{FileError, FilePlace, workload::WorkloadTable},
     limits::MACHINES_MAX,
+    sharing::share_mounts,
     topology::Topology,
 };
 
@@ -62,6 +63,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
             service::machines(project, service, &size, &settings, &machines, &networks);
         topology.machines.extend(of_service);
     }
+    share_mounts(&mut topology.machines);
     topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);
     topology.faults = (&settings.faults).into();
     topology.script = settings.script.into();

@@ -117,10 +117,6 @@ fn what_machines_cannot_do_is_refused_with_its_line() {
             "compose.yaml:3: could not mount \"/proc\"",
         ),
         (
-            "services:\n  a: { image: a, volumes: ['./x:/x'] }\n  b: { image: a, volumes: ['./x:/x'] }",
-            "would share the empty folder",
-        ),
-        (
             "services:\n  a: { image: a, x-mvm-ci: { memory_mb: 1 } }",
             "did you mean \"memory_mib\"",
         ),
@@ -144,15 +140,39 @@ fn what_machines_cannot_do_is_refused_with_its_line() {
 }
 
 #[test]
-fn copies_that_replace_a_shared_folder_get_a_warning() {
+fn shared_files_are_served_unless_their_other_users_have_finished() {
     let test = read(
-        "services:\n  a: { image: a, volumes: ['./out:/x'] }\n  b: { image: a, volumes: ['./out/certs:/x'] }",
+        "services:
+  init: { image: a, volumes: ['certs:/certs', 'both:/both', './data:/data'] }
+  a:
+    image: a
+    volumes: ['certs:/certs:ro', 'both:/both', './data/a:/data', './logs:/logs', 'own:/own', 'run:/run']
+    depends_on: { init: { condition: service_completed_successfully } }
+  b:
+    image: a
+    volumes: ['certs:/certs:ro', 'both:/both:ro', './data/b:/data', './compose.yaml:/file:ro']
+    depends_on: [a]
+  early: { image: a, volumes: ['certs:/certs:ro', './logs/a:/logs:ro', './compose.yaml:/file:ro', 'run:/run'] }
+volumes: { certs: {}, both: {}, own: {}, run: { driver_opts: { type: tmpfs, device: tmpfs } } }",
+    )
+    .unwrap();
+    let lines = test.topology.machines.into_iter().map(|machine| {
+        let mounts = machine.container.unwrap().shared_mounts.into_iter();
+        mvm_text::listed(mounts.map(|(target, shared)| {
+            let way = if shared.is_copy { "copies" } else { "is" };
+            format!("{target} {way} {}", shared.path)
+        }))
+    });
+    assert_eq!(
+        Vec::from_iter(lines),
+        [
+            "/both is 12, /certs is 11, /data is 13",
+            "/both is 12, /certs copies 11, /data copies 13/a, /logs is 3, /run is 10",
+            "/both is 12, /certs copies 11, /data copies 13/b",
+            "/certs is 11, /logs is 3/a, /run is 10",
+        ]
     );
-    let warnings = test.unwrap().warnings;
-    assert!(
-        matches!(&warnings[..], [one] if one.contains("b and a each get their own copy")),
-        "{warnings:?}"
-    );
+    assert_eq!(test.warnings, [""; 0]);
 }
 
 #[test]

@@ -20,7 +20,10 @@ pub(crate) struct SystemCoverage {
     /// The number of faults of each machine and further service that the topology lets them hit.
     hits: BTreeMap<String, u64>,
     /// Clauses about the others.
-    spared: BTreeSet<String>,
+    pub(super) spared: BTreeSet<String>,
+    /// The roles and kinds of faults that happened but do not count. Drawing them again is futile.
+    #[serde(skip)]
+    discounted: BTreeSet<(String, NemesisKind)>,
     /// The kinds that can hit only other machines, by reason.
     partly_left_out: BTreeMap<String, BTreeSet<NemesisKind>>,
     /// The longest cut or pause of a machine that another one may take over from.
@@ -85,10 +88,25 @@ impl SystemCoverage {
         self.hits.entry(site.name()).and_modify(|count| *count += 1);
     }
 
+    /// Takes one fault back from each of `roles`.
+    pub(super) fn discount(&mut self, kind: NemesisKind, roles: BTreeSet<&String>) {
+        for role in roles {
+            let counts = self.roles.entry(role.clone()).or_default();
+            counts.entry(kind).and_modify(|count| *count -= 1);
+            counts.retain(|_, count| *count > 0);
+            self.discounted.insert((role.clone(), kind));
+        }
+    }
+
+    pub(super) fn has_discounted(&self, kind: NemesisKind) -> bool {
+        self.discounted.iter().any(|(_, other)| *other == kind)
+    }
+
     pub(crate) fn has_hit(&self, role: &str, kind: NemesisKind) -> bool {
         self.roles
             .get(role)
             .is_some_and(|kinds| kinds.contains_key(&kind))
+            || self.discounted.contains(&(role.to_owned(), kind))
     }
 
     /// Returns the essential kinds that have not hit a role, such as `kill of db`.
@@ -117,6 +135,7 @@ impl SystemCoverage {
             add_counts(self.roles.entry(role).or_default(), kinds);
         }
         add_counts(&mut self.hits, other.hits);
+        self.discounted.extend(other.discounted);
         self.spared.extend(other.spared);
         self.partly_left_out.extend(other.partly_left_out);
         self.longest_hold_ms = self.longest_hold_ms.max(other.longest_hold_ms);

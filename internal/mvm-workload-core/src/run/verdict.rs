@@ -36,6 +36,7 @@ pub(super) async fn conclude(
     ended: Result<(), PhaseError>,
     report: &IncidentReport,
 ) -> Outcome<RunResult> {
+    discount_shared_data(run, spec, pool);
     let (exercised, coverage) = {
         let state = pool.state();
         (
@@ -121,6 +122,22 @@ pub(super) async fn conclude(
     };
     let _ = run.step("check the history", step).await;
     end
+}
+
+fn discount_shared_data(run: &Run, spec: &Spec, pool: &ClientPool<'_>) {
+    let required = match spec.request.source {
+        Source::Seed | Source::Hunt(_) => &spec.faults.kinds.named[..],
+        Source::Replay { .. } => &[],
+    };
+    let is_shared = |name: &str| run.lab.machine(name).shared_data().is_some();
+    let remark = pool
+        .state()
+        .coverage
+        .discount_shared_data(&spec.sites, is_shared, required);
+    // A hunt says it for all of its episodes together.
+    if let Some(remark) = remark.filter(|_| !matches!(spec.request.source, Source::Hunt(_))) {
+        run.remark(remark);
+    }
 }
 
 /// Returns the beginning of an explanation, which has the operations of the first finding.
@@ -238,7 +255,10 @@ fn decide(
 
 /// Returns what a run lacks to be a pass.
 fn lacks(state: &PoolState, exercised: &RunTotals) -> Option<String> {
-    if let Some(why) = state.missing_operation() {
+    if let Some(why) = state
+        .missing_operation()
+        .or(state.coverage.untested.clone())
+    {
         return Some(why);
     }
     let missing = state.coverage.missing_faults();

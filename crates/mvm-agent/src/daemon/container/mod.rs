@@ -16,7 +16,7 @@ use std::path::Path;
 
 pub(super) use self::entrypoint::{KILL, SUPERVISOR};
 pub(super) use self::root::{enter, is_entered};
-use crate::container::{AGENT, BASH, COPY, EXEC, MODE, PID_FILE, Plan, RUN, SET_UP, TOOLS};
+use crate::container::{AGENT, BASH, COPY, EXEC, JOIN, MODE, PID_FILE, Plan, RUN, SET_UP, TOOLS};
 use crate::protocol::Program;
 
 const PLAN_FILE: &str = "/.mvm/run/container.json";
@@ -28,6 +28,7 @@ const FAILED: u8 = 125;
 /// Runs the mode [`MODE`] with its arguments, and returns the exit code.
 pub fn container(words: &[&str]) -> u8 {
     let done = match words {
+        [JOIN] => volumes::join_shared().map(|()| 0),
         [SET_UP] => set_up().map(|()| 0),
         [COPY, key] => plan()
             .and_then(|plan| volumes::store_copy(&plan, key))

@@ -3,24 +3,31 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File, Permissions};
-use std::io;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, mount, mount_bind, mount_remount};
 
 use super::{trying, user::User};
-use crate::container::{CONTENT, DISK, Mount, OURS, Plan, Source, TOOLS};
+use crate::container::{CONTENT, DISK, Mount, OURS, Plan, SHARED_VOLUMES, Source, TOOLS};
+use crate::daemon::mounts;
 use crate::protocol::SHARED_FOLDER;
 
 const STICKY_FOR_ALL: u32 = 0o1777;
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
+const MOUNT_POLL: Duration = Duration::from_millis(10);
+/// The file beside a copy of shared files that has its [`fingerprint`] when it was made.
+const FINGERPRINT: &str = "fingerprint";
 
 /// Returns the keys of the copies that the host has yet to send.
 pub(super) fn missing_copies(plan: &Plan) -> BTreeSet<&str> {
     let keys = plan.mounts.iter().filter_map(|mount| match &mount.source {
         Source::Copy { key, .. } => Some(key.as_str()),
-        Source::Volume { .. } | Source::Memory { .. } => None,
+        Source::Volume { .. } | Source::Shared { .. } | Source::Memory { .. } => None,
     });
     keys.filter(|key| !place(key).exists()).collect()
 }
@@ -31,9 +38,7 @@ pub(super) fn store_copy(plan: &Plan, key: &str) -> io::Result<()> {
         Source::Copy { key: other, owner } if other == key => *owner,
         _ => None,
     });
-    // A user that does not exist is reported by the entrypoint.
-    let of_entrypoint = || User::of(&plan.entrypoint).map_or((0, 0), |user| (user.uid, user.gid));
-    let (uid, gid) = owner.unwrap_or_else(of_entrypoint);
+    let (uid, gid) = owner.unwrap_or_else(|| entrypoint_ids(plan));
     fill(key, |content| {
         succeed(
             tool("tar")
@@ -51,10 +56,108 @@ pub(super) fn store_copy(plan: &Plan, key: &str) -> io::Result<()> {
     })
 }
 
+/// A user that does not exist is reported by the entrypoint.
+fn entrypoint_ids(plan: &Plan) -> (u32, u32) {
+    User::of(&plan.entrypoint).map_or((0, 0), |user| (user.uid, user.gid))
+}
+
+/// Performs the step [`crate::container::JOIN`].
+pub(super) fn join_shared() -> io::Result<()> {
+    let plan: Plan = serde_json::from_slice(io::read_to_string(io::stdin())?.as_bytes())?;
+    for planned in &plan.mounts {
+        if let Source::Shared {
+            path,
+            is_filled: true,
+            ..
+        } = &planned.source
+        {
+            let volume = served(path)?;
+            if fs::read_dir(&volume)?.next().is_none() {
+                trying(
+                    format_args!("create the volume for {}", planned.target),
+                    begin_volume(&volume, Some(Path::new(&planned.target))),
+                )?;
+            }
+        }
+    }
+    let (uid, gid) = entrypoint_ids(&plan);
+    writeln!(io::stdout(), "[{uid},{gid}]")
+}
+
+/// Returns the place of shared files, once the daemon has mounted them.
+fn served(path: &str) -> io::Result<PathBuf> {
+    let began = Instant::now();
+    while !mounts::is_mounted(SHARED_VOLUMES, "fuse") {
+        if began.elapsed() > MOUNT_TIMEOUT {
+            return Err(io::Error::other("the shared volumes were not mounted"));
+        }
+        std::thread::sleep(MOUNT_POLL);
+    }
+    Ok(Path::new(SHARED_VOLUMES).join(path))
+}
+
+/// Copies shared files to the private disk, unless it has them.
+fn copy_shared(plan: &Plan, path: &str, key: &str) -> io::Result<()> {
+    let copy = place(key);
+    if plan.renews_copies
+        && let Ok(original) = fs::read(copy.join(FINGERPRINT))
+        && original == fingerprint(&copy.join(CONTENT))?.to_le_bytes()
+    {
+        // `fill` removes it.
+        fs::rename(&copy, place(&format!("{key}.new")))?;
+    }
+    if copy.exists() {
+        return Ok(());
+    }
+    fill(key, |content| {
+        succeed(
+            tool("cp")
+                .arg("-a")
+                .arg(fs::canonicalize(served(path)?)?)
+                .arg(content),
+        )?;
+        fs::write(
+            content.with_file_name(FINGERPRINT),
+            fingerprint(content)?.to_le_bytes(),
+        )?;
+        Ok(true)
+    })
+}
+
+/// Hashes the names, sizes and modification times in a tree.
+fn fingerprint(path: &Path) -> io::Result<u64> {
+    let (found, mut hasher) = (fs::symlink_metadata(path)?, DefaultHasher::new());
+    (
+        path.file_name(),
+        found.len(),
+        found.mtime(),
+        found.mtime_nsec(),
+    )
+        .hash(&mut hasher);
+    let mut sum = hasher.finish();
+    if found.is_dir() {
+        for entry in fs::read_dir(path)? {
+            sum = sum.wrapping_add(fingerprint(&entry?.path())?);
+        }
+    }
+    Ok(sum)
+}
+
 /// Mounts the plan's volumes, and the shared directory.
 pub(super) fn mount_all(plan: &Plan) -> io::Result<()> {
     // Before an outer mount hides the image's folder.
     for planned in &plan.mounts {
+        if let Source::Shared {
+            path,
+            copy: Some(key),
+            ..
+        } = &planned.source
+        {
+            trying(
+                format_args!("copy the files for {}", planned.target),
+                copy_shared(plan, path, key),
+            )?;
+        }
         if let Source::Volume { key, is_empty } = &planned.source
             && !place(key).exists()
         {
@@ -84,7 +187,7 @@ pub(super) fn mount_all(plan: &Plan) -> io::Result<()> {
 
 fn mount_one(planned: &Mount) -> io::Result<()> {
     let target = Path::new(&planned.target);
-    let key = match &planned.source {
+    let source = match &planned.source {
         Source::Memory { bytes, mode } => {
             let size = bytes
                 .map(|bytes| format!(",size={bytes}"))
@@ -99,9 +202,13 @@ fn mount_one(planned: &Mount) -> io::Result<()> {
                 Some(options.as_c_str()),
             )?);
         }
-        Source::Volume { key, .. } | Source::Copy { key, .. } => key,
+        Source::Volume { key, .. }
+        | Source::Copy { key, .. }
+        | Source::Shared {
+            copy: Some(key), ..
+        } => place(key).join(CONTENT),
+        Source::Shared { path, .. } => served(path)?,
     };
-    let source = place(key).join(CONTENT);
     match (
         source.is_dir(),
         fs::metadata(target).map(|found| found.is_dir()),
@@ -130,7 +237,7 @@ fn mount_one(planned: &Mount) -> io::Result<()> {
 
 /// Gives a new volume the owner, mode and files of a folder of the image. Returns whether it has files.
 fn begin_volume(content: &Path, original: Option<&Path>) -> io::Result<bool> {
-    fs::create_dir(content)?;
+    fs::create_dir_all(content)?;
     let Some(original) = original.filter(|original| original.is_dir()) else {
         return Ok(false);
     };

@@ -10,6 +10,8 @@ use rustix::io::Errno;
 use crate::protocol::SHARED_DATA_BYTES_MAX;
 
 const INIT: u32 = 26;
+const SETLK: u32 = 32;
+const SETLKW: u32 = 33;
 /// Those that have no answer.
 const FORGET: u32 = 2;
 const DESTROY: u32 = 38;
@@ -35,10 +37,16 @@ const EXTENDED: u64 = 1 << 30;
 /// Files that bypass the kernel's cache may still be mapped.
 const DIRECT_IO_MAPS: u64 = 1 << 36;
 
+/// The host keeps the locks of `fcntl` and `flock`.
+const REMOTE_LOCKS: u64 = 1 << 1 | 1 << 10;
+/// Each read first checks that the cached pages are current.
+const AUTO_INVALIDATE: u64 = 1 << 12;
+pub(super) const VOLUME_FLAGS: u64 = REMOTE_LOCKS | AUTO_INVALIDATE;
+
 const HEADER_BYTES: usize = 40;
 
 /// The answer to the first message of a mount.
-pub(super) fn introduce(message: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn introduce(message: &[u8], more_flags: u64) -> io::Result<Vec<u8>> {
     let word = |at| {
         u32_at(message, at).ok_or_else(|| io::Error::other("the kernel's request is too short"))
     };
@@ -56,7 +64,13 @@ pub(super) fn introduce(message: &[u8]) -> io::Result<Vec<u8>> {
     let high = u32_at(message, HEADER_BYTES + 16).unwrap_or(0);
     let offered = u64::from(high) << 32 | u64::from(low);
     let flags = offered
-        & (BIG_WRITES | MAX_PAGES | ATOMIC_TRUNCATE | PARALLEL_FOLDERS | EXTENDED | DIRECT_IO_MAPS);
+        & (BIG_WRITES
+            | MAX_PAGES
+            | ATOMIC_TRUNCATE
+            | PARALLEL_FOLDERS
+            | EXTENDED
+            | DIRECT_IO_MAPS
+            | more_flags);
     let words = [
         VERSION,
         MINOR,
@@ -80,6 +94,13 @@ pub(super) fn question(message: &[u8]) -> Option<u64> {
     let opcode = u32_at(message, 4)?;
     let unique = u64_at(message, 8)?;
     (!matches!(opcode, FORGET | DESTROY | BATCH_FORGET)).then_some(unique)
+}
+
+/// Returns the node of a request that releases a lock.
+pub(super) fn unlocked_node(message: &[u8]) -> Option<u64> {
+    let is_unlock = matches!(u32_at(message, 4)?, SETLK | SETLKW)
+        && u32_at(message, HEADER_BYTES + 32)?.cast_signed() == libc::F_UNLCK;
+    u64_at(message, 16).filter(|_| is_unlock)
 }
 
 /// Which message of the kernel this answers.
@@ -127,14 +148,14 @@ mod tests {
     #[test]
     fn a_kernel_is_told_what_it_may_do() {
         let offer = message(INIT, &[7, 38, 4096, u32::MAX, u32::MAX]);
-        let answer = introduce(&offer).unwrap();
+        let answer = introduce(&offer, 0).unwrap();
         assert_eq!((answer.len(), word(&answer, 0)), (16 + 64, 16 + 64));
         assert_eq!((word(&answer, 4), word(&answer, 8)), (0, 77));
         assert_eq!(word(&answer, 16), 7);
         assert_eq!(word(&answer, 16 + 20), 64 * 1024, "the largest write");
         // One that knows no flags beyond 32 bits is told of none.
         let earlier = message(INIT, &[7, 31, 4096, u32::MAX]);
-        assert_eq!(word(&introduce(&earlier).unwrap(), 16 + 32), 0);
+        assert_eq!(word(&introduce(&earlier, 0).unwrap(), 16 + 32), 0);
     }
 
     #[test]
@@ -146,10 +167,10 @@ mod tests {
             &[7, 38],
             &[],
         ] {
-            assert!(introduce(&message(INIT, words)).is_err(), "{words:?}");
+            assert!(introduce(&message(INIT, words), 0).is_err(), "{words:?}");
         }
-        assert!(introduce(&message(1, &[7, 38, 0, 0])).is_err());
-        assert!(introduce(&[]).is_err());
+        assert!(introduce(&message(1, &[7, 38, 0, 0]), 0).is_err());
+        assert!(introduce(&[], 0).is_err());
     }
 
     #[test]

@@ -10,6 +10,7 @@
 
 mod fuse;
 mod relay;
+mod volumes;
 
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
@@ -50,8 +51,8 @@ pub(super) struct Served(Arc<Desk>);
 #[derive(Debug)]
 struct Desk {
     session: Mutex<Option<Nonce>>,
-    /// Readable when a session ended. The next one needs no thread to wake up: nothing waits for it.
-    ended: OwnedFd,
+    /// Readable when a session has ended, or a request of [`volumes`] is ready to be sent.
+    news: OwnedFd,
 }
 
 impl Share {
@@ -75,8 +76,7 @@ impl Share {
 impl Drop for Served {
     fn drop(&mut self) {
         self.0.set(None);
-        // The counter of an eventfd that nobody read yet says all there is to say.
-        let _ = rustix::io::write(&self.0.ended, &1_u64.to_ne_bytes());
+        self.0.wake();
     }
 }
 
@@ -84,8 +84,13 @@ impl Desk {
     fn new() -> io::Result<Self> {
         Ok(Self {
             session: Mutex::new(None),
-            ended: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            news: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
         })
+    }
+
+    fn wake(&self) {
+        // If the counter is full, the thread wakes up anyway.
+        let _ = rustix::io::write(&self.news, &1_u64.to_ne_bytes());
     }
 
     fn session(&self) -> Option<Nonce> {
@@ -99,37 +104,41 @@ impl Desk {
 
 fn mount_and_relay() -> io::Result<Share> {
     let port = port::open(SHARED_PORT_NAME)?;
-    let device = mount_anew()?;
+    let device = mount_anew(SHARED_FOLDER, "", 0)?;
     let desk = Arc::new(Desk::new()?);
     let relay = Relay::new(device, port, Arc::clone(&desk));
-    let niceness = getpriority_process(None)?;
-    let relay = std::thread::Builder::new().spawn(move || {
-        // A new thread has the usual one (`sys::step_back`). The folder answers however busy the machine is, as the loop.
-        let _ = setpriority_process(None, niceness);
-        // Whoever uses the folder sees that it is gone.
-        let _ = relay.run();
-    })?;
+    // Processes that use the folder see that it is gone.
+    let relay = spawn_with_our_priority(move || drop(relay.run()))?;
     Ok(Share { relay, desk })
 }
 
-fn mount_anew() -> io::Result<File> {
-    while mounts::is_mounted(SHARED_FOLDER, FILESYSTEM) {
-        unmount(SHARED_FOLDER, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+/// A new thread has the usual priority (`sys::step_back`), but files must respond however busy the
+/// machine is.
+fn spawn_with_our_priority(work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    let niceness = getpriority_process(None)?;
+    std::thread::Builder::new().spawn(move || {
+        let _ = setpriority_process(None, niceness);
+        work();
+    })
+}
+
+fn mount_anew(target: &str, more_options: &str, more_flags: u64) -> io::Result<File> {
+    while mounts::is_mounted(target, FILESYSTEM) {
+        unmount(target, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
-    fs::create_dir_all(SHARED_FOLDER)?;
+    fs::create_dir_all(target)?;
     let device = OpenOptions::new()
         .read(true)
         .write(true)
         .custom_flags(libc::O_NONBLOCK)
         .open(DEVICE)?;
-    // Everybody may use it: owners are not kept, so there is nothing to tell users apart by.
     let options = format!(
-        "fd={},rootmode=40755,user_id=0,group_id=0,allow_other,max_read={SHARED_DATA_BYTES_MAX}",
+        "fd={},rootmode=40755,user_id=0,group_id=0,allow_other,max_read={SHARED_DATA_BYTES_MAX}{more_options}",
         device.as_raw_fd()
     );
     mount(
         "shared",
-        SHARED_FOLDER,
+        target,
         FILESYSTEM,
         MountFlags::NOSUID | MountFlags::NODEV,
         Some(CString::new(options)?.as_c_str()),
@@ -137,6 +146,6 @@ fn mount_anew() -> io::Result<File> {
     // The kernel has asked this while it mounted, and asks nothing else before it is answered.
     let mut message = Vec::with_capacity(SHARED_MESSAGE_BYTES_MAX);
     rustix::io::read(&device, spare_capacity(&mut message))?;
-    rustix::io::write(&device, &fuse::introduce(&message)?)?;
+    rustix::io::write(&device, &fuse::introduce(&message, more_flags)?)?;
     Ok(device)
 }

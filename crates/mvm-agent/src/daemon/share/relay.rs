@@ -10,7 +10,8 @@ use rustix::buffer::spare_capacity;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-use super::{Desk, fuse};
+use super::{Desk, fuse, volumes::VolumeMount};
+use crate::container::VolumeLink;
 use crate::protocol::{Nonce, SHARED_MESSAGE_BYTES_MAX, read_shared, write_shared};
 use crate::wire::Decoder;
 
@@ -28,6 +29,8 @@ pub(super) struct Relay {
     decoder: Decoder,
     /// The packet of the kernel's last message, as far as the port has not taken it.
     outgoing: Vec<u8>,
+    /// Mounted at the host's first packet for it.
+    volumes: Option<VolumeMount>,
 }
 
 impl Relay {
@@ -40,6 +43,7 @@ impl Relay {
             asked: BTreeSet::new(),
             decoder: Decoder::new(),
             outgoing: Vec::new(),
+            volumes: None,
         }
     }
 
@@ -50,12 +54,15 @@ impl Relay {
             let mut port_flags = PollFlags::IN;
             port_flags.set(PollFlags::OUT, !is_idle);
             let mut interests = vec![
-                PollFd::new(&self.desk.ended, PollFlags::IN),
+                PollFd::new(&self.desk.news, PollFlags::IN),
                 PollFd::new(&self.port, port_flags),
             ];
             // One message at a time: the others wait in the kernel.
             if is_idle {
                 interests.push(PollFd::new(&self.device, PollFlags::IN));
+                if let Some(volumes) = &self.volumes {
+                    interests.push(PollFd::new(&volumes.device, PollFlags::IN));
+                }
             }
             match poll(&mut interests, None) {
                 Ok(_) | Err(Errno::INTR) => {}
@@ -66,7 +73,7 @@ impl Relay {
                 return Ok(());
             }
             if !ready[0].is_empty() {
-                would_block(rustix::io::read(&self.desk.ended, &mut [0; 8]))?;
+                would_block(rustix::io::read(&self.desk.news, &mut [0; 8]))?;
             }
             self.turn()?;
             if ready[1].contains(PollFlags::IN) {
@@ -74,6 +81,18 @@ impl Relay {
             }
             if is_idle && !ready[2].is_empty() {
                 self.ask()?;
+            }
+            if let Some(volumes) = &mut self.volumes {
+                if ready.get(3).is_some_and(|flags| !flags.is_empty())
+                    && let Some(request) = read_request(&volumes.device)?
+                {
+                    volumes.take_request(request);
+                }
+                while let Some(session) = self.session
+                    && let Some(packet) = volumes.next_packet()
+                {
+                    write_shared(session, &packet, &mut self.outgoing);
+                }
             }
             self.send()?;
         }
@@ -87,6 +106,9 @@ impl Relay {
         }
         self.session = session;
         self.outgoing.clear();
+        if let Some(volumes) = &mut self.volumes {
+            volumes.link.rewind();
+        }
         for unique in std::mem::take(&mut self.asked) {
             self.tell(&fuse::refusal(unique, Errno::NOTCONN))?;
         }
@@ -99,12 +121,18 @@ impl Relay {
         let Some(count) = would_block(rustix::io::read(&self.port, &mut buffer))? else {
             return Ok(());
         };
+        // These bytes may be the first of a session.
+        self.turn()?;
         let mut bytes = &buffer[..count];
         while let Some(content) = self.decoder.next(&mut bytes) {
             let message = self
                 .session
                 .and_then(|session| read_shared(session, &content));
-            if let Some(message) = message
+            if let Some(packet) = message.filter(|packet| VolumeLink::owns(packet)) {
+                let mount = || VolumeMount::new(Arc::clone(&self.desk));
+                let volumes = self.volumes.take().map_or_else(mount, Ok)?;
+                self.volumes.insert(volumes).take_packet(packet);
+            } else if let Some(message) = message
                 && fuse::answered(message).is_some_and(|unique| self.asked.remove(&unique))
             {
                 self.tell(message)?;
@@ -123,15 +151,9 @@ impl Relay {
 
     /// Takes the kernel's next message.
     fn ask(&mut self) -> io::Result<()> {
-        let mut message = Vec::with_capacity(SHARED_MESSAGE_BYTES_MAX);
-        let read = match rustix::io::read(&self.device, spare_capacity(&mut message)) {
-            // Whoever asked was killed meanwhile.
-            Err(Errno::NOENT) => return Ok(()),
-            read => would_block(read)?,
-        };
-        if read.is_none() {
+        let Some(message) = read_request(&self.device)? else {
             return Ok(());
-        }
+        };
         let question = fuse::question(&message);
         match self.session {
             Some(session) => {
@@ -153,6 +175,15 @@ impl Relay {
             }
         }
         Ok(())
+    }
+}
+
+fn read_request(device: &File) -> io::Result<Option<Vec<u8>>> {
+    let mut message = Vec::with_capacity(SHARED_MESSAGE_BYTES_MAX);
+    match rustix::io::read(device, spare_capacity(&mut message)) {
+        // The caller was killed meanwhile.
+        Err(Errno::NOENT) => Ok(None),
+        read => Ok(would_block(read)?.map(|_| message)),
     }
 }
 

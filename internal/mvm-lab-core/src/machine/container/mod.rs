@@ -4,6 +4,7 @@
 mod readiness;
 mod start;
 mod stopwatch;
+mod volumes;
 
 use std::{
     net::IpAddr,

@@ -84,7 +84,11 @@ impl Common {
 impl Machine {
     /// Sends the agent the plan, and the copies that the disk lacks. The volumes are mounted after
     /// that.
-    pub(crate) async fn set_up_container(&self) -> Result<(), MachineError> {
+    pub(crate) async fn set_up_container(
+        &self,
+        was_on: bool,
+        ordering: DependencyWait,
+    ) -> Result<(), MachineError> {
         let Some(MachineContainer {
             config,
             image,
@@ -103,10 +107,13 @@ impl Machine {
             .map_err(|why| self.impossible(START, why))?;
         let plan = Plan {
             records: self.hosts_and_records().1,
+            // One-shot services run again before such a start.
+            renews_copies: ordering == DependencyWait::EveryStart,
             ..plan
         };
         let plan = serde_json::to_vec(&plan).expect("plans serialize");
-        let mut missing = self.send_plan(&plan).await?;
+        self.prepare_volumes(&plan, was_on, ordering).await?;
+        let mut missing = self.send_plan(SET_UP, &plan).await?;
         if missing.is_empty() {
             return Ok(());
         }
@@ -119,7 +126,7 @@ impl Machine {
                     .await?;
             }
         }
-        self.send_plan(&plan).await.map(drop)
+        self.send_plan(SET_UP, &plan).await.map(drop)
     }
 
     /// Returns the lines of the machine's hosts file, and those that only a container's DNS server
@@ -138,12 +145,16 @@ impl Machine {
             .partition(|(_, name)| !shared.contains(name))
     }
 
-    /// Returns the keys of the missing copies.
-    async fn send_plan(&self, plan: &[u8]) -> Result<Vec<String>, MachineError> {
+    /// Runs a step of the agent that reads the plan, and returns the lines that it prints.
+    pub(super) async fn send_plan(
+        &self,
+        step: &str,
+        plan: &[u8],
+    ) -> Result<Vec<String>, MachineError> {
         let command = self
             .agent()?
             .command(AGENT)
-            .args([MODE, SET_UP])
+            .args([MODE, step])
             .stdin_bytes(plan);
         let output = command
             .timeout(STEP_TIMEOUT)
@@ -234,22 +245,9 @@ impl Machine {
         else {
             return Ok(());
         };
-        if !was_on || ordering == DependencyWait::EveryStart {
-            let waits = config
-                .depends_on
-                .iter()
-                .map(|(other, condition)| async move {
-                    match self.wait_for_dependency(other, *condition, was_on).await {
-                        Err(_) if was_on => {
-                            let text =
-                                format!("{} starts although {other} is not ready", self.name());
-                            self.common.recorder.record(Event::Note { text });
-                            Ok(())
-                        }
-                        waited => waited,
-                    }
-                });
-            try_join_all(waits).await?;
+        // With shared volumes, it has waited before it mounted them.
+        if config.shared_mounts.is_empty() {
+            self.wait_for_dependencies(was_on, ordering).await?;
         }
         self.start_service(Container::SERVICE).await?;
         // Docker's restart policies run no hooks either.
@@ -273,6 +271,33 @@ impl Machine {
         };
         // An entrypoint that is restarted all the time may never be seen.
         let _ = mvm_clock::timeout(START_SPREAD, begun).await;
+    }
+
+    #[boxed]
+    pub(super) async fn wait_for_dependencies(
+        &self,
+        was_on: bool,
+        ordering: DependencyWait,
+    ) -> Result<(), MachineError> {
+        let config = &self.contained()?.config;
+        if !was_on || ordering == DependencyWait::EveryStart {
+            let waits = config
+                .depends_on
+                .iter()
+                .map(|(other, condition)| async move {
+                    match self.wait_for_dependency(other, *condition, was_on).await {
+                        Err(_) if was_on => {
+                            let text =
+                                format!("{} starts although {other} is not ready", self.name());
+                            self.common.recorder.record(Event::Note { text });
+                            Ok(())
+                        }
+                        waited => waited,
+                    }
+                });
+            try_join_all(waits).await?;
+        }
+        Ok(())
     }
 
     async fn wait_for_dependency(

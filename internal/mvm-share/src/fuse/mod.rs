@@ -1,14 +1,22 @@
-//! Decodes FUSE requests and encodes replies, for the subset that [`crate::server`] implements.
+//! Decodes FUSE requests and encodes replies, for the subset that our servers implement.
 //!
 //! Layouts and constants follow the kernel's `include/uapi/linux/fuse.h`, version 7.31 and later.
 //! The byte order is the host's, which is also the guest's. The agent handles `FUSE_INIT`.
+
+mod lock;
+mod reply;
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
 use mvm_agent::protocol::SHARED_DATA_BYTES_MAX;
 use rustix::{
-    fs::{FileType, OFlags, Stat, StatVfs, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT},
+    fs::{OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT},
     io::Errno,
+};
+
+pub(crate) use self::{
+    lock::{LockKind, LockOperation, LockRequest},
+    reply::{FileAttributes, FuseReply, OPEN_DIRECT_IO, message},
 };
 
 /// The opcodes that have no reply.
@@ -16,15 +24,7 @@ const FORGET: u32 = 2;
 const DESTROY: u32 = 38;
 const BATCH_FORGET: u32 = 42;
 
-const REPLY_HEADER_BYTES: usize = 16;
 const NAME_BYTES_MAX: usize = 255;
-
-/// Bypasses the guest's page cache, because another machine may write the file.
-const OPEN_DIRECT_IO: u32 = 1;
-/// Keeps the guest's page cache across opens.
-const OPEN_KEEP_CACHE: u32 = 2;
-/// The validity of entries and attributes that never change: one year.
-const CACHED_SECONDS: u64 = 365 * 24 * 3600;
 
 /// A message with an invalid header, to which no reply is possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub(crate) struct MalformedRequest;
 pub(crate) struct FuseRequest<'m> {
     pub(crate) unique: u64,
     pub(crate) node: u64,
+    /// The ids of the caller's user and group.
+    pub(crate) user: (u32, u32),
     /// Whether the kernel expects a reply.
     pub(crate) expects_reply: bool,
     pub(crate) operation: Result<FuseOperation<'m>, Errno>,
@@ -95,8 +97,16 @@ pub(crate) enum FuseOperation<'m> {
         handle: u64,
         offset: u64,
         flags: u32,
+        /// Whether the content is from the pages of a mapping.
+        is_writeback: bool,
         content: &'m [u8],
     },
+    Sync,
+    Allocate {
+        end: u64,
+        mode: u32,
+    },
+    Lock(LockOperation),
     OpenFolder,
     ReadFolder {
         handle: u64,
@@ -111,11 +121,13 @@ pub(crate) enum FuseOperation<'m> {
     Destroy,
 }
 
-/// The attributes to set. Owners are ignored, because all files appear to belong to root.
+/// The attributes to set.
 #[derive(Debug)]
 pub(crate) struct AttributeChange {
     pub(crate) handle: Option<u64>,
     pub(crate) mode: Option<u32>,
+    pub(crate) uid: Option<u32>,
+    pub(crate) gid: Option<u32>,
     pub(crate) size: Option<u64>,
     pub(crate) times: Option<Timestamps>,
 }
@@ -130,6 +142,10 @@ impl<'m> EntryName<'m> {
         }
     }
 
+    pub(crate) fn bytes(self) -> &'m [u8] {
+        self.0.as_bytes()
+    }
+
     pub(crate) fn get(self) -> &'m OsStr {
         self.0
     }
@@ -142,17 +158,18 @@ impl<'m> FuseRequest<'m> {
         let mut header = || {
             let length = fields.u32()?;
             let (opcode, unique, node) = (fields.u32()?, fields.u64()?, fields.u64()?);
-            // The caller's uid, gid and pid are irrelevant.
-            fields.skip(16)?;
-            Ok::<_, Errno>((length, opcode, unique, node))
+            let user = (fields.u32()?, fields.u32()?);
+            fields.skip(8)?;
+            Ok::<_, Errno>((length, opcode, unique, node, user))
         };
-        let (length, opcode, unique, node) = header().map_err(|_| MalformedRequest)?;
+        let (length, opcode, unique, node, user) = header().map_err(|_| MalformedRequest)?;
         if usize::try_from(length) != Ok(message.len()) {
             return Err(MalformedRequest);
         }
         Ok(Self {
             unique,
             node,
+            user,
             expects_reply: !matches!(opcode, FORGET | DESTROY | BATCH_FORGET),
             operation: FuseOperation::read(opcode, node, fields),
         })
@@ -213,7 +230,8 @@ impl<'m> FuseOperation<'m> {
             }
             16 => {
                 let (handle, offset, bytes) = fields.io_range()?;
-                fields.skip(12)?;
+                let is_writeback = fields.u32()? & 1 != 0;
+                fields.skip(8)?;
                 let flags = fields.u32()?;
                 fields.skip(4)?;
                 let content = fields.0;
@@ -224,6 +242,7 @@ impl<'m> FuseOperation<'m> {
                     handle,
                     offset,
                     flags,
+                    is_writeback,
                     content,
                 }
             }
@@ -258,8 +277,28 @@ impl<'m> FuseOperation<'m> {
                 fields.skip(4)?;
                 Self::rename(new_folder, flags, fields)?
             }
-            // The kernel has fallbacks: locks are local to each machine, nothing is synced, and all
-            // access is allowed.
+            20 => Self::Sync,
+            25 => {
+                fields.skip(16)?;
+                Self::Lock(LockOperation::Close {
+                    owner: fields.u64()?,
+                })
+            }
+            31 => Self::Lock(LockOperation::Test(LockRequest::read(fields)?)),
+            32 | 33 => Self::Lock(LockOperation::Set {
+                request: LockRequest::read(fields)?,
+                waits: opcode == 33,
+            }),
+            36 => Self::Lock(LockOperation::Interrupt {
+                unique: fields.u64()?,
+            }),
+            43 => {
+                fields.skip(8)?;
+                Self::Allocate {
+                    end: fields.u64()?.saturating_add(fields.u64()?),
+                    mode: fields.u32()?,
+                }
+            }
             _ => return Err(Errno::NOSYS),
         })
     }
@@ -275,6 +314,8 @@ impl<'m> FuseOperation<'m> {
             | Self::OpenFolder
             | Self::ReadFolder { .. }
             | Self::Release { .. }
+            | Self::Sync
+            | Self::Lock(_)
             | Self::FileSystem
             | Self::Destroy => false,
             Self::Change(_)
@@ -286,6 +327,7 @@ impl<'m> FuseOperation<'m> {
             | Self::Rename { .. }
             | Self::Link { .. }
             | Self::Create { .. }
+            | Self::Allocate { .. }
             | Self::Write { .. } => true,
         }
     }
@@ -311,7 +353,9 @@ impl AttributeChange {
         let (accessed_ns, modified_ns) = (fields.u32()?, fields.u32()?);
         fields.skip(4)?;
         let mode = fields.u32()?;
-        fields.skip(16)?;
+        fields.skip(4)?;
+        let (uid, gid) = (fields.u32()?, fields.u32()?);
+        fields.skip(4)?;
         let is = |bit: u32| valid & 1 << bit != 0;
         let time = |given, now, seconds: u64, nanoseconds: u32| Timespec {
             tv_sec: seconds.cast_signed(),
@@ -324,6 +368,8 @@ impl AttributeChange {
         Ok(Self {
             handle: is(6).then_some(handle),
             mode: is(0).then_some(mode),
+            uid: is(1).then_some(uid),
+            gid: is(2).then_some(gid),
             size: is(3).then_some(size),
             times: (is(4) || is(5) || is(7) || is(8)).then(|| Timestamps {
                 last_access: time(is(4), is(7), accessed, accessed_ns),
@@ -376,176 +422,4 @@ impl<'m> FieldReader<'m> {
         }
         Ok((handle, offset, bytes.min(SHARED_DATA_BYTES_MAX)))
     }
-}
-
-/// A reply under construction.
-#[derive(Debug)]
-pub(crate) struct FuseReply(Vec<u8>);
-
-impl FuseReply {
-    pub(crate) fn empty() -> Self {
-        Self(vec![0; REPLY_HEADER_BYTES])
-    }
-
-    /// The result of a lookup, which the kernel must not cache.
-    pub(crate) fn entry(node: u64, stat: &Stat) -> Self {
-        let mut answer = Self::empty();
-        answer.u64(node);
-        // The generation is 0 because node ids are never reused. Both validity periods are 0.
-        answer.0.extend([0; 32]);
-        answer.attributes_of(stat);
-        answer
-    }
-
-    pub(crate) fn attributes(stat: &Stat) -> Self {
-        let mut answer = Self::empty();
-        answer.0.extend([0; 16]);
-        answer.attributes_of(stat);
-        answer
-    }
-
-    /// A negative lookup that the kernel can cache: node 0.
-    pub(crate) fn no_entry() -> Self {
-        Self(vec![0; REPLY_HEADER_BYTES + 128])
-    }
-
-    /// Lets the kernel cache an entry and its attributes.
-    pub(crate) fn cached_entry(self) -> Self {
-        self.cached_at(16).cached_at(24)
-    }
-
-    /// Lets the kernel cache attributes.
-    pub(crate) fn cached_attributes(self) -> Self {
-        self.cached_at(0)
-    }
-
-    fn cached_at(mut self, offset: usize) -> Self {
-        self.0[REPLY_HEADER_BYTES + offset..][..8].copy_from_slice(&CACHED_SECONDS.to_ne_bytes());
-        self
-    }
-
-    pub(crate) fn opened_cached(handle: u64) -> Self {
-        let mut answer = Self::empty();
-        answer.handle(handle, OPEN_KEEP_CACHE);
-        answer
-    }
-
-    pub(crate) fn opened_folder(handle: u64) -> Self {
-        let mut answer = Self::empty();
-        answer.handle(handle, 0);
-        answer
-    }
-
-    pub(crate) fn opened(handle: u64) -> Self {
-        Self::empty().and_opened(handle)
-    }
-
-    pub(crate) fn and_opened(mut self, handle: u64) -> Self {
-        self.handle(handle, OPEN_DIRECT_IO);
-        self
-    }
-
-    pub(crate) fn written(bytes: usize) -> Self {
-        let mut answer = Self::empty();
-        answer.u32(bytes as u32);
-        answer.u32(0);
-        answer
-    }
-
-    pub(crate) fn content(bytes: &[u8]) -> Self {
-        let mut answer = Self::empty();
-        answer.0.extend(bytes);
-        answer
-    }
-
-    pub(crate) fn file_system(figures: &StatVfs) -> Self {
-        let mut answer = Self::empty();
-        for number in [
-            figures.f_blocks,
-            figures.f_bfree,
-            figures.f_bavail,
-            figures.f_files,
-            figures.f_ffree,
-        ] {
-            answer.u64(number);
-        }
-        answer.u32(figures.f_bsize as u32);
-        answer.u32(NAME_BYTES_MAX as u32);
-        answer.u32(figures.f_frsize as u32);
-        answer.0.extend([0; 28]);
-        answer
-    }
-
-    /// Appends a directory entry, or returns false if the reply would exceed `bytes_max`. `next` is
-    /// the offset of the following entry.
-    pub(crate) fn add_entry(
-        &mut self,
-        inode: u64,
-        next: u64,
-        file_type: FileType,
-        name: &[u8],
-        bytes_max: usize,
-    ) -> bool {
-        let bytes = (24 + name.len()).next_multiple_of(8);
-        let end = self.0.len() + bytes;
-        if end > REPLY_HEADER_BYTES + bytes_max {
-            return false;
-        }
-        self.u64(inode);
-        self.u64(next);
-        self.u32(name.len() as u32);
-        self.u32(match file_type {
-            // With `DT_UNKNOWN`, the guest calls stat on the file.
-            FileType::Unknown => 0,
-            known => known.as_raw_mode() >> 12,
-        });
-        self.0.extend(name);
-        self.0.resize(end, 0);
-        true
-    }
-
-    fn attributes_of(&mut self, stat: &Stat) {
-        self.u64(stat.st_ino);
-        self.u64(stat.st_size.cast_unsigned());
-        self.u64(stat.st_blocks.cast_unsigned());
-        for seconds in [stat.st_atime, stat.st_mtime, stat.st_ctime] {
-            self.u64(seconds.cast_unsigned());
-        }
-        for nanoseconds in [stat.st_atime_nsec, stat.st_mtime_nsec, stat.st_ctime_nsec] {
-            self.u32(nanoseconds as u32);
-        }
-        self.u32(stat.st_mode);
-        self.u32(stat.st_nlink as u32);
-        // uid, gid and rdev: in the guest, every file belongs to root and has no device number.
-        self.0.extend([0; 12]);
-        self.u32(stat.st_blksize as u32);
-        self.u32(0);
-    }
-
-    fn handle(&mut self, handle: u64, flags: u32) {
-        self.u64(handle);
-        self.u32(flags);
-        self.u32(0);
-    }
-
-    fn u32(&mut self, number: u32) {
-        self.0.extend(number.to_ne_bytes());
-    }
-
-    fn u64(&mut self, number: u64) {
-        self.0.extend(number.to_ne_bytes());
-    }
-}
-
-/// Encodes the reply to the request `unique`.
-pub(crate) fn message(unique: u64, answer: Result<FuseReply, Errno>) -> Vec<u8> {
-    let (FuseReply(mut message), error) = match answer {
-        Ok(answer) => (answer, 0),
-        Err(errno) => (FuseReply::empty(), -errno.raw_os_error()),
-    };
-    let length = message.len() as u32;
-    message[..4].copy_from_slice(&length.to_ne_bytes());
-    message[4..8].copy_from_slice(&error.to_ne_bytes());
-    message[8..16].copy_from_slice(&unique.to_ne_bytes());
-    message
 }

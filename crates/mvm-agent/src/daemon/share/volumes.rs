@@ -1,0 +1,82 @@
+//! The mount of the volumes that the lab serves to several machines.
+//!
+//! Unlike the shared directory, it uses the page cache, which `mmap` needs, and its requests wait
+//! while there is no session. An invalidation of that cache blocks until the relay has delivered
+//! other messages, so a second thread writes it.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use super::{Desk, fuse, mount_anew, spawn_with_our_priority};
+use crate::container::{SHARED_VOLUMES, VolumeLink, invalidation};
+
+pub(super) struct VolumeMount {
+    pub(super) device: File,
+    pub(super) link: VolumeLink,
+    ordered: Sender<OrderedWrite>,
+    unlocks: Receiver<Vec<u8>>,
+}
+
+struct OrderedWrite {
+    message: Vec<u8>,
+    /// A request that goes to the host afterwards.
+    unlock: Option<Vec<u8>>,
+}
+
+impl VolumeMount {
+    pub(super) fn new(desk: Arc<Desk>) -> io::Result<Self> {
+        let device = mount_anew(SHARED_VOLUMES, ",default_permissions", fuse::VOLUME_FLAGS)?;
+        let (ordered, writes) = channel();
+        let (flushed, unlocks) = channel();
+        let mut kernel = device.try_clone()?;
+        spawn_with_our_priority(move || {
+            for OrderedWrite { message, unlock } in writes {
+                // The kernel may have forgotten the file.
+                let _ = kernel.write_all(&message);
+                if unlock.is_some_and(|request| flushed.send(request).is_ok()) {
+                    desk.wake();
+                }
+            }
+        })?;
+        Ok(Self {
+            device,
+            link: VolumeLink::default(),
+            ordered,
+            unlocks,
+        })
+    }
+
+    pub(super) fn take_request(&mut self, request: Vec<u8>) {
+        if let Some(node) = fuse::unlocked_node(&request) {
+            // The lock's next holder must see what was written through mappings.
+            self.write_in_order(invalidation(node), Some(request));
+        } else if fuse::question(&request).is_some() {
+            self.link.push(request);
+        }
+    }
+
+    pub(super) fn take_packet(&mut self, packet: &[u8]) {
+        match self.link.accept(packet) {
+            Some([VolumeLink::ORDERED, message @ ..]) => {
+                self.write_in_order(message.to_vec(), None)
+            }
+            // The caller may have been killed.
+            Some([_, message @ ..]) => drop(self.device.write_all(message)),
+            Some([]) | None => {}
+        }
+    }
+
+    pub(super) fn next_packet(&mut self) -> Option<Vec<u8>> {
+        for request in self.unlocks.try_iter() {
+            self.link.push(request);
+        }
+        self.link.next_packet()
+    }
+
+    fn write_in_order(&self, message: Vec<u8>, unlock: Option<Vec<u8>>) {
+        // The thread lives as long as the sender.
+        let _ = self.ordered.send(OrderedWrite { message, unlock });
+    }
+}

@@ -1,0 +1,234 @@
+//! Tests the volumes with the FUSE messages of two kernels, without machines.
+
+use mvm_agent::container::VolumeLink;
+use rustix::fs::OFlags;
+use tempfile::TempDir;
+
+use super::*;
+use crate::{
+    fuse::LockKind,
+    tests::{long, longs, message, number, text, words},
+};
+
+const LOOKUP: u32 = 1;
+const MKNOD: u32 = 8;
+const MKDIR: u32 = 9;
+const UNLINK: u32 = 10;
+const RENAME: u32 = 12;
+const READ: u32 = 15;
+const WRITE: u32 = 16;
+const RELEASE: u32 = 18;
+const FLUSH: u32 = 25;
+const SETLK: u32 = 32;
+const SETLKW: u32 = 33;
+const CREATE: u32 = 35;
+const INTERRUPT: u32 = 36;
+
+type Reply = Option<Result<Vec<u8>, Errno>>;
+const DONE: Reply = Some(Ok(Vec::new()));
+
+/// A kernel that has the file `f` open.
+struct Kernel {
+    session: VolumeSession,
+    link: VolumeLink,
+    node: u64,
+    handle: u64,
+}
+
+/// Returns volumes of four blocks.
+fn two_kernels() -> (TempDir, Arc<SharedVolumes>, [Kernel; 2]) {
+    let folder = tempfile::tempdir().unwrap();
+    let volumes = Arc::new(SharedVolumes::create(folder.path(), 2, 4 * 4096).unwrap());
+    let kernels = [0, 1].map(|id| {
+        let session = volumes.connect(id, |_, _| {});
+        let mut kernel = Kernel {
+            session,
+            link: VolumeLink::default(),
+            node: 0,
+            handle: 0,
+        };
+        volumes.mount(id, "".as_ref(), "/v".as_ref()).unwrap();
+        kernel.open("f");
+        kernel
+    });
+    (folder, volumes, kernels)
+}
+
+impl Kernel {
+    fn send(&mut self, opcode: u32, node: u64, body: &[u8]) {
+        self.link.push(message(opcode, node, body));
+        while let Some(packet) = self.link.next_packet() {
+            self.session.receive(&packet).unwrap();
+        }
+    }
+
+    /// Returns the last reply that has arrived.
+    fn reply(&mut self) -> Reply {
+        let mut last = None;
+        while let Some(packet) = self.session.next_packet() {
+            if let Some([_, message @ ..]) = self.link.accept(&packet) {
+                match number(message, 4).cast_signed() {
+                    0 => last = Some(Ok(message[16..].to_vec())),
+                    error @ ..0 => last = Some(Err(Errno::from_raw_os_error(-error))),
+                    _invalidation => {}
+                }
+            }
+        }
+        last
+    }
+
+    fn ask(&mut self, opcode: u32, node: u64, body: &[Vec<u8>]) -> Reply {
+        self.send(opcode, node, &body.concat());
+        self.reply()
+    }
+
+    fn open(&mut self, name: &str) {
+        let reply = self
+            .ask(CREATE, ROOT, &[words(&[2, 0o600, 0, 0]), text(name)])
+            .unwrap()
+            .unwrap();
+        (self.node, self.handle) = (long(&reply, 0), long(&reply, 128));
+    }
+
+    /// `flags` has those of the request and those of the open file.
+    fn send_write(&mut self, offset: u64, flags: [u32; 2], data: &[u8]) {
+        let fields = words(&[data.len() as u32, flags[0], 0, 0, flags[1], 0]);
+        self.send(
+            WRITE,
+            self.node,
+            &[longs(&[self.handle, offset]), fields, data.to_vec()].concat(),
+        );
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), Errno> {
+        self.send_write(offset, [0, 0], data);
+        self.reply().unwrap().map(drop)
+    }
+
+    fn read(&mut self) -> Vec<u8> {
+        self.ask(READ, self.node, &[longs(&[self.handle, 0, 1 << 16])])
+            .unwrap()
+            .unwrap()
+    }
+
+    fn lock(&mut self, opcode: u32, kind: LockKind, [first, last]: [u64; 2]) -> Reply {
+        self.ask(
+            opcode,
+            self.node,
+            &[
+                longs(&[self.handle, 9, first, last]),
+                words(&[kind as u32, 1, 0]),
+            ],
+        )
+    }
+}
+
+#[test]
+fn locks_cover_ranges_and_end_with_their_process_or_machine() {
+    use LockKind::{Read, Unlock, Write};
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    assert_eq!(a.lock(SETLK, Write, [0, 29]), DONE);
+    assert_eq!(a.lock(SETLK, Read, [10, 19]), DONE);
+    for (kind, range) in [(Read, [9, 10]), (Read, [19, 20]), (Write, [15, 15])] {
+        assert_eq!(b.lock(SETLK, kind, range), Some(Err(Errno::AGAIN)));
+    }
+    assert_eq!(b.lock(SETLK, Read, [10, 19]), DONE);
+    assert_eq!(b.lock(SETLKW, Write, [0, 0]), None);
+    assert_eq!(b.ask(INTERRUPT, 0, &[longs(&[77])]), Some(Err(Errno::INTR)));
+    assert_eq!(b.lock(SETLKW, Write, [0, 1]), None);
+    assert_eq!((a.lock(SETLK, Unlock, [0, 0]), b.reply()), (DONE, None));
+    a.ask(FLUSH, a.node, &[longs(&[a.handle, 0, 9])]);
+    assert_eq!(b.reply(), DONE);
+    assert_eq!(a.lock(SETLKW, Write, [0, 99]), None);
+    volumes.end_machine(1);
+    assert_eq!(a.reply(), DONE);
+}
+
+#[test]
+fn the_size_is_limited_and_a_removed_file_frees_its_blocks_when_it_is_closed() {
+    let (folder, volumes, [mut a, mut b]) = two_kernels();
+    a.write(0, &[7; 4 * 4096]).unwrap();
+    a.ask(UNLINK, ROOT, &[text("f")]);
+    a.ask(RELEASE, a.node, &[longs(&[a.handle])]);
+    a.open("g");
+    assert_eq!(a.write(1 << 40, b"x"), Err(Errno::NOSPC));
+    assert_eq!(
+        volumes.observations(0),
+        [(Observation::Full, "/v/g".to_owned())]
+    );
+    assert_eq!(b.read(), [7; 4 * 4096]);
+    volumes.end_machine(1);
+    a.write(4095, b"xy").unwrap();
+    assert_eq!(a.read(), [&[0; 4095][..], b"xy"].concat());
+    assert_eq!(
+        folder.path().join(BLOCKS_FILE).metadata().unwrap().len(),
+        4 * 4096
+    );
+}
+
+#[test]
+fn a_request_that_a_checkpoint_interrupts_is_executed_once() {
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    let (checkpoint, append) = (tempfile::tempdir().unwrap(), [0, OFlags::APPEND.bits()]);
+    a.send_write(0, append, b"1");
+    let _lost = a.session.next_packet().unwrap();
+    volumes.save(checkpoint.path()).unwrap();
+    b.write(0, b"later").unwrap();
+    volumes.restore(checkpoint.path()).unwrap();
+    a.session = volumes.connect(0, |_, _| {});
+    a.link.rewind();
+    a.session.receive(&a.link.next_packet().unwrap()).unwrap();
+    assert_eq!(a.reply(), Some(Ok(words(&[1, 0]))));
+    a.send_write(0, append, b"2");
+    assert_eq!(a.read(), b"12");
+}
+
+#[test]
+fn uses_that_need_one_kernel_are_noticed() {
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    a.ask(MKNOD, ROOT, &[words(&[0o140_777, 0, 0, 0]), text("socket")]);
+    assert_eq!(a.read(), b.read());
+    for kernel in [&mut a, &mut b] {
+        kernel.ask(LOOKUP, ROOT, &[text("socket")]);
+        kernel.send_write(0, [1, 0], b"a mapped page");
+    }
+    assert_eq!(volumes.observations(0), []);
+    let expected = [
+        (Observation::ForeignSocket, "/v/socket".to_owned()),
+        (Observation::MappingConflict, "/v/f".to_owned()),
+    ];
+    assert_eq!(volumes.observations(1), expected);
+}
+
+#[test]
+fn two_machines_cannot_move_folders_into_each_other() {
+    let (_folder, _, [mut a, mut b]) = two_kernels();
+    let [x, y] = ["x", "y"].map(|name| {
+        long(
+            &a.ask(MKDIR, ROOT, &[words(&[0o755, 0]), text(name)])
+                .unwrap()
+                .unwrap(),
+            0,
+        )
+    });
+    assert_eq!(
+        a.ask(RENAME, ROOT, &[longs(&[y]), text("x"), text("x")]),
+        DONE
+    );
+    assert_eq!(
+        b.ask(RENAME, ROOT, &[longs(&[x]), text("y"), text("y")]),
+        Some(Err(Errno::INVAL))
+    );
+}
+
+#[test]
+fn malformed_requests_cause_no_panic() {
+    let (_folder, _, [mut a, _]) = two_kernels();
+    for (opcode, byte) in (0..50).flat_map(|opcode| [0, 1, 0x7f, 0xff].map(|byte| (opcode, byte))) {
+        for bytes in (0..100).step_by(3) {
+            for node in [0, ROOT, a.node] {
+                a.ask(opcode, node, &[vec![byte; bytes], vec![0]]);
+            }
+        }
+    }
+}
