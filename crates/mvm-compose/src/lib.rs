@@ -11,6 +11,7 @@
 mod consistency;
 mod dotenv;
 mod files;
+mod filter;
 mod keys;
 mod load;
 mod merge;
@@ -28,7 +29,8 @@ mod variables;
 mod words;
 mod yaml;
 
-pub use self::load::load;
+pub use self::filter::ServiceFilter;
+pub use self::load::{load, load_services};
 pub use self::options::{Options, find};
 pub use self::problem::{Error, Place, Placed, Problem};
 pub use self::project::{

@@ -10,7 +10,9 @@ use crate::files::{self, Files};
 use crate::node::{Node, Source, absolute};
 use crate::reader::Reader;
 use crate::variables::{Variables, expand};
-use crate::{Error, Options, Place, Project, consistency, keys, mounts, networks, service};
+use crate::{
+    Error, Options, Place, Project, ServiceFilter, consistency, keys, mounts, networks, service,
+};
 
 const SERVICES_MAX: usize = 1000;
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
@@ -19,8 +21,13 @@ const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 ///
 /// Problems with syntax and variables end the loading, since they would cause false ones later. All others are reported together.
 pub fn load(options: &Options) -> Result<Project, Error> {
+    load_services(options, &ServiceFilter::default())
+}
+
+/// Like [`load`], for some of the services.
+pub fn load_services(options: &Options, filter: &ServiceFilter) -> Result<Project, Error> {
     let mut reader = Reader::default();
-    match project(&mut reader, options) {
+    match project(&mut reader, options, filter) {
         Some(project) if reader.problems.is_empty() => Ok(Project {
             warnings: Error::from(reader.warnings).problems,
             ..project
@@ -35,12 +42,15 @@ pub fn load(options: &Options) -> Result<Project, Error> {
                     .into_iter()
                     .filter(|warning| places.contains(&warning.place)),
             );
-            Err(reader.problems.into())
+            Err(Error {
+                services: reader.refused,
+                ..reader.problems.into()
+            })
         }
     }
 }
 
-fn project(reader: &mut Reader, options: &Options) -> Option<Project> {
+fn project(reader: &mut Reader, options: &Options, filter: &ServiceFilter) -> Option<Project> {
     let Some(first) = options.paths.first() else {
         return reader.fail(
             Place {
@@ -56,12 +66,27 @@ fn project(reader: &mut Reader, options: &Options) -> Option<Project> {
     for section in ["networks", "volumes", "secrets", "configs"] {
         reader.entries(&tree, section);
     }
-    let enabled = enabled(reader, &tree, &profiles(options, &variables), &whole)?;
-    let mut services = Vec::from_iter(
-        enabled
-            .iter()
-            .map(|(key, node)| service::read(reader, &tree, &name, key, node)),
-    );
+    let implied = filter.profiles(reader, &tree, &whole)?;
+    let mut active = profiles(options, &variables);
+    active.extend(implied.iter().map(String::as_str));
+    let mut enabled = enabled(reader, &tree, &active, &whole)?;
+    filter.apply(reader, &mut enabled);
+    if enabled.is_empty() {
+        return reader.fail(whole.problem("all services are left out"));
+    }
+    let mut services = Vec::new();
+    for (key, node) in enabled {
+        let known = reader.problems.len();
+        let mut service = service::read(reader, &tree, &name, key, node);
+        if reader.problems.len() > known {
+            reader.refused.push(service.name.clone());
+        }
+        filter.detach(reader, &mut service);
+        services.push(service);
+    }
+    if reader.refused.len() == services.len() {
+        reader.refused.clear();
+    }
     consistency::check(reader, &tree, &mut services);
     mounts::apply_volume_options(reader, &tree, &mut services);
     Some(Project {

@@ -78,13 +78,18 @@ impl Display for Problem {
 pub struct Error {
     /// The problems by file and line, without duplicates.
     pub problems: Vec<Problem>,
+    /// The services that have problems, if the project has others that could run without them.
+    pub services: Vec<String>,
 }
 
 impl From<Vec<Problem>> for Error {
     fn from(mut problems: Vec<Problem>) -> Self {
         problems.sort();
         problems.dedup();
-        Self { problems }
+        Self {
+            problems,
+            services: Vec::new(),
+        }
     }
 }
 

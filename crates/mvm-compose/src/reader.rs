@@ -24,6 +24,8 @@ const FILE_BYTES_MIN: usize = 4096;
 pub(crate) struct Reader {
     pub(crate) problems: Vec<Problem>,
     pub(crate) warnings: Vec<Problem>,
+    /// See [`crate::Error::services`].
+    pub(crate) refused: Vec<String>,
     spent_bytes: usize,
 }
 

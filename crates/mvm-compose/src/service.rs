@@ -268,7 +268,7 @@ fn environment(reader: &mut Reader, node: &Node) -> BTreeMap<String, Option<Stri
         .collect()
 }
 
-fn links(reader: &mut Reader, node: &Node) -> Vec<Placed<(String, String)>> {
+pub(crate) fn links(reader: &mut Reader, node: &Node) -> Vec<Placed<(String, String)>> {
     let links = reader
         .strings(node, "links")
         .into_iter()
@@ -279,7 +279,7 @@ fn links(reader: &mut Reader, node: &Node) -> Vec<Placed<(String, String)>> {
     unique_by(links, |link| link.value.clone())
 }
 
-fn dependencies(
+pub(crate) fn dependencies(
     reader: &mut Reader,
     node: &Node,
     links: &[Placed<(String, String)>],

@@ -24,6 +24,14 @@ pub struct Selection {
     pub profiles: Vec<String>,
     /// Files with variables for the compose files.
     pub env_files: Vec<PathBuf>,
+    /// The only services to run, with their dependencies, unless it is empty.
+    pub services: Vec<String>,
+    /// The services to leave out.
+    pub without: Vec<String>,
+    /// Overrides the memory of all machines but NAT routers.
+    pub memory_mib: Option<u32>,
+    /// Sets [`Container::skips_flush`](crate::Container::skips_flush) of all containers.
+    pub no_flush: bool,
     /// Overrides the workload's kind.
     #[serde(skip)]
     pub kind: Option<DataModel>,
@@ -33,6 +41,12 @@ pub struct Selection {
     pub port: Option<u16>,
     /// Overrides the workload's servers, unless it is empty.
     pub servers: Vec<String>,
+    /// Overrides the workload's user.
+    pub user: Option<String>,
+    /// Overrides the workload's password.
+    pub password: Option<String>,
+    /// Overrides the workload's database.
+    pub database: Option<String>,
 }
 
 /// A test as its files define it.

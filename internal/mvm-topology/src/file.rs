@@ -151,6 +151,14 @@ impl Topology {
         let workload = workload.map_err(|problem| refused_at(&["workload"], problem))?;
         let (tables, nat_keys) = (file.tables(), file.nat_keys());
         let mut topology = Topology::from(file);
+        for machine in topology
+            .machines
+            .iter_mut()
+            .filter(|machine| !machine.is_nat_router())
+        {
+            machine.memory_mib = selection.memory_mib.unwrap_or(machine.memory_mib);
+        }
+        topology.change_containers(|container| container.skips_flush |= selection.no_flush);
         for keys in nat_keys {
             topology = keys.apply(topology, text, path)?;
         }

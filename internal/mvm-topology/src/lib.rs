@@ -48,6 +48,7 @@ pub use self::{
     file::{FileError, FilePlace, file_schema},
     hosts::{hosts, shared_names},
     image::{ImageContents, ImageKind},
+    limits::MEMORY_MIB_MIN,
     links::{LinkPlan, PlanError, Region, Regions, ResolvedLinks, resolve_links},
     load::IntoTopology,
     log_pattern::LogPattern,

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(crate) const MEMORY_MIB_DEFAULT: u32 = 256;
 
 /// Below this the kernel cannot unpack its initramfs.
-pub(crate) const MEMORY_MIB_MIN: u32 = 96;
+pub const MEMORY_MIB_MIN: u32 = 96;
 
 /// More virtual CPUs would only compete for the host's cores.
 pub(crate) const CPUS_MAX: u8 = 16;

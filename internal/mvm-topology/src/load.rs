@@ -38,6 +38,8 @@ impl Definition {
         let file = Definition::file(path);
         let has_flags = !(selection.files.is_empty()
             && selection.profiles.is_empty()
+            && selection.services.is_empty()
+            && selection.without.is_empty()
             && selection.env_files.is_empty());
         if !selection.files.is_empty() && (path.is_dir() || !files.is_empty()) {
             files.retain(|_| !path.is_dir());
@@ -54,7 +56,7 @@ impl Definition {
                     line: 0,
                     key: String::new(),
                 },
-                problem: "--file, --profile and --env-file are only for compose files".to_owned(),
+                problem: "--service, --without, --file, --profile and --env-file are only for compose files".to_owned(),
                 suggestion: None,
             });
         }
@@ -159,6 +161,41 @@ mod tests {
         let path = folder.path().join(name);
         std::fs::write(&path, text).unwrap();
         Definition::read(&path, &Selection::default()).unwrap()
+    }
+
+    #[test]
+    fn flags_override_the_memory_of_all_machines_but_routers_and_the_flush() {
+        let folder = tempfile::tempdir().unwrap();
+        let selection = Selection {
+            memory_mib: Some(777),
+            no_flush: true,
+            ..Selection::default()
+        };
+        for (name, text) in [
+            (
+                "a.toml",
+                "machines.a = { image = 'a:1', memory_mib = 300, segments = [2] }\nsegments.2.nat = 'symmetric'",
+            ),
+            (
+                "a.yaml",
+                "name: a\nservices: { a: { image: a, mem_limit: 1g } }",
+            ),
+        ] {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).unwrap();
+            for machine in Definition::read(&path, &selection)
+                .unwrap()
+                .topology
+                .machines
+            {
+                assert_eq!(machine.memory_mib != 777, machine.is_nat_router());
+                assert!(
+                    machine
+                        .container
+                        .is_none_or(|container| container.skips_flush)
+                );
+            }
+        }
     }
 
     #[test]

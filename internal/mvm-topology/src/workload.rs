@@ -49,8 +49,8 @@ pub struct WorkloadSection {
     pub port: u16,
     /// More ports that clients can reach.
     pub ports: Vec<u16>,
-    /// The machines that clients use. If it is empty, these are all but NAT routers and one-shot
-    /// containers.
+    /// The machines that clients use. If it is empty, all but NAT routers and one-shot containers
+    /// are candidates, and a run takes those that listen on the port.
     pub servers: Vec<String>,
     /// The user that clients log in as.
     pub user: Option<String>,

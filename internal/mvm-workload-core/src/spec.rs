@@ -139,6 +139,7 @@ pub struct Spec {
     /// The machines, with the kinds that the topology allows for each.
     pub(crate) sites: Sites,
     pub(crate) has_root_disk: bool,
+    topology: Topology,
 }
 
 impl Spec {
@@ -202,7 +203,18 @@ impl Spec {
             machines,
             sites,
             has_root_disk,
+            topology: topology.clone(),
         })
+    }
+
+    /// Returns the same workload as if its topology named these servers.
+    pub(crate) fn with_servers(&self, servers: Vec<String>) -> Result<Spec, SpecError> {
+        let mut topology = self.topology.clone();
+        topology.workload = Some(WorkloadSection {
+            servers,
+            ..self.section.clone()
+        });
+        Spec::new(&topology, self.request.clone())
     }
 
     /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use mvm_gateway::Allowed;
 use mvm_lab_core::container::images::Source;
-use mvm_topology::{Container, Selection};
+use mvm_topology::{Container, MEMORY_MIB_MIN, Selection};
 
 use super::{AcceleratorArg, NetworkArg};
 use crate::exit_codes::RUN_EXIT_CODES;
 
-/// Chooses compose files, as Docker Compose does.
+/// Chooses compose files and services, as Docker Compose does, and overrides settings of machines.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Compose files")]
 pub struct ComposeArgs {
@@ -23,6 +23,19 @@ pub struct ComposeArgs {
     /// File with variables for interpolation [default: .env beside the first compose file]
     #[arg(long = "env-file", value_name = "FILE")]
     pub env_files: Vec<PathBuf>,
+    /// Services to run with their dependencies, separated by commas [default: all]
+    #[arg(long = "service", value_name = "NAMES", value_delimiter = ',')]
+    pub services: Vec<String>,
+    /// Services to leave out, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub without: Vec<String>,
+    /// Memory of each machine in MiB; overrides the topology or compose file
+    #[arg(long, value_name = "MIB", help_heading = None, value_parser = clap::value_parser!(u32).range(i64::from(MEMORY_MIB_MIN)..))]
+    pub memory_mib: Option<u32>,
+    /// Does not flush what containers wrote at their first start, so that a power loss tests their
+    /// set-up too
+    #[arg(long, help_heading = None)]
+    pub no_flush: bool,
 }
 
 impl ComposeArgs {
@@ -31,6 +44,10 @@ impl ComposeArgs {
             files: self.files.clone(),
             profiles: self.profiles.clone(),
             env_files: self.env_files.clone(),
+            services: self.services.clone(),
+            without: self.without.clone(),
+            memory_mib: self.memory_mib,
+            no_flush: self.no_flush,
             ..Selection::default()
         }
     }
@@ -50,7 +67,23 @@ impl ComposeArgs {
             .env_files
             .iter()
             .map(|file| ["--env-file".to_owned(), text(file)]);
-        files.chain(profiles).chain(env_files).flatten().collect()
+        let words = files.chain(profiles).chain(env_files).flatten();
+        words.chain(self.machine_words()).collect()
+    }
+
+    /// Returns the flags that choose or change machines.
+    pub(crate) fn machine_words(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        for (flag, names) in [("--service", &self.services), ("--without", &self.without)] {
+            if !names.is_empty() {
+                words.extend([flag.to_owned(), names.join(",")]);
+            }
+        }
+        if let Some(mib) = self.memory_mib {
+            words.extend(["--memory-mib".to_owned(), mib.to_string()]);
+        }
+        words.extend(self.no_flush.then(|| "--no-flush".to_owned()));
+        words
     }
 }
 

@@ -33,10 +33,20 @@ pub struct WorkloadArgs {
     /// Port that clients use [default: the usual one of the client's system]
     #[arg(long)]
     pub port: Option<u16>,
-    /// Machines or services that clients use and faults hit, separated by commas [default: all but
-    /// one-shot services]
+    /// Machines or services that clients use and faults hit, separated by commas [default: those
+    /// that listen on the port]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub servers: Vec<String>,
+    /// User that clients log in as
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// Password of that user; it is saved in the run folder, and printed in commands that repeat
+    /// the run
+    #[arg(long)]
+    pub password: Option<String>,
+    /// Database that clients use, by name or number
+    #[arg(long, value_name = "NAME")]
+    pub database: Option<String>,
     /// Fault kinds to inject, separated by commas; each occurs in the run
     #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1)]
     pub faults: Vec<String>,
@@ -84,6 +94,14 @@ impl WorkloadArgs {
         }
         if !self.servers.is_empty() {
             words.extend(["--servers".to_owned(), self.servers.join(",")]);
+        }
+        for (flag, value) in [
+            ("user", &self.user),
+            ("password", &self.password),
+            ("database", &self.database),
+        ] {
+            // In one word, since a value may begin with a dash.
+            words.extend(value.iter().map(|value| format!("--{flag}={value}")));
         }
         if !self.faults.is_empty() {
             words.extend(["--faults".to_owned(), self.faults.join(",")]);

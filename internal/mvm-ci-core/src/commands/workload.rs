@@ -238,6 +238,9 @@ pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> CommandRes
             client: flags.client.clone(),
             port: flags.port,
             servers: flags.servers.clone(),
+            user: flags.user.clone(),
+            password: flags.password.clone(),
+            database: flags.database.clone(),
             ..compose.selection()
         },
         kind: flags.workload,

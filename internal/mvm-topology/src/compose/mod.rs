@@ -15,9 +15,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_compose::{Error, Options, Place, Problem, Project};
+use mvm_compose::{Error, Options, Place, Problem, Project, ServiceFilter};
 
-use self::{extension::ProjectExtension, networks::Networks};
+use self::{
+    extension::{ProjectExtension, ServiceExtension},
+    networks::Networks,
+};
 use crate::{
     definition::{Definition, SCRIPT_FILE, Selection},
     error::TopologyError,
@@ -41,9 +44,25 @@ pub(super) fn read(files: Vec<PathBuf>, selection: &Selection) -> Result<Definit
         options.profiles.clone_from(&selection.profiles);
     }
     options.env_files.clone_from(&selection.env_files);
-    mvm_compose::load(&options)
-        .and_then(|project| define(&project, selection))
-        .map_err(file_error)
+    let mut filter = ServiceFilter::default();
+    filter.only.clone_from(&selection.services);
+    filter.without.clone_from(&selection.without);
+    let project = mvm_compose::load_services(&options, &filter).map_err(file_error)?;
+    define(&project, selection).map_err(|error| file_error(with_refused_mounts(error, &project)))
+}
+
+/// Names the services whose mounts have problems, unless that leaves none.
+fn with_refused_mounts(mut error: Error, project: &Project) -> Error {
+    let is_refused = |place| error.problems.iter().any(|problem| &problem.place == place);
+    let refused = project
+        .services
+        .iter()
+        .filter(|service| service.mounts.iter().any(|mount| is_refused(&mount.place)));
+    let refused = Vec::from_iter(refused.map(|service| service.name.clone()));
+    if refused.len() < project.services.len() {
+        error.services = refused;
+    }
+    error
 }
 
 fn define(project: &Project, selection: &Selection) -> Result<Definition, Error> {
@@ -58,7 +77,8 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     let networks = Networks::new(project, &machines)?;
     let mut topology = Topology::new(Vec::new());
     for service in &project.services {
-        let size = extension::read(service.extension.as_ref())?;
+        let mut size: ServiceExtension = extension::read(service.extension.as_ref())?;
+        size.memory_mib = selection.memory_mib.or(size.memory_mib);
         let of_service =
             service::machines(project, service, &size, &settings, &machines, &networks);
         topology.machines.extend(of_service);
@@ -92,6 +112,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     );
     let has_script = script.is_file();
     topology.change_containers(|container| container.lacks_shared_folder = !has_script);
+    topology.change_containers(|container| container.skips_flush |= selection.no_flush);
     Ok(Definition {
         name: project.name.clone(),
         topology,
@@ -155,9 +176,16 @@ fn file_error(error: Error) -> FileError {
         unreachable!("an error has a problem");
     };
     let text = [first.text.clone()].into_iter().chain(first.remedy.clone());
+    let remedy = (!error.services.is_empty()).then(|| {
+        format!(
+            "To run only the other services, add --without {}",
+            error.services.join(",")
+        )
+    });
     let lines = [Vec::from_iter(text).join(". ")]
         .into_iter()
-        .chain(problems.map(Problem::to_string));
+        .chain(problems.map(Problem::to_string))
+        .chain(remedy);
     let (path, problem) = (first.place.file.clone(), Vec::from_iter(lines).join("\n"));
     FileError::Form {
         place: FilePlace {

@@ -74,6 +74,51 @@ networks: { back: {}, front: {} }",
 }
 
 #[test]
+fn services_are_selected_with_their_dependencies_or_left_out() {
+    let text = "services:
+  db: { image: a }
+  api: { image: a, links: [db] }
+  web: { image: a, depends_on: [api, logs] }
+  logs: { image: a, volumes: ['/sys:/host'] }
+  vpn: { image: a, network_mode: host }
+  seed: { image: a, profiles: [tools], depends_on: [db] }
+  shell: { image: a, profiles: [tools] }";
+    for (services, without, expected) in [
+        ("", "", "add --without vpn"),
+        ("web", "", "add --without logs"),
+        ("api", "", "[db api]"),
+        ("seed", "", "[db seed]"),
+        ("", "logs vpn", "[db api web]"),
+        ("web", "api logs", "[web]"),
+        ("api", "db", "starts without its dependency \"db\""),
+        ("", "log", "Did you mean `logs`?"),
+        ("db", "db", "both selected and left out"),
+        ("", "db api web logs vpn", "all services are left out"),
+    ] {
+        let [services, without] =
+            [services, without].map(|names| names.split_whitespace().map(str::to_owned).collect());
+        let selection = Selection {
+            services,
+            without,
+            ..Selection::default()
+        };
+        let (Ok(found) | Err(found)) = read_with(text, &selection).map(|test| {
+            let names = test
+                .topology
+                .machines
+                .into_iter()
+                .map(|machine| machine.name);
+            format!(
+                "[{}] {}",
+                Vec::from_iter(names).join(" "),
+                test.warnings.concat()
+            )
+        });
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
 fn flags_give_a_workload_whose_servers_are_services() {
     let text = "services:
   etcd: { image: a, scale: 2, depends_on: { init: { condition: service_completed_successfully } } }

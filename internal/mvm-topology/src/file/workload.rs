@@ -135,7 +135,7 @@ pub(crate) struct WorkloadTable {
     program: Vec<String>,
     /// The port of the machines that clients use. Default: the usual one of a built-in client's system.
     port: Option<u16>,
-    /// The machines or groups that clients use. Default: all but one-shot containers.
+    /// The machines or groups that clients use. Default: those that listen on the port.
     #[serde(default)]
     servers: Vec<String>,
     /// More ports that clients can reach.
@@ -236,12 +236,14 @@ impl WorkloadTable {
             } else {
                 selection.servers.clone()
             },
-            user: table.user,
-            password: table.password,
-            database: table.database.map(|database| match database {
-                Database::Name(name) => name,
-                Database::Number(number) => number.to_string(),
-            }),
+            user: selection.user.clone().or(table.user),
+            password: selection.password.clone().or(table.password),
+            database: selection.database.clone().or(table.database.map(
+                |database| match database {
+                    Database::Name(name) => name,
+                    Database::Number(number) => number.to_string(),
+                },
+            )),
             exits: table.exits,
             forbidden_logs: table.forbidden_logs,
             consistency: table.consistency.unwrap_or(Level::Linearizable),

@@ -188,6 +188,11 @@ fn runs_the_same(one: &MachineConfig, other: &MachineConfig) -> bool {
     software(one) == software(other)
 }
 
+/// Returns whether two machines are of one group, or differ only in the numbers of their names.
+pub(crate) fn have_one_role(one: &MachineConfig, other: &MachineConfig) -> bool {
+    one.role() == other.role() || stem(one) == stem(other)
+}
+
 /// Returns a machine's name without its number.
 fn stem(machine: &MachineConfig) -> &str {
     machine

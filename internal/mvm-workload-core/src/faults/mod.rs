@@ -30,7 +30,7 @@ pub(crate) use self::{
     action::{FaultLayer, among},
     casting::Casting,
     cover::split_off_reboots,
-    eligibility::has_root_disk,
+    eligibility::{has_root_disk, have_one_role},
     failover::{Failovers, SearchRound},
     planned::millis,
     sites::{Site, Sites},

@@ -138,7 +138,7 @@ impl<'a> Session<'a> {
                         >= UNAUTHORIZED_GRACE)
             {
                 return Err(ClientFailure::Broken(format!(
-                    "the system refused the client's credentials: {why}; set user, password and database in [workload], and have the server accept them before it listens"
+                    "the system refused the client's credentials: {why}; set user, password and database in [workload], or --user, --password and --database, and have the server accept them before it listens"
                 )));
             }
             self.pause_after(failure).await?;

@@ -15,7 +15,11 @@ use mvm_lab_core::{
 use mvm_machine_core::cache::Cache;
 
 use super::{
-    downgrade_to_unknown, inputs, ports, setup_failure, status::with_wait_status, unknown,
+    downgrade_to_unknown, inputs, ports,
+    servers::{self, ClusterStage},
+    setup_failure,
+    status::with_wait_status,
+    unknown,
 };
 use crate::{
     pool::{Addresses, ClientLauncher, ServerPort},
@@ -28,6 +32,8 @@ const QUICK_START: Duration = Duration::from_secs(12);
 /// Machines that listen, with their ports on the host.
 pub(super) struct RunningCluster<'r> {
     run: &'r Run,
+    /// The workload, with the servers that were found.
+    pub(super) spec: Spec,
     pub(super) addresses: Addresses,
     /// The time that it took to form on this host.
     pub(super) first_start: Duration,
@@ -78,10 +84,13 @@ impl<'r> RunningCluster<'r> {
             }
             took
         };
+        let found = servers::find(run, spec, ClusterStage::Formed).await;
+        let spec = &found.inspect_err(|_| run.forget_formed(&inputs))?;
         let (addresses, _ports) = open_ports(run, spec, clients.as_ref())?;
         let restored = is_restored.then_some(inputs);
         let cluster = RunningCluster {
             run,
+            spec: spec.clone(),
             addresses,
             first_start,
             boots_slowly: spec.has_root_disk && first_start > QUICK_START,
@@ -128,6 +137,7 @@ async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> O
     } else {
         Instant::now()
     };
+    let spec = &servers::find(run, spec, ClusterStage::Starting).await?;
     let allowed = spec.section.setup;
     ports::start_all(run, spec).await?;
     let (addresses, _ports) = open_ports(run, spec, clients)?;

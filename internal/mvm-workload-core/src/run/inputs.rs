@@ -34,6 +34,7 @@ pub(super) fn of(spec: &Spec) -> String {
         section.port,
         section.forbidden_logs,
         spec.machines,
+        section.servers.is_empty(),
         uses_level.then_some(section.consistency),
         [&section.user, &section.password, &section.database],
         words,

@@ -7,6 +7,7 @@ mod monitor;
 mod phases;
 mod ports;
 mod recovery;
+mod servers;
 mod status;
 mod verdict;
 mod volatile_data;
@@ -94,13 +95,18 @@ pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
 
 /// Like [`run`], but returns a violation as a value.
 #[boxed]
-pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<RunResult> {
-    let monitor = IncidentMonitor::start(run, spec);
-    let (cluster, launcher, observer, machines) = match set_up(run, spec).await {
+pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult> {
+    let monitor = IncidentMonitor::start(run, requested);
+    let cluster = match RunningCluster::start(run, requested).await {
+        Ok(cluster) => cluster,
+        Err(failure) => return Err(monitor.explain(failure).await),
+    };
+    let spec = &cluster.spec;
+    let (launcher, observer, machines) = match set_up(run, &cluster).await {
         Ok(ready) => ready,
         Err(failure) => return Err(monitor.explain(failure).await),
     };
-    monitor.begin(spec).await;
+    monitor.begin(requested).await;
     let pool = ClientPool::new(launcher, run.network().seed().0, run.began().into());
     let pool = pool.map_err(|error| Failure::trouble(&error))?;
     let mut phases = RunPhases::new(run, spec, &cluster, &pool, &machines)?;
@@ -123,7 +129,8 @@ pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<RunResult> {
         if let Some(why) = machines.wrong_server_now().await {
             pool.state().broken.get_or_insert(why);
         }
-        ended
+        ended?;
+        Ok(servers::confirm(run, requested, spec).await?)
     };
     let ended = tokio::select! {
         biased;
@@ -135,17 +142,12 @@ pub(crate) async fn run_to_end(run: &Run, spec: &Spec) -> Outcome<RunResult> {
     verdict::conclude(run, spec, &pool, phases.into_nemesis(), ended, &incidents).await
 }
 
-/// Brings up the cluster and finds its servers. Also returns the client that has run `setup`.
+/// Finds the services of the cluster. Also returns the client that has run `setup`.
 async fn set_up<'a>(
     run: &'a Run,
-    spec: &'a Spec,
-) -> Outcome<(
-    RunningCluster<'a>,
-    ClientLauncher<'a>,
-    ClientProcess,
-    FaultInjector<'a>,
-)> {
-    let cluster = RunningCluster::start(run, spec).await?;
+    cluster: &'a RunningCluster<'a>,
+) -> Outcome<(ClientLauncher<'a>, ClientProcess, FaultInjector<'a>)> {
+    let spec = &cluster.spec;
     let launcher = ClientLauncher::new(spec, cluster.addresses.clone(), run.folder.path());
     let finding = FaultInjector::new(run, spec, cluster.boots_slowly);
     let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;
@@ -159,7 +161,7 @@ async fn set_up<'a>(
     if let Some(why) = machines.wrong_server_at_start() {
         return Err(cluster.did_not_serve(unknown(why)));
     }
-    Ok((cluster, launcher, observer, machines))
+    Ok((launcher, observer, machines))
 }
 
 fn setup_failure(spec: &Spec, failure: ClientFailure) -> Failure {

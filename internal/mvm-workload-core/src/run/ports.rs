@@ -57,7 +57,7 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
     Ok(())
 }
 
-async fn start_if_off(machine: &Machine) -> Outcome {
+pub(super) async fn start_if_off(machine: &Machine) -> Outcome {
     if !machine.is_on().await {
         machine.start().await?;
     }
@@ -112,18 +112,23 @@ async fn start<'r>(
     }
     if is_container {
         let state = match machine.service_ended(Container::SERVICE).await {
-            Some(how) => format!("its container has ended ({how})"),
-            None => format!("its container has run for {}", show(allowed)),
+            Some(how) => format!("has ended ({how})"),
+            None => format!("has run for {}", show(allowed)),
         };
-        return Err(unknown(format!(
-            "nothing listens on port {port} of {name}, and {state}; if it is not a server, name the servers with --servers or in the workload{}",
-            machine.last_output()
-        )));
+        return Err(closed_container(machine, port, &state));
     }
     Err(unknown(format!(
         "nothing listens on port {port} of {name}, which [workload] names, after {}{seen}",
         show(allowed)
     )))
+}
+
+pub(super) fn closed_container(machine: &Machine, port: u16, state: &str) -> Failure {
+    unknown(format!(
+        "nothing listens on port {port} of {}, and its container {state}; if it is not a server, name the servers with --servers or in the workload{}",
+        machine.name(),
+        machine.last_output()
+    ))
 }
 
 /// Awaits a part of the set-up, unless a service fails first.

@@ -6,6 +6,7 @@ mod jobs;
 mod machines;
 mod public_network;
 mod run;
+mod servers;
 mod volumes;
 
 use std::{

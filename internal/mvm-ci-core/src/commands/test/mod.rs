@@ -55,6 +55,13 @@ struct NoMatchingTest {
 
 exit_code!(USAGE for NoMatchingTest);
 
+/// A flag would change the machines of a built-in scenario.
+#[derive(Debug, thiserror::Error)]
+#[error("could not use {0} for a built-in scenario: name a topology or compose file")]
+struct FixedMachines(String);
+
+exit_code!(USAGE for FixedMachines);
+
 pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
     if arguments.list {
         let is_all = arguments.scenarios.is_empty()
@@ -157,9 +164,7 @@ fn select_tests(arguments: &TestArgs) -> CommandResult<Vec<SelectedTest>> {
         chosen.push((name.clone(), runnable.map_err(Arc::new)));
     }
     if chosen.is_empty() {
-        if arguments.workload.is_used() {
-            return Err(NoWorkload.into());
-        }
+        refuse_overrides(arguments)?;
         let all = mvm_selftest::all(program).into_iter();
         chosen = all
             .map(|scenario| (scenario.name.to_string(), Ok(scenario.into())))
@@ -187,10 +192,7 @@ fn find_test(
     if let Some(position) = known.iter().position(|scenario| scenario.name == name)
         && !(path.is_dir() && mvm_script::topology_file(path).is_file())
     {
-        // Built-in scenarios have no workload, and flags for one must not pass unnoticed.
-        if arguments.workload.is_used() {
-            return Err(NoWorkload.into());
-        }
+        refuse_overrides(arguments)?;
         return Ok(Some(known.swap_remove(position).into()));
     }
     // A user's folder that lacks its topology must be refused, not replaced by an example that
@@ -233,6 +235,15 @@ fn find_test(
         return Ok(Some(RunnableTest { test, hunt }));
     }
     Ok(None)
+}
+
+/// Built-in scenarios have no workload and no files, and flags for these must not pass unnoticed.
+fn refuse_overrides(arguments: &TestArgs) -> CommandResult<()> {
+    if arguments.workload.is_used() {
+        return Err(NoWorkload.into());
+    }
+    let flag = arguments.compose.machine_words().into_iter().next();
+    flag.map_or(Ok(()), |flag| Err(FixedMachines(flag).into()))
 }
 
 fn unknown_scenario(program: &Path, name: &str) -> UnknownScenario {

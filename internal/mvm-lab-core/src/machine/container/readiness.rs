@@ -270,7 +270,11 @@ impl Machine {
 
     /// Returns whether the entrypoint has exited with 0. Any other end is an error, and that one
     /// too unless it `may`.
-    pub(crate) async fn has_completed(&self, may: bool) -> Result<bool, MachineError> {
+    ///
+    /// # Errors
+    ///
+    /// Also if the machine is off.
+    pub async fn has_completed(&self, may: bool) -> Result<bool, MachineError> {
         let MachineContainer { config, image, .. } = self.contained()?;
         self.awake_agent()?;
         let how = match self.service_ended(Container::SERVICE).await {
@@ -360,7 +364,21 @@ impl Machine {
             .and_then(|pid| pid.parse().ok()))
     }
 
-    pub(in crate::machine) async fn listening_ports(&self) -> Result<Vec<u16>, MachineError> {
+    /// Returns whether the machine runs a container image that exposes a TCP port.
+    pub fn image_exposes(&self, port: u16) -> bool {
+        let mut exposed = self
+            .container
+            .iter()
+            .flat_map(|container| &container.image.config.exposed_ports);
+        exposed.any(|exposed| exposed.trim_end_matches("/tcp").parse() == Ok(port))
+    }
+
+    /// Returns the TCP ports on which the machine listens, in order.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is off.
+    pub async fn listening_ports(&self) -> Result<Vec<u16>, MachineError> {
         let mut ports = Vec::new();
         for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
             let table = self.read_file(table).await?.unwrap_or_default();
