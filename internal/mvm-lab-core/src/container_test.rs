@@ -1,7 +1,11 @@
 //! The default test of containers without a script or workload: all must become ready, and do so
 //! again after a simultaneous power loss.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::try_join_all;
 use mvm_text::listed;
@@ -9,7 +13,7 @@ use mvm_topology::Topology;
 
 use crate::{
     event::Event,
-    machine::{DependencyWait, Machine, Readiness},
+    machine::{DependencyWait, Machine, MachineError, Readiness},
     scenario::{Failure, Outcome, Run, Scenario},
     verdict::Verdict,
 };
@@ -37,6 +41,7 @@ async fn steps(run: &Run) -> Outcome {
         .await?;
     let machines = Vec::from_iter(run.machines().map(|machine| machine.name()));
     run.step("cut the power of all machines", async {
+        try_join_all(run.machines().map(|machine| machine.flush_first_start())).await?;
         Ok(run.power_loss(&machines).await?)
     })
     .await?;
@@ -71,6 +76,19 @@ async fn start_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<Readiness
         .machines()
         .map(|machine| wait(run, machine, earlier.get(machine.name()).copied()));
     let reached = ReadinessByMachine::from_iter(try_join_all(ready).await?);
+    // A container may have become unhealthy during the wait for the others, and then again.
+    for is_recheck in [false, true] {
+        let checked = run.machines().filter(|machine| {
+            reached[machine.name()] == Readiness::Healthy && !(is_recheck && machine.is_healthy())
+        });
+        try_join_all(checked.map(|machine| async move {
+            let confirmed = machine.confirm_health(Duration::ZERO).await;
+            confirmed.map_err(|error| {
+                with_hints(run, machine, earlier.get(machine.name()).copied(), error)
+            })
+        }))
+        .await?;
+    }
     let mut has_subject = false;
     // A container may have exited during the wait for the others.
     for machine in run.machines() {
@@ -96,13 +114,10 @@ async fn wait(
     machine: &Arc<Machine>,
     earlier: Option<Readiness>,
 ) -> Outcome<(String, Readiness)> {
-    let readiness = machine.wait_until_ready(earlier).await.map_err(|error| {
-        let mut failure = Failure::from(error);
-        if earlier == Some(Readiness::Completed) && failure.verdict == Verdict::Failed {
-            failure.message += "\n  it exited with 0 before the power loss; if it must not run twice, give its service x-mvm-ci: {once: true}";
-        }
-        failure
-    })?;
+    let readiness = machine
+        .wait_until_ready(earlier)
+        .await
+        .map_err(|error| with_hints(run, machine, earlier, error))?;
     if earlier.is_some() && machine.contained()?.config.runs_once {
         run.note(format!("{} does not run again", machine.name()))
     } else {
@@ -124,4 +139,64 @@ async fn wait(
         run.recorder.record(Event::Warning { text });
     }
     Ok((machine.name().to_owned(), readiness))
+}
+
+/// Adds the likely causes to a failure after the power loss. `earlier` is `None` before it.
+fn with_hints(
+    run: &Run,
+    machine: &Machine,
+    earlier: Option<Readiness>,
+    error: MachineError,
+) -> Failure {
+    let mut failure = Failure::from(error);
+    if earlier.is_none() || failure.verdict != Verdict::Failed {
+        return failure;
+    }
+    let (name, had_completed) = (machine.name(), earlier == Some(Readiness::Completed));
+    let mut suspects = dependencies(run, machine);
+    if machine
+        .container()
+        .is_some_and(|own| own.config.skips_flush)
+    {
+        if !had_completed || suspects.is_empty() {
+            suspects.insert(name);
+        }
+        failure.message += &format!(
+            "\n  hint: {} may have lost unflushed files of the first start; if the test passes without --no-flush, that set-up needs a sync",
+            listed(&suspects)
+        );
+    } else if had_completed {
+        if !suspects.is_empty() {
+            failure.message += &format!(
+                "\n  hint: {name} exited with 0 before the power loss, so first see whether that broke {}",
+                listed(&suspects)
+            );
+        }
+        failure.message += &format!(
+            "\n  hint: if {name} cannot run twice, give its service x-mvm-ci: {{once: true}}"
+        );
+    }
+    failure
+}
+
+/// Returns the direct and indirect dependencies of a machine. A one-shot service that declares none
+/// may use any other.
+fn dependencies<'r>(run: &'r Run, machine: &'r Machine) -> BTreeSet<&'r str> {
+    let (mut found, mut pending) = (BTreeSet::new(), Vec::from_iter(machine.container()));
+    while let Some(container) = pending.pop() {
+        for name in container.config.depends_on.keys() {
+            if found.insert(name.as_str()) {
+                pending.extend(run.machine(name).container());
+            }
+        }
+    }
+    if found.is_empty()
+        && machine
+            .container()
+            .is_some_and(|own| own.config.is_one_shot)
+    {
+        found.extend(run.machines().map(|other| other.name()));
+        found.remove(machine.name());
+    }
+    found
 }

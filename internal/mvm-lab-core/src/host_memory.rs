@@ -1,7 +1,7 @@
 //! Checks that the host has enough memory for a lab's expected usage.
 //!
 //! Most of a machine's nominal memory is never touched. The estimate therefore uses the private
-//! memory measured for machines of the same kind, and the nominal size only for a new kind.
+//! memory measured for machines of the same kind, and a guess only for a new kind.
 //! Machines are of the same kind if their size, image kind and commands match.
 
 use std::{
@@ -15,6 +15,8 @@ use mvm_text::counted;
 use serde::{Deserialize, Serialize};
 
 const MIB: u64 = 1 << 20;
+/// The guess for a container of the default size, most of which few images touch.
+const DEFAULT_CONTAINER_MIB: u32 = 512;
 
 /// The host has too little memory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +35,7 @@ pub enum MemoryError {
     },
     /// All machines together would use more than is free.
     #[error(
-        "could not start {}, which would use about {needed_mib} MiB: {available_mib} MiB are available",
+        "could not start {}, which would use about {needed_mib} MiB: {available_mib} MiB are available; give them less with memory_mib or --memory-mib",
         counted(*machines, "machine", "machines")
     )]
     TooMany {
@@ -79,6 +81,8 @@ impl HostMemory {
 pub(crate) struct MemoryRequest {
     pub(crate) machine: String,
     pub(crate) nominal_mib: u32,
+    /// Whether it runs a service from a container image, and has the default size.
+    pub(crate) is_default_container: bool,
     /// The key under which the usage of similar machines is recorded.
     pub(crate) kind: String,
 }
@@ -124,7 +128,12 @@ impl PeakMemoryUsage {
 
     fn expected_bytes(&self, request: &MemoryRequest) -> u64 {
         let known = self.bytes_by_kind.get(&request.kind).copied();
-        known.unwrap_or(u64::from(request.nominal_mib) * MIB)
+        let guess_mib = if request.is_default_container {
+            DEFAULT_CONTAINER_MIB
+        } else {
+            request.nominal_mib
+        };
+        known.unwrap_or(u64::from(guess_mib) * MIB)
     }
 }
 
@@ -176,6 +185,7 @@ mod tests {
         let machine = |number| MemoryRequest {
             machine: format!("node{number}"),
             nominal_mib,
+            is_default_container: false,
             kind: format!("{nominal_mib} MiB"),
         };
         (1..=count).map(machine).collect()
@@ -196,6 +206,18 @@ mod tests {
         measured.observe("512 MiB", 90 * MIB);
         assert!(check(HOST, &machines(512, 10), &measured).is_ok());
         assert!(check(HOST, &machines(512, 11), &measured).is_err());
+    }
+
+    #[test]
+    fn the_default_size_of_containers_is_not_reserved() {
+        let mut requests = machines(2048, 3);
+        for request in &mut requests {
+            request.is_default_container = true;
+        }
+        let measured = PeakMemoryUsage::default();
+        assert!(check(HOST, &requests[..2], &measured).is_ok());
+        let error = check(HOST, &requests, &measured).unwrap_err();
+        assert!(error.to_string().contains("--memory-mib"), "{error}");
     }
 
     #[test]

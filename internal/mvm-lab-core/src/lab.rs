@@ -23,7 +23,7 @@ use mvm_machine_core::{
     data_disk::{self, DataDisk, DataDiskError},
     machine::{Gateway, MachineSpec, Memory, Nic},
 };
-use mvm_topology::{MachineConfig, Member, MemoryPlan, Topology, TopologyError};
+use mvm_topology::{Container, MachineConfig, Member, MemoryPlan, Topology, TopologyError};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::JoinSet};
 
@@ -116,6 +116,9 @@ impl Lab {
             .map(|member| MemoryRequest {
                 machine: member.config.name.clone(),
                 nominal_mib: member.config.memory_mib,
+                is_default_container: member.config.container.is_some()
+                    && !member.config.is_sandbox()
+                    && member.config.memory_mib == Container::default_memory_mib(),
                 kind: kind(member, topology.memory),
             })
             .collect();

@@ -49,6 +49,7 @@ mod host_memory;
 mod journal;
 mod ledger;
 mod replay;
+mod scheduler_times;
 
 pub use cluster_test::test_cluster;
 pub use host_memory::MemoryError;

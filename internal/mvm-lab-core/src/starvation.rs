@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, time::Durat
 
 use mvm_clock::Instant;
 
-use crate::lab::Lab;
+use crate::{
+    lab::Lab,
+    scheduler_times::{self, SchedulerTimes},
+};
 
 const TICK: Duration = Duration::from_millis(100);
 /// The host is starved if a machine waited for a processor for more than this share of the time.
@@ -25,13 +28,6 @@ impl HostLoad {
         (self.starved > STARVATION_THRESHOLD)
             .then(|| format!("machines waited for a host CPU for {percent:.0} % of that time"))
     }
-}
-
-/// The scheduler's totals of a thread.
-#[derive(Clone, Copy, Default)]
-struct SchedulerTimes {
-    ran: Duration,
-    waited: Duration,
 }
 
 /// A load measurement in progress.
@@ -106,17 +102,7 @@ async fn times(lab: &Lab, counts: impl Fn(&str) -> bool) -> BTreeMap<PathBuf, Sc
             times.insert(machine.name().into(), SchedulerTimes { ran, waited });
             continue;
         }
-        let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        times.extend(threads.filter_map(|thread| {
-            let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            let mut fields = statistics.split(' ');
-            let mut next = || fields.next()?.parse().ok().map(Duration::from_nanos);
-            let (ran, waited) = (next()?, next()?);
-            Some((thread.path(), SchedulerTimes { ran, waited }))
-        }));
+        times.extend(scheduler_times::of_threads(pid));
     }
     times
 }

@@ -191,6 +191,8 @@ async fn disconnect_all(subjects: &mut [CheckpointTarget<'_>]) -> Result<(), Che
             continue;
         };
         subject.machine.record_memory_use(&running);
+        // An agent does not disconnect while a command runs.
+        let _suspension = subject.machine.suspend_health_checks().await;
         match running.part().await {
             Ok(parted) => {
                 subject.parted = Some(parted);

@@ -26,11 +26,21 @@ const SIGRTMAX: i32 = 64;
 pub(crate) struct HealthCheck {
     pub(crate) command: Vec<String>,
     pub(crate) interval: Duration,
-    /// The time from the start to the first check.
-    pub(crate) delay: Duration,
+    /// Until a check passes within this time after the start, `start_interval` applies.
+    pub(crate) start_period: Duration,
+    pub(crate) start_interval: Duration,
     pub(crate) timeout: Duration,
-    /// The time after which Docker marks a container unhealthy if its check has never passed.
-    pub(crate) allowed: Duration,
+    /// The number of consecutive failures that make the container unhealthy.
+    pub(crate) retries: u32,
+}
+
+impl HealthCheck {
+    /// Returns the time after which Docker marks a container unhealthy if no check has passed.
+    pub(crate) fn allowed(&self) -> Duration {
+        self.interval
+            .saturating_mul(self.retries)
+            .saturating_add(self.start_period)
+    }
 }
 
 /// Builds the agent's plan for the container, or explains why the image cannot run.
@@ -125,9 +135,8 @@ pub(crate) fn check(container: &Container, image: &Config) -> Option<HealthCheck
         .filter(is_set)
         .or(image_check.and_then(|check| check.start_interval));
     (!command.is_empty()).then(|| HealthCheck {
-        delay: start_period
-            .filter(is_set)
-            .map_or(interval, |_| start_interval.unwrap_or(START_INTERVAL)),
+        start_period: start_period.unwrap_or_default(),
+        start_interval: start_interval.unwrap_or(START_INTERVAL),
         command: command.clone(),
         interval,
         timeout: own
@@ -135,9 +144,7 @@ pub(crate) fn check(container: &Container, image: &Config) -> Option<HealthCheck
             .filter(is_set)
             .or(image_check.and_then(|check| check.timeout))
             .unwrap_or(CHECK_TIMEOUT),
-        allowed: interval
-            .saturating_mul(retries.unwrap_or(CHECK_RETRIES))
-            .saturating_add(start_period.unwrap_or_default()),
+        retries: retries.unwrap_or(CHECK_RETRIES),
     })
 }
 

@@ -52,6 +52,8 @@ impl Machine {
     pub async fn report_crashes(&self) -> Option<BTreeSet<String>> {
         self.state.lock().reports_crashes = true;
         self.awake_agent().ok()?;
+        // The programs of a health check are not under test.
+        let _suspension = self.suspend_health_checks().await;
         let command = format!("{}; {LIST_PROGRAMS}", self.handler_installation());
         let listed = self.output_of(&command).await.ok()?.stdout;
         let listed = String::from_utf8_lossy(&listed);

@@ -64,7 +64,7 @@ use crate::{
 
 pub use self::{
     client_port::{ClientCut, ClientPort, Lost, PortState},
-    container::MachineContainer,
+    container::{MachineContainer, is_out_of_memory},
     crash_reports::CrashReport,
     error::{MachineError, is_refused_fault},
     faults::{Clock, Disk, Errors, Guard, Hit},
@@ -298,8 +298,10 @@ impl Machine {
         self.state.lock().connection = Some(AgentConnection {
             _tasks: tasks,
             monitor_events: running.monitor_events(),
+            health_monitor: JoinSet::new(),
             agent,
         });
+        self.start_health_monitor();
     }
 
     /// Withdraws the agent of a machine that stops.

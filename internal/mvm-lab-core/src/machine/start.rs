@@ -363,6 +363,7 @@ impl Machine {
         way: StartMethod,
         began: Instant,
     ) {
+        self.reset_health();
         self.connect_agent(&running);
         qemu.attach(running);
         self.set_suspension(Suspension::None);

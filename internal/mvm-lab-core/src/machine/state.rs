@@ -61,6 +61,8 @@ impl RuntimeState {
 pub(super) struct AgentConnection {
     /// Serve the shared folder and watch for disk errors.
     pub(super) _tasks: JoinSet<()>,
+    /// Empty without a health check, and while checks are suspended.
+    pub(super) health_monitor: JoinSet<()>,
     pub(super) agent: Agent,
     /// QEMU's events since the last [`Machine::check_emulator`].
     pub(super) monitor_events: broadcast::Receiver<QmpEvent>,

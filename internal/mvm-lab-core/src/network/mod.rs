@@ -234,6 +234,14 @@ impl Network {
         ports.map(|place| switch.reattach(place.port)).collect()
     }
 
+    /// Ends the connections of a machine's interfaces, as the exit of its QEMU would.
+    pub(crate) fn disconnect(&self, machine: &str) {
+        for place in self.ports_of(machine) {
+            // It fails only if the switch has stopped.
+            let _ = self.switch().detach(place.port);
+        }
+    }
+
     /// Attaches the switch's ends of existing connections to a machine's ports.
     pub(crate) fn adopt(&self, machine: &str, ends: Vec<OwnedFd>) -> Result<(), AttachError> {
         let switch = self.switch();

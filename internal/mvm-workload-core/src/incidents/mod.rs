@@ -67,9 +67,9 @@ impl IncidentKind {
     pub(crate) const fn remedy(self) -> Option<&'static str> {
         match self {
             Self::Crash | Self::Exit | Self::Panic | Self::ForbiddenLog => None,
-            Self::OutOfMemory => {
-                Some("raise memory_mib of this machine, or adjust the memory limits of its servers")
-            }
+            Self::OutOfMemory => Some(
+                "raise memory_mib of this machine (or use --memory-mib), or adjust the memory limits of its servers",
+            ),
             Self::Kernel => Some(
                 "its console log has the details; if it happens again, use another guest kernel",
             ),

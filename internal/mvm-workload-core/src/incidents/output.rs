@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use mvm_lab_core::ExitStatus;
+use mvm_lab_core::{ExitStatus, machine::is_out_of_memory};
 
 /// The number of lines kept of the end of the output, and of the beginning of a report.
 const LINES_KEPT: usize = 8;
@@ -24,16 +24,6 @@ const CRASH_SIGNALS: [(i32, &str); 7] = [
     (8, "SIGFPE"),
     (11, "SIGSEGV"),
     (31, "SIGSYS"),
-];
-/// The words of runtimes for a failed allocation, in lower case.
-const OUT_OF_MEMORY: [&str; 7] = [
-    "out of memory",
-    "cannot allocate memory",
-    "memory allocation of ",
-    "std::bad_alloc",
-    "java.lang.outofmemoryerror",
-    "insufficient memory for the java",
-    "_alloc: cannot allocate",
 ];
 
 /// The reason why a process ended.
@@ -205,11 +195,6 @@ pub(super) fn is_panic(line: &str) -> bool {
     line.contains("panicked at ")
         || line.contains(": panic serving ")
         || line.starts_with("panic: ")
-}
-
-fn is_out_of_memory(line: &str) -> bool {
-    let lower = line.to_lowercase();
-    line.starts_with("MemoryError") || OUT_OF_MEMORY.iter().any(|words| lower.contains(words))
 }
 
 /// Returns the signal that ended a process, or the child of a wrapper.

@@ -14,6 +14,7 @@ use mvm_text::{counted, duration::show};
 use super::{
     cluster::RunningCluster,
     downgrade_to_unknown,
+    health::HealthBaseline,
     ports::failed_service,
     recovery::{PhaseError, Recovery, describe, overload},
     status::{with_status, with_wait_status},
@@ -114,6 +115,7 @@ impl<'a> RunPhases<'a> {
     #[boxed]
     pub(super) async fn run(&mut self) -> Result<(), PhaseError> {
         let run = self.run;
+        let baseline = HealthBaseline::take(run, self.spec).await;
         run.step("start the clients", self.start_clients()).await?;
         let mut ended = Ok(());
         let faults = async {
@@ -146,7 +148,12 @@ impl<'a> RunPhases<'a> {
             ended = ended.and(recovered);
         }
         let read = run.step("final reads", self.read_all(ended.is_ok())).await;
-        ended.and(read.map_err(PhaseError::from))
+        ended.and(read.map_err(PhaseError::from))?;
+        if is_decided(&self.pool.state()) {
+            return Ok(());
+        }
+        // Last, so that clients no longer keep the machines busy.
+        baseline.confirm(&self.recovery).await
     }
 
     async fn start_clients(&mut self) -> Outcome {

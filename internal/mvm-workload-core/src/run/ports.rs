@@ -47,14 +47,7 @@ pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
         format!("waiting up to {allowed} for port {port} of {machines}{seen}")
     };
     with_logged_status(run, text, try_join_all(started)).await?;
-    // A server may listen long before its cluster can fail over. A script has waited for what it
-    // needs.
-    let checked = spec
-        .servers(run)
-        .into_iter()
-        .filter(|machine| machine.has_health_check() && !spec.request.has_script);
-    try_join_all(checked.map(|machine| machine.wait_until_healthy())).await?;
-    Ok(())
+    super::health::prepare(run, spec).await
 }
 
 pub(super) async fn start_if_off(machine: &Machine) -> Outcome {

@@ -25,7 +25,7 @@ use crate::{
 /// twice the longest restart.
 const DECIDED_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts to start servers that have ended.
-const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time of a recovery, clients send one operation at a time. Reads that succeed would
 /// otherwise keep a server too busy to bring its replicas up to date.
 const FULL_LOAD_MAX: Duration = Duration::from_secs(20);
@@ -40,6 +40,8 @@ pub(super) enum PhaseError {
     NotRecovered(FailedRecovery),
     /// The system did not recover, and the host or a client may be the cause.
     Inconclusive(String),
+    /// The system served all final reads, but a health check failed without a clear cause.
+    HealthUnknown(String),
     /// The lab itself failed.
     Lab(Failure),
 }
@@ -55,7 +57,7 @@ impl PhaseError {
     pub(super) fn failure(&self) -> Failure {
         match self {
             PhaseError::NotRecovered(failed) => Failure::broken(&failed.why),
-            PhaseError::Inconclusive(why) => unknown(why),
+            PhaseError::Inconclusive(why) | PhaseError::HealthUnknown(why) => unknown(why),
             PhaseError::Lab(Failure { verdict, message }) => Failure {
                 verdict: *verdict,
                 message: message.clone(),

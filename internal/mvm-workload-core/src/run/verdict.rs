@@ -153,8 +153,11 @@ async fn check(pool: &ClientPool<'_>, ended: &Result<(), PhaseError>) -> CheckRe
         let mut state = pool.state();
         // If the lab or the host kept the system from recovering, what the final reads miss may
         // only be late.
-        let is_final =
-            state.has_read_all() && matches!(ended, Ok(()) | Err(PhaseError::NotRecovered(_)));
+        let is_final = state.has_read_all()
+            && matches!(
+                ended,
+                Ok(()) | Err(PhaseError::NotRecovered(_) | PhaseError::HealthUnknown(_))
+            );
         if is_final
             && state.checker.allows_late_reads()
             && let Err(error) = state.mark_final_reads()

@@ -6,7 +6,7 @@ use super::{Project, assert_has};
 
 const SMALL: &str = "x-mvm-ci: { memory_mib: 256 }\n";
 
-fn project(services: &str) -> Project {
+pub(super) fn project(services: &str) -> Project {
     let project = Project::new(&json!({}));
     project.write("compose.yaml", &format!("{SMALL}{services}"));
     project

@@ -2,6 +2,7 @@
 
 mod compose;
 mod deterministic;
+mod health;
 mod jobs;
 mod machines;
 mod public_network;

@@ -1,14 +1,20 @@
-//! The container of a machine: its start and its readiness. Images and plans are in
+//! The container of a machine: its start and its health. Images and plans are in
 //! [`crate::container`].
 
+mod health;
+mod health_monitor;
 mod readiness;
+mod shortage;
 mod start;
 mod stopwatch;
 mod volumes;
 
 use std::{
     net::IpAddr,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use mvm_agent::{
@@ -16,11 +22,15 @@ use mvm_agent::{
     client::{Identity, Interface},
     container::RESOLVER,
 };
+use mvm_clock::Watched;
 use mvm_machine_core::data_disk::DataDisk;
 use mvm_oci::Image;
 use mvm_topology::Container;
-use tokio::sync::Mutex;
 
+use self::health::Health;
+use crate::container::plan::{self, HealthCheck};
+
+pub use self::shortage::is_out_of_memory;
 pub(crate) use self::{readiness::Readiness, start::DependencyWait};
 
 /// Returns the entry of an identity that frees the name `eth0`, which an interface that leads
@@ -41,11 +51,10 @@ pub struct MachineContainer {
     /// The settings from the topology.
     pub config: Container,
     image: Arc<Image>,
-    /// Whether it became healthy after its last start, once a dependent has waited for that. Locked
-    /// during the wait.
-    became_healthy: Mutex<Option<bool>>,
-    /// Whether its health check has run since its last start.
-    was_checked: AtomicBool,
+    health: Arc<Watched<Health>>,
+    /// Whether it had no port when its dependents first found it healthy. Such a service may only
+    /// prepare files for them, and then exit.
+    is_preparatory: AtomicBool,
 }
 
 impl MachineContainer {
@@ -53,9 +62,18 @@ impl MachineContainer {
         MachineContainer {
             config,
             image,
-            became_healthy: Mutex::default(),
-            was_checked: AtomicBool::default(),
+            health: Arc::default(),
+            is_preparatory: AtomicBool::default(),
         }
+    }
+
+    /// A job's command is no server, so the check of its image does not apply.
+    fn health_check(&self) -> Option<HealthCheck> {
+        plan::check(&self.config, &self.image.config).filter(|_| !self.config.is_sandbox)
+    }
+
+    fn is_preparatory(&self) -> bool {
+        self.is_preparatory.load(Relaxed)
     }
 
     /// Returns the user that the image names, which is empty for root.

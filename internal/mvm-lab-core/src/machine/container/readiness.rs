@@ -1,21 +1,22 @@
 //! Waits until a container is healthy, has completed, or, without a health check, has shown that it
 //! stays up.
 
-use std::{fmt, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{fmt, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
     client::{AgentError, ExitStatus},
     container::{PID_FILE, Restart},
 };
-use mvm_clock::sleep;
+use mvm_clock::{Watched, sleep, timeout};
 use mvm_machine_core::status::Status;
 use mvm_text::duration::show;
-use mvm_topology::{Container, Hook};
+use mvm_topology::Container;
 
 use super::{
     MachineContainer,
-    stopwatch::{SLOWDOWN, Stopwatch},
+    health::{Health, HealthStatus},
+    stopwatch::Stopwatch,
 };
 use crate::{
     container::plan::{self, HealthCheck},
@@ -28,8 +29,6 @@ use crate::{
 
 /// The minimum time to become healthy, regardless of the check's settings.
 const HEALTHY_TIMEOUT_MIN: Duration = Duration::from_secs(30);
-/// The longest pause between two health checks.
-const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(300);
 /// Without a health check, a container must stay up for this long once it listens, or for this long
 /// if it does not.
@@ -42,7 +41,7 @@ const LINES_SHOWN: usize = 15;
 const TABLE_BYTES_MAX: u64 = 16 << 20;
 /// The state of a socket that listens, in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
-const WAIT: &str = "wait for the container of";
+pub(super) const WAIT: &str = "wait for the container of";
 
 /// The strongest evidence that a container works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +67,31 @@ impl fmt::Display for Readiness {
     }
 }
 
+/// The evidence that ends a wait for a health check.
+#[derive(Clone, Copy)]
+pub(super) enum HealthProof {
+    /// The status is healthy, as Docker would show it.
+    Status,
+    /// A check passes that began during the wait, which may last for at least this time.
+    NewCheck(Duration),
+}
+
+/// Makes checks more frequent until it is dropped.
+struct HealthWaiter<'h>(&'h Watched<Health>);
+
+impl HealthWaiter<'_> {
+    fn new(health: &Watched<Health>) -> HealthWaiter<'_> {
+        health.modify(|health| health.waiters += 1);
+        HealthWaiter(health)
+    }
+}
+
+impl Drop for HealthWaiter<'_> {
+    fn drop(&mut self) {
+        self.0.modify(|health| health.waiters -= 1);
+    }
+}
+
 impl Machine {
     /// Waits until the machine's container is healthy, or has exited with 0 if it may. Without a
     /// health check, it must stay up.
@@ -85,9 +109,55 @@ impl Machine {
     pub fn has_health_check(&self) -> bool {
         self.container
             .as_ref()
-            .is_some_and(|MachineContainer { config, image, .. }| {
-                plan::check(config, &image.config).is_some()
-            })
+            .is_some_and(|container| container.health_check().is_some())
+    }
+
+    /// Runs the health check of a container that was ready before, at once and until it passes.
+    /// `allowed` may extend the check's own time limit. Does nothing without a check.
+    ///
+    /// # Errors
+    ///
+    /// As [`Machine::wait_until_healthy`].
+    #[boxed]
+    pub async fn confirm_health(&self, allowed: Duration) -> Result<(), MachineError> {
+        let container = self.contained()?;
+        let Some(check) = container.health_check() else {
+            return Ok(());
+        };
+        container
+            .health
+            .modify(|health| health.requested = health.begun + 1);
+        self.wait_for_check(&check, HealthProof::NewCheck(allowed), false)
+            .await
+            .map(drop)
+    }
+
+    /// Runs the container's health check once, and returns whether there is one and it passes.
+    #[boxed]
+    pub async fn passes_health_check(&self) -> bool {
+        let Some(container) = self.container.as_ref().filter(|_| self.has_health_check()) else {
+            return false;
+        };
+        let number = container.health.get().begun + 1;
+        container.health.modify(|health| health.requested = number);
+        let Ok(pid @ Some(_)) = self.entrypoint_pid().await else {
+            return false;
+        };
+        while self.entrypoint_pid().await.is_ok_and(|now| now == pid) {
+            let ended = container
+                .health
+                .wait_for(|health| health.entrypoint.ended >= number);
+            if let Ok(health) = timeout(POLL_INTERVAL, ended).await {
+                return health.entrypoint.passed >= number;
+            }
+        }
+        false
+    }
+
+    /// Returns whether the container's status is healthy, as of its last checks.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let status = |container: &MachineContainer| container.health.get().entrypoint.status;
+        self.container.as_ref().map(status) == Some(HealthStatus::Healthy)
     }
 
     /// `earlier` is what the container had reached before its machine started again. It must reach
@@ -96,8 +166,8 @@ impl Machine {
         &self,
         earlier: Option<Readiness>,
     ) -> Result<Readiness, MachineError> {
-        let MachineContainer { config, image, .. } = self.contained()?;
-        let check = plan::check(config, &image.config);
+        let container = self.contained()?;
+        let (config, check) = (&container.config, container.health_check());
         if config.is_one_shot || earlier == Some(Readiness::Completed) {
             return self
                 .wait_until_completed()
@@ -109,7 +179,11 @@ impl Machine {
         };
         // A one-shot service often has the image of a server, and with it the server's check.
         let readiness = self
-            .wait_for_check(&check, earlier.is_none() && config.may_complete())
+            .wait_for_check(
+                &check,
+                HealthProof::NewCheck(Duration::ZERO),
+                earlier.is_none() && config.may_complete(),
+            )
             .await?;
         // One passed check proves little if the entrypoint keeps restarting.
         if readiness == Readiness::Healthy && config.options.restart != Restart::Never {
@@ -135,73 +209,57 @@ impl Machine {
     pub(super) async fn wait_for_check(
         &self,
         check: &HealthCheck,
+        proof: HealthProof,
         may_complete: bool,
     ) -> Result<Readiness, MachineError> {
         let _status = Status::new(format_args!(
             "waiting for {} to become healthy",
             self.name()
         ));
-        let machines = self.common.machines();
-        let own = machines
-            .iter()
-            .filter(|machine| machine.name() == self.name())
-            .cloned()
-            .collect();
-        // Checks are paced by this machine alone, and the time limit by all, since it may be
-        // waiting for others.
-        let (mut pace, mut watch) = (Stopwatch::start(own), Stopwatch::start(machines));
-        let hook = Hook {
-            command: check.command.clone(),
-            ..Hook::default()
+        let health = &self.contained()?.health;
+        let (_waiter, begun) = (HealthWaiter::new(health), health.get().begun);
+        let (stale, allowed) = match proof {
+            HealthProof::Status => (0, check.allowed()),
+            HealthProof::NewCheck(allowed) => (begun, check.allowed().max(allowed)),
         };
-        let pause = check.interval.min(CHECK_PAUSE_MAX);
-        // The first check is as late as Docker's. An earlier one might meet a temporary server that
-        // only initialises the data.
-        let was_checked = &self.contained()?.was_checked;
-        let mut due = if was_checked.load(Relaxed) {
-            Duration::ZERO
-        } else {
-            check.delay
-        };
-        let mut seen = "its entrypoint keeps exiting".to_owned();
+        // All machines extend the time limit, since this one may be waiting for others.
+        let mut watch = Stopwatch::start(self.common.machines());
+        let mut at_limit = None;
         while !self.has_completed(may_complete).await? {
-            let is_last = watch.read() > check.allowed.max(HEALTHY_TIMEOUT_MIN);
-            if (pace.read() >= due || is_last) && self.entrypoint_pid().await?.is_some() {
-                let allowed = check
-                    .timeout
-                    .max(HEALTHY_TIMEOUT_MIN)
-                    .saturating_mul(SLOWDOWN);
-                let mut probe = std::pin::pin!(self.run_in_container(&hook, allowed));
-                let limit = pace
-                    .read()
-                    .saturating_add(check.timeout.max(LISTENING_UPTIME));
-                let output = loop {
-                    tokio::select! {
-                        biased;
-                        output = &mut probe => break Some(output?),
-                        () = sleep(POLL_INTERVAL) => watch.read(),
-                    };
-                    if pace.read() > limit {
-                        break None;
+            let pid = self.entrypoint_pid().await?;
+            let seen = health.get().entrypoint;
+            if seen.pid == pid && seen.status == HealthStatus::Healthy && seen.passed > stale {
+                return Ok(Readiness::Healthy);
+            }
+            // One more check may end after the limit, unless the entrypoint ends first.
+            let progress = (pid, seen.ended);
+            if watch.read() > allowed.max(HEALTHY_TIMEOUT_MIN)
+                && (pid.is_none() || *at_limit.get_or_insert(progress) != progress)
+            {
+                let goal = match seen.status {
+                    HealthStatus::Starting => "become healthy",
+                    HealthStatus::Healthy | HealthStatus::Unhealthy => "become healthy again",
+                };
+                return Err(match seen.failure {
+                    Some(failure) if failure.was_starved => {
+                        let why = format!(
+                            "{}, but its machine lacked processor time; use a quieter host, more cpus, or a longer timeout",
+                            failure.description
+                        );
+                        self.unless_too_small(self.impossible(WAIT, why)).await
                     }
-                };
-                was_checked.store(true, Relaxed);
-                seen = match output {
-                    Some(output) if output.success() => return Ok(Readiness::Healthy),
-                    Some(output) => self
-                        .command_error(&shell_line(&check.command), &output)
-                        .to_string(),
-                    None => format!(
-                        "its health check did not end within {}",
-                        show(check.timeout)
-                    ),
-                };
-                due = pace.read() + pause;
+                    Some(failure) => self.timeout_error(&watch, goal, &failure.description).await,
+                    None if seen.pid == pid && seen.status == HealthStatus::Healthy => {
+                        return Ok(Readiness::Healthy);
+                    }
+                    None => {
+                        self.timeout_error(&watch, goal, "its entrypoint keeps exiting")
+                            .await
+                    }
+                });
             }
-            if is_last {
-                return Err(self.timeout_error(&watch, "become healthy", &seen).await);
-            }
-            sleep(POLL_INTERVAL).await;
+            let ended = health.wait_for(|health| health.entrypoint.ended != seen.ended);
+            let _ = timeout(POLL_INTERVAL, ended).await;
         }
         Ok(Readiness::Completed)
     }
@@ -269,13 +327,14 @@ impl Machine {
     }
 
     /// Returns whether the entrypoint has exited with 0. Any other end is an error, and that one
-    /// too unless it `may`.
+    /// too unless it `may` or the container is preparatory.
     ///
     /// # Errors
     ///
     /// Also if the machine is off.
     pub async fn has_completed(&self, may: bool) -> Result<bool, MachineError> {
-        let MachineContainer { config, image, .. } = self.contained()?;
+        let container @ MachineContainer { config, image, .. } = self.contained()?;
+        let may = may || container.is_preparatory();
         self.awake_agent()?;
         let how = match self.service_ended(Container::SERVICE).await {
             None if self.services.contains(Container::SERVICE).await => {
@@ -300,7 +359,7 @@ impl Machine {
             how: format!("ended: {how}"),
             output: self.last_output(),
         };
-        Err(self.unless_out_of_memory(error).await)
+        Err(self.unless_too_small(error).await)
     }
 
     async fn timeout_error(&self, watch: &Stopwatch, goal: &str, seen: &str) -> MachineError {
@@ -310,7 +369,7 @@ impl Machine {
                 "it did not {goal} within {:.0}, but machines were busy for most of that time, so it may only be slow: {observation}",
                 show(elapsed)
             );
-            return self.impossible(WAIT, why);
+            return self.unless_too_small(self.impossible(WAIT, why)).await;
         }
         let source = WaitError {
             condition: format!("the container {goal}"),
@@ -318,28 +377,11 @@ impl Machine {
             allowed: elapsed,
             observation,
         };
-        self.unless_out_of_memory(MachineError::Wait {
+        self.unless_too_small(MachineError::Wait {
             machine: self.name().to_owned(),
             source,
         })
         .await
-    }
-
-    /// The size of a machine is often our default, so a lack of memory is no fault of the software.
-    /// Nor is a machine that is gone.
-    async fn unless_out_of_memory(&self, error: MachineError) -> MachineError {
-        match self.read_file("/proc/vmstat").await {
-            Err(lost) => lost,
-            Ok(Some(counts))
-                if counts
-                    .lines()
-                    .any(|line| line.starts_with("oom_kill ") && line != "oom_kill 0") =>
-            {
-                let mib = self.member.config.memory_mib;
-                self.impossible(WAIT, format!("it ran out of its {mib} MiB of memory; give it a larger memory_mib\n  {error}"))
-            }
-            Ok(_) => error,
-        }
     }
 
     /// Returns the end of the entrypoint's log, as the end of a message.
@@ -395,7 +437,10 @@ impl Machine {
         Ok(ports)
     }
 
-    async fn read_file(&self, path: &str) -> Result<Option<String>, MachineError> {
+    pub(in crate::machine) async fn read_file(
+        &self,
+        path: &str,
+    ) -> Result<Option<String>, MachineError> {
         match self.awake_agent()?.download(path, TABLE_BYTES_MAX).await {
             Ok((content, _)) => Ok(Some(String::from_utf8_lossy(&content).into_owned())),
             Err(AgentError::Guest { .. }) => Ok(None),

@@ -14,13 +14,13 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_agent::{
     client::{Event as CommandEvent, Output},
-    container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP},
+    container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP, TOOLS},
 };
 use mvm_clock::{Instant, on_host, sleep};
 use mvm_topology::{Condition, Container, Content, Hook, Mount, hosts, shared_names};
 use tokio::sync::mpsc;
 
-use super::MachineContainer;
+use super::{MachineContainer, readiness::HealthProof};
 use crate::{
     container::{archive, failure_message, plan},
     event::Event,
@@ -89,20 +89,9 @@ impl Machine {
         was_on: bool,
         ordering: DependencyWait,
     ) -> Result<(), MachineError> {
-        let Some(MachineContainer {
-            config,
-            image,
-            became_healthy,
-            was_checked,
-        }) = &self.container
-        else {
+        let Some(MachineContainer { config, image, .. }) = &self.container else {
             return Ok(());
         };
-        was_checked.store(false, Relaxed);
-        // A dependent that holds the lock waits for this start.
-        if let Ok(mut became_healthy) = became_healthy.try_lock() {
-            *became_healthy = None;
-        }
         let plan = plan::plan(&self.member.config, config, &image.config)
             .map_err(|why| self.impossible(START, why))?;
         let plan = Plan {
@@ -254,7 +243,8 @@ impl Machine {
         for hook in config.post_start.iter().filter(|_| !was_on) {
             let output = self.run_in_container(hook, STEP_TIMEOUT).await?;
             if !output.success() {
-                return Err(self.command_error(&shell_line(&hook.command), &output));
+                let error = self.command_error(&shell_line(&hook.command), &output);
+                return Err(self.unless_too_small(error).await);
             }
         }
         Ok(())
@@ -331,24 +321,46 @@ impl Machine {
             Condition::Started => Ok(()),
             Condition::Completed => other.wait_until_completed().await,
             Condition::Healthy => {
-                let Some(check) = plan::check(&container.config, &container.image.config) else {
+                let Some(check) = container.health_check() else {
                     return Err(self.impossible(
                         START,
                         format!("it waits for {name} to be healthy, which has no health check"),
                     ));
                 };
-                let mut became_healthy = container.became_healthy.lock().await;
-                match *became_healthy {
-                    Some(true) => Ok(()),
-                    Some(false) if was_on => Err(other.off()),
-                    Some(false) | None => {
-                        let waited = other.wait_for_check(&check, false).await;
-                        *became_healthy = Some(waited.is_ok());
-                        waited.map(drop)
-                    }
+                other
+                    .wait_for_check(&check, HealthProof::Status, false)
+                    .await?;
+                if !was_on && container.config.ports.is_empty() {
+                    let has_no_port = other.listening_ports().await?.is_empty();
+                    container.is_preparatory.store(has_no_port, Relaxed);
                 }
+                Ok(())
             }
         }
+    }
+
+    /// Flushes all that a container has written, unless its set-up is under test. Entrypoints and
+    /// hooks rarely flush what they create only once. A machine that cannot write is left alone.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is lost, or the flush does not end.
+    #[boxed]
+    pub async fn flush_first_start(&self) -> Result<(), MachineError> {
+        let skips = self
+            .container
+            .as_ref()
+            .is_none_or(|own| own.config.skips_flush);
+        if skips || self.awake_agent().is_err() || self.has_stalled_disk() {
+            return Ok(());
+        }
+        let command = format!("{TOOLS}/sync");
+        if self.run(&command).await.is_ok() {
+            return Ok(());
+        }
+        // A command is killed if the entrypoint ends meanwhile.
+        let output = self.execute_within(&command, STEP_TIMEOUT).await?;
+        self.require_success(&command, output).map(drop)
     }
 
     /// Stops the entrypoint with its stop signal, before a shutdown ends all other processes.
@@ -366,6 +378,20 @@ impl Machine {
         hook: &Hook,
         allowed: Duration,
     ) -> Result<Output, MachineError> {
+        let process = self.exec_argument(hook)?;
+        let command = self
+            .awake_agent()?
+            .command(AGENT)
+            .args([MODE, EXEC, &process]);
+        command
+            .timeout(allowed)
+            .output()
+            .await
+            .map_err(|source| self.agent_error(source))
+    }
+
+    /// Describes a command for the agent's [`EXEC`].
+    pub(super) fn exec_argument(&self, hook: &Hook) -> Result<String, MachineError> {
         let MachineContainer { config, image, .. } = self.contained()?;
         let entrypoint = plan::plan(&self.member.config, config, &image.config)
             .map_err(|why| self.impossible(START, why))?
@@ -380,16 +406,7 @@ impl Machine {
                 .map_or(entrypoint.directory, plan::absolute),
             groups: entrypoint.groups,
         };
-        let process = serde_json::to_string(&process).expect("processes serialize");
-        let command = self
-            .awake_agent()?
-            .command(AGENT)
-            .args([MODE, EXEC, &process]);
-        command
-            .timeout(allowed)
-            .output()
-            .await
-            .map_err(|source| self.agent_error(source))
+        Ok(serde_json::to_string(&process).expect("processes serialize"))
     }
 
     pub(crate) fn contained(&self) -> Result<&MachineContainer, MachineError> {

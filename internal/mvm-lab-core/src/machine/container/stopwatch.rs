@@ -1,36 +1,53 @@
 //! Measures waits for containers, so that the times of images and compose files also hold under
 //! emulation and on a busy host.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use mvm_clock::Instant;
-use mvm_machine_core::machine::Running;
+use mvm_machine_core::{accelerator::Accelerator, machine::Running};
 
-use crate::machine::Machine;
+use crate::{
+    machine::Machine,
+    scheduler_times::{self, SchedulerTimes},
+};
 
 /// An emulated program takes ten times as long or more.
-pub(super) const SLOWDOWN: u32 = 10;
+const SLOWDOWN: u32 = 10;
+/// Callers read more often than this, unless the host is suspended or a guest does not respond.
+const GAP_MAX: Duration = Duration::from_secs(2);
 
-/// Counts time in full while machines are idle, and a tenth of it while one of them wants a
-/// processor or is starting.
+/// Counts a tenth of the time while a machine starts, waits for a processor of the host, or
+/// computes under emulation. All other time counts in full.
 pub(super) struct Stopwatch {
-    machines: Vec<Arc<Machine>>,
+    machines: Vec<Weak<Machine>>,
+    is_emulated: bool,
     began: Instant,
     read: Instant,
     counted: Duration,
-    /// For how long each thread of the machines has run or waited to run.
-    wanted: BTreeMap<PathBuf, Duration>,
+    /// The part of `counted` in which no machine wanted a processor.
+    idle: Duration,
+    threads: BTreeMap<PathBuf, SchedulerTimes>,
 }
 
 impl Stopwatch {
-    pub(super) fn start(machines: Vec<Arc<Machine>>) -> Stopwatch {
-        let now = Instant::now();
+    pub(super) fn start(machines: impl IntoIterator<Item = Arc<Machine>>) -> Stopwatch {
+        let (now, machines) = (Instant::now(), Vec::from_iter(machines));
+        let has_kvm = |machine: &Arc<Machine>| {
+            machine.common.environment.accelerator.accelerator == Accelerator::Kvm
+        };
         Stopwatch {
-            machines,
+            is_emulated: !machines.iter().any(has_kvm),
+            machines: machines.iter().map(Arc::downgrade).collect(),
             began: now,
             read: now,
             counted: Duration::ZERO,
-            wanted: BTreeMap::new(),
+            idle: Duration::ZERO,
+            threads: BTreeMap::new(),
         }
     }
 
@@ -38,60 +55,70 @@ impl Stopwatch {
     pub(super) fn read(&mut self) -> Duration {
         let passed = self.read.elapsed();
         self.read += passed;
-        let (mut busy, mut wanted) = (Duration::ZERO, BTreeMap::new());
-        for machine in &self.machines {
-            if let Some(time) = machine.virtual_processor_time() {
-                wanted.insert(machine.name().into(), time);
+        let (mut waited, mut threads) = (passed.saturating_sub(GAP_MAX), BTreeMap::new());
+        for machine in self.machines.iter().filter_map(Weak::upgrade) {
+            if let Some(ran) = machine.virtual_processor_time() {
+                let waited = Duration::ZERO;
+                threads.insert(machine.name().into(), SchedulerTimes { ran, waited });
                 continue;
             }
-            match machine.try_qemu() {
-                Some(qemu) => {
-                    wanted.extend(
-                        qemu.running()
-                            .map(Running::pid)
-                            .into_iter()
-                            .flat_map(threads),
-                    );
-                }
-                None => busy = passed,
+            match machine
+                .try_qemu()
+                .map(|qemu| qemu.running().map(Running::pid))
+            {
+                Some(pid) => threads.extend(pid.into_iter().flat_map(scheduler_times::of_threads)),
+                None => waited = passed,
             }
         }
-        for (thread, total) in &wanted {
-            busy = busy.max(
-                self.wanted
-                    .get(thread)
-                    .map_or(passed, |before| total.saturating_sub(*before)),
-            );
+        let mut busy = waited;
+        for (thread, now) in &threads {
+            let before = self.threads.get(thread).copied().unwrap_or_default();
+            let own = now.waited.saturating_sub(before.waited);
+            waited = waited.max(own);
+            busy = busy.max(own + now.ran.saturating_sub(before.ran));
         }
-        self.wanted = wanted;
-        let busy = busy.min(passed);
-        self.counted += passed - busy + busy / SLOWDOWN;
+        self.threads = threads;
+        self.count(passed, busy.min(passed), waited.min(passed));
         self.counted
+    }
+
+    /// Machines wanted a processor for the time `busy`, and had none for its part `waited`.
+    fn count(&mut self, passed: Duration, busy: Duration, waited: Duration) {
+        let slow = if self.is_emulated { busy } else { waited };
+        self.counted += passed - slow + slow / SLOWDOWN;
+        self.idle += passed - busy;
     }
 
     pub(super) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// Returns whether machines were busy for most of the time, so that more time might have
-    /// helped.
+    /// Returns whether machines were busy for over a third of the time that counts, so that more
+    /// time might have helped.
     pub(super) fn was_mostly_busy(&self) -> bool {
-        self.elapsed() > 4 * self.counted
+        3 * self.idle < 2 * self.counted
     }
 }
 
-/// A kernel without scheduler statistics lists none.
-fn threads(pid: u32) -> impl Iterator<Item = (PathBuf, Duration)> {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    threads.filter_map(|thread| {
-        let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        let times = statistics
-            .split(' ')
-            .take(2)
-            .map(|nanoseconds| nanoseconds.parse().ok().map(Duration::from_nanos));
-        Some((thread.path(), times.sum::<Option<Duration>>()?))
-    })
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn computing_counts_in_full_only_under_kvm() {
+        for (is_emulated, busy, waited, expected) in [
+            (true, 0, 0, (100, false)),
+            (true, 50, 0, (55, false)),
+            (true, 100, 0, (10, true)),
+            (false, 20, 0, (100, false)),
+            (false, 100, 0, (100, true)),
+            (false, 100, 90, (19, true)),
+        ] {
+            let mut watch = Stopwatch::start([]);
+            watch.is_emulated = is_emulated;
+            let [passed, busy, waited] = [100, busy, waited].map(Duration::from_secs);
+            watch.count(passed, busy, waited);
+            assert_eq!((watch.counted.as_secs(), watch.was_mostly_busy()), expected);
+        }
+    }
 }

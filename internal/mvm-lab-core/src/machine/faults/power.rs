@@ -1,14 +1,17 @@
 //! Machines that crash, or lose their power at one instant.
 //!
 //! The disks are cut off first, and then QEMU is killed. Asking QEMU to stop or quit would flush
-//! all disks.
+//! all disks. In between, the guest is asked for its dirty pages, so that counting them does not
+//! delay the cut.
 
 use std::{
     fs::OpenOptions,
     io::{self, Write},
+    time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
+use futures_util::future::join_all;
 use mvm_disk::{Cut, DiskId, PowerLoss, Server};
 use mvm_fault_core::{Fault, FaultId};
 use serde::Serialize;
@@ -19,6 +22,9 @@ use crate::{
     ledger,
     machine::{Machine, MachineError, QemuGuard},
 };
+
+/// The time for a guest to count its dirty pages, which usually takes milliseconds.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A line of the run folder's record.
 #[derive(Serialize)]
@@ -36,7 +42,101 @@ struct PowerLossTarget<'a> {
     qemu: QemuGuard<'a>,
 }
 
+/// The losses of a machine.
+#[derive(Clone, Copy, Default)]
+struct Losses {
+    /// The writes in the caches of its disks, and those of them that are lost or torn.
+    unflushed: usize,
+    lost: usize,
+    /// The file data that the guest had not written yet, if it was counted.
+    dirty_kib: Option<u64>,
+}
+
+impl Losses {
+    /// Never claims that nothing is lost: no count has the open transaction of a file system.
+    fn description(self) -> String {
+        let disks = match self.unflushed {
+            0 => "the disk cache was empty".to_owned(),
+            all => format!("{} of {all} unflushed writes are lost or torn", self.lost),
+        };
+        match self.dirty_kib {
+            Some(0) => format!("{disks}; the guest had no dirty pages"),
+            Some(kib) => format!("{disks}; {kib} KiB of the guest's dirty pages are lost"),
+            None => format!("{disks}; any dirty pages of the guest are lost (not counted)"),
+        }
+    }
+}
+
+/// Kills the machines and records their losses when it is dropped, so that a cancelled call leaves
+/// no guest running without its disks.
+struct PendingPowerLoss<'s, 'm> {
+    subjects: &'s [PowerLossTarget<'m>],
+    id: FaultId,
+    writes: PowerLoss,
+    /// One for each subject, once the disks are cut off.
+    losses: Vec<Losses>,
+}
+
+impl PendingPowerLoss<'_, '_> {
+    async fn complete(mut self) -> Result<(), MachineError> {
+        self.losses = cut(self.subjects, self.writes)?;
+        let machines = Vec::from_iter(self.subjects.iter().map(|subject| subject.machine));
+        // Such a power loss races with the replication of a write that was just acknowledged.
+        if self.writes == PowerLoss::Drop && machines.iter().any(|one| one.has_stalled_disk()) {
+            return Ok(());
+        }
+        // QEMU would notice a closed socket at a time that depends on the host.
+        if !mvm_clock::is_simulated() {
+            for machine in &machines {
+                machine.common.network.disconnect(machine.name());
+            }
+        }
+        let counts = machines
+            .iter()
+            .map(|machine| mvm_clock::timeout(COUNT_TIMEOUT, machine.dirty_kib()));
+        let counts = join_all(Vec::from_iter(counts)).await;
+        for (losses, count) in self.losses.iter_mut().zip(counts) {
+            losses.dirty_kib = count.ok().flatten();
+        }
+        Ok(())
+    }
+}
+
+impl Drop for PendingPowerLoss<'_, '_> {
+    fn drop(&mut self) {
+        for subject in self.subjects {
+            if let Some(running) = subject.qemu.running() {
+                running.kill();
+            }
+        }
+        let (id, writes) = (self.id, self.writes);
+        for (PowerLossTarget { machine, .. }, losses) in self.subjects.iter().zip(&self.losses) {
+            // Each machine has the fault until its own start.
+            let machines = vec![machine.name().to_owned()];
+            let fault = Fault::PowerLoss { machines, writes };
+            let words = format!("{}: {}", fault.description(), losses.description());
+            machine.push(&InjectedFault { id, fault }, vec![MachineSetting::Down]);
+            machine.record_fault(words, ledger::EventSubject::Lasting(id));
+        }
+        for subject in self.subjects {
+            subject.machine.disconnect_agent();
+        }
+    }
+}
+
 impl Machine {
+    /// Returns the size of the guest's pages that wait for a disk, unless it is paused or hangs.
+    async fn dirty_kib(&self) -> Option<u64> {
+        // Without this, the kernel's counts lag by up to a second.
+        self.read_file("/proc/sys/vm/stat_refresh").await.ok()??;
+        let meminfo = self.read_file("/proc/meminfo").await.ok()??;
+        let kib = |name: &str| {
+            let value = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+            value.split_ascii_whitespace().next()?.parse::<u64>().ok()
+        };
+        kib("Dirty:")?.checked_add(kib("Writeback:")?)
+    }
+
     /// Cuts the machine's power. The run's seed decides which unflushed writes survive, and a write
     /// may be torn. Does nothing if the machine is off.
     ///
@@ -110,16 +210,14 @@ pub(super) async fn lose_power(
     if subjects.is_empty() {
         return Err(machines[0].off());
     }
-    let cut = cut(&subjects, id, writes);
-    for subject in &subjects {
-        if let Some(running) = subject.qemu.running() {
-            running.kill();
-        }
-    }
+    let pending = PendingPowerLoss {
+        subjects: &subjects,
+        id,
+        writes,
+        losses: Vec::new(),
+    };
+    let cut = pending.complete().await;
     // All of them are off now. Cleaning up after each takes a moment.
-    for subject in &subjects {
-        subject.machine.disconnect_agent();
-    }
     for PowerLossTarget { machine, mut qemu } in subjects {
         if machine.kill_machine(&mut qemu).await {
             machine.record_state(MachineState::Crashed);
@@ -128,12 +226,8 @@ pub(super) async fn lose_power(
     cut
 }
 
-/// Cuts the disks off, and records each machine's lost writes.
-fn cut(
-    subjects: &[PowerLossTarget<'_>],
-    id: FaultId,
-    writes: PowerLoss,
-) -> Result<(), MachineError> {
+/// Cuts the disks off, and returns each machine's lost writes.
+fn cut(subjects: &[PowerLossTarget<'_>], writes: PowerLoss) -> Result<Vec<Losses>, MachineError> {
     let mut disks = Vec::new();
     for PowerLossTarget { machine, .. } in subjects {
         let own = machine.private_disks().into_iter();
@@ -154,23 +248,12 @@ fn cut(
         .map(|(machine, _)| *machine)
         .zip(cuts)
         .collect();
-    for PowerLossTarget { machine, .. } in subjects {
-        let own = cuts.iter().filter(|(of, _)| std::ptr::eq(*of, *machine));
-        let (mut lost, mut unflushed) = (0, 0);
-        for (_, cut) in own {
-            lost += cut.lost();
-            unflushed += cut.writes.len();
+    let mut all = vec![Losses::default(); subjects.len()];
+    for (PowerLossTarget { machine, .. }, losses) in subjects.iter().zip(&mut all) {
+        for (_, cut) in cuts.iter().filter(|(of, _)| std::ptr::eq(*of, *machine)) {
+            losses.lost += cut.lost();
+            losses.unflushed += cut.writes.len();
         }
-        // Each machine has the fault until its own start.
-        let machines = vec![machine.name().to_owned()];
-        let fault = Fault::PowerLoss { machines, writes };
-        let effect = match unflushed {
-            0 => "no unflushed writes".to_owned(),
-            _ => format!("{lost} of {unflushed} unflushed writes are lost or torn"),
-        };
-        let words = format!("{}: {effect}", fault.description());
-        machine.push(&InjectedFault { id, fault }, vec![MachineSetting::Down]);
-        machine.record_fault(words, ledger::EventSubject::Lasting(id));
     }
     if let Some((machine, _)) = cuts.first()
         && let Err(error) = append_records(&cuts)
@@ -178,7 +261,7 @@ fn cut(
         let text = format!("could not record a power loss in the run folder: {error}");
         machine.common.recorder.record(Event::Warning { text });
     }
-    Ok(())
+    Ok(all)
 }
 
 /// Adds a line for each disk to the record, from which the choice can be made again.

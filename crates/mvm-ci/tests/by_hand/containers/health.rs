@@ -1,0 +1,143 @@
+//! Health checks, the flush of the first start, and machines that are too small.
+
+use super::{Project, assert_has, compose::project};
+
+/// `db` appends a line after its last flush, and `migrate` needs that line.
+const UNFLUSHED_SET_UP: &str = "
+services:
+  db:
+    image: archive:image.tar
+    command: sh -c 'test -e /rules || { touch /rules; sync; echo allow >>/rules; }; exec httpd -f'
+    healthcheck: { test: wget -O - 127.0.0.1/rules, interval: 200ms }
+  migrate:
+    image: archive:image.tar
+    command: sh -c 'test $$(wget -qO- db/rules)'
+    depends_on: { db: { condition: service_healthy } }
+    x-mvm-ci: { one_shot: true }
+";
+
+/// Runs a test that must fail. On a host that is saturated, its verdict may be unknown.
+#[track_caller]
+fn assert_fails(project: &Project, arguments: &[&str], parts: &[&str]) {
+    let output = project.command(arguments).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    let code = if said.contains("may only be slow") {
+        3
+    } else {
+        1
+    };
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert_has(&said, parts);
+}
+
+#[test]
+fn the_first_start_is_flushed() {
+    project(UNFLUSHED_SET_UP).check(&["test", "."], 0);
+}
+
+#[test]
+fn without_the_flush_the_hint_names_the_service_that_lost_data() {
+    // On virtual time, a busy host delays neither the cut nor the count of dirty pages.
+    let arguments = ["test", ".", "--no-flush", "--deterministic"];
+    let said = project(UNFLUSHED_SET_UP).check(&arguments, 1);
+    assert_has(
+        &said,
+        &[
+            "KiB of the guest's dirty pages are lost",
+            "hint: db may have lost",
+        ],
+    );
+    assert!(!said.contains("once: true"), "{said}");
+}
+
+#[test]
+fn checks_continue_through_faults() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, command: sleep 1000000,
+           healthcheck: { test: touch /dev/checked, interval: 200ms } } }",
+    );
+    let script = "def wait_for_checks():
+    for _ in range(2):
+        app.wait_until_succeeds('rm /dev/checked')
+wait_for_checks()
+app.restart_service('main')
+wait_for_checks()
+app.hang()
+app.power_loss()
+app.start()
+wait_for_checks()
+";
+    project.write("test.py", script);
+    assert_has(
+        &project.check(&["test", "."], 0),
+        &["are lost (not counted)"],
+    );
+}
+
+#[test]
+fn a_service_that_breaks_after_its_first_check_fails() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, command: sleep 1000000,
+           healthcheck: { test: test ! -e /dev/checked && touch /dev/checked, interval: 1s } } }",
+    );
+    assert_fails(
+        &project,
+        &["test", "."],
+        &["app has become unhealthy", "healthy again"],
+    );
+}
+
+#[test]
+fn a_service_that_prepares_others_may_exit_after_it_was_healthy() {
+    let project = project(
+        "services:
+  setup:
+    image: archive:image.tar
+    command: sh -c 'until wget -O - web/store/seed; do sleep 1; done'
+    healthcheck: { test: 'true', interval: 200ms }
+  web: { image: archive:image.tar, command: httpd -f, depends_on: { setup: { condition: service_healthy } } }",
+    );
+    project.check(&["test", "."], 0);
+}
+
+#[test]
+fn a_refused_allocation_is_unknown_even_without_a_message() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, command: sh -c 'busybox dd bs=1G count=1 2>&-' } }",
+    );
+    assert_has(
+        &project.check(&["test", "."], 3),
+        &["256 MiB", "--memory-mib"],
+    );
+}
+
+#[test]
+fn a_workload_needs_healthy_services_after_its_faults() {
+    let project = project("");
+    // The check is slow, so that the checkpoint meets it. It fails after a restart.
+    project.write(
+        "compose.yaml",
+        "services:
+  web:
+    image: archive:image.tar
+    command: sh -c 'test -e /used && touch /broken; touch /used; exec httpd -f'
+    healthcheck: { test: sleep 1; test ! -e /broken, interval: 1ms }
+x-mvm-ci:
+  memory_mib: 256
+  workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }
+  faults: { recovery: 10s }",
+    );
+    let client = "import json, sys, uuid
+for line in sys.stdin:
+    print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
+    project.write("client.py", client);
+    assert_has(
+        &project.check(&["test", ".", "--faults", "none"], 0),
+        &["health checks"],
+    );
+    assert_fails(
+        &project,
+        &["test", ".", "--faults", "crash"],
+        &["restored from a checkpoint", "not healthy after the faults"],
+    );
+}
