@@ -106,12 +106,7 @@ async fn trial(machines: &Machines, logs: &Path) -> Result<Ending, SandboxError>
                 ))
             })?;
     }
-    sandbox::trial(
-        logs,
-        machines.default_size().memory_mib,
-        machines.require_kvm,
-    )
-    .await?;
+    sandbox::trial(machines, logs).await?;
     Ok(Ending::Succeeded { commit: None })
 }
 
@@ -167,10 +162,9 @@ async fn prepare(
         workspace: WORKSPACE.to_owned(),
         source: checkout.as_ref().map(|_| SOURCE.into()),
         caches: caches.collect(),
-        require_kvm: order.machines.require_kvm,
     };
     Ok((
-        Sandbox::start(plan, logs).await?,
+        Sandbox::start(plan, &order.machines, logs).await?,
         checkout.map(|checkout| checkout.commit),
     ))
 }

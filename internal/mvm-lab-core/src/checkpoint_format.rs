@@ -95,11 +95,11 @@ impl CheckpointManifest {
         if self.image != environment.images_key() {
             return Err("different images");
         }
-        if self.qemu != environment.qemu_key {
-            return Err("a different QEMU");
-        }
         if self.accelerator != environment.accelerator.accelerator.to_string() {
             return Err("a different accelerator");
+        }
+        if self.qemu != environment.qemu_key() {
+            return Err("a different QEMU or processor");
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use mvm_machine_core::{
     accelerator::{self, Accelerator, Choice},
+    arch,
     cache::{Cache, CacheError, ContentKey, Lease},
     container::Root,
     files::FileError,
@@ -86,7 +87,7 @@ type ContainerImages = BTreeMap<ImageContents, Arc<mvm_oci::Image>>;
 pub struct Environment {
     pub(crate) cache: Cache,
     pub(crate) qemu: PathBuf,
-    pub(crate) qemu_key: ContentKey,
+    qemu_key: ContentKey,
     pub(crate) qemu_version: String,
     pub(crate) kernel: Arc<Kernel>,
     /// The built images, by their contents.
@@ -168,6 +169,22 @@ impl Environment {
         image.expect("an environment is prepared for the machines it is used for")
     }
 
+    /// Returns a hash of the emulator that a checkpoint depends on.
+    pub(crate) fn qemu_key(&self) -> ContentKey {
+        with_processor(
+            &self.qemu_key,
+            self.accelerator.accelerator,
+            &arch::host_processor(),
+        )
+    }
+
+    /// Makes the next run probe again, after a failure that KVM may have caused.
+    pub(crate) fn distrust_kvm(&self) {
+        if self.accelerator.accelerator == Accelerator::Kvm {
+            accelerator::forget(&self.cache, &self.qemu_version, self.kernel.elf());
+        }
+    }
+
     /// Returns a hash of all images.
     pub(crate) fn images_key(&self) -> ContentKey {
         let images = self.images.values();
@@ -194,6 +211,30 @@ impl Environment {
                 ))
             })
             .collect()
+    }
+}
+
+/// Chooses the accelerator again, by a probe that is younger than `age_max`.
+#[boxed]
+pub async fn refresh_accelerator(environment: &mut Environment, age_max: Duration, scratch: &Path) {
+    let Environment {
+        cache,
+        qemu,
+        qemu_version,
+        images,
+        ..
+    } = &*environment;
+    let any = images.values().next().expect("a topology has a machine");
+    environment.accelerator =
+        accelerator::choose_within(age_max, cache, qemu, qemu_version, any, scratch).await;
+}
+
+/// Adds the host's processor to QEMU's cache key under KVM, where a saved guest may use any of its
+/// instructions.
+fn with_processor(qemu: &ContentKey, accelerator: Accelerator, processor: &str) -> ContentKey {
+    match accelerator {
+        Accelerator::Kvm => ContentKey::of("KVM").key(qemu).text(processor).finish(),
+        Accelerator::Tcg => qemu.clone(),
     }
 }
 
@@ -369,4 +410,17 @@ fn build(
         image = image.package(package);
     }
     Ok(image.boot_allowed(boot_timeout).build(cache)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checkpoints_depend_on_the_processor_only_under_kvm() {
+        let qemu = ContentKey::of("QEMU").finish();
+        let key = |accelerator, processor| with_processor(&qemu, accelerator, processor);
+        assert_ne!(key(Accelerator::Kvm, "old"), key(Accelerator::Kvm, "new"));
+        assert_eq!(key(Accelerator::Tcg, "old"), key(Accelerator::Tcg, "new"));
+    }
 }

@@ -4,37 +4,42 @@
 //! KVM and an ordinary kernel then crawls. So `auto` boots our own image under KVM with an agent that
 //! prints one line and resets, and gives it a bound. The verdict is kept in the cache, per host, guest kernel and QEMU.
 
+mod verdict;
+
 use std::{
     fmt,
+    io::{self, Write as _},
     path::Path,
+    process::{Command, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::boot::{PROBE_ANSWER, PROBE_WORD};
+use mvm_text::duration;
 use serde::{Deserialize, Serialize};
 
+use self::verdict::Verdict;
 pub use crate::machine::Accelerator;
 use crate::{
     cache::Cache,
     console::Console,
-    files,
     image::Image,
     machine::{Booting, MachineSpec, Memory},
-    process::Exit,
+    process::{Exit, Keeper},
 };
 
 /// A working KVM boots the probe in well under a second; TCG needs 1.2 s; a crawling KVM needs minutes.
 const PROBE_ALLOWED: Duration = Duration::from_secs(5);
-/// A verdict against KVM may be that of one bad moment, and is looked at again after this.
-const TCG_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// Replaces [`PROBE_ALLOWED`], for hosts whose KVM is slow but still the better choice.
+const TIMEOUT_VARIABLE: &str = "MVM_CI_KVM_PROBE_TIMEOUT";
+/// The limit where the previous probe succeeded, so that load alone does not turn KVM off.
+const REPEATED_PROBE_ALLOWED: Duration = Duration::from_secs(30);
 /// Ample for a large kernel and its initramfs: a panic for lack of memory would count against KVM.
 const PROBE_MEMORY_MIB: u32 = 512;
 /// The agent's answer, or the reason for a panic, is among this many last lines of the console.
 const CONSOLE_LINES: usize = 200;
-/// Part of the key of verdicts; it changes when older verdicts cannot be trusted.
-const PROBE_VERSION: &str = "probe 2";
 
 /// The accelerator to use and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +68,19 @@ pub async fn choose(
     image: &Arc<Image>,
     scratch: &Path,
 ) -> Choice {
+    choose_within(Duration::MAX, cache, qemu, qemu_version, image, scratch).await
+}
+
+/// Like [`choose`], but probes again unless the cached verdict is younger than `age_max`.
+#[boxed]
+pub async fn choose_within(
+    age_max: Duration,
+    cache: &Cache,
+    qemu: &Path,
+    qemu_version: &str,
+    image: &Arc<Image>,
+    scratch: &Path,
+) -> Choice {
     if let Err(error) = std::fs::File::options()
         .read(true)
         .write(true)
@@ -73,21 +91,73 @@ pub async fn choose(
             reason: format!("/dev/kvm could not be opened ({error})"),
         };
     }
-    let key = verdict_key(qemu_version, &image.kernel);
-    let remembered = cache.root().join(format!("accelerator-{key}.json"));
-    if let Some(choice) = recall(&remembered) {
-        return choice;
+    let file = verdict::path(cache, qemu_version, &image.kernel);
+    recall_or_probe(&file, age_max, qemu, image, scratch).await
+}
+
+/// Removes the cached verdict, so that the next run probes again.
+pub fn forget(cache: &Cache, qemu_version: &str, guest_kernel: &Path) {
+    // There is none if the user has named the accelerator.
+    let _ = std::fs::remove_file(verdict::path(cache, qemu_version, guest_kernel));
+}
+
+async fn recall_or_probe(
+    file: &Path,
+    age_max: Duration,
+    qemu: &Path,
+    image: &Arc<Image>,
+    scratch: &Path,
+) -> Choice {
+    let previous = Verdict::read(file);
+    if let Some(verdict) = &previous
+        && verdict.age < age_max
+        && !verdict.is_expired()
+        && (!verdict.is_kvm() || creates_kvm_machine(qemu).await.unwrap_or(false))
+    {
+        return verdict.choice_with_age();
     }
-    let choice = probe(qemu, image, scratch).await;
-    if let Err(error) = remember(&remembered, &choice) {
-        tracing::warn!(path = %remembered.display(), %error, "could not cache the accelerator probe");
+    let allowed = match &previous {
+        Some(verdict) if verdict.is_kvm() => probe_timeout().max(REPEATED_PROBE_ALLOWED),
+        _ => probe_timeout(),
+    };
+    let choice = probe(qemu, image, scratch, allowed).await;
+    if let Err(error) = Verdict::after(previous.as_ref(), choice.clone()).write(file) {
+        tracing::warn!(%error, "could not cache the accelerator probe");
     }
     choice
 }
 
-async fn probe(qemu: &Path, image: &Arc<Image>, scratch: &Path) -> Choice {
+fn probe_timeout() -> Duration {
+    let text = std::env::var(TIMEOUT_VARIABLE).unwrap_or_default();
+    if text.is_empty() {
+        return PROBE_ALLOWED;
+    }
+    duration::parse(&text).unwrap_or_else(|error| {
+        tracing::warn!("{TIMEOUT_VARIABLE} is ignored: {error}");
+        PROBE_ALLOWED
+    })
+}
+
+/// Returns whether QEMU can create an empty machine under KVM, which is far quicker than a probe.
+/// It cannot while another hypervisor holds the processor, although `/dev/kvm` opens.
+async fn creates_kvm_machine(qemu: &Path) -> io::Result<bool> {
+    let (input, mut monitor) = io::pipe()?;
+    monitor.write_all(b"quit\n")?;
+    let mut command = Command::new(qemu);
+    command
+        .args(["-nodefaults", "-no-user-config", "-display", "none"])
+        .args(["-machine", "none", "-accel", "kvm", "-monitor", "stdio"])
+        .stdin(input)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    let child = Keeper::get().and_then(|keeper| keeper.spawn(command, Vec::new()));
+    let child = child.map_err(io::Error::other)?;
+    Ok(tokio::time::timeout(REPEATED_PROBE_ALLOWED, child.wait()).await? == Exit::Code(0))
+}
+
+async fn probe(qemu: &Path, image: &Arc<Image>, scratch: &Path, allowed: Duration) -> Choice {
     let started = Instant::now();
-    let (accelerator, reason) = match boot(probe_spec(qemu, image, scratch), PROBE_ALLOWED).await {
+    let (accelerator, reason) = match boot(probe_spec(qemu, image, scratch), allowed).await {
         Ok(()) => {
             let seconds = started.elapsed().as_secs_f64();
             let reason = format!("a probe guest booted in {seconds:.1} s");
@@ -127,6 +197,7 @@ fn probe_spec(qemu: &Path, image: &Arc<Image>, scratch: &Path) -> MachineSpec {
 /// Boots a probe guest; the error is why its accelerator is unfit.
 async fn boot(spec: MachineSpec, allowed: Duration) -> Result<(), String> {
     let (accelerator, console) = (spec.accelerator, spec.console.clone());
+    let log = spec.qemu_log.clone();
     let machine = Booting::launch(spec, Vec::new()).await;
     let machine =
         machine.map_err(|error| format!("the probe under {accelerator} failed: {error}"))?;
@@ -137,8 +208,10 @@ async fn boot(spec: MachineSpec, allowed: Duration) -> Result<(), String> {
         ));
     };
     if exit != Exit::Code(0) {
+        let log = mvm_text::read(log).unwrap_or_default();
+        let cause = log.lines().last().unwrap_or("it printed nothing");
         return Err(format!(
-            "QEMU ended with {exit} while a probe guest booted under {accelerator}"
+            "QEMU ended with {exit} while a probe guest booted under {accelerator} ({cause})"
         ));
     }
     // QEMU also ends with 0 after a kernel panic or a triple fault.
@@ -155,42 +228,8 @@ async fn boot(spec: MachineSpec, allowed: Duration) -> Result<(), String> {
     ))
 }
 
-/// Changes with anything that could change the verdict: the host's kernel and processor, QEMU, and the guest's kernel.
-fn verdict_key(qemu_version: &str, guest_kernel: &Path) -> String {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let processor = read("/proc/cpuinfo");
-    let model = processor
-        .lines()
-        .find(|line| line.starts_with("model name"))
-        .unwrap_or_default();
-    let facts = [
-        read("/etc/machine-id"),
-        read("/proc/sys/kernel/osrelease"),
-        model.into(),
-        qemu_version.into(),
-        guest_kernel.display().to_string(),
-        PROBE_VERSION.into(),
-    ];
-    blake3::hash(facts.join("\0").as_bytes()).to_hex()[..16].to_owned()
-}
-
-fn recall(path: &Path) -> Option<Choice> {
-    let choice: Choice = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-    let holds = choice.accelerator == Accelerator::Kvm || files::is_younger(path, TCG_KEPT);
-    holds.then_some(choice)
-}
-
-fn remember(path: &Path, choice: &Choice) -> std::io::Result<()> {
-    let file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
-    serde_json::to_writer(&file, choice)?;
-    file.persist(path).map_err(|error| error.error)?;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{fs::File, time::SystemTime};
-
     use super::*;
     use crate::{
         host::{self, HostView},
@@ -221,35 +260,27 @@ mod tests {
         assert!(reason.starts_with(expected), "{reason}");
     }
 
-    #[test]
-    fn a_verdict_holds_for_one_guest_kernel() {
-        let key = |kernel| verdict_key("10.0", Path::new(kernel));
-        assert_eq!(key("/a/vmlinux"), key("/a/vmlinux"));
-        assert_ne!(key("/a/vmlinux"), key("/b/vmlinux"));
-    }
-
-    #[test]
-    fn a_verdict_against_kvm_is_looked_at_again() {
+    /// As QEMU, `true` creates a machine and fails the probe, and `false` fails both.
+    #[tokio::test]
+    async fn a_cached_verdict_is_used_only_if_it_is_recent_and_kvm_still_works() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("accelerator.json");
-        assert_eq!(recall(&path), None);
-        for (accelerator, age, holds) in [
-            (Accelerator::Tcg, Duration::from_secs(60), true),
-            (Accelerator::Tcg, 2 * TCG_KEPT, false),
-            (Accelerator::Kvm, 2 * TCG_KEPT, true),
+        let file = folder.path().join("verdict");
+        let image = Image::for_test("/kernel", "/initramfs", None);
+        for (accelerator, age_max, qemu, expected) in [
+            (Accelerator::Kvm, Duration::MAX, "true", "KVM: cached ("),
+            (Accelerator::Kvm, Duration::MAX, "false", "TCG: QEMU ended"),
+            (Accelerator::Kvm, Duration::ZERO, "true", "TCG: a probe"),
+            (Accelerator::Tcg, Duration::MAX, "false", "TCG: cached ("),
+            (Accelerator::Tcg, Duration::ZERO, "false", "TCG: QEMU ended"),
         ] {
-            let choice = Choice {
+            let cached = Choice {
                 accelerator,
-                reason: "a test".into(),
+                reason: "cached".into(),
             };
-            remember(&path, &choice).unwrap();
-            let file = File::options().write(true).open(&path).unwrap();
-            file.set_modified(SystemTime::now() - age).unwrap();
-            assert_eq!(
-                recall(&path),
-                holds.then_some(choice),
-                "{accelerator}, {age:?}"
-            );
+            Verdict::after(None, cached).write(&file).unwrap();
+            let choice =
+                recall_or_probe(&file, age_max, qemu.as_ref(), &image, folder.path()).await;
+            assert!(choice.to_string().starts_with(expected), "{choice}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `mvm-ci doctor`: checks the host's prerequisites and explains how to install missing ones.
 
-use std::{io::Write, process::ExitCode, sync::Arc};
+use std::{io::Write, process::ExitCode, sync::Arc, time::Duration};
 
 use mvm_exec::{Isolation, Kind};
 use mvm_lab_core::verdict::Verdict;
@@ -138,7 +138,8 @@ async fn probe(cache: &Cache, view: &HostView) -> Option<accelerator::Choice> {
     let image = Arc::new(Image::minimal(&kernel).build(cache).ok()?);
     let scratch = mvm_lab_core::scratch::folder().ok()?;
     let version = qemu.version.to_string();
-    Some(accelerator::choose(cache, &qemu.path, &version, &image, scratch.path()).await)
+    let (qemu, scratch) = (&qemu.path, scratch.path());
+    Some(accelerator::choose_within(Duration::ZERO, cache, qemu, &version, &image, scratch).await)
 }
 
 async fn probe_determinism(cache: &Cache, view: &HostView) -> Option<Probed> {

@@ -22,12 +22,13 @@ use mvm_agent::{
     client::{AgentError, Event as CommandEvent, ExitStatus, Running},
     container::{AGENT, BASH, MODE, RUN, TOOLS},
 };
-use mvm_clock::{sleep, timeout};
+use mvm_clock::{Instant, sleep, timeout};
 use mvm_disk::{Chain, Layer};
+use mvm_job_core::Machines;
 use mvm_lab_core::{
     MemoryError,
     container::{self, images::ImageError},
-    environment::{Environment, EnvironmentOptions, UnfitError},
+    environment::{Environment, EnvironmentOptions, UnfitError, refresh_accelerator},
     event::Recorder,
     lab::{Lab, LabError, StartBy},
     machine::Machine,
@@ -35,7 +36,7 @@ use mvm_lab_core::{
     seed::Seed,
     wait::POLL_INTERVAL,
 };
-use mvm_machine_core::{accelerator::Accelerator, cache::Lease, data_disk::DataDisk};
+use mvm_machine_core::{accelerator::Accelerator, arch, cache::Lease, data_disk::DataDisk};
 use mvm_topology::{Container, Content, Hook, MachineConfig, Mount, ServiceStart, Topology};
 use rustix::process::Signal;
 
@@ -45,6 +46,8 @@ const SCRIPT: &str = include_str!("guest.sh");
 /// Long enough to pack or unpack a whole disk under emulation.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A trial repeats an older accelerator probe; with `require_kvm`, it repeats any.
+const PROBE_AGE_MAX: Duration = Duration::from_secs(2 * 60);
 /// The exit code of the script if the job is the cause.
 const INVALID_JOB_STATUS: i32 = 64;
 
@@ -81,8 +84,6 @@ pub(crate) struct SandboxPlan {
     pub(crate) source: Option<PathBuf>,
     /// The caches to mount.
     pub(crate) caches: Vec<CacheDisk>,
-    /// Whether emulation is refused.
-    pub(crate) require_kvm: bool,
 }
 
 /// A machine that is ready for its command. Dropping it kills the machine.
@@ -94,16 +95,12 @@ pub(crate) struct Sandbox {
 }
 
 /// Boots a minimal machine, to show that this host can run sandboxes.
-pub(crate) async fn trial(
-    logs: &Path,
-    memory_mib: u32,
-    require_kvm: bool,
-) -> Result<(), SandboxError> {
+pub(crate) async fn trial(host: &Machines, logs: &Path) -> Result<(), SandboxError> {
     let machine = MachineConfig {
-        memory_mib,
+        memory_mib: host.default_size().memory_mib,
         ..MachineConfig::new("trial").with_data_disk_mib(16)
     };
-    let lab = build(machine, logs, require_kvm).await?;
+    let lab = build(machine, host, logs).await?;
     lab.start_all().await.map_err(host_error)?;
     lab.end().await;
     Ok(())
@@ -112,11 +109,15 @@ pub(crate) async fn trial(
 impl Sandbox {
     /// Obtains the image, starts the machine, and fills its workspace. A guest can make `logs` grow
     /// without bound.
-    pub(crate) async fn start(mut plan: SandboxPlan, logs: &Path) -> Result<Sandbox, SandboxError> {
+    pub(crate) async fn start(
+        mut plan: SandboxPlan,
+        host: &Machines,
+        logs: &Path,
+    ) -> Result<Sandbox, SandboxError> {
         // Outer folders are mounted first.
         plan.caches
             .sort_by(|one, other| one.target.cmp(&other.target));
-        let lab = build(machine(&plan), logs, plan.require_kvm).await?;
+        let lab = build(machine(&plan), host, logs).await?;
         let mut sandbox = Sandbox {
             lab,
             plan,
@@ -326,18 +327,33 @@ fn machine(plan: &SandboxPlan) -> MachineConfig {
 
 async fn build(
     mut machine: MachineConfig,
+    host: &Machines,
     logs: &Path,
-    require_kvm: bool,
 ) -> Result<Lab, SandboxError> {
     machine.segments.clear();
+    let is_trial = !machine.is_sandbox();
     let topology = Topology::new(vec![machine]);
     let folder = RunFolder::create(logs, "sandbox").map_err(host_error)?;
     let recorder = Recorder::create(&folder.events(), Vec::new(), None).map_err(host_error)?;
-    let environment =
-        Environment::prepare(&EnvironmentOptions::default(), &topology, folder.path())
-            .await
-            .map_err(classify_unfit)?;
-    if require_kvm && environment.accelerator.accelerator != Accelerator::Kvm {
+    let mut options = EnvironmentOptions::default();
+    if !host.nested_virtualization {
+        // Snapshots are keyed by QEMU's options, so none is shared with a machine that has it.
+        let hiding = arch::GUEST.no_nested_virtualization.iter();
+        options.qemu_options.extend(hiding.map(ToString::to_string));
+    }
+    let began = Instant::now();
+    let mut environment = Environment::prepare(&options, &topology, folder.path())
+        .await
+        .map_err(classify_unfit)?;
+    if is_trial {
+        let age_max = if host.require_kvm {
+            began.elapsed()
+        } else {
+            PROBE_AGE_MAX
+        };
+        refresh_accelerator(&mut environment, age_max, folder.path()).await;
+    }
+    if host.require_kvm && environment.accelerator.accelerator != Accelerator::Kvm {
         return Err(host_error(format_args!(
             "require_kvm is set, but KVM does not work: {}",
             environment.accelerator.reason
@@ -357,9 +373,7 @@ async fn build(
         .await
         {
             // Other jobs will end. The caller limits the wait.
-            Err(LabError::Memory(short @ MemoryError::TooMany { .. }))
-                if topology.machines[0].is_sandbox() =>
-            {
+            Err(LabError::Memory(short @ MemoryError::TooMany { .. })) if !is_trial => {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!("waiting for memory: {short}");
                 }

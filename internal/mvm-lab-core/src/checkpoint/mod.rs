@@ -283,7 +283,7 @@ fn pointer(environment: &Environment, topology: &Topology, name: &str) -> PathBu
         .text(name)
         .key(&topology_key(topology))
         .key(&environment.images_key())
-        .key(&environment.qemu_key)
+        .key(&environment.qemu_key())
         .finish();
     let file = format!("{}.json", key.short());
     environment.cache.root().join("checkpoint-names").join(file)

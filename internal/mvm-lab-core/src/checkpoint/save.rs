@@ -102,7 +102,7 @@ pub(super) async fn save_all(
     }
     let content = CheckpointManifest {
         image: environment.images_key(),
-        qemu: environment.qemu_key.clone(),
+        qemu: environment.qemu_key(),
         accelerator: environment.accelerator.accelerator.to_string(),
         machines: kept.machines,
         switch: kept.switch,

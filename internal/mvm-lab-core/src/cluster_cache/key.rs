@@ -26,7 +26,7 @@ pub(super) fn cluster_key(
     let cache = &environment.cache;
     let mut key = ContentKey::of("formed cluster 1")
         .key(&program_key(cache)?)
-        .key(&environment.qemu_key)
+        .key(&environment.qemu_key())
         .text(&environment.accelerator.accelerator.to_string())
         // Debug format: a key in the cache.
         .text(&format!("{:?}", topology.segments));

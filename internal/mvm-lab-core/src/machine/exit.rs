@@ -80,6 +80,7 @@ impl Machine {
         let log = mvm_text::read(self.common.folder.qemu_log(self.name())).unwrap_or_default();
         let skipped = log.lines().count().saturating_sub(LOG_LINES_SHOWN);
         why.extend(log.lines().skip(skipped).flat_map(|line| ["\n", line]));
+        self.common.environment.distrust_kvm();
         self.publish(Activity::Lost(&why));
         self.kill_machine(&mut qemu).await;
         self.record_state(MachineState::Crashed);

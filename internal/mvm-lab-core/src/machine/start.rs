@@ -262,6 +262,7 @@ impl Machine {
         booting
             .ready(self.common.boot_timeout)
             .await
+            .inspect_err(|_| self.common.environment.distrust_kvm())
             .map_err(|error| MachineError::Boot(Box::new(error)))
     }
 

@@ -14,7 +14,7 @@ use mvm_clock::{Instant, on_host};
 use tokio::net::UnixStream;
 
 use super::{
-    MachineSpec, Running,
+    Accelerator, MachineSpec, Running,
     emulator::Emulator,
     loaded::Owner,
     log::Log,
@@ -125,6 +125,7 @@ pub struct Evidence {
     console: Vec<String>,
     console_path: PathBuf,
     kernel_runs: bool,
+    accelerator: Accelerator,
 }
 
 impl fmt::Display for Evidence {
@@ -136,9 +137,10 @@ impl fmt::Display for Evidence {
             write!(formatter, "\n  console: {line}")?;
         }
         if self.console.is_empty() {
-            let hint = match self.kernel_runs {
-                true => "",
-                false => "; is this a kernel for this machine?",
+            let hint = match self.accelerator {
+                _ if self.kernel_runs => "",
+                Accelerator::Kvm => "; if the kernel is right and KVM fails, use --accelerator tcg",
+                Accelerator::Tcg => "; is this a kernel for this machine?",
             };
             write!(formatter, "\n  console: nothing was printed{hint}")?;
         }
@@ -231,7 +233,7 @@ impl Booting {
     /// Waits until QEMU ends by itself; for guests that run no agent.
     pub async fn wait(mut self) -> Exit {
         let exit = self.process.child.wait().await;
-        self.process.console.ended(DRAIN_ALLOWED).await;
+        self.process.last_words().await;
         exit
     }
 }
@@ -300,7 +302,7 @@ impl Process {
         // An emulated guest on a busy host can measure a thirtieth of its TSC's rate, and then its
         // clocks run thirty times too fast. Our measurement varies, so it is in no cache key.
         let mut launched = spec.clone();
-        if spec.accelerator == super::Accelerator::Tcg
+        if spec.accelerator == Accelerator::Tcg
             && !sockets.is_stepped()
             && let Some(parameter) = crate::arch::GUEST.counter_rate_parameter
             && let Some(khz) = crate::snapshot::ticks::khz()
@@ -316,8 +318,11 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(complaints);
-        // In large ones twenty resumed machines take a fifth longer and 5 MiB more each; guests compute as fast.
-        in_small_pages(&mut command);
+        // With huge pages, twenty emulated machines resume a fifth slower, take 5 MiB more each, and
+        // compute no faster. Under KVM, each page that a guest first touches costs an exit.
+        if spec.accelerator == Accelerator::Tcg {
+            in_small_pages(&mut command);
+        }
         let monitor = UnixStream::from_std(monitor).map_err(prepare("the monitor"))?;
         let child = sockets.spawn(&spec.name, command)?;
         Ok(Process {
@@ -479,6 +484,7 @@ pub(super) fn evidence(spec: &MachineSpec) -> Evidence {
         console: last_lines(spec.console.tail(PANIC_LINES)),
         console_path: spec.console.path().to_owned(),
         kernel_runs: false,
+        accelerator: spec.accelerator,
     }
 }
 
@@ -497,6 +503,7 @@ mod tests {
                 console: vec!["booting".to_owned()],
                 console_path: "/console.log".into(),
                 kernel_runs: true,
+                accelerator: Accelerator::Tcg,
             },
         };
         let expected = "could not boot machine node1: QEMU ended with signal 7 after 2s, as when the disk with the cache is full\n";

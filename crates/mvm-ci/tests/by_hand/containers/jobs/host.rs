@@ -131,6 +131,13 @@ fn a_host_that_requires_kvm_never_emulates() {
     }
 }
 
+#[test]
+fn a_job_sees_no_nested_virtualization() {
+    let ci = Ci::start("");
+    let id = ci.submit(&[], "test $(grep -cwE 'svm|vmx' /proc/cpuinfo) = 0");
+    ci.ends(&id, "completed");
+}
+
 fn check_neighbour_survives(output_mib: u64) {
     let ci = Ci::start("");
     let neighbour = ci.submit(
