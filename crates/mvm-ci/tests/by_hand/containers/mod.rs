@@ -4,6 +4,8 @@ mod compose;
 mod deterministic;
 mod health;
 mod jobs;
+#[cfg(target_arch = "x86_64")]
+mod kvm;
 mod machines;
 mod public_network;
 mod run;
