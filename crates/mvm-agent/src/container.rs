@@ -83,7 +83,16 @@ pub struct Options {
     pub limits: BTreeMap<String, (i64, i64)>,
     pub sysctls: BTreeMap<String, String>,
     pub shm_bytes: Option<u64>,
+    /// The memory limit of the container's cgroup.
+    #[serde(default)]
+    pub memory_bytes: Option<u64>,
+    /// The processor time per [`CPU_PERIOD_US`] that the cgroup shows, but does not enforce.
+    #[serde(default)]
+    pub cpu_quota_us: Option<u64>,
 }
+
+/// The period of a processor quota, as in Docker.
+pub const CPU_PERIOD_US: u32 = 100_000;
 
 /// The names of resource limits, in the order of their numbers in Linux.
 pub const LIMITS: [&str; 16] = [

@@ -103,8 +103,8 @@ const KEYS: &[(&str, Class, &str)] = &[
     ("network", RefusedUnless("true", "Remove it: services get IPv4 addresses"), "enable_ipv4"),
     ("network.ipam", Honoured, "config"),
     ("network.ipam", Ignored, "driver options"),
-    ("network.ipam.config", Honoured, "subnet"),
-    ("network.ipam.config", Ignored, "aux_addresses gateway ip_range"),
+    ("network.ipam.config", Honoured, "gateway subnet"),
+    ("network.ipam.config", Ignored, "aux_addresses ip_range"),
 
     ("volume", Honoured, "driver_opts"),
     ("volume", Ignored, "labels name"),

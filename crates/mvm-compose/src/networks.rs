@@ -32,6 +32,7 @@ pub(crate) fn used(
         name: "default".to_owned(),
         full_name: format!("{project}_default"),
         subnet: None,
+        gateway: None,
         place: (*place).clone(),
     });
     let defined = tree
@@ -68,10 +69,11 @@ fn network(reader: &mut Reader, project: &str, name: &str, node: &Node) -> Netwo
                 .remedy("Remove `external`, and let services reach each other by name"),
         );
     }
-    let subnets = reader
-        .list(node, "ipam.config")
+    let configs = reader.list(node, "ipam.config");
+    let gateway = configs
         .iter()
-        .filter_map(|config| subnet(reader, config));
+        .find_map(|config| config.get("gateway")?.text()?.parse().ok());
+    let subnets = configs.iter().filter_map(|config| subnet(reader, config));
     let subnets = unique_by(subnets, |subnet| subnet.value.clone());
     if let Some(second) = subnets.get(1) {
         reader.report(
@@ -85,6 +87,7 @@ fn network(reader: &mut Reader, project: &str, name: &str, node: &Node) -> Netwo
         name: name.to_owned(),
         full_name,
         subnet: subnets.into_iter().next(),
+        gateway,
         place: node.place(),
     }
 }

@@ -37,6 +37,8 @@ pub struct Network {
     pub full_name: String,
     /// The IPv4 subnet under `ipam`, as `ADDRESS/LENGTH`.
     pub subnet: Option<Placed<String>>,
+    /// The IPv4 gateway under `ipam`.
+    pub gateway: Option<Ipv4Addr>,
     /// The definition, or the first service that uses an implicit `default`.
     pub place: Place,
 }

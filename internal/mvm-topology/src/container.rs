@@ -44,6 +44,9 @@ pub struct Container {
     /// Whether networking follows Compose: interfaces start at `eth0`, and only names on the
     /// machine's own segments resolve.
     pub is_of_compose: bool,
+    /// The next hop of the default route on its first segment. No machine has this address.
+    #[serde(default)]
+    pub default_gateway: Option<IpAddr>,
     /// The ports that it is declared to listen on.
     pub ports: Vec<Port>,
     /// Its volumes, copies and temporary file systems.

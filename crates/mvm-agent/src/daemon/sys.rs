@@ -270,6 +270,12 @@ pub(super) fn step_back() -> io::Result<()> {
     Ok(())
 }
 
+/// Makes this process's cgroup the root of a new cgroup namespace.
+pub(super) fn unshare_cgroup_namespace() -> io::Result<()> {
+    // SAFETY: this flag affects neither memory nor descriptors.
+    check(unsafe { libc::unshare(libc::CLONE_NEWCGROUP) })
+}
+
 /// Sets a resource limit, by its number.
 pub(super) fn set_limit(resource: u32, soft: u64, hard: u64) -> io::Result<()> {
     let limit = libc::rlimit {

@@ -154,9 +154,7 @@ fn environment(
     image: &Config,
 ) -> BTreeMap<String, String> {
     let hostname = container.hostname.as_ref().unwrap_or(&machine.name);
-    let defaults = [("PATH", PATH), ("HOSTNAME", hostname)]
-        .into_iter()
-        .chain(container.options.tty.then_some(("TERM", "xterm")));
+    let defaults = [("PATH", PATH), ("HOSTNAME", hostname)].into_iter();
     let variables = defaults.chain(
         image
             .env

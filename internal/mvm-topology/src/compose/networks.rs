@@ -20,6 +20,8 @@ pub(super) struct Segment<'p> {
     pub(super) full_name: &'p str,
     /// Addresses by machine name. Empty if the segment uses the default addresses.
     pub(super) addresses: BTreeMap<&'p str, CardAddress>,
+    /// An address that no machine has, unless machines fill the subnet.
+    pub(super) gateway: Ipv4Addr,
 }
 
 impl<'p> Networks<'p> {
@@ -52,6 +54,7 @@ impl<'p> Networks<'p> {
                 Segment {
                     number,
                     full_name: &network.full_name,
+                    gateway: gateway(network, number, &addresses)?,
                     addresses,
                 },
             );
@@ -102,6 +105,30 @@ fn mask(prefix: u8) -> u32 {
     u32::MAX << (32 - prefix)
 }
 
+/// Returns the network's `gateway` or, as in Docker, the lowest free address of its subnet.
+fn gateway(
+    network: &Network,
+    segment: u8,
+    addresses: &BTreeMap<&str, CardAddress>,
+) -> Result<Ipv4Addr, Problem> {
+    let Some(text) = &network.subnet else {
+        // Default addresses end in the machine's number, which starts at 1.
+        return Ok(Ipv4Addr::new(192, 168, segment, 254));
+    };
+    let subnet = Subnet::parse(text)?;
+    let usable = subnet.first + 1..subnet.hosts().end;
+    let given = network
+        .gateway
+        .filter(|given| usable.contains(&given.to_bits()));
+    let mut candidates = given.into_iter().chain(usable.clone().map(Ipv4Addr::from));
+    let free = candidates.find(|candidate| {
+        addresses
+            .values()
+            .all(|taken| taken.address() != *candidate)
+    });
+    Ok(free.unwrap_or(usable.start.into()))
+}
+
 /// Gives each machine on a network with a subnet its fixed address, or the lowest one that is free.
 fn addresses<'p>(
     project: &'p Project,
@@ -131,7 +158,8 @@ fn addresses<'p>(
         };
     };
     let subnet = Subnet::parse(text)?;
-    let taken = BTreeSet::from_iter(fixed.map(|address| address.value.to_bits()));
+    let taken = fixed.map(|address| address.value).chain(network.gateway);
+    let taken = BTreeSet::from_iter(taken.map(Ipv4Addr::to_bits));
     let mut free = subnet.hosts().filter(|address| !taken.contains(address));
     let address = |(machine, fixed): (&'p str, Option<&Placed<Ipv4Addr>>)| {
         let (address, place) = match fixed {

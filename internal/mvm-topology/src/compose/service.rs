@@ -1,6 +1,6 @@
 //! The machines of one service.
 
-use mvm_agent::container::{Options, Restart};
+use mvm_agent::container::{CPU_PERIOD_US, Options, Restart};
 use mvm_compose::{Healthcheck, Project, Service};
 
 use super::{
@@ -18,6 +18,8 @@ use crate::{
 
 /// A service's memory limit does not count the kernel and the agent.
 const SYSTEM_MIB: u32 = 128;
+/// Docker accepts no smaller limit, since no program could start within it.
+const MEMORY_BYTES_MIN: u64 = 6 << 20;
 
 pub(super) fn machines(
     project: &Project,
@@ -62,7 +64,12 @@ pub(super) fn machines(
             ..MachineConfig::new(name)
         };
         let config = config.with_container(Container {
+            hostname: service
+                .hostname
+                .clone()
+                .or_else(|| valid_hostname(project, service, name)),
             names: names(project, service, replica, networks),
+            default_gateway: segments.first().map(|segment| segment.gateway.into()),
             ..container(project, service, own, machines)
         });
         match own.data_disk_mib.or(defaults.data_disk_mib) {
@@ -142,7 +149,6 @@ fn container(
         },
         environment: service.environment.clone(),
         groups: service.group_add.clone(),
-        hostname: service.hostname.clone(),
         domain: service.domainname.clone(),
         links: service
             .links
@@ -164,7 +170,7 @@ fn container(
         health: service.healthcheck.as_ref().map(health).unwrap_or_default(),
         stop_signal: service.stop_signal.clone(),
         stop_grace: service.stop_grace_period,
-        options: options(service),
+        options: options(service, own),
         post_start: hooks.collect(),
         is_one_shot: own.one_shot || own.once || must_complete,
         runs_once: own.once,
@@ -172,7 +178,15 @@ fn container(
     }
 }
 
-fn options(service: &Service) -> Options {
+fn options(service: &Service, own: &ServiceExtension) -> Options {
+    // A size in the service's own `x-mvm-ci` replaces its limit.
+    let memory = service.memory.filter(|_| own.memory_mib.is_none());
+    let cpus = service.cpus.filter(|_| own.cpus.is_none());
+    let quota = cpus.map(|cpus| (cpus * f64::from(CPU_PERIOD_US)).round() as u64);
+    let domain = service
+        .domainname
+        .iter()
+        .map(|name| ("kernel.domainname".to_owned(), name.clone()));
     Options {
         init: service.init,
         read_only: service.read_only,
@@ -190,8 +204,10 @@ fn options(service: &Service) -> Options {
             .iter()
             .map(|limit| (limit.name.clone(), (limit.soft, limit.hard)))
             .collect(),
-        sysctls: service.sysctls.clone(),
+        sysctls: domain.chain(service.sysctls.clone()).collect(),
         shm_bytes: service.shm_size.filter(|bytes| *bytes > 0),
+        memory_bytes: memory.filter(|bytes| *bytes >= MEMORY_BYTES_MIN),
+        cpu_quota_us: quota.filter(|quota| *quota > 0),
     }
 }
 
@@ -208,6 +224,29 @@ fn health(check: &Healthcheck) -> HealthOverrides {
         start_interval: check.start_interval,
         retries: check.retries,
     }
+}
+
+/// Returns a host name for a machine whose name has underscores, which parsers of URLs refuse.
+fn valid_hostname(project: &Project, service: &Service, machine: &str) -> Option<String> {
+    let mut hostname = machine.contains('_').then(|| machine.replace('_', "-"))?;
+    let others = project
+        .services
+        .iter()
+        .filter(|other| other.name != service.name);
+    let taken = Vec::from_iter(others.flat_map(|other| {
+        let aliases = other.networks.iter().flat_map(|network| &network.aliases);
+        aliases
+            .chain(&other.hostname)
+            .chain(&other.container_name)
+            .chain([&other.name])
+    }));
+    while taken
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(&hostname))
+    {
+        hostname.push_str("-0");
+    }
+    Some(hostname)
 }
 
 /// Returns all names by which Docker's DNS server finds a replica, each on its network.

@@ -49,6 +49,53 @@ services:
     );
 }
 
+fn containers(text: &str) -> impl Iterator<Item = Container> {
+    let machines = read(text).unwrap().topology.machines.into_iter();
+    machines.map(|machine| Container::clone(machine.container.as_ref().unwrap()))
+}
+
+#[test]
+fn limits_reach_the_cgroup_unless_the_service_has_its_own_size() {
+    let text = "services:
+  a: { image: a, mem_limit: 64m, cpus: 0.29 }
+  b: { image: a, mem_limit: 64m, cpus: 1, x-mvm-ci: { memory_mib: 300, cpus: 2 } }
+  c: { image: a, mem_limit: 0, cpus: 0 }";
+    let limits = containers(text).map(|it| (it.options.memory_bytes, it.options.cpu_quota_us));
+    assert_eq!(
+        Vec::from_iter(limits),
+        [(Some(64 << 20), Some(29_000)), (None, None), (None, None)]
+    );
+}
+
+#[test]
+fn default_host_names_are_valid_and_unique() {
+    let text = "services:
+  node_1: { image: a, container_name: node-1 }
+  node_2: { image: a }
+  node_3: { image: a, hostname: my_own }
+  plain: { image: a, container_name: node-2 }";
+    let names = containers(text).map(|container| container.hostname.unwrap_or_default());
+    assert_eq!(Vec::from_iter(names), ["node-1", "node-2-0", "my_own", ""]);
+}
+
+#[test]
+fn no_machine_has_the_address_of_the_gateway() {
+    for (config, attachment, expected) in [
+        ("", "", "192.168.1.254"),
+        ("subnet: 10.9.0.0/24", "", "10.9.0.1"),
+        ("subnet: 10.9.0.0/24", "ipv4_address: 10.9.0.1", "10.9.0.2"),
+        ("subnet: 10.9.0.0/24, gateway: 10.9.0.2", "", "10.9.0.2"),
+        ("subnet: 10.9.0.0/24, gateway: 10.8.0.7", "", "10.9.0.1"),
+    ] {
+        let text = format!(
+            "services: {{ a: {{ image: a, networks: {{ back: {{ {attachment} }} }} }} }}
+networks: {{ back: {{ ipam: {{ config: [{{ {config} }}] }} }} }}"
+        );
+        let gateway = containers(&text).next().unwrap().default_gateway;
+        assert_eq!(gateway.unwrap().to_string(), expected, "{text}");
+    }
+}
+
 #[test]
 fn a_service_has_all_its_names_on_its_networks() {
     let test = read(

@@ -13,7 +13,7 @@ use rustix::mount::{
 use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
 use rustix::stdio::{stderr, stdin, stdout};
 
-use super::{INIT, process, resolver::Resolver, say, trying};
+use super::{INIT, cgroup, process, resolver::Resolver, say, tmpfs, trying};
 use crate::container::{AGENT, EXEC, MODE, OURS, PID_FILE, Plan, Restart};
 use crate::daemon::identity::{BOOT_ID, OWN_BOOT_ID};
 use crate::daemon::sys::{self, Leads, Namespaces, Order};
@@ -28,6 +28,8 @@ pub(in crate::daemon) const KILL: i32 = libc::SIGUSR1;
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 const LASTING: Duration = Duration::from_secs(10);
 const SIGNAL_RECORD_BYTES: usize = 128;
+/// As in Docker, PID 1 leads a session even without a terminal.
+const NO_TERMINAL: Leads<'static> = Leads::Session(c"/dev/null");
 
 /// Runs the entrypoint until it ends for good, and returns its exit code. `SIGTERM` stops it.
 pub(super) fn supervise(plan: &Plan) -> io::Result<u8> {
@@ -79,6 +81,7 @@ struct Supervisor<'p> {
 
 impl Supervisor<'_> {
     fn run_once(&mut self) -> io::Result<u8> {
+        tmpfs::reset(self.plan);
         let options = &self.plan.options;
         let terminal = options
             .tty
@@ -92,8 +95,8 @@ impl Supervisor<'_> {
         let open_input = options.stdin_open.then(io::pipe).transpose()?;
         let (streams, leads) = match (&terminal, &open_input) {
             (Some(terminal), _) => ([terminal.theirs.as_fd(); 3], Leads::Session(&terminal.name)),
-            (None, Some((input, _))) => ([input.as_fd(), stdout(), stderr()], Leads::Group),
-            (None, None) => ([stdin(), stdout(), stderr()], Leads::Group),
+            (None, Some((input, _))) => ([input.as_fd(), stdout(), stderr()], NO_TERMINAL),
+            (None, None) => ([stdin(), stdout(), stderr()], NO_TERMINAL),
         };
         let pid = spawn(INIT, streams, leads, Namespaces::New)?;
         let output = terminal.as_ref().map(|terminal| &terminal.ours);
@@ -138,7 +141,8 @@ impl Supervisor<'_> {
     }
 }
 
-/// Runs as PID 1 of the new namespaces: mounts their `/proc`, and becomes the entrypoint or its reaper.
+/// Runs as PID 1 of the new namespaces: mounts their `/proc` and cgroup, and becomes the
+/// entrypoint or its reaper.
 pub(super) fn init(plan: &Plan) -> io::Result<u8> {
     // This `/proc` is still the machine's.
     let pid = fs::read_link("/proc/self")?;
@@ -154,6 +158,7 @@ pub(super) fn init(plan: &Plan) -> io::Result<u8> {
         "mount the boot id",
         mount_bind(format!("{OURS}{OWN_BOOT_ID}"), BOOT_ID),
     )?;
+    trying("create the cgroup", cgroup::create(&plan.options))?;
     if plan.options.read_only {
         trying(
             "make the root read-only",

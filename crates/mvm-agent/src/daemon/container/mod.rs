@@ -1,9 +1,11 @@
 //! The guest's side of [`crate::container`].
 
+mod cgroup;
 mod entrypoint;
 mod process;
 mod resolver;
 mod root;
+mod tmpfs;
 mod user;
 mod volumes;
 
@@ -37,6 +39,7 @@ pub fn container(words: &[&str]) -> u8 {
         [INIT] => plan().and_then(|plan| entrypoint::init(&plan)),
         [EXEC] => plan().and_then(|plan| process::exec(&plan, &plan.entrypoint)),
         [EXEC, other] => {
+            cgroup::join();
             plan().and_then(|plan| process::exec(&plan, &serde_json::from_slice(other.as_bytes())?))
         }
         _ => Err(io::Error::other("unknown arguments")),

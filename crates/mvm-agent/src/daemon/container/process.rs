@@ -41,6 +41,9 @@ pub(super) fn exec(plan: &Plan, process: &Process) -> io::Result<u8> {
         std::env::set_current_dir(directory),
     )?;
     if isatty(stdin()) {
+        environment
+            .entry("TERM".to_owned())
+            .or_insert_with(|| "xterm".to_owned());
         // So that the program can open `/dev/stdout`.
         fchown(stdin(), Some(Uid::from_raw(user.uid)), None)?;
     }
@@ -74,7 +77,7 @@ fn set_limits(plan: &Plan) -> io::Result<()> {
                 given.map_or((FILES, FILES), |(soft, hard)| (within(soft), within(hard)))
             }
             // The kernel derives its own default from the machine's small memory.
-            ("nproc", None) => (-1, -1),
+            ("nproc" | "sigpending", None) => (-1, -1),
             (_, Some(given)) => given,
             (_, None) => continue,
         };

@@ -5,8 +5,9 @@
 //!   /.mvm    the initramfs, with the agent, the tools and the private disk
 //! ```
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,7 +16,7 @@ use rustix::mount::{
 };
 use rustix::process::{chdir, chroot};
 
-use super::trying;
+use super::{cgroup, trying};
 use crate::container::{IMAGE_MOUNT_POINT, OURS, Plan};
 use crate::daemon::{mounts, new_root};
 use crate::protocol::Layers;
@@ -27,11 +28,17 @@ const KERNEL_MOUNTS: [&str; 3] = ["/dev", "/proc", "/sys"];
 const OUR_MOUNTS: [&str; 3] = ["/host", "/run", "/tmp"];
 /// They stay in memory, as in Docker, so that no fault of the disk takes a machine's names away.
 const NAME_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
-/// The first two are Docker's; the third is what current distributions give a host.
-const SYSCTLS: [(&str, &str); 3] = [
+const SYSCTLS: [(&str, &str); 7] = [
+    // Docker sets these.
     ("net.ipv4.ip_unprivileged_port_start", "0"),
     ("net.ipv4.ping_group_range", "0 2147483647"),
+    // Current distributions set these on a host.
     ("vm.max_map_count", "1048576"),
+    ("fs.file-max", "9223372036854775807"),
+    ("kernel.pid_max", "4194304"),
+    // The kernel derives these from its memory. The values are about those of a host with 32 GiB.
+    ("kernel.threads-max", "262144"),
+    ("fs.inotify.max_user_watches", "262144"),
 ];
 const SHM_BYTES: u64 = 64 << 20;
 
@@ -94,6 +101,13 @@ pub(in crate::daemon) fn enter(layers: &Layers) -> io::Result<()> {
             mount_bind(format!("{OURS}{file}"), file),
         )?;
     }
+    // Docker adds these to each image. They may exist already, or the disk may be full.
+    let _ = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o755)
+        .open("/.dockerenv");
+    let _ = symlink("/proc/mounts", "/etc/mtab");
     // What a script mounts, the entrypoint sees, and the other way round.
     Ok(mount_change(
         "/",
@@ -113,7 +127,7 @@ fn make_folder(path: &str) -> io::Result<()> {
 
 /// Applies the settings of the kernel.
 pub(super) fn configure(plan: &Plan) -> io::Result<()> {
-    for (kind, target) in [("cgroup2", "/sys/fs/cgroup"), ("mqueue", "/dev/mqueue")] {
+    for (kind, target) in [("cgroup2", cgroup::MOUNT_POINT), ("mqueue", "/dev/mqueue")] {
         // A custom kernel may lack either, and few images need them.
         let _ = fs::create_dir_all(target);
         let _ = mount(kind, target, kind, MountFlags::empty(), None);
@@ -125,16 +139,15 @@ pub(super) fn configure(plan: &Plan) -> io::Result<()> {
             mount_remount("/dev/shm", MountFlags::empty(), size),
         )?;
     }
-    let given = plan
-        .options
-        .sysctls
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    for (name, value) in SYSCTLS.into_iter().chain(given) {
-        let file = format!("/proc/sys/{}", name.replace('.', "/"));
+    let file = |name: &str| format!("/proc/sys/{}", name.replace('.', "/"));
+    for (name, value) in SYSCTLS {
+        // A custom kernel may lack it.
+        let _ = fs::write(file(name), value);
+    }
+    for (name, value) in &plan.options.sysctls {
         trying(
             format_args!("set the sysctl {name} to {value}"),
-            fs::write(file, value),
+            fs::write(file(name), value),
         )?;
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 mod compose;
 mod deterministic;
+mod environment;
 mod health;
 mod jobs;
 #[cfg(target_arch = "x86_64")]

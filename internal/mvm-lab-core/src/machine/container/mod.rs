@@ -10,7 +10,7 @@ mod stopwatch;
 mod volumes;
 
 use std::{
-    net::IpAddr,
+    net::Ipv6Addr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -88,6 +88,10 @@ impl MachineContainer {
         if let Some(hostname) = &self.config.hostname {
             identity.hostname.clone_from(hostname);
         }
+        let loopback = Ipv6Addr::LOCALHOST.into();
+        identity
+            .hosts
+            .push((loopback, "ip6-localhost ip6-loopback".to_owned()));
         if identity.name_servers.is_empty() {
             identity.name_servers.push(RESOLVER.into());
         }
@@ -97,16 +101,10 @@ impl MachineContainer {
         for (interface, number) in identity.interfaces.iter_mut().zip(0..) {
             interface.name = Some(format!("eth{number}"));
         }
-        // Programs find their own address by the default route. A route through that address leads
-        // nowhere.
-        let first = &mut identity.interfaces[0];
-        first.gateways.extend(
-            first
-                .addresses
-                .iter()
-                .map(|(address, _)| *address)
-                .find(IpAddr::is_ipv4),
-        );
+        // Programs find their own address by the default route, which leads nowhere.
+        identity.interfaces[0]
+            .gateways
+            .extend(self.config.default_gateway);
         identity.interfaces.insert(0, dummy_interface());
         identity
     }
