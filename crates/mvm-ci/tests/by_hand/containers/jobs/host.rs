@@ -138,6 +138,19 @@ fn a_job_sees_no_nested_virtualization() {
     ci.ends(&id, "completed");
 }
 
+#[test]
+fn a_host_can_give_jobs_the_nested_virtualization_of_other_machines() {
+    const SCRIPT: &str = "echo extensions=$(grep -cwE 'svm|vmx' /proc/cpuinfo)";
+    let ci = Ci::start("nested_virtualization = true");
+    let job = ci.ends(&ci.submit(&[], SCRIPT), "completed");
+    ci.project.write("plain.toml", "[machines.plain]");
+    ci.project.write(
+        "plain.py",
+        &format!("assert plain.succeed({SCRIPT:?}) in {job:?}"),
+    );
+    ci.project.check(&["test", "plain.toml"], 0);
+}
+
 fn check_neighbour_survives(output_mib: u64) {
     let ci = Ci::start("");
     let neighbour = ci.submit(

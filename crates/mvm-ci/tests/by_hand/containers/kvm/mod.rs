@@ -78,7 +78,7 @@ fn prepare_disk(project: &Project) {
             disk.display()
         ),
     );
-    for topology in ["disk/faults.toml", "disk/images.toml"] {
+    for topology in ["disk/container.toml", "disk/debian.toml"] {
         let mut build = project.command(&["image", "build", topology]);
         build.env("MVM_CI_CACHE", "disk/cache");
         assert!(build.status().unwrap().success());

@@ -14,6 +14,8 @@ def run_test(arguments):
 
 
 outer.wait_until_succeeds("mount /dev/disk/by-id/virtio-inner /mnt")
+# In small pages, page faults are nearly half of a boot's exits, and emulated exits are slow.
+run("mount --mkdir -t tmpfs -o huge=always,size=8G snapshots cache/snapshots")
 
 with subtest("snapshots, and each fault"):
     t.assertIn("resumed from a snapshot", run_test("faults.toml"))
@@ -22,12 +24,11 @@ with subtest("a workload, and the same from its checkpoint"):
     t.assertNotIn("restored from a checkpoint", run_test("workload.toml"))
     t.assertIn("restored from a checkpoint", run_test("workload.toml"))
 
-with subtest("a Debian machine and a container"):
-    run_test("images.toml")
+with subtest("a container, which boots cold and has huge pages"):
+    run_test("container.toml --cold")
 
-with subtest("a machine that boots cold has huge pages"):
-    run_test("huge_pages.toml --cold")
+with subtest("a job, which has no nested virtualization"):
+    t.assertNotIn("svm", run("bash job.sh").split("flags\t")[1].split())
 
-with subtest("a job has nested virtualization only if the host allows it"):
-    t.assertRegex(run("bash job.sh 'nested_virtualization = true'"), r"\bsvm\b")
-    t.assertNotRegex(run("bash job.sh ''"), r"\bsvm\b")
+with subtest("a Debian machine"):
+    run_test("debian.toml")

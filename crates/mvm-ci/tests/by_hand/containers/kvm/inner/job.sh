@@ -1,12 +1,10 @@
-# Starts a node that has the setting $1, and prints the processor flags that a job sees under KVM.
+# Starts a node, and prints the processor flags that a job sees under KVM.
 set -eu
-cd "$(mktemp -d -p /mnt)"
 cat >mvm-ci.toml <<END
 [machines]
 image_folders = ["/mnt"]
 require_kvm = true
 sizes.default = { memory_mib = 256, disk_mib = 64 }
-$1
 END
 mvm-ci serve --slots 1 --data-dir data &
 trap 'kill $! && wait' EXIT
