@@ -49,8 +49,9 @@ const KEYS: &[(&str, Class, &str)] = &[
         "Remove it, and let services reach each other by name: each has a machine of its own"), "network_mode"),
     ("service", RefusedUnless("private shareable none", OWN_KERNEL), "ipc"),
     ("service", RefusedUnless("private", OWN_KERNEL), "pid uts"),
-    ("service", RefusedUnless("linux amd64 x86_64 linux/amd64 linux/x86_64 linux/amd64/v1 linux/amd64/v2 linux/amd64/v3",
-        "Use an image for linux/amd64"), "platform"),
+    ("service", RefusedUnless("linux amd64 x86_64 linux/amd64 linux/x86_64 linux/amd64/v1 linux/amd64/v2 linux/amd64/v3 \
+        arm64 aarch64 linux/arm64 linux/aarch64 linux/arm64/v8",
+        "Use an image for linux/amd64 or linux/arm64"), "platform"),
     ("service", RefusedUnless("runc crun", OWN_KERNEL), "runtime"),
     ("service", Refused(NO_DEVICES), "devices gpus"),
     ("service", Refused("List the named volumes or folders under `volumes` of both services"), "volumes_from"),
@@ -61,6 +62,12 @@ const KEYS: &[(&str, Class, &str)] = &[
     ("service", Refused("Remove it, or handle the stop signal in the entrypoint"), "pre_stop"),
     ("service", Refused("Remove it: machines run no Docker daemon"), "use_api_socket"),
     ("service", Refused("Remove it: it is for Windows containers"), "credential_spec"),
+    ("service.build", Honoured, "additional_contexts args context dockerfile dockerfile_inline entitlements extra_hosts labels network no_cache \
+        no_cache_filter privileged pull secrets shm_size ssh tags target ulimits"),
+    // An image is built for the machines' platform, and nothing is published.
+    ("service.build", Ignored, "cache_from cache_to isolation platforms provenance sbom"),
+    ("service.build.secrets", Honoured, "source target"),
+    ("service.build.secrets", Unenforced, "gid mode uid"),
     ("service.configs", Honoured, "source target uid gid mode"),
     ("service.secrets", Honoured, "source target uid gid mode"),
     ("service.depends_on.*", Honoured, "condition required"),
@@ -120,7 +127,7 @@ const KEYS: &[(&str, Class, &str)] = &[
 ];
 
 /// The honoured keys that have a short form, or whose readers check their kind. The others that have a section must be mappings.
-const NOT_ONLY_MAPPINGS: &str = "include extends service.configs service.secrets service.env_file service.ports service.ulimits.* service.volumes";
+const NOT_ONLY_MAPPINGS: &str = "include extends service.build.secrets service.configs service.secrets service.env_file service.ports service.ulimits.* service.volumes";
 
 static SECTIONS: LazyLock<BTreeMap<&str, BTreeMap<&str, Class>>> = LazyLock::new(|| {
     let mut sections = BTreeMap::<_, BTreeMap<_, _>>::new();

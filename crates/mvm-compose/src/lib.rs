@@ -8,6 +8,8 @@
 
 #![forbid(unsafe_code)]
 
+mod build;
+mod build_order;
 mod consistency;
 mod dotenv;
 mod files;
@@ -29,6 +31,7 @@ mod variables;
 mod words;
 mod yaml;
 
+pub use self::build::Build;
 pub use self::filter::ServiceFilter;
 pub use self::load::{load, load_services};
 pub use self::options::{Options, find};

@@ -11,7 +11,8 @@ use crate::node::{Node, Source, absolute};
 use crate::reader::Reader;
 use crate::variables::{Variables, expand};
 use crate::{
-    Error, Options, Place, Project, ServiceFilter, consistency, keys, mounts, networks, service,
+    Error, Options, Place, Project, ServiceFilter, build_order, consistency, keys, mounts,
+    networks, service,
 };
 
 const SERVICES_MAX: usize = 1000;
@@ -87,6 +88,7 @@ fn project(reader: &mut Reader, options: &Options, filter: &ServiceFilter) -> Op
     if reader.refused.len() == services.len() {
         reader.refused.clear();
     }
+    build_order::assign(reader, &tree, &name, &mut services);
     consistency::check(reader, &tree, &mut services);
     mounts::apply_volume_options(reader, &tree, &mut services);
     Some(Project {

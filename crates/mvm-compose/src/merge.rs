@@ -29,6 +29,34 @@ pub(crate) fn expand_short_forms(service: &mut Node) {
     rewrite("env_file", singleton);
     rewrite("tmpfs", singleton);
     rewrite("extra_hosts", hosts);
+    rewrite("build", build);
+}
+
+fn build(node: &Node) -> Option<Value> {
+    let mut map = Map::default();
+    if node.text().is_some() {
+        map.insert(
+            "context",
+            Node {
+                tag: None,
+                ..node.clone()
+            },
+        );
+    } else {
+        map.clone_from(node.map()?);
+    }
+    for (key, value) in node.entries() {
+        let long = match key {
+            "additional_contexts" | "args" | "labels" | "ssh" => assignments(value),
+            "extra_hosts" => hosts(value),
+            "no_cache_filter" => singleton(value),
+            _ => None,
+        };
+        if let Some(long) = long {
+            map.insert(key, value.with(long));
+        }
+    }
+    Some(Value::Map(map.into()))
 }
 
 /// Turns a list of `NAME=VALUE` and `NAME` into a mapping.
@@ -80,6 +108,7 @@ pub(crate) fn merge<'a>(base: &mut Node, over: &'a Node, path: &mut Vec<&'a str>
         path[..],
         ["services", _, "command" | "entrypoint"]
             | ["services", _, "healthcheck", "test"]
+            | ["services", _, "build", "args", _]
             | ["services", _, "environment" | "ulimits", _]
     );
     if is_replaced || over.tag.is_some() {

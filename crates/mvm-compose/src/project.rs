@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{Place, Placed, Problem};
+use crate::{Build, Place, Placed, Problem};
 
 /// The merged, interpolated and checked content of compose files.
 #[derive(Clone, Debug)]
@@ -55,6 +55,11 @@ pub struct Service {
     pub image: Placed<String>,
     /// The line of `build`.
     pub build: Option<Place>,
+    /// The builds that make the image, in order: those of its base images, and its own last. A
+    /// service without `build` has them too if another service builds its image.
+    pub builds: Vec<Build>,
+    /// The architecture that `platform` names: `amd64` or `arm64`.
+    pub architecture: Option<Placed<String>>,
     /// From `scale` or `deploy.replicas`; may be 0.
     pub replicas: u32,
     /// Replaces the image's entrypoint and drops its command, even if empty.

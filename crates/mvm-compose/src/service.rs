@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::reader::{Reader, unique_by};
 use crate::variables::Variables;
 use crate::{
-    Condition, Dependency, Healthcheck, Hook, Placed, Restart, Service, Ulimit, keys, merge,
+    Condition, Dependency, Healthcheck, Hook, Placed, Restart, Service, Ulimit, build, keys, merge,
     mounts, networks, words,
 };
 
@@ -39,6 +39,8 @@ pub(crate) fn read(
         place: node.place(),
         image: image(reader, project, name, node).unwrap_or_default(),
         build: node.get("build").map(Node::place),
+        builds: Vec::new(),
+        architecture: node.get("platform").and_then(architecture),
         replicas: either(reader, node, ["scale", "deploy.replicas"], Reader::count).unwrap_or(1),
         entrypoint: command(reader, node, "entrypoint"),
         command: command(reader, node, "command"),
@@ -101,7 +103,7 @@ pub(crate) fn read(
 fn image(reader: &mut Reader, project: &str, name: &str, node: &Node) -> Option<Placed<String>> {
     match (reader.text(node, "image"), node.get("build")) {
         (Some(image), _) => Some(node.get("image")?.placed(image)),
-        (None, Some(build)) => Some(build.placed(format!("{project}-{name}"))),
+        (None, Some(build)) => Some(build.placed(build::generated_name(project, '-', name))),
         (None, None) => {
             let problem = node
                 .get("image")
@@ -110,6 +112,16 @@ fn image(reader: &mut Reader, project: &str, name: &str, node: &Node) -> Option<
             reader.fail(problem.remedy("Set `image` to the name of one"))
         }
     }
+}
+
+fn architecture(platform: &Node) -> Option<Placed<String>> {
+    let text = platform.text()?.to_ascii_lowercase();
+    let name = text.split('/').find_map(|part| match part {
+        "amd64" | "x86_64" => Some("amd64"),
+        "arm64" | "aarch64" => Some("arm64"),
+        _ => None,
+    });
+    Some(platform.placed(name?.to_owned()))
 }
 
 /// Reads a setting that has two keys, which must agree.
@@ -172,7 +184,7 @@ fn command(reader: &mut Reader, parent: &Node, key: &str) -> Option<Vec<String>>
 }
 
 /// Reads a mapping of scalars, or a list of `NAME=VALUE`. Each entry comes with its node.
-fn assignments(
+pub(crate) fn assignments(
     reader: &mut Reader,
     parent: &Node,
     key: &str,
@@ -214,10 +226,14 @@ fn assignments(
         .collect()
 }
 
-/// Reads `environment`. A variable without a value has that of the project, if any.
-fn own_environment(reader: &mut Reader, node: &Node) -> BTreeMap<String, Option<String>> {
+/// Reads `environment` or `args`. A variable without a value has that of the project, if any.
+pub(crate) fn variables(
+    reader: &mut Reader,
+    node: &Node,
+    key: &str,
+) -> BTreeMap<String, Option<String>> {
     let mut environment = BTreeMap::new();
-    for (name, value, node) in assignments(reader, node, "environment") {
+    for (name, value, node) in assignments(reader, node, key) {
         let value = value.or_else(|| {
             let inherited = node.source.variables.get(&name)?;
             reader
@@ -237,7 +253,7 @@ fn with_values(environment: BTreeMap<String, Option<String>>) -> Variables {
 }
 
 fn environment(reader: &mut Reader, node: &Node) -> BTreeMap<String, Option<String>> {
-    let own = own_environment(reader, node);
+    let own = variables(reader, node, "environment");
     let (own_values, mut found) = (with_values(own.clone()), Variables::new());
     let entries = reader.list(node, "env_file").iter();
     let files = entries.filter_map(|entry| {
@@ -395,7 +411,7 @@ fn restart(reader: &mut Reader, node: &Node) -> Restart {
     }
 }
 
-fn ulimit(reader: &mut Reader, name: &str, node: &Node) -> Option<Ulimit> {
+pub(crate) fn ulimit(reader: &mut Reader, name: &str, node: &Node) -> Option<Ulimit> {
     if !keys::has_word(ULIMITS, name) {
         return reader.fail(keys::suggest(
             node.problem(format!("unknown ulimit {}", quoted(name))),
@@ -433,6 +449,6 @@ fn hook(reader: &mut Reader, node: &Node) -> Option<Hook> {
             .or_else(|| reader.fail(node.problem("an entry of `post_start` needs a `command`")))?,
         user: reader.text(node, "user"),
         working_dir: reader.text(node, "working_dir"),
-        environment: with_values(own_environment(reader, node)),
+        environment: with_values(variables(reader, node, "environment")),
     })
 }

@@ -120,7 +120,8 @@ impl Environment {
         let members = topology.members()?;
         let contents: BTreeSet<_> = members.into_values().map(|member| member.image).collect();
         let (kernel_path, boot_timeout) = (options.kernel.clone(), topology.boot_timeout);
-        let preparing = move || prepare_files(kernel_path, contents, boot_timeout);
+        let run_folder = scratch.to_owned();
+        let preparing = move || prepare_files(kernel_path, contents, boot_timeout, &run_folder);
         let prepared = mvm_clock::blocking(preparing).await;
         let prepared = prepared.map_err(|error| UnfitError::Thread(io::Error::other(error)))??;
         let EnvironmentFiles {
@@ -280,6 +281,7 @@ fn prepare_files(
     kernel_path: Option<PathBuf>,
     contents: BTreeSet<ImageContents>,
     boot_timeout: Duration,
+    run_folder: &Path,
 ) -> Result<EnvironmentFiles, UnfitError> {
     let (cache, qemu, kernel) = find_tools(kernel_path)?;
     let (mut images, mut containers, mut leases) =
@@ -292,6 +294,7 @@ fn prepare_files(
             &contents,
             boot_timeout,
             &mut resolved,
+            Some(run_folder),
         )?);
         leases.extend(image.leases(&cache));
         if let Some(container) = &contents.container {
@@ -349,7 +352,15 @@ fn build_each(
     let before = cache.entries(&[IMAGES]);
     let mut resolved = ContainerRoots::new();
     let ready = machines.into_iter().map(|(contents, machines)| {
-        let key = build(&cache, &kernel, &contents, boot_timeout, &mut resolved)?.key;
+        let key = build(
+            &cache,
+            &kernel,
+            &contents,
+            boot_timeout,
+            &mut resolved,
+            None,
+        )?
+        .key;
         Ok(ReadyImage {
             was_there: before.iter().any(|entry| entry.key == key),
             contents,
@@ -369,11 +380,12 @@ fn build(
     contents: &ImageContents,
     boot_timeout: Duration,
     resolved: &mut ContainerRoots,
+    run_folder: Option<&Path>,
 ) -> Result<Image, UnfitError> {
     let mut image = match (contents.container.as_ref(), contents.kind) {
         (Some(container), _) => {
             if !resolved.contains_key(&container.image) {
-                let obtained = images::obtain(cache, container, Freshness::Cached);
+                let obtained = images::obtain(cache, container, Freshness::Cached, run_folder);
                 let (image, root) =
                     obtained.map_err(|error| UnfitError::Thread(io::Error::other(error)))?;
                 resolved.insert(container.image.clone(), (Arc::new(image), root));

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
 use mvm_agent::container::Options;
+pub use mvm_compose::Build as BuildRecipe;
 use serde::{Deserialize, Serialize};
 
 /// A container that a machine runs instead of a minimal or Debian image. Fields that are `None`
@@ -27,6 +28,9 @@ pub struct Container {
     pub place: Option<String>,
     /// Whether a compose file builds the image.
     pub build: Build,
+    /// The builds that make the image, in order. The last is its own.
+    #[serde(default)]
+    pub builds: Vec<BuildRecipe>,
     /// `None` removes a variable of the image.
     pub environment: BTreeMap<String, Option<String>>,
     /// The user's supplementary groups.
@@ -279,6 +283,10 @@ pub struct ContainerImage {
     pub place: Option<String>,
     /// See [`Container::build`].
     pub build: Build,
+    /// See [`Container::builds`].
+    pub builds: Vec<BuildRecipe>,
+    /// See [`Container::is_sandbox`].
+    pub is_sandbox: bool,
 }
 
 impl From<&Container> for ContainerImage {
@@ -288,6 +296,8 @@ impl From<&Container> for ContainerImage {
             digest: container.digest.clone(),
             place: container.place.clone(),
             build: container.build,
+            builds: container.builds.clone(),
+            is_sandbox: container.is_sandbox,
         }
     }
 }

@@ -38,8 +38,8 @@ mod workload;
 pub use self::{
     card::{Card, CardAddress, CardAddressError},
     container::{
-        Build, Condition, Container, ContainerImage, Content, HealthOverrides, Hook, Mount, Port,
-        SharedMount,
+        Build, BuildRecipe, Condition, Container, ContainerImage, Content, HealthOverrides, Hook,
+        Mount, Port, SharedMount,
     },
     definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
     error::TopologyError,

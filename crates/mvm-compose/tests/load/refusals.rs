@@ -28,7 +28,7 @@ fn a_bad_key_of_a_service_is_named() {
             "network_mode: service:b",
             "`network_mode: service:b` is not",
         ),
-        ("platform: linux/arm64", "`platform: linux/arm64` is not"),
+        ("platform: linux/s390x", "`platform: linux/s390x` is not"),
         (
             "deploy: {resources: {reservations: {devices: [{}]}}}",
             "`devices` is not",

@@ -116,7 +116,7 @@ async fn pull(arguments: PullArgs) -> CommandResult<ExitCode> {
             Container::new(from_here(&source)?.to_string()),
         );
         let pulled = tokio::task::spawn_blocking(move || {
-            images::obtain(&cache, &(&container).into(), Freshness::Newest)
+            images::obtain(&cache, &(&container).into(), Freshness::Newest, None)
         });
         let (image, _root) = pulled.await??;
         writeln!(std::io::stdout(), "{}  {source}", image.digest)?;

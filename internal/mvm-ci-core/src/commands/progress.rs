@@ -37,8 +37,8 @@ use crate::log_filter;
 const TICK: Duration = Duration::from_millis(120);
 const LINES: &str = "warn,mvm_machine_core::debian=info,mvm_lab_core::container=info";
 /// Omits the phases of an image build, which a spinner already shows.
-const LINES_BESIDE_SPINNERS: &str =
-    "warn,mvm_machine_core::debian=info,mvm_machine_core::debian::phase=off";
+const LINES_BESIDE_SPINNERS: &str = "warn,mvm_machine_core::debian=info,mvm_machine_core::debian::phase=off,\
+    mvm_lab_core::container::origin=info";
 
 /// Whether a command may draw spinners. It must not if it prints JSON, or has a prompt.
 #[derive(Clone, Copy)]

@@ -66,6 +66,8 @@ fn machine_key(cache: &Cache, mut config: MachineConfig) -> Result<ContentKey, F
         // Neither affects the machine: a replay pins the same image by digest, and adding a comment
         // changes the line number.
         (container.digest, container.place) = (None, None);
+        // The key has the digest of their result.
+        container.builds.clear();
     }
     let key = ContentKey::of("machine");
     // Debug format: a key in the cache.

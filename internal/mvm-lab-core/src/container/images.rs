@@ -3,26 +3,32 @@
 use std::{
     collections::BTreeMap,
     io,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use mvm_machine_core::{
+    arch,
     cache::{Cache, Entry, Freed},
     container::{ROOTS, Root, RootError},
     status::Status,
 };
-use mvm_oci::{Options, SourceError, Store};
+use mvm_oci::{Options, Origin, SourceError, Store};
 use mvm_text::listed;
-use mvm_topology::{Build, ContainerImage};
+use mvm_topology::{Build, BuildRecipe, ContainerImage};
 use parking_lot::Mutex;
+use tokio::runtime::Runtime;
 
+pub use super::build::BuildError;
+use super::{build, origin};
 pub use crate::run_folder::DIGESTS;
 pub use mvm_oci::{Image, Source};
 
 /// The cache's folder for names, manifests and downloads.
 const STORE_FOLDER: &str = "container-images";
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// If this variable is set, services with `build` use the images that exist.
+const NO_BUILD: &str = "MVM_CI_NO_BUILD";
 
 /// An image could not be obtained.
 #[derive(Debug, thiserror::Error)]
@@ -33,15 +39,15 @@ pub enum ImageError {
     /// The image could not be found or pulled.
     #[error(transparent)]
     Pull(#[from] mvm_oci::Error),
-    /// A compose file builds the image, and it does not exist yet.
-    #[error(
-        "{place}: the image {image} is not built, and mvm-ci builds none. Run `docker compose build` first, or set `image` to archive:FILE or oci:DIR"
-    )]
-    NotBuilt {
+    /// An image of a compose file could not be built.
+    #[error("{place}: could not build the image {image}: {source}")]
+    Build {
         /// The file and line.
         place: String,
         /// The name of the image.
         image: String,
+        /// The cause.
+        source: Box<BuildError>,
     },
     /// An image of a compose file could not be found or pulled.
     #[error("{place}: {source}")]
@@ -63,7 +69,7 @@ impl ImageError {
     /// Returns whether the image itself is the cause, and neither the host nor the network.
     pub fn is_permanent(&self) -> bool {
         match self {
-            Self::Name(_) | Self::NotBuilt { .. } => true,
+            Self::Name(_) | Self::Build { .. } => true,
             Self::Pull(source) | Self::At { source, .. } => source.is_permanent(),
             Self::Root(RootError::Stream(error)) => error
                 .get_ref()
@@ -83,40 +89,48 @@ pub enum Freshness {
     Newest,
 }
 
-/// Finds the image of a container and its root in the cache, or pulls it. Blocks.
+/// Finds the image of a container and its root in the cache, or builds or pulls it. A build does
+/// not see `run_folder` and the other run folders. Blocks.
 pub fn obtain(
     cache: &Cache,
     container: &ContainerImage,
     freshness: Freshness,
+    run_folder: Option<&Path>,
 ) -> Result<(Image, Root), ImageError> {
     let source: Source = container.image.parse()?;
-    let status = Status::new(format_args!("looking for the image {source}"));
-    let mut options = Options::from_env();
-    options.is_local_only = container.build == Build::Unnamed;
-    let logged = Mutex::new(Instant::now());
-    let store =
-        Store::with_options(cache.root().join(STORE_FOLDER), options).on_progress(move |text| {
-            status.set(text);
-            // For logs without a terminal.
-            let mut logged = logged.lock();
-            if logged.elapsed() > PROGRESS_LOG_INTERVAL {
-                tracing::info!("{text}");
-                *logged = Instant::now();
-            }
-        });
     // Use a separate runtime, because the run's runtime shuts down if the run is interrupted.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(ImageError::Runtime)?;
-    let image = runtime.block_on(async {
-        match (&container.digest, freshness) {
-            (Some(digest), _) => store.resolve_digest(&source, digest).await,
-            (None, Freshness::Cached) => store.resolve(&source).await,
-            (None, Freshness::Newest) => store.refresh(&source).await,
-        }
-    });
-    let image = image.map_err(|error| explain(error, container))?;
+    let mut options = options();
+    options.is_local_only = container.build == Build::Unnamed;
+    let lookup = Lookup {
+        cache,
+        container,
+        source: &source,
+        options,
+        runtime: &runtime,
+    };
+    // A build can produce neither a file nor a given digest.
+    let is_tag = source.path().is_none() && !container.image.contains('@');
+    let (image, origin) = match (&container.digest, container.builds.split_last()) {
+        (Some(digest), _) => (
+            lookup.by_digest(digest)?,
+            "as in the original run".to_owned(),
+        ),
+        (None, Some((own, bases))) if is_tag => lookup.built(own, bases, run_folder)?,
+        (None, _) => with_origin(
+            lookup
+                .by_name(&source, &lookup.options.engines, freshness)
+                .map_err(|error| lookup.explain(error))?,
+        ),
+    };
+    // A job's output is its command's.
+    if !container.is_sandbox {
+        origin::report(&image, &origin);
+    }
+    let store = lookup.store(&lookup.options.engines);
     let root = Root::obtain(cache, &image.root_key(), |stream| {
         tracing::info!("importing {source} (first use only)");
         runtime
@@ -132,19 +146,184 @@ pub fn obtain(
     Ok((image, root))
 }
 
-fn explain(error: mvm_oci::Error, container: &ContainerImage) -> ImageError {
-    let Some(place) = container.place.clone() else {
-        return error.into();
-    };
-    if container.build != Build::No && error.is_missing() {
-        ImageError::NotBuilt {
-            place,
-            image: container.image.clone(),
+fn options() -> Options {
+    let mut options = Options::from_env();
+    options.architecture = arch::GUEST.debian.to_owned();
+    options
+}
+
+fn with_origin(image: Image) -> (Image, String) {
+    let origin = image.origin().to_string();
+    (image, origin)
+}
+
+/// The search for one container's image.
+struct Lookup<'a> {
+    cache: &'a Cache,
+    container: &'a ContainerImage,
+    source: &'a Source,
+    options: Options,
+    runtime: &'a Runtime,
+}
+
+impl Lookup<'_> {
+    /// Builds the image after its bases, and describes its origin.
+    fn built(
+        &self,
+        own: &BuildRecipe,
+        bases: &[BuildRecipe],
+        run_folder: Option<&Path>,
+    ) -> Result<(Image, String), ImageError> {
+        let engines = &self.options.engines;
+        if std::env::var_os(NO_BUILD).is_some_and(|value| !value.is_empty() && value != "0") {
+            let image = self.existing(own, engines, Freshness::Cached)?;
+            return image
+                .map(with_origin)
+                .ok_or_else(|| self.not_built(own, BuildError::Disabled(NO_BUILD)));
         }
-    } else {
-        ImageError::At {
-            place,
-            source: error,
+        let resolve = |engine: &Path, name: &Source, id: Option<&str>| {
+            let mut options = self.options.clone();
+            (options.engines, options.is_local_only) = (vec![engine.to_owned()], true);
+            let store = Store::with_options(self.cache.root().join(STORE_FOLDER), options);
+            let named = self.runtime.block_on(store.refresh(name));
+            id.map_or(named, |id| {
+                self.runtime.block_on(store.resolve_digest(name, id))
+            })
+        };
+        let build = |recipe| build::once(self.cache, recipe, engines, run_folder, &resolve);
+        for base in bases {
+            match build(base) {
+                // The engine may pull it, or else the next build fails.
+                Ok(_) | Err(BuildError::NoEngine { .. } | BuildError::NoDockerfile(_)) => {}
+                Err(error) => return Err(self.not_built(base, error)),
+            }
+        }
+        match build(own) {
+            Ok(built) => {
+                let origin = format!(
+                    "built by {} from {}",
+                    built.engine.display(),
+                    build::shown_context(own)
+                );
+                Ok((self.by_digest(&built.digest)?, origin))
+            }
+            Err(error) => self.instead_of_build(own, error).map(with_origin),
+        }
+    }
+
+    /// Finds an image that this host has no means to build, as Compose pulls one that has `image`
+    /// and `build`. Neither a failed build nor a stopped engine leads to an earlier build's result.
+    fn instead_of_build(
+        &self,
+        recipe: &BuildRecipe,
+        error: BuildError,
+    ) -> Result<Image, ImageError> {
+        let (engines, reason) = match &error {
+            BuildError::NoEngine {
+                without_builder, ..
+            } => (without_builder, "no engine can build".to_owned()),
+            BuildError::NoDockerfile(_) if !recipe.has_generated_name => {
+                (&self.options.engines, error.to_string())
+            }
+            _ => return Err(self.not_built(recipe, error)),
+        };
+        let image = match self.existing(recipe, engines, Freshness::Cached) {
+            Ok(Some(image)) if *image.origin() == Origin::CachedFromEngine => {
+                self.existing(recipe, engines, Freshness::Newest)
+            }
+            other => other,
+        };
+        let image = image
+            .inspect_err(|error| tracing::warn!("{error}"))
+            .ok()
+            .flatten();
+        let image = image.ok_or_else(|| self.not_built(recipe, error))?;
+        tracing::warn!(
+            "the image {} was not built ({reason}), so it may differ from the files in {}",
+            image.source,
+            build::shown_context(recipe)
+        );
+        Ok(image)
+    }
+
+    /// Looks for the image under the service's name, and under both names that Compose generates.
+    fn existing(
+        &self,
+        recipe: &BuildRecipe,
+        engines: &[PathBuf],
+        freshness: Freshness,
+    ) -> Result<Option<Image>, ImageError> {
+        let generated = recipe
+            .names
+            .iter()
+            .take(2)
+            .filter(|name| recipe.has_generated_name && **name != self.container.image);
+        let mut cached = None;
+        for name in [&self.container.image].into_iter().chain(generated) {
+            match self.by_name(&name.parse()?, engines, freshness) {
+                Ok(image) if *image.origin() == Origin::CachedFromEngine => {
+                    cached = cached.or(Some(image))
+                }
+                Ok(image) => return Ok(Some(image)),
+                Err(error) if error.is_missing() => {}
+                Err(error) => return Err(self.explain(error)),
+            }
+        }
+        Ok(cached)
+    }
+
+    fn by_name(
+        &self,
+        name: &Source,
+        engines: &[PathBuf],
+        freshness: Freshness,
+    ) -> Result<Image, mvm_oci::Error> {
+        let store = self.store(engines);
+        self.runtime.block_on(match freshness {
+            Freshness::Cached => store.resolve(name),
+            Freshness::Newest => store.refresh(name),
+        })
+    }
+
+    fn by_digest(&self, digest: &str) -> Result<Image, ImageError> {
+        let store = self.store(&self.options.engines);
+        let image = self
+            .runtime
+            .block_on(store.resolve_digest(self.source, digest));
+        image.map_err(|error| self.explain(error))
+    }
+
+    /// Returns a store that shows its progress for as long as it lives.
+    fn store(&self, engines: &[PathBuf]) -> Store {
+        let status = Status::new(format_args!("looking for the image {}", self.source));
+        let mut options = self.options.clone();
+        options.engines = engines.to_vec();
+        let logged = Mutex::new(Instant::now());
+        Store::with_options(self.cache.root().join(STORE_FOLDER), options).on_progress(
+            move |text| {
+                status.set(text);
+                // For logs without a terminal.
+                let mut logged = logged.lock();
+                if logged.elapsed() > PROGRESS_LOG_INTERVAL {
+                    tracing::info!("{text}");
+                    *logged = Instant::now();
+                }
+            },
+        )
+    }
+
+    fn not_built(&self, recipe: &BuildRecipe, error: BuildError) -> ImageError {
+        ImageError::Build {
+            place: self.container.place.clone().unwrap_or_default(),
+            image: build::name(recipe).to_owned(),
+            source: error.into(),
+        }
+    }
+
+    fn explain(&self, source: mvm_oci::Error) -> ImageError {
+        match self.container.place.clone() {
+            Some(place) => ImageError::At { place, source },
+            None => source.into(),
         }
     }
 }
@@ -158,7 +337,7 @@ pub fn of_entry<'i>(entry: &Entry, images: &'i [Image]) -> impl Iterator<Item = 
 
 /// Lists the images that have been resolved.
 pub fn list(cache: &Cache) -> Result<Vec<Image>, ImageError> {
-    Ok(Store::new(cache.root().join(STORE_FOLDER)).list()?)
+    Ok(Store::with_options(cache.root().join(STORE_FOLDER), options()).list()?)
 }
 
 /// Removes the `named` images, or all if the list is empty, except those in use. A root file system
@@ -186,7 +365,7 @@ pub fn remove(cache: &Cache, named: &[Source]) -> Result<Freed, ImageError> {
     let keep = |image: &Image| {
         !is_selected(image) || in_use.iter().any(|used| used.source == image.source)
     };
-    freed.bytes += Store::new(cache.root().join(STORE_FOLDER)).prune(keep)?;
+    freed.bytes += Store::with_options(cache.root().join(STORE_FOLDER), options()).prune(keep)?;
     Ok(freed)
 }
 

@@ -2,8 +2,10 @@
 //!
 //! [`mvm_topology::Container`] describes one, and `mvm_agent::container` runs it in the guest.
 
+mod build;
 mod copies;
 pub mod images;
+mod origin;
 pub(crate) mod plan;
 pub(crate) mod shared_volumes;
 

@@ -10,7 +10,7 @@ use super::{
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 26] = [
+const OTHERS: [&str; 27] = [
     "server",
     "token",
     "flow_server",
@@ -25,6 +25,7 @@ const OTHERS: [&str; 26] = [
     "kvm_probe_timeout",
     "image_engines",
     "registry_mirrors",
+    "no_build",
     "seed",
     "python",
     "engine",

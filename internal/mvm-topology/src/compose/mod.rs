@@ -15,7 +15,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_compose::{Error, Options, Place, Problem, Project, ServiceFilter};
+use mvm_compose::{Error, Options, Place, Problem, Project, Service, ServiceFilter};
+use mvm_machine_core::arch;
 
 use self::{
     extension::{ProjectExtension, ServiceExtension},
@@ -77,6 +78,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     let networks = Networks::new(project, &machines)?;
     let mut topology = Topology::new(Vec::new());
     for service in &project.services {
+        check_platform(service)?;
         let mut size: ServiceExtension = extension::read(service.extension.as_ref())?;
         size.memory_mib = selection.memory_mib.or(size.memory_mib);
         let of_service =
@@ -119,6 +121,25 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
         script,
         warnings: warnings.iter().map(Problem::to_string).collect(),
     })
+}
+
+fn check_platform(service: &Service) -> Result<(), Problem> {
+    let own = arch::GUEST.debian;
+    let Some(other) = service
+        .architecture
+        .as_ref()
+        .filter(|stated| stated.value != own)
+    else {
+        return Ok(());
+    };
+    let text = format!(
+        "`platform` names {}, but this host's machines are {own}",
+        other.value
+    );
+    Err(other
+        .place
+        .problem(text)
+        .remedy(format!("Use an image for linux/{own}")))
 }
 
 /// Names each machine after its service, or `SERVICE-1` and up for replicas. A service name that is

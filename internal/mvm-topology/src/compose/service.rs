@@ -137,16 +137,12 @@ fn container(
                 .unwrap_or(&service.image.place)
                 .to_string(),
         ),
-        build: match service.build {
+        build: match service.builds.last() {
             None => Build::No,
-            Some(_)
-                if service.image.value
-                    == format!("{}-{}", project.name, service.name).to_lowercase() =>
-            {
-                Build::Unnamed
-            }
+            Some(own) if own.has_generated_name => Build::Unnamed,
             Some(_) => Build::Named,
         },
+        builds: service.builds.clone(),
         environment: service.environment.clone(),
         groups: service.group_add.clone(),
         domain: service.domainname.clone(),

@@ -1,5 +1,6 @@
 //! Container images and compose files. The images have the static BusyBox, and no test contacts a registry.
 
+mod builds;
 mod compose;
 mod deterministic;
 mod environment;
