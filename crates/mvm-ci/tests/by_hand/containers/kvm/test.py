@@ -11,7 +11,7 @@ def step(name):
     try:
         with subtest(name):
             yield
-    except AssertionError:
+    except (AssertionError, RequestedAssertionFailed):
         failed.append(name)
 
 
