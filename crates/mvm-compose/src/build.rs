@@ -4,31 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mvm_text::quoted;
-use serde::{Deserialize, Serialize};
 
 use crate::node::{Node, absolute};
 use crate::reader::{Reader, unique_by};
-use crate::{keys, service};
-
-/// An image that a container engine builds. Its files need not exist.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Build {
-    /// The image's names: `image`, or else `PROJECT-SERVICE` and `PROJECT_SERVICE`; then `tags`.
-    pub names: Vec<String>,
-    /// Whether the service has no `image`.
-    pub has_generated_name: bool,
-    /// An absolute path or a URL.
-    pub context: String,
-    /// The path of the Dockerfile, from the context.
-    pub dockerfile: Option<PathBuf>,
-    /// The text of the Dockerfile.
-    pub dockerfile_inline: Option<String>,
-    /// The other keys, as flags of `docker build` with their values.
-    pub flags: Vec<(String, Option<String>)>,
-    /// The secret variables that `flags` refer to.
-    pub environment: BTreeMap<String, String>,
-}
+use crate::{Build, keys, service};
 
 impl Build {
     /// Returns the path of the Dockerfile, unless it is inline or the context is a URL.
@@ -57,10 +36,6 @@ impl Build {
     }
 }
 
-pub(crate) fn generated_name(project: &str, separator: char, service: &str) -> String {
-    format!("{project}{separator}{service}").to_lowercase()
-}
-
 /// Returns [`Build::names`], or `None` if the service does not exist or has no `build`.
 pub(crate) fn names(tree: &Node, project: &str, name: &str) -> Option<Vec<String>> {
     let service = tree.definition("services", name)?;
@@ -73,7 +48,7 @@ pub(crate) fn names(tree: &Node, project: &str, name: &str) -> Option<Vec<String
         Some(image) => vec![image],
         // docker-compose 1 and podman-compose use the underscore.
         None => ['-', '_']
-            .map(|separator| generated_name(project, separator, name))
+            .map(|separator| service::generated_name(project, separator, name))
             .into(),
     };
     names.extend(tags.iter().filter_map(Node::text));

@@ -31,12 +31,11 @@ mod variables;
 mod words;
 mod yaml;
 
-pub use self::build::Build;
 pub use self::filter::ServiceFilter;
 pub use self::load::{load, load_services};
 pub use self::options::{Options, find};
 pub use self::problem::{Error, Place, Placed, Problem};
 pub use self::project::{
-    Attachment, Condition, Dependency, Healthcheck, Hook, Mount, MountKind, Network, Port, Project,
-    Restart, Service, Ulimit,
+    Attachment, Build, Condition, Dependency, Healthcheck, Hook, Mount, MountKind, Network, Port,
+    Project, Restart, Service, Ulimit,
 };

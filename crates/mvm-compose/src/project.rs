@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{Build, Place, Placed, Problem};
+use serde::{Deserialize, Serialize};
+
+use crate::{Place, Placed, Problem};
 
 /// The merged, interpolated and checked content of compose files.
 #[derive(Clone, Debug)]
@@ -271,5 +273,25 @@ pub struct Hook {
     /// Replaces the service's working directory.
     pub working_dir: Option<String>,
     /// Variables in addition to the service's.
+    pub environment: BTreeMap<String, String>,
+}
+
+/// An image that a container engine builds. Its files need not exist.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Build {
+    /// The image's names: `image`, or else `PROJECT-SERVICE` and `PROJECT_SERVICE`; then `tags`.
+    pub names: Vec<String>,
+    /// Whether the service has no `image`.
+    pub has_generated_name: bool,
+    /// An absolute path or a URL.
+    pub context: String,
+    /// The path of the Dockerfile, from the context.
+    pub dockerfile: Option<PathBuf>,
+    /// The text of the Dockerfile.
+    pub dockerfile_inline: Option<String>,
+    /// The other keys, as flags of `docker build` with their values.
+    pub flags: Vec<(String, Option<String>)>,
+    /// The secret variables that `flags` refer to.
     pub environment: BTreeMap<String, String>,
 }

@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::reader::{Reader, unique_by};
 use crate::variables::Variables;
 use crate::{
-    Condition, Dependency, Healthcheck, Hook, Placed, Restart, Service, Ulimit, build, keys, merge,
+    Condition, Dependency, Healthcheck, Hook, Placed, Restart, Service, Ulimit, keys, merge,
     mounts, networks, words,
 };
 
@@ -103,7 +103,7 @@ pub(crate) fn read(
 fn image(reader: &mut Reader, project: &str, name: &str, node: &Node) -> Option<Placed<String>> {
     match (reader.text(node, "image"), node.get("build")) {
         (Some(image), _) => Some(node.get("image")?.placed(image)),
-        (None, Some(build)) => Some(build.placed(build::generated_name(project, '-', name))),
+        (None, Some(build)) => Some(build.placed(generated_name(project, '-', name))),
         (None, None) => {
             let problem = node
                 .get("image")
@@ -112,6 +112,10 @@ fn image(reader: &mut Reader, project: &str, name: &str, node: &Node) -> Option<
             reader.fail(problem.remedy("Set `image` to the name of one"))
         }
     }
+}
+
+pub(crate) fn generated_name(project: &str, separator: char, service: &str) -> String {
+    format!("{project}{separator}{service}").to_lowercase()
 }
 
 fn architecture(platform: &Node) -> Option<Placed<String>> {

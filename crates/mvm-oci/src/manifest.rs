@@ -9,6 +9,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::config::{Config, RawConfig};
 use crate::digest::Digest;
 use crate::error::Cause;
+use crate::options::canonical_architecture;
 
 pub(crate) const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 /// Docker allows 125. Each layer takes a file descriptor during the merge.
@@ -57,15 +58,6 @@ impl Platform {
             .filter(|part| !part.is_empty())
             .collect::<Vec<_>>()
             .join("/")
-    }
-}
-
-/// Translates the kernel's name of an architecture into that of images.
-pub(crate) fn canonical_architecture(name: &str) -> &str {
-    match name {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        _ => name,
     }
 }
 

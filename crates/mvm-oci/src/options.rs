@@ -4,8 +4,6 @@ use std::env;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::manifest::canonical_architecture;
-
 /// Settings of a [`Store`](crate::Store). The default takes nothing from the environment: no mirrors, engines or credentials.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -101,6 +99,15 @@ impl Options {
                 .collect(),
             ..Self::default()
         }
+    }
+}
+
+/// Translates the kernel's name of an architecture into that of images.
+pub(crate) fn canonical_architecture(name: &str) -> &str {
+    match name {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        _ => name,
     }
 }
 

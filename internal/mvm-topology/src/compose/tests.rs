@@ -317,3 +317,13 @@ services:
         crate::ExitPolicy::Expected
     );
 }
+
+#[test]
+fn only_the_machines_platform_is_accepted() {
+    for name in ["amd64", "arm64"] {
+        let test = read(&format!(
+            "services: {{ a: {{ image: a, platform: linux/{name} }} }}"
+        ));
+        assert_eq!(test.is_ok(), name == arch::GUEST.debian);
+    }
+}
