@@ -25,7 +25,7 @@ fn a_copy_of_the_project_at_another_path_replays_exactly_until_a_file_changes() 
     let said = project.check(&["test", ".", "--deterministic"], 0);
     assert!(said.contains("power loss"), "{said}");
     let (_, folder) = said.trim_end().rsplit_once("run folder: ").unwrap();
-    let replay = ["replay", folder, "--test", "."];
+    let replay = ["replay", folder.lines().next().unwrap(), "--test", "."];
     let again = copy.check(&replay, 0);
     assert!(again.contains("the replay is exact"), "{again}");
     copy.write("pages/index.html", "two");
