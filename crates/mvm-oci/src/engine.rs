@@ -14,7 +14,7 @@ use crate::error::Cause;
 use crate::reference::Reference;
 
 /// An engine without a daemon fails at once. This limit is for one that hangs; a shorter one would miss local images on a busy host.
-const INSPECT_LIMIT: Duration = Duration::from_secs(10);
+const INSPECT_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct LocalImage<'a> {
     pub(crate) engine: &'a Path,
