@@ -70,7 +70,7 @@ async fn look_at_a_node_and_fail(run: &Run) -> Outcome {
 
     let mut reader = machine
         .agent()?
-        .shell("exec 3<> /dev/ttyS0; stty -echo <&3; echo said >&3; head -n 1 <&3")
+        .shell("exec 3<> /dev/console; stty -echo <&3; echo said >&3; head -n 1 <&3")
         .timeout(ALLOWED)
         .spawn()
         .await

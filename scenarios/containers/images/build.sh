@@ -59,7 +59,7 @@ image() {
         shift
     done
     shift
-    umoci config --image "$name" --os linux --architecture amd64 "$@"
+    umoci config --image "$name" --os linux --architecture "$(dpkg --print-architecture)" "$@"
     echo "made $name"
 }
 

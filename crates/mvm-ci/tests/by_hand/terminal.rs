@@ -243,7 +243,7 @@ fn a_console_is_shown(up: &Up) {
         "ssh",
         "node1",
         "--",
-        "while :; do echo spoken > /dev/ttyS0; sleep 0.1; done",
+        "while :; do echo spoken > /dev/console; sleep 0.1; done",
     ]);
     console.see("spoken\r\n");
     speaker.type_in("\x1d");

@@ -131,15 +131,15 @@ fn images_are_built_of_nothing_but_a_topology() {
 
 #[test]
 fn a_host_without_qemu_is_unfit_and_told_the_package() {
-    let words = ["qemu-system-x86", "mvm-ci doctor"];
+    let words = ["qemu-system-", "mvm-ci doctor"];
     Case::new(&["test", "simple-network"])
         .env("PATH", "/nowhere")
         .check(UNFIT, &words);
-    let words = ["QEMU is missing", "apt-get install", "qemu-system-x86"];
+    let words = ["QEMU is missing", "apt-get install", "qemu-system-"];
     Case::new(&["demo"])
         .env("PATH", "/nowhere")
         .check(UNFIT, &words);
-    let words = ["QEMU", "to install what is missing", "qemu-system-x86"];
+    let words = ["QEMU", "to install what is missing", "qemu-system-"];
     let said = Case::new(&["doctor"])
         .env("PATH", "/nowhere")
         .check(UNFIT, &words);
@@ -159,7 +159,10 @@ fn a_host_without_qemu_is_unfit_and_told_the_package() {
 #[test]
 fn a_qemu_that_is_too_old_is_told_its_version() {
     Case::new(&["test", "simple-network"])
-        .program("qemu-system-x86_64", "echo QEMU emulator version 6.2.0")
+        .program(
+            mvm_machine_core::arch::HOST.qemu,
+            "echo QEMU emulator version 6.2.0",
+        )
         .check(UNFIT, &["6.2 at", "it must be 7.2"]);
 }
 
@@ -168,7 +171,10 @@ fn a_qemu_that_is_too_old_is_told_its_version() {
 fn a_host_that_is_offline_is_told_what_was_not_downloaded() {
     let complaint = "echo \"E: Failed to fetch http://deb.example/a.deb  Could not resolve 'deb.example'\" >&2; exit 100";
     let case = Case::new(&["test", "simple-network"])
-        .program("qemu-system-x86_64", "echo QEMU emulator version 7.2.0")
+        .program(
+            mvm_machine_core::arch::HOST.qemu,
+            "echo QEMU emulator version 7.2.0",
+        )
         .program("apt-cache", complaint)
         .program("apt-get", complaint);
     let home = case.path().display().to_string();

@@ -114,7 +114,7 @@ pub struct SshArgs {
 #[derive(Debug, Args)]
 #[command(after_help = attach_help(
     "Shows the last lines, then follows the console across restarts. Ctrl-] detaches; all other input goes to\n\
-     the machine. A minimal machine ignores input unless a program of yours opens /dev/ttyS0.\n\nExit codes: 0,",
+     the machine. A minimal machine ignores input unless a program of yours opens /dev/console.\n\nExit codes: 0,",
 ))]
 pub struct ConsoleArgs {
     /// The lab to attach to.

@@ -8,6 +8,7 @@ use expect_test::expect;
 use tempfile::TempDir;
 
 use super::{Finding, HostView, Installer, Requirement, State, Survey, survey};
+use crate::arch::{HOST, X86_64};
 
 const QEMU_OK: &str = "QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7)";
 const KEYRING: &str = "usr/share/keyrings/debian-archive-keyring.gpg";
@@ -104,12 +105,12 @@ fn check(host: &FakeHost, requirement: Requirement, state: State, found: &str) {
 
 #[test]
 fn qemu_is_judged_by_what_it_says() {
-    let qemu = |body: &str| FakeHost::debian().program("qemu-system-x86_64", body);
+    let qemu = |body: &str| FakeHost::debian().program(HOST.qemu, body);
     check(
         &FakeHost::debian(),
         Requirement::Qemu,
         State::Missing,
-        "no qemu-system-x86_64 in PATH",
+        &format!("no {} in PATH", HOST.qemu),
     );
     check(
         &qemu("echo 'QEMU emulator version 6.2.0 (Debian 1:6.2)'"),
@@ -164,7 +165,7 @@ fn qemu_is_judged_by_what_it_says() {
 #[test]
 fn a_program_that_cannot_start_is_unfit() {
     let host = FakeHost::debian();
-    let path = host.path("bin/qemu-system-x86_64");
+    let path = host.path(&format!("bin/{}", HOST.qemu));
     let made = Command::new("/bin/sh")
         .args([
             "-c",
@@ -181,14 +182,9 @@ fn a_program_that_cannot_start_is_unfit() {
 #[test]
 fn a_file_that_is_not_executable_is_no_program() {
     let host = FakeHost::debian();
-    host.file("bin/qemu-system-x86_64", "text");
+    host.file(&format!("bin/{}", HOST.qemu), "text");
     fs::create_dir(host.path("bin/mke2fs")).unwrap();
-    check(
-        &host,
-        Requirement::Qemu,
-        State::Missing,
-        "no qemu-system-x86_64",
-    );
+    check(&host, Requirement::Qemu, State::Missing, "no qemu-system-");
     check(&host, Requirement::Mke2fs, State::Missing, "no mke2fs");
 }
 
@@ -335,7 +331,7 @@ fn packages_are_named_only_where_apt_rules() {
             .missing_packages()
             .into_iter()
             .collect::<Vec<_>>(),
-        ["e2fsprogs", "qemu-system-x86"]
+        ["e2fsprogs", HOST.qemu_package]
     );
 
     host.file(
@@ -351,7 +347,10 @@ fn packages_are_named_only_where_apt_rules() {
         .advice;
     assert_eq!(
         advice,
-        "install QEMU 7.2 or newer (qemu-system-x86_64) with the package manager of Fedora Linux 43"
+        format!(
+            "install QEMU 7.2 or newer ({}) with the package manager of Fedora Linux 43",
+            HOST.qemu
+        )
     );
 }
 
@@ -359,7 +358,7 @@ fn packages_are_named_only_where_apt_rules() {
 fn the_table_is_aligned_and_tells_the_remedy() {
     let host = FakeHost::debian()
         .saying("apt-get", "")
-        .saying("qemu-system-x86_64", QEMU_OK)
+        .saying(HOST.qemu, QEMU_OK)
         .saying("mmdebstrap", "");
     let mut survey = host.survey();
     survey.findings.retain(|finding| {
@@ -393,7 +392,7 @@ fn the_table_is_aligned_and_tells_the_remedy() {
                                 optional: without it, machines with Debian and systemd do not boot unless their image is in the cache
                                 to get it: apt-get install --no-install-recommends squashfs-tools
     "#]]
-    .assert_eq(&text);
+    .assert_eq(&as_on_x86(&text));
 }
 
 #[test]
@@ -403,6 +402,12 @@ fn why_machines_cannot_be_frozen_is_told_on_one_line() {
     assert!(!finding.blocks());
     expect![[r#"freezing is unfit: QEMU ended; qemu: not supported; put another version of QEMU first in PATH; this one is tried again a day after it failed"#]]
         .assert_eq(&finding.summary());
+}
+
+/// Gives QEMU the names that the expected texts have.
+fn as_on_x86(text: &str) -> String {
+    text.replace(HOST.qemu, X86_64.qemu)
+        .replace(HOST.qemu_package, X86_64.qemu_package)
 }
 
 /// A host with apt, and nothing of what we need.
@@ -419,7 +424,7 @@ fn one_command_brings_all_that_is_missing() {
     let survey = bare_host().survey();
     let conclusion = |host: &FakeHost, is_root| {
         let installer = Installer::new(&host.view(), is_root);
-        installer.conclusion(&survey)
+        as_on_x86(&installer.conclusion(&survey))
     };
     let host = bare_host();
     expect![[r#"
@@ -453,7 +458,7 @@ fn one_command_brings_all_that_is_missing() {
 #[test]
 fn nothing_is_to_be_installed_where_no_package_would_help() {
     let fit = bare_host()
-        .saying("qemu-system-x86_64", QEMU_OK)
+        .saying(HOST.qemu, QEMU_OK)
         .saying("mke2fs", "")
         .saying("mmdebstrap", "")
         .saying("sqfstar", "")
@@ -479,13 +484,13 @@ fn what_keeps_machines_from_booting_is_told_in_one_sentence() {
             .blocking()
             .filter(|finding| finding.requirement != Requirement::CacheFolder);
         let sentence = Installer::new(&host.view(), true).sentence(blocking);
-        sentence.replace(&host.folder.path().display().to_string(), "ROOT")
+        as_on_x86(&sentence).replace(&host.folder.path().display().to_string(), "ROOT")
     };
     let host = bare_host();
     expect!["QEMU is missing (no qemu-system-x86_64 in PATH) and mke2fs is missing (no mke2fs in PATH); run `apt-get install --no-install-recommends e2fsprogs qemu-system-x86`"]
         .assert_eq(&sentence(&host));
     let host = host
-        .saying("qemu-system-x86_64", "QEMU emulator version 6.2.0")
+        .saying(HOST.qemu, "QEMU emulator version 6.2.0")
         .saying("mke2fs", "");
     expect!["QEMU is too old (6.2 at ROOT/bin/qemu-system-x86_64; it must be 7.2 or newer); put QEMU 7.2 or newer, which has `-netdev stream`, first in PATH; Debian 12 and Ubuntu 24.04 package one"]
         .assert_eq(&sentence(&host));

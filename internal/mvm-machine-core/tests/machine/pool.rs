@@ -149,7 +149,7 @@ async fn who_takes_a_machine_has_one_of_its_own() {
         }
         let mark = format!("test ! -e /data/mark && echo {number} > /data/mark && sync");
         succeed(agent, &mark).await;
-        succeed(agent, &format!("echo I am {number} > /dev/ttyS0")).await;
+        succeed(agent, &format!("echo I am {number} > /dev/console")).await;
     }
     for (
         number,

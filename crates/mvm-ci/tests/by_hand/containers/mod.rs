@@ -70,8 +70,7 @@ impl Project {
         );
         let sum = shell(work.path(), &format!("{layer} && sha256sum layer.tar"));
         let rootfs = json!({ "type": "layers", "diff_ids": [format!("sha256:{}", &sum[..64])] });
-        let config =
-            json!({ "architecture": "amd64", "os": "linux", "config": config, "rootfs": rootfs });
+        let config = json!({ "architecture": mvm_machine_core::arch::HOST.debian, "os": "linux", "config": config, "rootfs": rootfs });
         let manifest =
             json!([{ "Config": "config.json", "RepoTags": ["test:1"], "Layers": ["layer.tar"] }]);
         fs::write(work.path().join("config.json"), config.to_string()).unwrap();

@@ -30,7 +30,7 @@ for attempt in [*concurrency, n1.forward_port, lambda: n1.send_monitor_command('
 
 #[test]
 fn a_qemu_without_a_symbol_is_refused_but_serves_other_runs() {
-    const QEMU: &str = "qemu-system-x86_64";
+    const QEMU: &str = mvm_machine_core::arch::HOST.qemu;
     const SYMBOL: &[u8] = b"\0main_loop_poll_add_notifier\0";
     let test = Test::script("n1.succeed('true')");
     let path = std::env::var("PATH").unwrap();
