@@ -3,6 +3,7 @@
 // Helpers of tests may unwrap as tests do.
 #![allow(clippy::unwrap_used)]
 
+mod arm64;
 mod containers;
 mod deterministic;
 mod endings;

@@ -102,9 +102,10 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
         builds: Vec::new(),
         test,
         expected: Expected::OneTest,
-        // On a quiet host, these take a quarter of an hour, and over an hour.
+        // On a quiet host, these take from a quarter of an hour to over an hour.
         limit: match name.starts_with("deterministic::scenarios::")
             || name.contains("::endurance::")
+            || name.starts_with("arm64::")
         {
             true => LONG_LIMIT,
             false => TEST_LIMIT,
