@@ -102,6 +102,7 @@ volumes: { own: {} }"#,
     );
     assert!(!project.path().join("data").exists());
     let (_, folder) = said.trim_end().rsplit_once("run folder: ").unwrap();
+    let folder = folder.lines().next().unwrap();
     assert_has(
         &project.check(&["replay", folder], 0),
         &["the replay is exact"],
