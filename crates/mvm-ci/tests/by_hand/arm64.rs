@@ -14,9 +14,6 @@ fn with_guests(script: &str) -> String {
             "MVM_CI_RUNS",
             concat!(env!("CARGO_TARGET_TMPDIR"), "/arm64-runs"),
         )
-        // Some build scripts would run again because of these.
-        .env_remove("CARGO_MANIFEST_DIR")
-        .env_remove("CARGO_PKG_NAME")
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
@@ -31,7 +28,10 @@ fn snapshots_replays_and_a_workload_on_a_container_work() {
     for expected in ["cloud-arm64", "resumed from a snapshot"] {
         assert!(text.contains(expected), "{text}");
     }
-    let text = with_guests(r#""$0" test simple-network --deterministic; "$0" replay latest"#);
+    let text = with_guests(
+        r#""$0" test tests/arm64/pair --deterministic
+        "$0" replay "$(ls -dt "$MVM_CI_RUNS"/pair-* | head -n 1)""#,
+    );
     assert!(text.contains("the replay is exact"), "{text}");
     with_guests(r#""$0" test tests/arm64/redis --faults power,pause,hang,clock --time 30s"#);
 }

@@ -33,7 +33,11 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("containers/redis", "failed", Build::Containers),
     ("hiqlite", "passed", Build::Script(HIQLITE)),
     ("p2p", "passed", Build::P2p),
-    ("docker", "passed", Build::Script("scenarios/docker/build.sh")),
+    (
+        "docker",
+        "passed",
+        Build::Script("scenarios/docker/build.sh"),
+    ),
     ("install-bookworm", "passed", Build::Packages),
     ("install-trixie", "passed", Build::Packages),
 ];

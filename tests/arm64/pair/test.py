@@ -1,0 +1,7 @@
+start_all()
+t.assertEqual(node1.succeed("uname -m"), "aarch64\n")
+node1.wait_until_succeeds("ping -c 1 -W 1 node2")
+written = node2.succeed("head -c 4096 /dev/urandom >/data/random && sync && md5sum /data/random")
+node2.crash()
+node2.start()
+t.assertEqual(node2.succeed("md5sum /data/random"), written)
