@@ -16,10 +16,11 @@ cp -a "$tree/stage/base"/* "$tree/dev" "$tree/etc" "$tree/var" .
 chown -hR 0:0 .
 mkdir stage
 mount -o bind "$tree/stage" stage
-mount -t proc proc proc
-mount -t sysfs -o ro sysfs sys
-mount -t devpts devpts dev/pts
-mount -t tmpfs tmpfs dev/shm
+# Names of their own, because BusyBox unmounts everything that has the same source.
+mount -t proc new-proc proc
+mount -t sysfs -o ro new-sys sys
+mount -t devpts new-pts dev/pts
+mount -t tmpfs new-shm dev/shm
 cat /etc/resolv.conf >etc/resolv.conf
 # No service may start.
 printf '#!/bin/sh\nexit 101\n' >usr/sbin/policy-rc.d
