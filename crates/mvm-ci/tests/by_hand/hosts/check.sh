@@ -35,6 +35,8 @@ expect '^6\..*deb13' run --image image.tar -- /bin/busybox uname -r
 
 mvm-ci init workload workload
 sed -i "/^kind = \"debian\"/a suite = \"$suite\"" workload/topology.toml
+# systemd may need more than the default on a busy host.
+sed -i '1i boot_timeout = "20m"' workload/topology.toml
 expect '^built ' image build workload
 # Processor time, because other work on the host hardly changes it.
 if ! awk '/^took/ { exit $5 + $9 > 480 }' output; then
@@ -44,7 +46,8 @@ fi
 expect '^passed in' test workload --time 10s --faults kill --seed 1
 
 mkdir debian
-{ sed -n '/^\[image\]/,/^$/p' workload/topology.toml; echo '[machines.one]'; } >debian/topology.toml
+sed -n '1p; /^\[image\]/,/^$/p' workload/topology.toml >debian/topology.toml
+echo '[machines.one]' >>debian/topology.toml
 cat >debian/test.py <<'END'
 one.wait_for_unit("multi-user.target")
 one.succeed("systemctl is-system-running --wait", "modprobe dummy", "apt-get check")
