@@ -280,7 +280,7 @@ impl Build<'_> {
         reason: String,
         target: &Path,
     ) -> Result<(), DebianError> {
-        self.announce("about five minutes if machines are emulated");
+        self.announce("about six minutes if machines are emulated");
         tracing::info!("the image is built in a machine, because {reason}");
         let script = staging::write_scripts(&self.scratch, &self.recipe.customize_in_machine())?;
         let sources = sources::write(&sources::of(self.recipe.suite)?, &self.scratch)?;

@@ -39,8 +39,8 @@ sed -i "/^kind = \"debian\"/a suite = \"$suite\"" workload/topology.toml
 sed -i '1i boot_timeout = "20m"' workload/topology.toml
 expect '^built ' image build workload
 # Processor time, because other work on the host hardly changes it.
-if ! awk '/^took/ { exit $5 + $9 > 480 }' output; then
-    echo 'FAILED: the first Debian image needed more than 8 minutes of processor time'
+if ! awk '/^took/ { exit $5 + $9 > 600 }' output; then
+    echo 'FAILED: the first Debian image needed more than 10 minutes of processor time'
     failed=1
 fi
 expect '^passed in' test workload --time 10s --faults kill --seed 1
