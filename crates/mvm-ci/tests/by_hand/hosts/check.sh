@@ -51,7 +51,8 @@ echo '[machines.one]' >>debian/topology.toml
 cat >debian/test.py <<'END'
 one.wait_for_unit("multi-user.target")
 one.succeed("systemctl is-system-running --wait", "modprobe dummy", "apt-get check")
-one.succeed("runuser -u nobody -- ping -c 1 127.0.0.1")
+# File capabilities survive the build. Debian 13 gives ping none.
+one.succeed("grep trixie /etc/os-release || runuser -u nobody -- ping -c 1 127.0.0.1")
 assert one.succeed("dpkg --audit; find /etc /usr/bin /var/lib -nouser") == ""
 modes = one.succeed("stat -c '%a %U:%G' / /var/tmp /etc/shadow /usr/bin/su").splitlines()
 assert modes == ["755 root:root", "1777 root:root", "640 root:shadow", "4755 root:root"], modes
