@@ -3,8 +3,11 @@
 #   podman load -i mvm-ci-VERSION-container.tar        # or docker load
 #   printf 'SECRET_RAFT=%s\nSECRET_STORE=%s\n' "$(openssl rand -hex 32)" "$(openssl rand -hex 32)" > .env
 #   podman compose up -d                               # or docker compose
+#   export MVM_CI_SERVER=http://127.0.0.1:3020,http://127.0.0.1:3021,http://127.0.0.1:3022
+#   mvm-ci cluster status
 #   mvm-ci job submit --follow -- uname -a
 #
+# The client needs all three addresses, because the nodes' names resolve only in the containers.
 # Only this host and these containers reach the nodes, so tokens are off; docs/security.md covers access from other hosts.
 
 x-node: &node

@@ -133,9 +133,9 @@ with subtest("three nodes of packaging/compose.yaml form a cluster and complete 
     host.copy_from_host(HERE / "slow-checks.yaml", "/data/cluster/compose.override.yaml")
     run("cluster", f"printf '%s\\n' SECRET_RAFT={'ab' * 32} SECRET_STORE={'cd' * 32} >.env")
     run("cluster", "docker compose up --wait --wait-timeout 1500 || { docker compose logs; false; }")
-    for port in (3020, 3021, 3022):
-        wait_for(f"MVM_CI_SERVER=http://127.0.0.1:{port} ./mvm-ci cluster status")
-    t.assertEqual(run("", "./mvm-ci job submit --follow -- id -un"), "mvm-ci\n")
+    servers = re.search("MVM_CI_SERVER=.*", (ROOT / "packaging/compose.yaml").read_text())[0]
+    wait_for(f"{servers} ./mvm-ci cluster status")
+    t.assertEqual(run("", f"{servers} ./mvm-ci job submit --follow -- id -un"), "mvm-ci\n")
 
 with subtest("the manual lists exactly the differences between the probe's reports"):
     compare(read_facts(results / "docker"), read_facts(results / "mvm-ci"))
