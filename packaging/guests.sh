@@ -3,6 +3,7 @@
 # PROGRAM is mvm-ci. The kit is made in WORK, of links, which the archive replaces by their files.
 set -eu
 kit=$WORK/guests
+# Under CROSS_RUNNER it warns that its watcher is gone, which the host cannot execute.
 ${CROSS_RUNNER-} "$PROGRAM" generate guests "$kit"
 
 licences=$kit/licences

@@ -35,18 +35,25 @@ const OPTIONS: [&str; 8] = [
 /// A root could not be made.
 #[derive(Debug, thiserror::Error)]
 pub enum RootError {
+    /// The packer is not installed.
     #[error(
         "could not find {PACKER}, which packs container images; install the package squashfs-tools (4.5 or later)"
     )]
     NoPacker,
+    /// The packer failed.
     #[error("could not pack the image into {}: {PACKER} ended with {exit}: {output}", mvm_text::quoted(.cache.display()))]
     Pack {
+        /// The folder of the cache.
         cache: PathBuf,
+        /// How the packer ended.
         exit: Exit,
+        /// Its messages.
         output: String,
     },
+    /// The packer could not be started.
     #[error(transparent)]
     Process(#[from] ProcessError),
+    /// A file could not be read or written.
     #[error(transparent)]
     File(#[from] FileError),
     /// The stream could not be read.
@@ -57,6 +64,7 @@ pub enum RootError {
 /// A root, which stays in the cache as long as this value lives.
 #[derive(Debug)]
 pub struct Root {
+    /// Its key in the cache.
     pub key: ContentKey,
     lease: Lease,
 }
