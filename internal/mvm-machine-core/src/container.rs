@@ -36,24 +36,31 @@ const OPTIONS: [&str; 8] = [
 #[derive(Debug, thiserror::Error)]
 pub enum RootError {
     /// The packer is not installed.
+    /// The host lacks the packer.
     #[error(
         "could not find {PACKER}, which packs container images; install the package squashfs-tools (4.5 or later)"
     )]
     NoPacker,
     /// The packer failed.
+    /// The packer failed.
     #[error("could not pack the image into {}: {PACKER} ended with {exit}: {output}", mvm_text::quoted(.cache.display()))]
     Pack {
         /// The folder of the cache.
+        /// Where the root was to go.
         cache: PathBuf,
+        /// How the packer ended.
         /// How the packer ended.
         exit: Exit,
         /// Its messages.
+        /// What it printed.
         output: String,
     },
     /// The packer could not be started.
+    /// The packer could not be run.
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// A file could not be read or written.
+    /// The cache could not be used.
     #[error(transparent)]
     File(#[from] FileError),
     /// The stream could not be read.
@@ -64,6 +71,7 @@ pub enum RootError {
 /// A root, which stays in the cache as long as this value lives.
 #[derive(Debug)]
 pub struct Root {
+    /// Its key in the cache.
     /// Its key in the cache.
     pub key: ContentKey,
     lease: Lease,
