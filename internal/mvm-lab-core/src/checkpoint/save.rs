@@ -186,13 +186,15 @@ async fn disconnect_all(subjects: &mut [CheckpointTarget<'_>]) -> Result<(), Che
                 .map_err(|source| monitor(subject.machine, source))?;
         }
     }
+    // An agent does not disconnect while a command runs.
+    let machines = subjects.iter().map(|subject| subject.machine);
+    let suspending = Vec::from_iter(machines.map(Machine::suspend_health_checks));
+    let _suspensions = join_all(suspending).await;
     for subject in subjects {
         let Some(running) = subject.qemu.detach() else {
             continue;
         };
         subject.machine.record_memory_use(&running);
-        // An agent does not disconnect while a command runs.
-        let _suspension = subject.machine.suspend_health_checks().await;
         match running.part().await {
             Ok(parted) => {
                 subject.parted = Some(parted);

@@ -35,7 +35,7 @@ pub(crate) struct HealthCheck {
 }
 
 impl HealthCheck {
-    /// Returns the time after which Docker marks a container unhealthy if no check has passed.
+    /// Returns the time after which Docker marks a container unhealthy if all checks fail at once.
     pub(crate) fn allowed(&self) -> Duration {
         self.interval
             .saturating_mul(self.retries)

@@ -114,14 +114,15 @@ fn a_refused_allocation_is_unknown_even_without_a_message() {
 #[test]
 fn a_workload_needs_healthy_services_after_its_faults() {
     let project = project("");
-    // The check is slow, so that the checkpoint meets it. It fails after a restart.
+    // The check is slow, so that the checkpoint meets it. It fails after a restart, and after a
+    // check that was killed.
     project.write(
         "compose.yaml",
         "services:
   web:
     image: archive:image.tar
     command: sh -c 'test -e /used && touch /broken; touch /used; exec httpd -f'
-    healthcheck: { test: sleep 1; test ! -e /broken, interval: 1ms }
+    healthcheck: { test: mkdir /dev/check && sleep 1 && rmdir /dev/check && test ! -e /broken, interval: 1ms }
 x-mvm-ci:
   memory_mib: 256
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }

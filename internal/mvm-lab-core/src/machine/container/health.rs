@@ -29,6 +29,9 @@ pub(super) struct EntrypointHealth {
     pub(super) passed: u64,
     /// The failure of the last check.
     pub(super) failure: Option<CheckFailure>,
+    pub(super) is_checking: bool,
+    /// The duration of the slowest check that has failed since the last pass.
+    slowest_failure: Duration,
     failing_streak: u32,
     uptime: Duration,
     ended_at: Duration,
@@ -46,8 +49,18 @@ pub(super) enum HealthStatus {
 #[derive(Clone, Debug)]
 pub(super) struct CheckFailure {
     pub(super) description: String,
+    pub(super) duration: Duration,
     /// Whether the check timed out while its machine lacked processor time.
     pub(super) was_starved: bool,
+}
+
+impl EntrypointHealth {
+    /// Returns the time after which Docker would report the container as unhealthy. Its `interval`
+    /// begins at the end of a check, so slow checks add to it.
+    pub(super) fn time_limit(&self, check: &HealthCheck) -> Duration {
+        let checking = self.slowest_failure.saturating_mul(check.retries);
+        check.allowed().saturating_add(checking)
+    }
 }
 
 impl Health {
@@ -83,10 +96,20 @@ impl Health {
         Some(pause.saturating_sub(own.uptime - own.ended_at))
     }
 
+    pub(super) fn begin_check(&mut self) {
+        self.begun += 1;
+        self.entrypoint.is_checking = true;
+    }
+
     /// Records the result of the check that began last.
     pub(super) fn record(&mut self, check: &HealthCheck, failure: Option<CheckFailure>) {
         let own = &mut self.entrypoint;
         (own.ended, own.ended_at) = (self.begun, own.uptime);
+        own.is_checking = false;
+        own.slowest_failure = match &failure {
+            Some(failure) => own.slowest_failure.max(failure.duration),
+            None => Duration::ZERO,
+        };
         if failure.is_none() {
             (own.status, own.passed, own.failing_streak) = (HealthStatus::Healthy, self.begun, 0);
         } else if own.status == HealthStatus::Healthy {
@@ -117,9 +140,10 @@ mod tests {
         health.advance(Duration::ZERO, Some(pid));
         let pause = health.due_in(&CHECK).unwrap();
         health.advance(pause, Some(pid));
-        health.begun += 1;
+        health.begin_check();
         let failure = CheckFailure {
             description: String::new(),
+            duration: CHECK.timeout,
             was_starved: false,
         };
         health.record(&CHECK, (!passes).then_some(failure));
@@ -145,6 +169,16 @@ mod tests {
         ] {
             assert_eq!(next(&mut health, pid, passes), expected);
         }
+    }
+
+    #[test]
+    fn slow_checks_extend_the_time_limit_until_one_passes() {
+        let mut health = Health::default();
+        let limits = [false, false, true].map(|passes| {
+            next(&mut health, 7, passes);
+            health.entrypoint.time_limit(&CHECK).as_secs()
+        });
+        assert_eq!(limits, [70, 70, 68]);
     }
 
     #[test]

@@ -30,6 +30,8 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// Replaces the agent's time limit, since the monitor keeps its own.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// The longest wait for a check in progress before checks are suspended.
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(30);
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Keeps a machine's health checks from running until it is dropped.
@@ -63,8 +65,14 @@ impl Machine {
         }
     }
 
-    /// Kills the check in progress, which then does not count.
+    /// Lets the check in progress end first. PID 1 inherits the children of a check that is killed,
+    /// and PostgreSQL, for example, takes their death for a crash of its own processes.
     pub(crate) async fn suspend_health_checks(&self) -> HealthSuspension<'_> {
+        let health = self.container.as_ref().map(|container| &container.health);
+        if let Some(health) = health.filter(|_| self.awake_agent().is_ok()) {
+            let ended = health.wait_for(|health| !health.entrypoint.is_checking);
+            let _ = timeout(SUSPEND_TIMEOUT, ended).await;
+        }
         let suspension = HealthSuspension(self);
         let mut monitor = match &mut self.state.lock().connection {
             Some(connection) => std::mem::take(&mut connection.health_monitor),
@@ -109,6 +117,9 @@ impl HealthMonitor {
     async fn run(self) {
         let (mut watch, mut before) = (self.stopwatch(), Duration::ZERO);
         let mut result = None;
+        // An earlier monitor may have been stopped during a check.
+        self.health
+            .modify(|health| health.entrypoint.is_checking = false);
         while let Ok(pid) = self.entrypoint_pid().await {
             let now = watch.read();
             self.health
@@ -121,7 +132,7 @@ impl HealthMonitor {
             let seen = self.health.get();
             let due_in = seen.due_in(&self.check);
             if due_in == Some(Duration::ZERO) {
-                self.health.modify(|health| health.begun += 1);
+                self.health.modify(Health::begin_check);
                 result = Some((pid, self.run_check().await));
                 continue;
             }
@@ -169,6 +180,7 @@ impl HealthMonitor {
             };
             return Some(CheckFailure {
                 description,
+                duration: watch.read(),
                 was_starved: false,
             });
         }
@@ -177,6 +189,7 @@ impl HealthMonitor {
                 "its health check did not end within {}",
                 show(self.check.timeout)
             ),
+            duration: self.check.timeout,
             was_starved: watch.was_mostly_busy(),
         })
     }

@@ -219,8 +219,8 @@ impl Machine {
         let health = &self.contained()?.health;
         let (_waiter, begun) = (HealthWaiter::new(health), health.get().begun);
         let (stale, allowed) = match proof {
-            HealthProof::Status => (0, check.allowed()),
-            HealthProof::NewCheck(allowed) => (begun, check.allowed().max(allowed)),
+            HealthProof::Status => (0, HEALTHY_TIMEOUT_MIN),
+            HealthProof::NewCheck(allowed) => (begun, allowed.max(HEALTHY_TIMEOUT_MIN)),
         };
         // All machines extend the time limit, since this one may be waiting for others.
         let mut watch = Stopwatch::start(self.common.machines());
@@ -233,7 +233,7 @@ impl Machine {
             }
             // One more check may end after the limit, unless the entrypoint ends first.
             let progress = (pid, seen.ended);
-            if watch.read() > allowed.max(HEALTHY_TIMEOUT_MIN)
+            if watch.read() > allowed.max(seen.time_limit(check))
                 && (pid.is_none() || *at_limit.get_or_insert(progress) != progress)
             {
                 let goal = match seen.status {
