@@ -99,8 +99,9 @@ impl Machine {
     /// Detaches QEMU in order to stop it, and records its memory use.
     fn detach_for_stop(&self, qemu: &mut QemuGuard<'_>) -> Option<Running> {
         let running = qemu.detach()?;
-        self.disconnect_agent();
         self.record_memory_use(&running);
+        // Last, because it passes the machine's file locks on while QEMU still runs.
+        self.disconnect_agent();
         Some(running)
     }
 

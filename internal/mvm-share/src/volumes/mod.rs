@@ -58,6 +58,8 @@ pub enum Observation {
     Full,
     /// The host could not read or write their blocks.
     HostError,
+    /// It opened a database's shared memory while another machine had it open.
+    SharedMemory,
 }
 
 /// The shared volumes of a lab. The first component of a path names a volume.

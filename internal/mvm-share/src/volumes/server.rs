@@ -14,7 +14,7 @@ use super::{
     blocks::BLOCK_BYTES,
     locks::{FileLock, LockTable},
     tree::{FILES_MAX, FileTree, Inode, Location},
-    usage::FileUse,
+    usage::{FileUse, is_shared_memory},
 };
 use crate::fuse::{
     self, AttributeChange, FileAttributes, FuseOperation, FuseReply, FuseRequest, LockKind,
@@ -45,6 +45,8 @@ pub(super) struct VolumeGuest {
     pub(super) observations: Vec<(Observation, String)>,
     pub(super) link: VolumeLink,
     handles: BTreeMap<u64, OpenFile>,
+    /// Changes whenever the machine stops.
+    boot: u64,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -106,6 +108,7 @@ impl VolumeServer {
     pub(super) fn end_machine(&mut self, machine: MachineId) {
         let guest = &mut self.guests[machine];
         guest.link = VolumeLink::default();
+        guest.boot += 1;
         for file in std::mem::take(&mut guest.handles).into_values() {
             self.tree.release(file.node);
         }
@@ -139,7 +142,12 @@ impl VolumeServer {
                 if is_writeback && !inode.cached_by.contains(&machine) {
                     self.observe(call, Observation::MappingConflict);
                 }
-                return self.write(call, handle, offset, content);
+                let reply = self.write(call, handle, offset, content)?;
+                // No sync request follows a write that bypasses the cache.
+                if flags & OFlags::SYNC.bits() != 0 {
+                    self.note_sync(call)?;
+                }
+                return Ok(reply);
             }
             FuseOperation::Lookup(name) => self.entry(call, self.tree.find((node, name.bytes()))?),
             FuseOperation::Attributes { .. } => self.attributes(call).map(FuseReply::attributes),
@@ -190,22 +198,17 @@ impl VolumeServer {
             }
             FuseOperation::Read { offset, bytes, .. } => {
                 self.tree.get_mut(node)?.cached_by.insert(machine);
+                let boot = self.guests[machine].boot;
                 self.note_use(call, |used| {
                     Some(FileUse {
                         was_read: true,
+                        was_recovered: used?.first_boot != boot,
                         ..used?
                     })
                 })?;
                 Ok(FuseReply::content(&self.tree.read(node, offset, bytes)?))
             }
-            FuseOperation::Sync => self
-                .note_use(call, |used| {
-                    Some(FileUse {
-                        was_synced: true,
-                        ..used?
-                    })
-                })
-                .map(empty),
+            FuseOperation::Sync => self.note_sync(call).map(empty),
             FuseOperation::Allocate { end, mode } => self.allocate(call, end, mode).map(empty),
             FuseOperation::OpenFolder => Ok(FuseReply::opened_folder(0)),
             FuseOperation::ReadFolder { offset, bytes, .. } => self.list(node, offset, bytes),
@@ -299,6 +302,13 @@ impl VolumeServer {
         if self.guests[call.machine].handles.len() >= HANDLES_MAX {
             return Err(Errno::NFILE);
         }
+        if is_shared_memory(&self.tree.get(node)?.location.1)
+            && self.guests.iter().enumerate().any(|(other, guest)| {
+                other != call.machine && guest.handles.values().any(|file| file.node == node)
+            })
+        {
+            self.observe(call, Observation::SharedMemory);
+        }
         if flags.contains(OFlags::TRUNC) {
             self.resize(call, 0)?;
         }
@@ -330,7 +340,11 @@ impl VolumeServer {
         self.invalidate_others(call)?;
         // The image's files are written before the machine has joined.
         if self.guests[machine].user.is_some() {
-            self.note_use(call, |used| Some(used.unwrap_or_default()))?;
+            let first = FileUse {
+                first_boot: self.guests[machine].boot,
+                ..FileUse::default()
+            };
+            self.note_use(call, |used| used.or(Some(first)))?;
         }
         let reply = FuseReply::written(data.len());
         let cached_by = &mut self.tree.get_mut(node)?.cached_by;
@@ -424,18 +438,17 @@ impl VolumeServer {
         }
     }
 
+    /// Lists the newest names first, so that a listing ends although its reader adds names.
     fn list(&self, node: u64, offset: u64, bytes_max: usize) -> Result<FuseReply, Errno> {
         let (folder, mut reply) = (self.tree.get(node)?, FuseReply::empty());
         let dots = [(1, &b"."[..], node), (2, &b".."[..], folder.location.0)];
+        let end = if offset > 2 { offset } else { u64::MAX };
         let entries = folder
             .entries
-            .range(offset..)
+            .range(..end)
+            .rev()
             .map(|(at, (name, node))| (*at, &name[..], *node));
-        for (at, name, node) in dots
-            .into_iter()
-            .chain(entries)
-            .filter(|entry| entry.0 > offset)
-        {
+        for (at, name, node) in dots.into_iter().filter(|dot| dot.0 > offset).chain(entries) {
             let kind = self
                 .tree
                 .get(node)
@@ -510,6 +523,15 @@ impl VolumeServer {
 
     fn send(&mut self, machine: MachineId, order: u8, message: &[u8]) {
         self.guests[machine].link.push([&[order], message].concat());
+    }
+
+    fn note_sync(&mut self, call: Call) -> Result<(), Errno> {
+        self.note_use(call, |used| {
+            Some(FileUse {
+                was_synced: true,
+                ..used?
+            })
+        })
     }
 
     fn note_use(

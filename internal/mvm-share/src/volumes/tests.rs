@@ -19,6 +19,7 @@ const READ: u32 = 15;
 const WRITE: u32 = 16;
 const RELEASE: u32 = 18;
 const FLUSH: u32 = 25;
+const READDIR: u32 = 28;
 const SETLK: u32 = 32;
 const SETLKW: u32 = 33;
 const CREATE: u32 = 35;
@@ -198,6 +199,65 @@ fn uses_that_need_one_kernel_are_noticed() {
         (Observation::MappingConflict, "/v/f".to_owned()),
     ];
     assert_eq!(volumes.observations(1), expected);
+}
+
+#[test]
+fn shared_memory_is_noticed_only_if_two_machines_have_it_open() {
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    a.open("db-shm");
+    a.ask(RELEASE, a.node, &[longs(&[a.handle])]);
+    b.open("db-shm");
+    b.open("db-shm");
+    assert_eq!(volumes.observations(1), []);
+    a.open("db-shm");
+    assert_eq!(
+        volumes.observations(0),
+        [(Observation::SharedMemory, "/v/db-shm".to_owned())]
+    );
+}
+
+#[test]
+fn a_listing_has_each_name_once_while_names_are_replaced_and_added() {
+    let (_folder, _, [mut a, mut b]) = two_kernels();
+    b.open("g");
+    let (mut offset, mut initials) = (0, Vec::new());
+    for round in 0..9 {
+        let entry = a
+            .ask(READDIR, ROOT, &[longs(&[0, offset, 32])])
+            .unwrap()
+            .unwrap();
+        let Some(&initial) = entry.get(24) else { break };
+        offset = long(&entry, 8);
+        initials.push(initial);
+        if initial != b'.' {
+            b.open(&round.to_string());
+            b.open("new");
+            b.ask(RENAME, ROOT, &[longs(&[ROOT]), text("new"), text("f")]);
+        }
+    }
+    assert_eq!(initials, b"..gf");
+}
+
+#[test]
+fn a_log_is_data_if_it_is_written_synchronously_or_read_after_a_restart() {
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    let data = |path: &str| [(Observation::Data, path.to_owned())];
+    volumes.join(0, (0, 0));
+    a.open("a.log");
+    a.send_write(0, [0, OFlags::DSYNC.bits()], b"x");
+    assert_eq!(volumes.observations(0), data("/v/a.log"));
+
+    volumes.join(1, (0, 0));
+    volumes.mount(1, "".as_ref(), "/log".as_ref()).unwrap();
+    b.open("b.log");
+    b.write(0, b"x").unwrap();
+    b.read();
+    assert_eq!(volumes.observations(1), []);
+    volumes.end_machine(1);
+    (b.session, b.link) = (volumes.connect(1, |_, _| {}), VolumeLink::default());
+    b.open("b.log");
+    b.read();
+    assert_eq!(volumes.observations(1), data("/log/b.log"));
 }
 
 #[test]

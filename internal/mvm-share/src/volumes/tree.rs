@@ -160,7 +160,7 @@ impl FileTree {
         (inode.accessed, inode.modified) = (self.now, self.now);
         let node = self.next_number();
         self.inodes.insert(node, inode);
-        self.add_name(at, node).map(|()| node)
+        self.add_name(at, node, None).map(|()| node)
     }
 
     pub(super) fn link(&mut self, at: Location<'_>, node: u64) -> Result<(), Errno> {
@@ -168,7 +168,7 @@ impl FileTree {
         match self.get(node)? {
             inode if inode.is_folder() => Err(Errno::PERM),
             inode if inode.links == 0 => Err(Errno::NOENT),
-            _ => self.add_name(at, node),
+            _ => self.add_name(at, node, None),
         }
     }
 
@@ -184,7 +184,8 @@ impl FileTree {
 
     pub(super) fn rename(&mut self, from: Location<'_>, to: Location<'_>) -> Result<(), Errno> {
         let node = self.find(from)?;
-        self.folder(to.0)?;
+        // A listing that is under way must have a replaced name exactly once.
+        let offset = self.folder(to.0)?.offsets.get(to.1).copied();
         if self.path_below(node, to.0).is_some() {
             return Err(Errno::INVAL);
         }
@@ -193,7 +194,7 @@ impl FileTree {
             Ok(_) => self.remove(to, self.get(node)?.is_folder())?,
             Err(_) => {}
         }
-        self.add_name(to, node)?;
+        self.add_name(to, node, offset)?;
         self.remove_name(from)
     }
 
@@ -246,8 +247,13 @@ impl FileTree {
         }
     }
 
-    fn add_name(&mut self, (folder, name): Location<'_>, node: u64) -> Result<(), Errno> {
-        let (offset, now) = (self.next_number(), self.now);
+    fn add_name(
+        &mut self,
+        (folder, name): Location<'_>,
+        node: u64,
+        offset: Option<u64>,
+    ) -> Result<(), Errno> {
+        let (offset, now) = (offset.unwrap_or_else(|| self.next_number()), self.now);
         let inode = self.get_mut(node)?;
         (inode.location, inode.changed) = ((folder, name.to_vec()), now);
         inode.links += 1;

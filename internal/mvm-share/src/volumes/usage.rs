@@ -1,4 +1,4 @@
-//! Decides whether a file that a machine has written is its data, or only a log or a certificate.
+//! Decides what a file is for: a machine's data, only a log or a certificate, or shared memory.
 
 use std::path::Path;
 
@@ -8,11 +8,23 @@ use serde::{Deserialize, Serialize};
 const NEVER_DATA: &str = "cer cert crt csr der jks key lock p12 pem pfx pid pub srl";
 const LOG_WORDS: [&str; 6] = ["log", "logs", "out", "err", "stdout", "stderr"];
 
+/// Recognizes the files that SQLite and LMDB map as shared memory. FUSE does not report mappings,
+/// and a failure may come before any page is written back.
+pub(super) fn is_shared_memory(name: &[u8]) -> bool {
+    ["-shm", "lock.mdb", ".mdb-lock"]
+        .iter()
+        .any(|end| name.ends_with(end.as_bytes()))
+}
+
 /// What a machine did with a file after writing it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileUse {
     pub(super) was_synced: bool,
     pub(super) was_read: bool,
+    /// The boot in which it first wrote the file.
+    pub(super) first_boot: u64,
+    /// Whether it read the file in a later boot, as even a server does that forgets to sync.
+    pub(super) was_recovered: bool,
 }
 
 impl FileUse {
@@ -27,7 +39,8 @@ impl FileUse {
                 .any(|word| LOG_WORDS.contains(&word))
         });
         NEVER_DATA.split(' ').all(|known| known != extension)
-            && usize::from(self.was_synced) + usize::from(self.was_read) >= log_signs.count()
+            && (self.was_recovered
+                || usize::from(self.was_synced) + usize::from(self.was_read) >= log_signs.count())
     }
 }
 
@@ -49,6 +62,7 @@ mod tests {
             let used = FileUse {
                 was_synced,
                 was_read,
+                ..FileUse::default()
             };
             assert_eq!(used.is_data(path.as_ref()), expected, "{path}");
         }

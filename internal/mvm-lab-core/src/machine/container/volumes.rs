@@ -169,6 +169,10 @@ fn describe(machine: &str, observation: Observation, path: &str) -> String {
             "{machine} wrote {path} through a mapping while another service changed it; machines \
              share no memory, so changes to the same page may be lost"
         ),
+        Observation::SharedMemory => format!(
+            "{machine} and another service have opened {path}, the shared memory of a database; \
+             machines share no memory, so only one service at a time can use that database"
+        ),
         Observation::Full => format!(
             "{machine} could not write {path}, because the shared volumes are full; they hold a \
              million files, and as much as the data_disk_mib of their services together"
