@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use mvm_text::quoted;
 
 use crate::node::Node;
-use crate::reader::{DEPTH_MAX, Reader};
+use crate::reader::{DEPTH_MAX, Reader, unique_by};
+use crate::variables::{self, Variables};
 use crate::{Build, Service, build};
 
 /// Sets [`Service::builds`] of the enabled services.
@@ -89,7 +90,7 @@ impl Graph<'_> {
                 .into_iter()
                 .filter(|base| !path.contains(base)),
         );
-        for base in bases {
+        for base in unique_by(bases, String::clone) {
             self.visit(reader, &base, path, order);
         }
         path.pop();
@@ -97,8 +98,8 @@ impl Graph<'_> {
         Some(())
     }
 
-    /// Returns the services whose images follow `FROM` or `--from=`. If such a name has a variable,
-    /// any service in `depends_on` may be meant.
+    /// Returns the services whose images a build reads. If a name cannot be expanded, any service
+    /// in `depends_on` may be meant.
     fn bases_in_dockerfile(
         &self,
         reader: &mut Reader,
@@ -111,12 +112,47 @@ impl Graph<'_> {
             let text = Reader::default().file(&path, &service.place())?;
             reader.spend(text.len(), || service.place()).map(|()| text)
         });
+        // The engine reports the Dockerfile's problems.
+        let (mut silent, place) = (Reader::default(), service.place());
+        let given = Variables::from_iter(
+            assignments(build, "--build-arg").map(|(name, value)| (name.into(), value.into())),
+        );
+        let mut expand = |word: &str, defaults: &Variables| {
+            let word = word.replace(['"', '\''], "");
+            variables::expand(&mut silent, &word, &[&given, defaults], &place).unwrap_or(word)
+        };
+        let contexts = assignments(build, "--build-context");
+        let mut images =
+            Vec::from_iter(contexts.filter_map(|(_, source)| {
+                source.strip_prefix("docker-image://").map(str::to_owned)
+            }));
+        let mut defaults = Variables::new();
+        for line in join_continuations(&text.unwrap_or_default()).lines() {
+            let mut words = line.split_whitespace();
+            match words.next().map(str::to_ascii_uppercase).as_deref() {
+                Some("ARG") => {
+                    for (name, value) in words.filter_map(|word| word.split_once('=')) {
+                        let value = expand(value, &defaults);
+                        defaults.entry(name.to_owned()).or_insert(value);
+                    }
+                }
+                Some("FROM") => {
+                    let image = words.find(|word| !word.starts_with("--"));
+                    images.extend(image.map(|image| expand(image, &defaults)));
+                }
+                Some("COPY" | "RUN") => {
+                    let flags = words.map_while(|word| word.strip_prefix("--"));
+                    let sources = flags
+                        .flat_map(|flag| flag.trim_start_matches("mount=").split(','))
+                        .filter_map(|option| option.strip_prefix("from="));
+                    images.extend(sources.map(|image| expand(image, &defaults)));
+                }
+                _ => {}
+            }
+        }
+        reader.spend(silent.spent_bytes, || place);
         let mut bases = Vec::new();
-        for image in text
-            .iter()
-            .flat_map(|text| text.lines())
-            .filter_map(image_in_line)
-        {
+        for image in &images {
             bases.extend(self.builders.get(short_name(image)).cloned());
             if image.contains('$')
                 && let Some(dependencies) = service.get("depends_on")
@@ -133,13 +169,22 @@ impl Graph<'_> {
     }
 }
 
-fn image_in_line(line: &str) -> Option<&str> {
-    let mut words = line.split_whitespace();
-    match words.next()?.to_ascii_uppercase().as_str() {
-        "FROM" => words.find(|word| !word.starts_with("--")),
-        "COPY" => words.find_map(|word| word.strip_prefix("--from=")),
-        _ => None,
-    }
+/// Returns the `NAME=VALUE` pairs of a flag.
+fn assignments<'a>(build: &'a Build, flag: &str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let matching = build.flags.iter().filter(move |(name, _)| name == flag);
+    matching.filter_map(|(_, value)| value.as_ref()?.split_once('='))
+}
+
+/// Returns a Dockerfile with one instruction per line, and without comments.
+fn join_continuations(text: &str) -> String {
+    text.lines()
+        .map(str::trim_end)
+        .filter(|line| !line.is_empty() && !line.trim_start().starts_with('#'))
+        .flat_map(|line| {
+            line.strip_suffix('\\')
+                .map_or([line, "\n"], |start| [start, ""])
+        })
+        .collect()
 }
 
 fn short_name(image: &str) -> &str {

@@ -26,7 +26,7 @@ pub(crate) struct Reader {
     pub(crate) warnings: Vec<Problem>,
     /// See [`crate::Error::services`].
     pub(crate) refused: Vec<String>,
-    spent_bytes: usize,
+    pub(crate) spent_bytes: usize,
 }
 
 impl Reader {

@@ -58,6 +58,32 @@ services:
 }
 
 #[test]
+fn a_base_is_found_in_arguments_mounts_and_contexts() {
+    for (dockerfile, keys, count) in [
+        ("ARG TAG=\"1\"\nFROM base:${TAG}", "", 2),
+        ("ARG B=other\nFROM $B", "args: ['B=base:1']", 2),
+        ("ARG B=base:1\nFROM $B", "args: [B=other]", 1),
+        ("RUN \\\n# why\n --mount=from=base:1,target=/b ls", "", 2),
+        ("RUN tool --from=base:1", "", 1),
+        (
+            "FROM b",
+            "additional_contexts: ['b=docker-image://base:1']",
+            2,
+        ),
+    ] {
+        let text = format!(
+            "name: p
+services:
+  app: {{build: {{{keys}}}}}
+  base: {{image: 'base:1', build: base}}"
+        );
+        let folder = Folder::new(&[("compose.yaml", &text), ("Dockerfile", dockerfile)]);
+        let builds = folder.load().unwrap().services.remove(0).builds;
+        assert_eq!(builds.len(), count, "{dockerfile}");
+    }
+}
+
+#[test]
 fn mistakes_are_refused() {
     for (build, why) in [
         ("{contxt: .}", "Did you mean `context`?"),
