@@ -194,7 +194,11 @@ impl Lookup<'_> {
         for base in bases {
             match build(base) {
                 // The engine may pull it, or else the next build fails.
-                Ok(_) | Err(BuildError::NoEngine { .. } | BuildError::NoDockerfile(_)) => {}
+                Ok(_) | Err(BuildError::NoEngine { .. }) => {}
+                Err(error @ BuildError::NoDockerfile(_)) => tracing::warn!(
+                    "the base image {} was not built ({error}), so it may be outdated",
+                    build::name(base)
+                ),
                 Err(error) => return Err(self.not_built(base, error)),
             }
         }

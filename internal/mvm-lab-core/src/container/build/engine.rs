@@ -155,6 +155,17 @@ impl Engine<'_> {
             file = Some(&copy);
         }
         let is_podman = help.has_flag("--ignorefile");
+        if is_podman
+            && let Some(text) = file.and_then(|path| fs::read(path).ok())
+            && has_untracked_inputs(&String::from_utf8_lossy(&text))
+        {
+            tracing::info!(
+                "building {} without Podman's cache, which may miss changes in bind mounts and \
+                 here-documents",
+                name(recipe)
+            );
+            command.arg("--no-cache");
+        }
         let suffixes: &[&str] = if is_podman {
             &[".containerignore", ".dockerignore"]
         } else {
@@ -276,6 +287,17 @@ impl Engine<'_> {
     }
 }
 
+/// Whether a Dockerfile has a bind mount or a here-document. Many versions of Podman reuse such a
+/// step after its contents have changed (Podman's issues 26057 and 25469).
+fn has_untracked_inputs(dockerfile: &str) -> bool {
+    let is_bind = |options: &str| options.contains("type=bind") || !options.contains("type=");
+    dockerfile
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .flat_map(str::split_whitespace)
+        .any(|word| word.starts_with("<<") || word.strip_prefix("--mount=").is_some_and(is_bind))
+}
+
 /// Returns the last lines that are not empty, without control characters.
 fn last_lines(log: &File) -> Vec<String> {
     let size = log.metadata().map_or(0, |metadata| metadata.len());
@@ -293,4 +315,46 @@ fn last_lines(log: &File) -> Vec<String> {
     lines
         .map(|line| format!("{line:.LINE_CHARACTERS_MAX$}").replace(char::is_control, " "))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn podman_builds_bind_mounts_and_here_documents_without_its_cache() {
+        let work = tempfile::tempdir().unwrap();
+        let engine = Engine {
+            program: Path::new("engine"),
+            work: work.path(),
+        };
+        for (flag, dockerfile, is_cached) in [
+            ("--ignorefile", "RUN --mount=type=bind,target=. make", false),
+            ("--ignorefile", "RUN --mount=target=. make", false),
+            ("--ignorefile", "RUN <<END\nmake\nEND", false),
+            (
+                "--ignorefile",
+                "RUN --mount=type=cache,target=/c make",
+                true,
+            ),
+            ("--load", "RUN --mount=target=. make", true),
+        ] {
+            let help = Output {
+                exit: Exit::Code(0),
+                last_lines: vec![flag.to_owned()],
+            };
+            let mut recipe = BuildRecipe::default();
+            recipe.context = work.path().display().to_string();
+            recipe.dockerfile_inline = Some(dockerfile.to_owned());
+            let mut command = engine.command(&[]);
+            engine
+                .add_dockerfile(&mut command, &help, &recipe, &[])
+                .unwrap();
+            assert_eq!(
+                command.get_args().all(|word| word != "--no-cache"),
+                is_cached,
+                "{dockerfile}"
+            );
+        }
+    }
 }
