@@ -87,9 +87,11 @@ pub(super) fn failure(mut error: &(dyn Error + 'static), host: &str) -> Option<F
 }
 
 fn files(folders: &[PathBuf], host: &str, extension: &str) -> Vec<PathBuf> {
+    // A URL omits the default port, but an image's name and its folder may have it.
     let listings = folders
         .iter()
-        .filter_map(|folder| fs::read_dir(folder.join(host)).ok());
+        .flat_map(|folder| [folder.join(host), folder.join(format!("{host}:443"))])
+        .filter_map(|folder| fs::read_dir(folder).ok());
     let paths = listings.flatten().flatten().map(|entry| entry.path());
     paths
         .filter(|path| path.extension().is_some_and(|found| found == extension))
