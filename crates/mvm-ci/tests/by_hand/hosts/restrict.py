@@ -15,7 +15,10 @@ rules = seccomp.SyscallFilter(seccomp.ALLOW)
 # newuidmap must still gain its privileges.
 rules.set_attr(seccomp.Attr.CTL_NNP, 0)
 deny = seccomp.ERRNO(errno.EPERM)
-for call in "chroot fsopen mount mount_setattr move_mount pivot_root setgroups sethostname setns".split():
+for call in (
+    "chroot", "fsopen", "mount", "mount_setattr", "move_mount",
+    "pivot_root", "setgroups", "sethostname", "setns",
+):
     rules.add_rule(deny, call)
 for namespace in os.CLONE_NEWNS, os.CLONE_NEWPID, os.CLONE_NEWNET:
     rules.add_rule(deny, "unshare", seccomp.Arg(0, seccomp.MASKED_EQ, namespace | os.CLONE_NEWUSER, namespace))
