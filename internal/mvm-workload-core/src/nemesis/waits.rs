@@ -97,7 +97,7 @@ impl Nemesis<'_> {
             return;
         }
         self.extend_limit(place, took);
-        // Paced clients stand still by themselves, and may only read between two rests.
+        // Paced clients also pause without a fault, and may only read between two rests.
         let rests = 3 * self.pool.state().pacer.last_rest;
         // If a follower was hit, the others just continue.
         let stood_still = fault.leader.is_none()

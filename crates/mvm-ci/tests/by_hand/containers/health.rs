@@ -36,6 +36,26 @@ fn the_first_start_is_flushed() {
 }
 
 #[test]
+fn dependents_do_not_meet_a_temporary_server() {
+    let project = project(
+        "
+services:
+  db:
+    image: archive:image.tar
+    command: sh -c 'test -e /rules || { sleep 3; touch /rules; }; exec httpd -f'
+    expose: [80]
+    healthcheck: { test: 'true', interval: 200ms }
+  migrate:
+    image: archive:image.tar
+    command: wget -O - db/rules
+    depends_on: { db: { condition: service_healthy } }
+    x-mvm-ci: { once: true }
+",
+    );
+    project.check(&["test", "."], 0);
+}
+
+#[test]
 fn without_the_flush_the_hint_names_the_service_that_lost_data() {
     // On virtual time, a busy host delays neither the cut nor the count of dirty pages.
     let arguments = ["test", ".", "--no-flush", "--deterministic"];

@@ -252,7 +252,7 @@ impl Engine<'_> {
 
     /// Runs a command. Each second, `may_continue` gets the elapsed time and the last line.
     ///
-    /// The engine gets `SIGTERM` if this process ends. It writes to a file, since a closed pipe would
+    /// The engine gets `SIGTERM` if this process ends. It writes to a file, as a closed pipe would
     /// kill it before it has cleaned up.
     fn run(
         &self,

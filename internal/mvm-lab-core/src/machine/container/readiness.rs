@@ -36,6 +36,8 @@ const LISTENING_UPTIME: Duration = Duration::from_secs(3);
 const RUNNING_UPTIME: Duration = Duration::from_secs(15);
 /// The time to stop restarting, and to open a port that is declared or was open before.
 const STABILITY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time from a container's first passed check until it listens.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LINES_SHOWN: usize = 15;
 const TABLE_BYTES_MAX: u64 = 16 << 20;
@@ -185,11 +187,33 @@ impl Machine {
                 earlier.is_none() && config.may_complete(),
             )
             .await?;
+        if earlier.is_none() {
+            self.wait_for_server().await?;
+        }
         // One passed check proves little if the entrypoint keeps restarting.
         if readiness == Readiness::Healthy && config.options.restart != Restart::Never {
             self.wait_until_stable(config, None).await?;
         }
         Ok(readiness)
+    }
+
+    /// Gives a healthy container that declares a TCP port some time to listen. Entrypoints of
+    /// databases first run a temporary server on a Unix socket, which passes the usual checks. That
+    /// takes a moment under Docker, and much longer under emulation.
+    pub(super) async fn wait_for_server(&self) -> Result<(), MachineError> {
+        let MachineContainer { config, image, .. } = self.contained()?;
+        let mut exposed = image.config.exposed_ports.iter();
+        let has_port = config.ports.iter().any(|port| !port.is_udp)
+            || exposed.any(|port| !port.ends_with("/udp"));
+        let mut watch = Stopwatch::start(self.common.machines());
+        while has_port
+            && watch.read() < SERVER_TIMEOUT
+            && self.entrypoint_pid().await?.is_some()
+            && self.listening_ports().await?.is_empty()
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     pub(super) async fn wait_until_completed(&self) -> Result<(), MachineError> {

@@ -330,9 +330,15 @@ impl Machine {
                 other
                     .wait_for_check(&check, HealthProof::Status, false)
                     .await?;
-                if !was_on && container.config.ports.is_empty() {
-                    let has_no_port = other.listening_ports().await?.is_empty();
+                if !was_on {
+                    // It may exit with 0 from now on, unless it turns out to be a server.
+                    let has_no_port = container.config.ports.is_empty();
                     container.is_preparatory.store(has_no_port, Relaxed);
+                    other.wait_for_server().await?;
+                    let listens = !other.listening_ports().await?.is_empty();
+                    container
+                        .is_preparatory
+                        .store(has_no_port && !listens, Relaxed);
                 }
                 Ok(())
             }
