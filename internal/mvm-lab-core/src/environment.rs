@@ -182,7 +182,7 @@ impl Environment {
     /// Makes the next run probe again, after a failure that KVM may have caused.
     pub(crate) fn distrust_kvm(&self) {
         if self.accelerator.accelerator == Accelerator::Kvm {
-            accelerator::forget(&self.cache, &self.qemu_version, self.kernel.elf());
+            accelerator::expire(&self.cache, &self.qemu_version, self.kernel.elf());
         }
     }
 

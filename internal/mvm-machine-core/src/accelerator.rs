@@ -95,10 +95,11 @@ pub async fn choose_within(
     recall_or_probe(&file, age_max, qemu, image, scratch).await
 }
 
-/// Removes the cached verdict, so that the next run probes again.
-pub fn forget(cache: &Cache, qemu_version: &str, guest_kernel: &Path) {
+/// Makes the next run probe again. The verdict is kept, because an earlier success gives that probe
+/// more time, and a machine may have failed only because the host is busy.
+pub fn expire(cache: &Cache, qemu_version: &str, guest_kernel: &Path) {
     // There is none if the user has named the accelerator.
-    let _ = std::fs::remove_file(verdict::path(cache, qemu_version, guest_kernel));
+    let _ = verdict::expire(&verdict::path(cache, qemu_version, guest_kernel));
 }
 
 async fn recall_or_probe(
@@ -108,20 +109,21 @@ async fn recall_or_probe(
     image: &Arc<Image>,
     scratch: &Path,
 ) -> Choice {
-    let previous = Verdict::read(file);
+    let (previous, timeout) = (Verdict::read(file), probe_timeout());
     if let Some(verdict) = &previous
         && verdict.age < age_max
         && !verdict.is_expired()
+        && verdict.holds_for(timeout)
         && (!verdict.is_kvm() || creates_kvm_machine(qemu).await.unwrap_or(false))
     {
         return verdict.choice_with_age();
     }
     let allowed = match &previous {
-        Some(verdict) if verdict.is_kvm() => probe_timeout().max(REPEATED_PROBE_ALLOWED),
-        _ => probe_timeout(),
+        Some(verdict) if verdict.is_kvm() => timeout.max(REPEATED_PROBE_ALLOWED),
+        _ => timeout,
     };
     let choice = probe(qemu, image, scratch, allowed).await;
-    if let Err(error) = Verdict::after(previous.as_ref(), choice.clone()).write(file) {
+    if let Err(error) = Verdict::after(previous.as_ref(), choice.clone(), allowed).write(file) {
         tracing::warn!(%error, "could not cache the accelerator probe");
     }
     choice
@@ -277,7 +279,9 @@ mod tests {
                 accelerator,
                 reason: "cached".into(),
             };
-            Verdict::after(None, cached).write(&file).unwrap();
+            Verdict::after(None, cached, probe_timeout())
+                .write(&file)
+                .unwrap();
             let choice =
                 recall_or_probe(&file, age_max, qemu.as_ref(), &image, folder.path()).await;
             assert!(choice.to_string().starts_with(expected), "{choice}");

@@ -1,9 +1,9 @@
 //! The cached result of an accelerator probe, and when it expires.
 
 use std::{
-    fs,
+    fs, io,
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,9 @@ pub(super) struct Verdict {
     /// The number of consecutive failures that have expired before this probe.
     #[serde(default)]
     earlier_failures: u32,
+    /// The probe's time limit.
+    #[serde(default)]
+    timeout: Option<Duration>,
     /// The age of the file.
     #[serde(skip)]
     pub(super) age: Duration,
@@ -37,7 +40,7 @@ pub(super) struct Verdict {
 impl Verdict {
     /// Returns the verdict of a new probe. Forced probes do not lengthen the backoff, because
     /// several of them may fall into one busy period.
-    pub(super) fn after(previous: Option<&Verdict>, choice: Choice) -> Verdict {
+    pub(super) fn after(previous: Option<&Verdict>, choice: Choice, timeout: Duration) -> Verdict {
         let failure = previous.filter(|verdict| !verdict.is_kvm());
         let earlier_failures = failure.map_or(0, |verdict| {
             verdict
@@ -47,6 +50,7 @@ impl Verdict {
         Verdict {
             choice,
             earlier_failures,
+            timeout: Some(timeout),
             age: Duration::ZERO,
         }
     }
@@ -71,6 +75,11 @@ impl Verdict {
         self.age >= KEPT_MAX || !self.is_kvm() && self.age >= backoff
     }
 
+    /// A failure says nothing about a probe with a longer time limit.
+    pub(super) fn holds_for(&self, timeout: Duration) -> bool {
+        self.is_kvm() || self.timeout.is_none_or(|own| own >= timeout)
+    }
+
     pub(super) fn choice_with_age(&self) -> Choice {
         let age = mvm_text::duration::show(Duration::from_secs(self.age.as_secs()));
         Choice {
@@ -78,6 +87,11 @@ impl Verdict {
             reason: format!("{} ({age} ago)", self.choice.reason),
         }
     }
+}
+
+/// Makes the verdict in a file too old to be used.
+pub(super) fn expire(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.set_modified(SystemTime::UNIX_EPOCH)
 }
 
 /// Returns the verdict's file, whose name depends on the host, QEMU and the guest's kernel.
@@ -99,6 +113,34 @@ pub(super) fn path(cache: &Cache, qemu_version: &str, guest_kernel: &Path) -> Pa
 mod tests {
     use super::*;
 
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    fn choice(accelerator: Accelerator) -> Choice {
+        Choice {
+            accelerator,
+            reason: String::new(),
+        }
+    }
+
+    #[test]
+    fn an_expired_success_is_still_known() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("verdict");
+        let success = Verdict::after(None, choice(Accelerator::Kvm), TIMEOUT);
+        success.write(&file).unwrap();
+        expire(&file).unwrap();
+        let verdict = Verdict::read(&file).unwrap();
+        assert!(verdict.is_kvm() && verdict.is_expired());
+    }
+
+    #[test]
+    fn a_longer_timeout_repeats_only_a_failed_probe() {
+        let verdict = |accelerator| Verdict::after(None, choice(accelerator), TIMEOUT);
+        assert!(verdict(Accelerator::Tcg).holds_for(TIMEOUT));
+        assert!(!verdict(Accelerator::Tcg).holds_for(2 * TIMEOUT));
+        assert!(verdict(Accelerator::Kvm).holds_for(2 * TIMEOUT));
+    }
+
     #[test]
     fn a_verdict_holds_for_one_guest_kernel() {
         let folder = tempfile::tempdir().unwrap();
@@ -113,12 +155,9 @@ mod tests {
         use Accelerator::{Kvm, Tcg};
         let mut previous = None;
         let minutes = [Tcg, Tcg, Tcg, Tcg, Tcg, Tcg, Kvm, Tcg].map(|accelerator| {
-            let choice = Choice {
-                accelerator,
-                reason: String::new(),
-            };
-            let regular = Verdict::after(previous.as_ref(), choice.clone());
-            let forced = previous.insert(Verdict::after(Some(&regular), choice));
+            let choice = choice(accelerator);
+            let regular = Verdict::after(previous.as_ref(), choice.clone(), TIMEOUT);
+            let forced = previous.insert(Verdict::after(Some(&regular), choice, TIMEOUT));
             while !forced.is_expired() {
                 forced.age += Duration::from_secs(60);
             }
