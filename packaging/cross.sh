@@ -36,8 +36,8 @@ unpack() (
 
 configure_apt amd64 amd64,arm64
 if [ -z "$(find "$tools/apt" -name updated -mtime -1)" ]; then
-    apt-get update >&2
-    touch "$tools/apt/updated"
+    # Without this option a network error is a success, and the lists would be missing for a day.
+    if apt-get update --error-on=any >&2; then touch "$tools/apt/updated"; fi
 fi
 [ -d "$tools/qemu" ] || unpack qemu qemu-user-static
 

@@ -6,6 +6,15 @@ kit=$WORK/guests
 # Under CROSS_RUNNER it warns that its watcher is gone, which the host cannot execute.
 ${CROSS_RUNNER-} "$PROGRAM" generate guests "$kit"
 
+# After a failed download the kit has the host's own program, which may be for another processor.
+for name in busybox busybox-static bash-static; do
+    # These bytes are e_machine of an ELF file.
+    if ! cmp --silent --ignore-initial=18 --bytes=2 "$PROGRAM" "$kit/$name"; then
+        echo "could not make the guest kit: $(realpath "$kit/$name") is not for $ARCH" >&2
+        exit 1
+    fi
+done
+
 licences=$kit/licences
 mkdir "$licences"
 cp /usr/share/common-licenses/GPL-2 /usr/share/common-licenses/GPL-3 /usr/share/common-licenses/LGPL-2.1 "$licences/"
