@@ -60,7 +60,7 @@ jobs:
       # Machines use /dev/kvm, image builds mount file systems, and killed processes need a parent
       # that reaps them.
       options: --privileged --init
-    timeout-minutes: 180
+    timeout-minutes: 240
     env:
       PART: ${{ matrix.part }}
     permissions:
@@ -92,7 +92,7 @@ jobs:
         run: echo "name=logs-$PART" | tr '/:' '__' >>"$GITHUB_OUTPUT"
       - name: Test
         # Enough for the build and the longest part, and leaves time to upload the logs.
-        timeout-minutes: 160
+        timeout-minutes: 220
         run: cargo xtask test --full --part "$PART"
       - name: Upload the logs and reports
         if: always()

@@ -12,8 +12,18 @@ use crate::test::programs::Test;
 
 /// Only a hang takes this long, even with emulated machines and an image to build first.
 const TEST_LIMIT: Duration = Duration::from_secs(45 * 60);
-/// For parts that compile a whole program, and for all ordinary tests together.
-const LONG_LIMIT: Duration = Duration::from_secs(90 * 60);
+/// For parts that compile a whole program, for all ordinary tests together, and for [`LONG_TESTS`].
+/// `.github/workflows/full.yml` must allow for it.
+const LONG_LIMIT: Duration = Duration::from_secs(150 * 60);
+/// The modules of the ignored tests that take from a quarter of an hour to 75 minutes.
+const LONG_TESTS: [&str; 6] = [
+    "arm64::",
+    "build::",
+    "containers::kvm::",
+    "deterministic::scenarios::",
+    "hosts::",
+    "workloads::endurance::",
+];
 
 /// A test with its builds, which passes or fails as a whole.
 pub(super) struct Part {
@@ -102,11 +112,7 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
         builds: Vec::new(),
         test,
         expected: Expected::OneTest,
-        // On a quiet host, these take from a quarter of an hour to over an hour.
-        limit: match name.starts_with("deterministic::scenarios::")
-            || name.contains("::endurance::")
-            || name.starts_with("arm64::")
-        {
+        limit: match LONG_TESTS.iter().any(|module| name.starts_with(module)) {
             true => LONG_LIMIT,
             false => TEST_LIMIT,
         },
