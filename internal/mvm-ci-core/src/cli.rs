@@ -77,6 +77,7 @@ pub struct Cli {
 
 /// The commands.
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
     /// Runs a node: the replicated job queue and its HTTP interface
     Serve(ServeArgs),

@@ -46,8 +46,16 @@ async fn steps(run: &Run) -> Outcome {
     })
     .await?;
     run.step("start the services again", start_all(run, &first))
-        .await
-        .map(|_| remark_shared_data(run, &first))
+        .await?;
+    remark_shared_data(run, &first);
+    if run.machines().any(|machine| machine.had_mapping_conflict()) {
+        return Err(Failure {
+            verdict: Verdict::Unknown,
+            message: "the services became ready, but a shared volume may have lost their writes"
+                .to_owned(),
+        });
+    }
+    Ok(())
 }
 
 fn remark_shared_data(run: &Run, reached: &ReadinessByMachine) {

@@ -264,6 +264,12 @@ impl ActiveRun {
         // If the cluster did not form, other runs must not wait while its machines are kept
         // running.
         run.formed.end();
+        if outcome.is_ok() {
+            let limits = run
+                .machines()
+                .flat_map(|machine| machine.volume_limits_met());
+            limits.take(1).for_each(|limit| run.remark(limit));
+        }
         let outcome = outcome.map_err(|failure| with_volume_limits(&run, failure));
         (Some(run), outcome)
     }

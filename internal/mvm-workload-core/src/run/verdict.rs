@@ -88,7 +88,16 @@ pub(super) async fn conclude(
             });
         let decided = decide(&pool.state(), &mut checked, ended, &exercised, report);
         record.lost = Some(checked.lost).filter(|lost| *lost > 0 && decided.is_ok());
-        record.broken = decided.as_ref().ok().copied().flatten();
+        // The runner makes the verdict unknown if a limit of shared volumes may be the cause.
+        let is_certain = run
+            .machines()
+            .all(|machine| machine.volume_limits_met().is_empty());
+        record.broken = decided
+            .as_ref()
+            .ok()
+            .copied()
+            .flatten()
+            .filter(|_| is_certain);
         if record.broken == Some(ViolationKind::Safety) {
             let volatile = volatile_data::hint(run, spec.section.port, &record.faults).await;
             for hint in checked.hints.iter().chain(&volatile) {

@@ -40,8 +40,16 @@ impl Machine {
         all.find_map(|(observation, path)| (observation == Observation::Data).then_some(path))
     }
 
+    /// Returns whether the machine's mapping of a shared file may have overwritten others' changes.
+    pub(crate) fn had_mapping_conflict(&self) -> bool {
+        self.volumes().is_some_and(|(volumes, id)| {
+            let mut all = volumes.observations(id).into_iter();
+            all.any(|(observation, _)| observation == Observation::MappingConflict)
+        })
+    }
+
     /// Returns the limits of shared volumes that the machine has met, and that Docker lacks.
-    pub(crate) fn volume_limits_met(&self) -> Vec<String> {
+    pub fn volume_limits_met(&self) -> Vec<String> {
         let all = self
             .volumes()
             .into_iter()
