@@ -101,12 +101,17 @@ impl IncidentDetector {
             Activity::ConsoleLine(line) => self.console_line(now, name, line),
             Activity::ServiceStarting(service) => _ = boot.killed.remove(stem(service)),
             Activity::ServiceLine(service, line) => {
+                let restart = console::parse_restart(line);
+                let line = restart.map_or(line, |(output, _)| output);
                 boot.services
                     .entry(service.to_owned())
                     .or_default()
                     .push(now, line);
                 self.check_line(now, name, Some(service), line, line);
                 self.check_panic(now, name, service, line);
+                if let Some((_, status)) = restart {
+                    self.observe(now, name, Activity::ServiceExited(service, status));
+                }
             }
             Activity::ServiceExited(service, status) => {
                 let output = boot.services.remove(service).unwrap_or_default();

@@ -16,6 +16,10 @@ services:
     x-mvm-ci: { one_shot: true }
 ";
 
+const CLIENT: &str = "import json, sys, uuid
+for line in sys.stdin:
+    print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
+
 /// Runs a test that must fail. On a host that is saturated, its verdict may be unknown.
 #[track_caller]
 fn assert_fails(project: &Project, arguments: &[&str], parts: &[&str]) {
@@ -148,10 +152,7 @@ x-mvm-ci:
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }
   faults: { recovery: 10s }",
     );
-    let client = "import json, sys, uuid
-for line in sys.stdin:
-    print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
-    project.write("client.py", client);
+    project.write("client.py", CLIENT);
     assert_has(
         &project.check(&["test", ".", "--faults", "none"], 0),
         &["health checks"],
@@ -160,5 +161,32 @@ for line in sys.stdin:
         &project,
         &["test", ".", "--faults", "crash"],
         &["restored from a checkpoint", "not healthy after the faults"],
+    );
+}
+
+#[test]
+fn a_restart_policy_hides_no_exit_from_a_workload() {
+    let project = project("");
+    project.write("client.py", CLIENT);
+    project.write(
+        "compose.yaml",
+        "services:
+  web: { image: archive:image.tar, command: httpd -f, restart: always }
+  worker: { image: archive:image.tar, command: sh -c 'sleep 1; printf oops; exit 7', restart: always }
+x-mvm-ci:
+  memory_mib: 256
+  workload: { kind: unique-ids, program: [python3, client.py], port: 80, servers: [web], clients: 1, exits: failure }",
+    );
+    let said = project.check(&["test", ".", "--faults=none", "--time=30s"], 1);
+    assert_has(&said, &["exit code 7", "oops"]);
+    project.check(
+        &[
+            "test",
+            ".",
+            "--without=worker",
+            "--faults=kill",
+            "--time=2s",
+        ],
+        0,
     );
 }
