@@ -49,7 +49,18 @@ pub(super) fn read(files: Vec<PathBuf>, selection: &Selection) -> Result<Definit
     filter.only.clone_from(&selection.services);
     filter.without.clone_from(&selection.without);
     let project = mvm_compose::load_services(&options, &filter).map_err(file_error)?;
-    define(&project, selection).map_err(|error| file_error(with_refused_mounts(error, &project)))
+    define(&project, selection).map_err(|error| {
+        let mut error = with_refused_mounts(error, &project);
+        // A warning, such as that of an unset variable, often names the cause.
+        error
+            .problems
+            .extend(project.warnings.iter().map(|warning| {
+                let mut warning = warning.clone();
+                warning.text.insert_str(0, "warning: ");
+                warning
+            }));
+        file_error(error)
+    })
 }
 
 /// Names the services whose mounts have problems, unless that leaves none.

@@ -327,3 +327,9 @@ fn only_the_machines_platform_is_accepted() {
         assert_eq!(test.is_ok(), name == arch::GUEST.debian);
     }
 }
+
+#[test]
+fn a_refusal_names_unset_variables() {
+    let refused = read("services: { db: { image: 'db:${MVM_CI_UNSET}' } }").err();
+    assert!(refused.unwrap().contains("MVM_CI_UNSET is not set"));
+}

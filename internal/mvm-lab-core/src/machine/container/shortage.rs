@@ -35,10 +35,19 @@ impl Machine {
         let is_reported = output.lines().map(str::trim).any(is_out_of_memory);
         let why = match self.has_denied_memory().await {
             Err(lost) => return lost,
-            Ok(has_denied) if has_denied || is_reported => format!(
-                "it ran out of memory on a machine of {} MiB; raise memory_mib or mem_limit, or use --memory-mib",
-                self.member.config.memory_mib
-            ),
+            Ok(has_denied) if has_denied || is_reported => match self
+                .container()
+                .and_then(|container| container.config.options.memory_bytes)
+            {
+                Some(limit) => format!(
+                    "it ran out of memory at its limit of {} MiB; raise mem_limit, or use --memory-mib",
+                    limit >> 20
+                ),
+                None => format!(
+                    "it ran out of memory on a machine of {} MiB; raise memory_mib, or use --memory-mib",
+                    self.member.config.memory_mib
+                ),
+            },
             Ok(_) if output.to_lowercase().contains(DISK_FULL) => format!(
                 "it ran out of space; raise data_disk_mib, which is {}, or the size of its tmpfs or shm_size",
                 self.member.data_disk_bytes().unwrap_or_default() >> 20

@@ -167,7 +167,8 @@ fn describe(machine: &str, observation: Observation, path: &str) -> String {
     match observation {
         Observation::Data => format!(
             "{machine} writes {path} on a shared volume, which power and disk faults do not reach; \
-             to test them, give its data a volume of its own"
+             to test them, give its data a volume of its own, or use --without for the other \
+             services that mount it"
         ),
         Observation::ForeignSocket => format!(
             "{machine} looked up {path}, a Unix socket or named pipe of another service; these \
