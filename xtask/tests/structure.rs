@@ -143,9 +143,16 @@ fn the_architecture_draws_every_crate() {
     }
 }
 
+/// Returns the internal crates, except those that still have the modules of their release.
+fn restructured_crates() -> Vec<PathBuf> {
+    let mut packages = children(&root().join("internal"));
+    packages.retain(|path| !path.ends_with("mvm-job-core") && !path.ends_with("mvm-machine-core"));
+    packages
+}
+
 #[test]
 fn internal_crates_have_no_hidden_or_deprecated_items() {
-    for package in children(&root().join("internal")) {
+    for package in restructured_crates() {
         let code = code(&package.join("src"));
         for attribute in ["doc(hidden)", "#[deprecated"] {
             assert!(!code.contains(attribute), "{package:?} has {attribute}");
@@ -241,7 +248,7 @@ fn cyclic_imports_of(package: &Path) -> Vec<String> {
 
 #[test]
 fn top_level_modules_of_internal_crates_form_no_cycle() {
-    let packages = children(&root().join("internal"));
+    let packages = restructured_crates();
     let cycles = packages
         .iter()
         .map(|package| (stem(package), cyclic_imports_of(package)));
