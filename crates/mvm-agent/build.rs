@@ -1,4 +1,4 @@
-//! Tells the build script of `mvm-machine-core` where this crate lies, in a checkout or in cargo's registry: it builds the agent from
+//! Shows the build script of `mvm-machine-core` where this crate lies, in a checkout or in cargo's registry: it builds the agent from
 //! there.
 
 fn main() {

@@ -36,7 +36,7 @@ fn snapshots_replays_and_a_workload_on_a_container_work() {
     with_guests(r#""$0" test tests/arm64/redis --faults power,pause,hang,clock --time 30s"#);
 }
 
-/// QEMU's counter ticks at 1 GHz at most, so a machine that is told 4 GHz has a clock that is four
+/// QEMU's counter ticks at 1 GHz at most, so a machine that assumes 4 GHz has a clock that is four
 /// times slower. With a true clock, the machines inside it time out.
 #[test]
 #[ignore = "a release build for arm64, and emulated machines inside an emulated one"]
