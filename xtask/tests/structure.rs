@@ -143,10 +143,10 @@ fn the_architecture_draws_every_crate() {
     }
 }
 
-/// Returns the internal crates, except those that still have the modules of their release.
+/// Returns the internal crates, except the one whose facade re-exports its released modules.
 fn restructured_crates() -> Vec<PathBuf> {
     let mut packages = children(&root().join("internal"));
-    packages.retain(|path| !path.ends_with("mvm-job-core") && !path.ends_with("mvm-machine-core"));
+    packages.retain(|path| !path.ends_with("mvm-machine-core"));
     packages
 }
 

@@ -11,6 +11,7 @@ use std::{
 use mvm_queue_core::{FencingToken, JobId, JobSpec};
 use serde::{Deserialize, Serialize};
 
+pub use crate::payload::WORKSPACE;
 use crate::{MachineJob, Machines, Size, payload::TIME_LIMIT_MS};
 
 /// An [`Order`] as JSON.
@@ -19,8 +20,6 @@ pub const ORDER_FILE: &str = "order.json";
 pub const STARTED_PIPE: &str = "started";
 /// An [`Ending`] as JSON.
 pub const ENDING_FILE: &str = "ending.json";
-/// The command's working directory in the machine.
-pub const WORKSPACE: &str = "/workspace";
 /// In the data directory: `artifacts/JOB/ATTEMPT/PATH`.
 pub const ARTIFACTS: &str = "artifacts";
 /// In the data directory: `caches/REPOSITORY/NAME.img`.

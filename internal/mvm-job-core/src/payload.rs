@@ -7,8 +7,10 @@ use mvm_text::quoted;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{RepositoryUrl, order::WORKSPACE};
+use crate::RepositoryUrl;
 
+/// The command's working directory in the machine.
+pub const WORKSPACE: &str = "/workspace";
 /// The kind of these jobs. Workers of earlier releases never claim it.
 pub const KIND: &str = "machine";
 pub(crate) const SIZE_PREFIX: &str = "size:";
