@@ -7,6 +7,7 @@
 mod blocks;
 mod locks;
 mod server;
+mod stale_pages;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -139,10 +139,11 @@ impl VolumeServer {
                 // The guest's idea of the file size may be stale.
                 let appends = flags & OFlags::APPEND.bits() != 0 && !is_writeback;
                 let offset = if appends { inode.content.size } else { offset };
-                if is_writeback && !inode.cached_by.contains(&machine) {
+                let reply = self.write(call, handle, offset, content)?;
+                let pages = &mut self.tree.get_mut(node)?.stale_pages;
+                if pages.note_write(machine, offset, content.len()) && is_writeback {
                     self.observe(call, Observation::MappingConflict);
                 }
-                let reply = self.write(call, handle, offset, content)?;
                 // No sync request follows a write that bypasses the cache.
                 if flags & OFlags::SYNC.bits() != 0 {
                     self.note_sync(call)?;
@@ -197,7 +198,9 @@ impl VolumeServer {
                 self.create(call, name.bytes(), flags, mode)
             }
             FuseOperation::Read { offset, bytes, .. } => {
-                self.tree.get_mut(node)?.cached_by.insert(machine);
+                let inode = self.tree.get_mut(node)?;
+                inode.cached_by.insert(machine);
+                inode.stale_pages.note_read(machine, offset, bytes);
                 let boot = self.guests[machine].boot;
                 self.note_use(call, |used| {
                     Some(FileUse {
@@ -367,6 +370,7 @@ impl VolumeServer {
         let shrinks = size < self.tree.get(call.node)?.content.size;
         self.tree.resize(call.node, size)?;
         if shrinks {
+            self.tree.get_mut(call.node)?.stale_pages.truncate(size);
             self.invalidate_others(call)
         } else {
             Ok(())

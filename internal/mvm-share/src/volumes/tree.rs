@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     MachineId,
     blocks::{BlockStore, FileContent},
+    stale_pages::StalePages,
     usage::FileUse,
 };
 use crate::nodes::ROOT;
@@ -52,6 +53,7 @@ pub(super) struct Inode {
     pub(super) creator: Option<MachineId>,
     /// The machines that have used its content since another machine changed it.
     pub(super) cached_by: BTreeSet<MachineId>,
+    pub(super) stale_pages: StalePages,
     pub(super) writers: BTreeMap<MachineId, FileUse>,
 }
 
