@@ -35,6 +35,8 @@ pub const DISK: &str = "/.mvm/run/mvm/disk";
 pub const SHARED_VOLUMES: &str = "/.mvm/run/volumes";
 /// Holds the process id of the entrypoint while it runs.
 pub const PID_FILE: &str = "/.mvm/run/container.pid";
+/// Names a copy of shared files that the machine had changed before its renewal.
+pub const DIVERGED_FILE: &str = "/.mvm/run/diverged";
 /// Where the boot plan mounts the image.
 pub const IMAGE_MOUNT_POINT: &str = "/run/mvm/lower";
 /// The only folder of the [`Layers`](crate::protocol::Layers) of such a machine.
@@ -66,7 +68,7 @@ pub struct Plan {
     pub records: Vec<(IpAddr, String)>,
     /// Whether the shared directory is mounted in the image's `/tmp`.
     pub has_shared_folder: bool,
-    /// Whether to make the copies of shared files again, unless the machine has changed them.
+    /// Whether to update the copies of shared files from their sources.
     pub renews_copies: bool,
 }
 

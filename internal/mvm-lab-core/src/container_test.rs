@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use mvm_text::listed;
+use mvm_text::{listed, quoted};
 use mvm_topology::Topology;
 
 use crate::{
@@ -17,6 +17,9 @@ use crate::{
     scenario::{Failure, Outcome, Run, Scenario},
     verdict::Verdict,
 };
+
+/// The wait for the agent of a machine that may hang.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 type ReadinessByMachine = BTreeMap<String, Readiness>;
 
@@ -45,9 +48,15 @@ async fn steps(run: &Run) -> Outcome {
         Ok(run.power_loss(&machines).await?)
     })
     .await?;
-    run.step("start the services again", start_all(run, &first))
+    run.step("start the services again", restart_all(run, &first))
         .await?;
     remark_shared_data(run, &first);
+    for symptom in try_join_all(run.machines().map(|machine| machine.symptoms()))
+        .await?
+        .concat()
+    {
+        run.remark(symptom);
+    }
     if run.machines().any(|machine| machine.had_mapping_conflict()) {
         return Err(Failure {
             verdict: Verdict::Unknown,
@@ -56,6 +65,36 @@ async fn steps(run: &Run) -> Outcome {
         });
     }
     Ok(())
+}
+
+async fn restart_all(run: &Run, first: &ReadinessByMachine) -> Outcome {
+    let Err(mut failure) = start_all(run, first).await else {
+        return Ok(());
+    };
+    for machine in Vec::from_iter(run.machines()) {
+        let mut writers = dependencies(run, machine);
+        writers.retain(|name| {
+            first.get(*name) == Some(&Readiness::Completed)
+                && run.machine(name).container().is_some_and(|own| {
+                    !own.config.runs_once && !own.config.shared_mounts.is_empty()
+                })
+        });
+        if failure.verdict == Verdict::Failed
+            && !writers.is_empty()
+            && let Ok(Some(target)) =
+                mvm_clock::timeout(AGENT_TIMEOUT, machine.diverged_copy()).await
+        {
+            failure.verdict = Verdict::Unknown;
+            failure.message += &format!(
+                "\n  a possible cause: {0} ran again without seeing the changes of {1} to its copy \
+                 of {2}; to rule that out, give {0} x-mvm-ci: {{once: true}}",
+                listed(&writers),
+                machine.name(),
+                quoted(target)
+            );
+        }
+    }
+    Err(failure)
 }
 
 fn remark_shared_data(run: &Run, reached: &ReadinessByMachine) {

@@ -64,7 +64,7 @@ use crate::{
 
 pub use self::{
     client_port::{ClientCut, ClientPort, Lost, PortState},
-    container::{MachineContainer, is_out_of_memory},
+    container::{MachineContainer, is_out_of_memory, parse_restart},
     crash_reports::CrashReport,
     error::{MachineError, is_refused_fault},
     faults::{Clock, Disk, Errors, Guard, Hit},
@@ -299,6 +299,7 @@ impl Machine {
             _tasks: tasks,
             monitor_events: running.monitor_events(),
             health_monitor: JoinSet::new(),
+            lingering_checks: JoinSet::new(),
             agent,
         });
         self.start_health_monitor();

@@ -63,6 +63,8 @@ pub(super) struct AgentConnection {
     pub(super) _tasks: JoinSet<()>,
     /// Empty without a health check, and while checks are suspended.
     pub(super) health_monitor: JoinSet<()>,
+    /// Reads the output of the children that health checks have left.
+    pub(super) lingering_checks: JoinSet<()>,
     pub(super) agent: Agent,
     /// QEMU's events since the last [`Machine::check_emulator`].
     pub(super) monitor_events: broadcast::Receiver<QmpEvent>,

@@ -97,14 +97,6 @@ pub(super) fn parse(line: &str) -> (ConsoleLine<'_>, &str) {
     }
 }
 
-/// Parses the line by which a container's supervisor reports an exit that its restart policy hides.
-/// Also returns the entrypoint's last output, if that lacked a line end.
-pub(super) fn parse_restart(line: &str) -> Option<(&str, ExitStatus)> {
-    let report = line.strip_suffix(", and is restarted")?;
-    let (output, code) = report.rsplit_once("mvm-ci: the entrypoint exited with code ")?;
-    Some((output, ExitStatus::Code(code.parse().ok()?)))
-}
-
 /// Parses messages such as `a.service: Main process exited, code=killed, status=6/ABRT`.
 fn parse_systemd(message: &str) -> Option<ConsoleLine<'_>> {
     let (unit, message) = message.split_once(": ")?;

@@ -101,7 +101,7 @@ impl IncidentDetector {
             Activity::ConsoleLine(line) => self.console_line(now, name, line),
             Activity::ServiceStarting(service) => _ = boot.killed.remove(stem(service)),
             Activity::ServiceLine(service, line) => {
-                let restart = console::parse_restart(line);
+                let restart = mvm_lab_core::machine::parse_restart(line);
                 let line = restart.map_or(line, |(output, _)| output);
                 boot.services
                     .entry(service.to_owned())

@@ -3,6 +3,7 @@
 mod cgroup;
 mod entrypoint;
 mod process;
+mod renewal;
 mod resolver;
 mod root;
 mod tmpfs;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File, Permissions};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -12,16 +11,18 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, mount, mount_bind, mount_remount};
 
-use super::{trying, user::User};
-use crate::container::{CONTENT, DISK, Mount, OURS, Plan, SHARED_VOLUMES, Source, TOOLS};
+use super::{renewal::Baseline, trying, user::User};
+use crate::container::{
+    CONTENT, DISK, DIVERGED_FILE, Mount, OURS, Plan, SHARED_VOLUMES, Source, TOOLS,
+};
 use crate::daemon::mounts;
 use crate::protocol::SHARED_FOLDER;
 
 const STICKY_FOR_ALL: u32 = 0o1777;
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 const MOUNT_POLL: Duration = Duration::from_millis(10);
-/// The file beside a copy of shared files that has its [`fingerprint`] when it was made.
-const FINGERPRINT: &str = "fingerprint";
+/// The file beside a copy of shared files that has its [`Baseline`].
+const BASELINE: &str = "baseline.json";
 
 /// Returns the keys of the copies that the host has yet to send.
 pub(super) fn missing_copies(plan: &Plan) -> BTreeSet<&str> {
@@ -96,55 +97,31 @@ fn served(path: &str) -> io::Result<PathBuf> {
     Ok(Path::new(SHARED_VOLUMES).join(path))
 }
 
-/// Copies shared files to the private disk, unless it has them.
-fn copy_shared(plan: &Plan, path: &str, key: &str) -> io::Result<()> {
-    let copy = place(key);
-    if plan.renews_copies
-        && let Ok(original) = fs::read(copy.join(FINGERPRINT))
-        && original == fingerprint(&copy.join(CONTENT))?.to_le_bytes()
-    {
-        // `fill` removes it.
-        fs::rename(&copy, place(&format!("{key}.new")))?;
+/// Copies shared files to the private disk, or renews the copy if the plan says so.
+fn copy_shared(plan: &Plan, path: &str, key: &str, target: &str) -> io::Result<()> {
+    let copy_tree = |from: &Path, to: &Path| succeed(tool("cp").arg("-a").arg(from).arg(to));
+    let (source, copy) = (|| fs::canonicalize(served(path)?), place(key));
+    if !copy.exists() {
+        return fill(key, |content| {
+            let source = source()?;
+            copy_tree(&source, content)?;
+            let baseline = serde_json::to_vec(&Baseline::take(&source, content)?)?;
+            fs::write(content.with_file_name(BASELINE), baseline)?;
+            Ok(true)
+        });
     }
-    if copy.exists() {
-        return Ok(());
-    }
-    fill(key, |content| {
-        succeed(
-            tool("cp")
-                .arg("-a")
-                .arg(fs::canonicalize(served(path)?)?)
-                .arg(content),
-        )?;
-        fs::write(
-            content.with_file_name(FINGERPRINT),
-            fingerprint(content)?.to_le_bytes(),
-        )?;
-        Ok(true)
-    })
-}
-
-/// Hashes the names, sizes and modification times in a tree.
-fn fingerprint(path: &Path) -> io::Result<u64> {
-    let (found, mut hasher) = (fs::symlink_metadata(path)?, DefaultHasher::new());
-    (
-        path.file_name(),
-        found.len(),
-        found.mtime(),
-        found.mtime_nsec(),
-    )
-        .hash(&mut hasher);
-    let mut sum = hasher.finish();
-    if found.is_dir() {
-        for entry in fs::read_dir(path)? {
-            sum = sum.wrapping_add(fingerprint(&entry?.path())?);
+    if plan.renews_copies {
+        let baseline: Baseline = serde_json::from_slice(&fs::read(copy.join(BASELINE))?)?;
+        if baseline.renew(&source()?, &copy.join(CONTENT), copy_tree)? {
+            fs::write(DIVERGED_FILE, target)?;
         }
     }
-    Ok(sum)
+    Ok(())
 }
 
 /// Mounts the plan's volumes, and the shared directory.
 pub(super) fn mount_all(plan: &Plan) -> io::Result<()> {
+    let mut copied = BTreeSet::new();
     // Before an outer mount hides the image's folder.
     for planned in &plan.mounts {
         if let Source::Shared {
@@ -152,10 +129,11 @@ pub(super) fn mount_all(plan: &Plan) -> io::Result<()> {
             copy: Some(key),
             ..
         } = &planned.source
+            && copied.insert(key)
         {
             trying(
                 format_args!("copy the files for {}", planned.target),
-                copy_shared(plan, path, key),
+                copy_shared(plan, path, key, &planned.target),
             )?;
         }
         if let Source::Volume { key, is_empty } = &planned.source

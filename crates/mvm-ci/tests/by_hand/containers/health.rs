@@ -190,3 +190,71 @@ x-mvm-ci:
         0,
     );
 }
+
+#[test]
+fn a_check_may_leave_a_child_in_the_background() {
+    // It passes once a child has outlived its check.
+    let project = project(
+        "services: { app: { image: archive:image.tar, command: sleep 1000000, healthcheck: {
+           test: '(sleep 2; touch /dev/child; sleep 1000) & test -e /dev/child', interval: 1s } } }",
+    );
+    project.check(&["test", "."], 0);
+}
+
+#[test]
+fn a_check_that_times_out_without_processor_time_is_unknown() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, command: sleep 1000000, healthcheck: {
+           test: 'while :; do :; done',
+           timeout: 1s, interval: 27s, retries: 1 } } }",
+    );
+    assert_has(
+        &project.check(&["test", "."], 3),
+        &["lacked processor time"],
+    );
+}
+
+#[test]
+fn a_check_of_a_damaged_member_is_excused() {
+    let project = project("");
+    project.write("client.py", CLIENT);
+    // The check fails after any restart.
+    project.write(
+        "compose.yaml",
+        "services:
+  web:
+    image: archive:image.tar
+    command: sh -c 'test -e /store/db && touch /broken; seq 9999 >/store/db; sync; exec httpd -f 3>>/store/db'
+    healthcheck: { test: test ! -e /broken, interval: 1s }
+x-mvm-ci:
+  memory_mib: 256
+  workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }",
+    );
+    let said = project.check(&["test", ".", "--faults", "corrupt"], 0);
+    assert_has(&said, &["corrupt", "health checks"]);
+}
+
+#[test]
+fn a_service_that_fills_its_disk_is_unknown() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, command: busybox dd if=/dev/zero of=/full bs=1M, x-mvm-ci: { data_disk_mib: 64 } } }",
+    );
+    assert_has(&project.check(&["test", "."], 3), &["raise data_disk_mib"]);
+}
+
+#[test]
+fn a_service_that_restarted_or_listens_on_loopback_is_named() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, restart: always, expose: [80, 81],
+           command: sh -c 'mkdir /once && exit 3; httpd -p 81; exec httpd -f -p 127.0.0.1:80' } }",
+    );
+    let said = project.check(&["test", "."], 0);
+    assert_has(
+        &said,
+        &[
+            "(exit code 3) and was restarted",
+            "port 80 open only on loopback",
+        ],
+    );
+    assert!(!said.contains("port 81 open"), "{said}");
+}

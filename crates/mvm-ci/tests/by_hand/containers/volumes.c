@@ -32,6 +32,12 @@ int main(int argc, char **argv) {
     assert(!posix_fallocate(file, 0, sizeof(long)));
     volatile long *counter = mmap(0, sizeof(long), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     assert(counter != MAP_FAILED);
+    // Stores without a lock, and keeps the page dirty.
+    if (IS("store")) {
+        ++*counter;
+        close(creat("/v/stored", 0666));
+        pause();
+    }
     while (IS("await") && *counter != number) {
         close(creat("/awaits", 0666));
         usleep(10000);

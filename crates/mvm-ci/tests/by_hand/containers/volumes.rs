@@ -108,3 +108,32 @@ volumes: { own: {} }"#,
         &["the replay is exact"],
     );
 }
+
+#[test]
+fn no_verdict_follows_a_conflict_over_a_copy() {
+    let compose = |once| {
+        format!(
+            "services:
+  init: {{ image: image.tar, command: rm -rf /v/lock, volumes: [./v:/v], x-mvm-ci: {{ once: {once} }} }}
+  db:
+    image: image.tar
+    command: sh -ec 'mkdir /v/lock; exec httpd -f'
+    volumes: [./v:/v]
+    depends_on: {{ init: {{ condition: service_completed_successfully }} }}"
+        )
+    };
+    let said = project(&compose(false)).check(&["test", "."], 3);
+    assert_has(&said, &["init ran again", "once: true"]);
+    project(&compose(true)).check(&["test", "."], 1);
+}
+
+#[test]
+fn no_verdict_follows_a_conflict_over_a_page() {
+    let project = project(
+        "services:
+  a: { image: image.tar, command: sh -c 'httpd; probe store /v/n', volumes: ['./v:/v', './probe:/bin/probe:ro'] }
+  b: { image: image.tar, command: sh -c 'until rm /v/stored; do sleep 0.1; done; echo >>/v/n; httpd -f', volumes: ['./v:/v'] }",
+    );
+    let said = project.check(&["test", "."], 3);
+    assert_has(&said, &["through a mapping", "may have lost their writes"]);
+}

@@ -9,10 +9,10 @@ use std::{
 };
 
 use mvm_agent::{
-    client::{Agent, AgentError},
+    client::{Agent, AgentError, Event as CommandEvent, ExitStatus, Output},
     container::{AGENT, EXEC, MODE, PID_FILE},
 };
-use mvm_clock::{Watched, timeout};
+use mvm_clock::{Instant, Watched, timeout, timeout_at};
 use mvm_text::duration::show;
 use mvm_topology::Hook;
 use tokio::{runtime::Handle, task::JoinSet};
@@ -32,6 +32,10 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The longest wait for a check in progress before checks are suspended.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The wait for the end of a check's output, which a child in the background may keep open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The number of ended checks whose children may run. Those of further checks are killed.
+const LINGERING_MAX: usize = 64;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Keeps a machine's health checks from running until it is dropped.
@@ -68,10 +72,11 @@ impl Machine {
     /// Lets the check in progress end first. PID 1 inherits the children of a check that is killed,
     /// and PostgreSQL, for example, takes their death for a crash of its own processes.
     pub(crate) async fn suspend_health_checks(&self) -> HealthSuspension<'_> {
+        let deadline = Instant::now() + SUSPEND_TIMEOUT;
         let health = self.container.as_ref().map(|container| &container.health);
         if let Some(health) = health.filter(|_| self.awake_agent().is_ok()) {
             let ended = health.wait_for(|health| !health.entrypoint.is_checking);
-            let _ = timeout(SUSPEND_TIMEOUT, ended).await;
+            let _ = timeout_at(deadline, ended).await;
         }
         let suspension = HealthSuspension(self);
         let mut monitor = match &mut self.state.lock().connection {
@@ -79,6 +84,14 @@ impl Machine {
             None => JoinSet::new(),
         };
         monitor.shutdown().await;
+        let mut lingering = match &mut self.state.lock().connection {
+            Some(connection) => std::mem::take(&mut connection.lingering_checks),
+            None => JoinSet::new(),
+        };
+        while self.awake_agent().is_ok()
+            && let Ok(Some(_)) = timeout_at(deadline, lingering.join_next()).await
+        {}
+        lingering.shutdown().await;
         suspension
     }
 }
@@ -158,13 +171,51 @@ impl HealthMonitor {
         }
     }
 
+    /// Runs the check until it exits. Children that keep its output open continue.
+    async fn execute(&self) -> Result<Output, AgentError> {
+        let command = self.agent.command(AGENT).args([MODE, EXEC, &self.process]);
+        let mut running = command.timeout(COMMAND_TIMEOUT).spawn().await?;
+        let (mut stdout, mut stderr, mut status) = (Vec::new(), Vec::new(), ExitStatus::TimedOut);
+        let began = Instant::now();
+        let mut deadline = began + COMMAND_TIMEOUT;
+        while Instant::now() < deadline
+            && let Ok(event) = timeout_at(deadline, running.next_event()).await
+            && let Some(event) = event?
+        {
+            match event {
+                CommandEvent::Stdout(bytes) => stdout.extend(bytes),
+                CommandEvent::Stderr(bytes) => stderr.extend(bytes),
+                CommandEvent::StdoutClosed => {}
+                CommandEvent::Exit(exit) => {
+                    (status, deadline) = (exit, Instant::now() + OUTPUT_TIMEOUT);
+                }
+            }
+            stdout.truncate(OUTPUT_BYTES_MAX);
+            stderr.truncate(OUTPUT_BYTES_MAX);
+        }
+        if let Some(machine) = self.machine.upgrade()
+            && let Some(connection) = &mut machine.state.lock().connection
+        {
+            let lingering = &mut connection.lingering_checks;
+            while lingering.try_join_next().is_some() {}
+            if lingering.len() < LINGERING_MAX {
+                lingering
+                    .spawn(async move { while let Ok(Some(_)) = running.next_event().await {} });
+            }
+        }
+        Ok(Output {
+            status,
+            stdout_truncated: stdout.len() == OUTPUT_BYTES_MAX,
+            stderr_truncated: stderr.len() == OUTPUT_BYTES_MAX,
+            stdout,
+            stderr,
+            duration: began.elapsed(),
+        })
+    }
+
     async fn run_check(&self) -> Option<CheckFailure> {
         let mut watch = self.stopwatch();
-        let command = self.agent.command(AGENT).args([MODE, EXEC, &self.process]);
-        let command = command
-            .timeout(COMMAND_TIMEOUT)
-            .output_max_bytes(OUTPUT_BYTES_MAX);
-        let mut running = std::pin::pin!(command.output());
+        let mut running = std::pin::pin!(self.execute());
         while watch.read() <= self.check.timeout.max(TIMEOUT_MIN) {
             let description = match timeout(POLL_MIN, &mut running).await {
                 Err(_) => continue,

@@ -7,6 +7,7 @@ mod readiness;
 mod shortage;
 mod start;
 mod stopwatch;
+mod symptoms;
 mod volumes;
 
 use std::{
@@ -30,8 +31,8 @@ use mvm_topology::Container;
 use self::health::Health;
 use crate::container::plan::{self, HealthCheck};
 
-pub use self::shortage::is_out_of_memory;
 pub(crate) use self::{readiness::Readiness, start::DependencyWait};
+pub use self::{shortage::is_out_of_memory, symptoms::parse_restart};
 
 /// Returns the entry of an identity that frees the name `eth0`, which an interface that leads
 /// nowhere has at first.

@@ -445,20 +445,27 @@ impl Machine {
     ///
     /// If the machine is off.
     pub async fn listening_ports(&self) -> Result<Vec<u16>, MachineError> {
-        let mut ports = Vec::new();
+        let mut ports = Vec::from_iter(self.listeners().await?.into_iter().map(|(_, port)| port));
+        ports.sort_unstable();
+        Ok(ports)
+    }
+
+    /// Returns the hexadecimal address and the port of each TCP listener.
+    pub(super) async fn listeners(&self) -> Result<Vec<(String, u16)>, MachineError> {
+        let mut listeners = Vec::new();
         for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
             let table = self.read_file(table).await?.unwrap_or_default();
-            ports.extend(table.lines().filter_map(|line| {
+            listeners.extend(table.lines().filter_map(|line| {
                 match Vec::from_iter(line.split_ascii_whitespace())[..] {
                     [_, local, _, LISTEN, ..] => {
-                        u16::from_str_radix(local.rsplit(':').next()?, 16).ok()
+                        let (address, port) = local.split_once(':')?;
+                        Some((address.to_owned(), u16::from_str_radix(port, 16).ok()?))
                     }
                     _ => None,
                 }
             }));
         }
-        ports.sort_unstable();
-        Ok(ports)
+        Ok(listeners)
     }
 
     pub(in crate::machine) async fn read_file(

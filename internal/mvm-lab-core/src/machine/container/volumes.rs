@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use mvm_agent::container::JOIN;
+use mvm_agent::container::{DIVERGED_FILE, JOIN};
 use mvm_share::{MachineId, Observation, SharedVolumes, VolumeSession};
 use mvm_text::quoted;
 use mvm_topology::{Content, SharedMount};
@@ -46,6 +46,12 @@ impl Machine {
             let mut all = volumes.observations(id).into_iter();
             all.any(|(observation, _)| observation == Observation::MappingConflict)
         })
+    }
+
+    /// Returns the target of a copy that the machine had changed before its renewal.
+    pub(crate) async fn diverged_copy(&self) -> Option<String> {
+        self.volumes()?;
+        self.read_file(DIVERGED_FILE).await.ok()?
     }
 
     /// Returns the limits of shared volumes that the machine has met, and that Docker lacks.
