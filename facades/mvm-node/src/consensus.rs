@@ -44,7 +44,9 @@ macro_rules! conversions {
                     $proposal::Committed { effect } => Self::Committed {
                         effect: effect.into(),
                     },
-                    $proposal::Rejected { refusal } => Self::Rejected { refusal },
+                    $proposal::Rejected { refusal } => Self::Rejected {
+                        refusal: refusal.into(),
+                    },
                     $proposal::Unavailable { cause } => Self::Unavailable { cause },
                     $proposal::Unknown => Self::Unknown,
                     $proposal::Broken { detail } => Self::Broken { detail },

@@ -10,8 +10,12 @@ pub use mvm_node_core::store::{
     Backup, BackupContents, BackupMade, BackupsUnread, Deadline, GIVE_UP_AFTER, MemberStatus,
     Outage, REFUSE_AFTER, Status,
 };
-use mvm_node_core::{consensus as raw, store::Store as _};
+use mvm_node_core::{
+    consensus as raw,
+    store::{Store as _, propose_compatibly, read_compatibly},
+};
 use mvm_queue::{Answer, Command, Query};
+use mvm_queue_core::{Command as RawCommand, Query as RawQuery};
 
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
@@ -74,17 +78,9 @@ pub trait Store: Send + Sync + 'static {
     fn standing(&self) -> Standing;
 }
 
-/// Implements the required methods of either trait by those of the other one on `self.0`.
+/// Implements the methods that are the same in both traits by those of `self.0`.
 macro_rules! delegate_store {
-    ($command:ty, $proposal:ty, $reading:ty) => {
-        async fn propose(&self, command: $command, deadline: Deadline) -> $proposal {
-            self.0.propose(command.into(), deadline).await.into()
-        }
-
-        async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> $reading {
-            self.0.read(barrier, query, deadline).await.into()
-        }
-
+    () => {
         async fn status(&self) -> Status {
             self.0.status().await
         }
@@ -95,17 +91,6 @@ macro_rules! delegate_store {
 
         fn metrics(&self) -> &Arc<Metrics> {
             self.0.metrics()
-        }
-
-        async fn propose_forwarded(&self, command: $command, deadline: Deadline) -> $proposal {
-            self.0
-                .propose_forwarded(command.into(), deadline)
-                .await
-                .into()
-        }
-
-        async fn read_forwarded(&self, query: Query, deadline: Deadline) -> $reading {
-            self.0.read_forwarded(query, deadline).await.into()
         }
 
         async fn applied(&self, beyond: u64) -> u64 {
@@ -138,12 +123,31 @@ macro_rules! delegate_store {
     };
 }
 
-/// A user's store as one of the product.
+/// A user's store as one of the product. It gets only the released changes and queries.
 #[derive(Debug)]
 pub(crate) struct StoreAdapter<S>(pub(crate) Arc<S>);
 
 impl<S: Store> mvm_node_core::store::Store for StoreAdapter<S> {
-    delegate_store!(mvm_queue_core::Command, raw::Proposal, raw::Reading);
+    delegate_store!();
+
+    async fn propose(&self, command: RawCommand, deadline: Deadline) -> raw::Proposal {
+        propose_compatibly(command, |command| self.0.propose(command.into(), deadline)).await
+    }
+
+    async fn propose_forwarded(&self, command: RawCommand, deadline: Deadline) -> raw::Proposal {
+        propose_compatibly(command, |command| {
+            self.0.propose_forwarded(command.into(), deadline)
+        })
+        .await
+    }
+
+    async fn read(&self, barrier: Barrier, query: RawQuery, deadline: Deadline) -> raw::Reading {
+        read_compatibly(query, |query| self.0.read(barrier, query.into(), deadline)).await
+    }
+
+    async fn read_forwarded(&self, query: RawQuery, deadline: Deadline) -> raw::Reading {
+        read_compatibly(query, |query| self.0.read_forwarded(query.into(), deadline)).await
+    }
 
     async fn answer(&self, message: Bytes) -> Result<Bytes, String> {
         self.0.answer(message).await
@@ -172,7 +176,7 @@ impl MemoryStore {
     }
 
     pub fn answer(&self, query: &Query) -> Answer {
-        self.0.answer(query).into()
+        self.0.answer(&query.clone().into()).into()
     }
 
     pub fn forget_requests(&self) {
@@ -181,5 +185,24 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
-    delegate_store!(Command, Proposal, Reading);
+    delegate_store!();
+
+    async fn propose(&self, command: Command, deadline: Deadline) -> Proposal {
+        self.0.propose(command.into(), deadline).await.into()
+    }
+
+    async fn propose_forwarded(&self, command: Command, deadline: Deadline) -> Proposal {
+        self.0
+            .propose_forwarded(command.into(), deadline)
+            .await
+            .into()
+    }
+
+    async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
+        self.0.read(barrier, query.into(), deadline).await.into()
+    }
+
+    async fn read_forwarded(&self, query: Query, deadline: Deadline) -> Reading {
+        self.0.read_forwarded(query.into(), deadline).await.into()
+    }
 }

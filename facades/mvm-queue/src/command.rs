@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use mvm_queue_core::{Change, RequestId, UnixMillis};
+use mvm_queue_core::{RequestId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-use crate::{Effect, Outcome};
+use crate::{Change, Effect, Outcome};
 
 /// A change to the queue that has the same effect on every replica.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -44,7 +44,7 @@ impl From<Command> for mvm_queue_core::Command {
         Self {
             request: command.request,
             at: command.at,
-            change: command.change,
+            change: command.change.into(),
         }
     }
 }
@@ -54,7 +54,7 @@ impl From<mvm_queue_core::Command> for Command {
         Self {
             request: command.request,
             at: command.at,
-            change: command.change,
+            change: command.change.into(),
         }
     }
 }

@@ -4,7 +4,10 @@
 
 use std::time::Duration;
 
-use crate::{Change, Command, JobId, JobSpec, KeeperConfig, KeeperFact, Outcome, UnixMillis};
+use crate::{
+    Change, Command, JobId, JobSpec, KeeperConfig, KeeperFact, Outcome, UnixMillis,
+    convert::convert_list, responses::convert_outcome,
+};
 
 /// Tracks leases, backoffs and schedules on the leader: see [`mvm_queue_core::Keeper`].
 #[derive(Debug)]
@@ -40,7 +43,7 @@ impl Keeper {
     }
 
     pub fn applied(&mut self, command: &Command, outcome: &Outcome, now: Duration) {
-        let outcome = outcome.clone().map(Into::into);
+        let outcome = convert_outcome(outcome.clone());
         self.0.applied(&command.clone().into(), &outcome, now);
     }
 
@@ -50,7 +53,7 @@ impl Keeper {
         wall: UnixMillis,
         new_id: &mut dyn FnMut(&JobSpec) -> JobId,
     ) -> Vec<Change> {
-        self.0.poll(now, wall, new_id)
+        convert_list(self.0.poll(now, wall, new_id))
     }
 
     pub fn wake(&self, now: Duration, wall: UnixMillis) -> Option<Duration> {

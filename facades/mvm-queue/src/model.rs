@@ -1,6 +1,6 @@
 //! The queue's model, for released commands and answers.
 
-use crate::{Answer, Command, Job, JobId, Outcome, Query};
+use crate::{Answer, Command, Job, JobId, Outcome, Query, responses::convert_outcome};
 
 /// A queue in memory that follows the same rules as [`crate::sql`].
 #[derive(Clone, Debug, Default)]
@@ -14,12 +14,12 @@ impl Queue {
 
     /// Applies a command. A request that was applied before has no second effect.
     pub fn apply(&mut self, command: &Command) -> Outcome {
-        self.0.apply(&command.clone().into()).map(Into::into)
+        convert_outcome(self.0.apply(&command.clone().into()))
     }
 
     /// Answers a query.
     pub fn answer(&self, query: &Query) -> Answer {
-        self.0.answer(query).into()
+        self.0.answer(&query.clone().into()).into()
     }
 
     /// Looks up a job.

@@ -2,42 +2,15 @@
 
 #![allow(missing_docs, reason = "each type links to its documented counterpart")]
 
+use std::fmt;
+
 use mvm_queue_core::{
-    Attempt, Claim, Cursor, Execution, Frame, Hex, Job, JobId, JobState, KeeperFact, LogChunk,
-    Message, Module, Refusal, StoredSchedule, UnixMillis, WaitsFor,
+    Attempt, Claim, Cursor, Execution, FencingToken, Frame, Hex, Job, JobId, JobState, KeeperFact,
+    LogChunk, Message, Module, StoredSchedule, UnixMillis, WaitsFor,
 };
 use serde::{Deserialize, Serialize};
 
-/// Defines an enum with conversions from and to the product's enum of the same name. `as` names
-/// the function that converts a field in both directions.
-macro_rules! released_enum {
-    ($(#[$meta:meta])* pub enum $name:ident {
-        $($variant:ident $({ $($field:ident: $type:ty $(as $convert:ident)?),* })?,)*
-    }) => {
-        $(#[$meta])*
-        pub enum $name {
-            $($variant $({ $($field: $type),* })?,)*
-        }
-
-        impl From<mvm_queue_core::$name> for $name {
-            fn from(source: mvm_queue_core::$name) -> Self {
-                match source {
-                    $(mvm_queue_core::$name::$variant $({ $($field),* })? =>
-                        Self::$variant $({ $($field $(: $convert($field))?),* })?,)*
-                }
-            }
-        }
-
-        impl From<$name> for mvm_queue_core::$name {
-            fn from(source: $name) -> Self {
-                match source {
-                    $($name::$variant $({ $($field),* })? =>
-                        Self::$variant $({ $($field $(: $convert($field))?),* })?,)*
-                }
-            }
-        }
-    };
-}
+use crate::convert::{convert_list, released_enum};
 
 /// The result of a command.
 pub type Outcome = Result<Effect, Refusal>;
@@ -81,6 +54,46 @@ impl Effect {
 }
 
 released_enum! {
+    /// The reason why a change was refused: see [`mvm_queue_core::Refusal`].
+    #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+    #[serde(tag = "refusal", rename_all = "snake_case")]
+    pub enum Refusal {
+        UnknownJob { job: JobId },
+        IllegalTransition { from: JobState, to: JobState },
+        TokenStale { given: FencingToken },
+        LeaseEnded { state: JobState },
+        KeyReused,
+        IdTaken { job: JobId },
+        UnknownDependency { job: JobId },
+        TooManyLabelSets,
+        LogGap { expected: u32 },
+        RenewedSince,
+        NotDue { state: JobState },
+        TickTaken { schedule: String },
+        UnknownSchedule { schedule: String },
+        TooManySchedules,
+        NotAWorkflow { job: JobId },
+        JournalGap { next: u64 },
+        JournalFull,
+        Finished { state: JobState },
+        InboxFull,
+        CannotPause { state: JobState },
+        NotPaused,
+        VersionTaken { name: String, version: String },
+        ModuleIncomplete { chunks: u32, bytes: u64 },
+        TooManyModules,
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        mvm_queue_core::Refusal::from(self.clone()).fmt(formatter)
+    }
+}
+
+impl std::error::Error for Refusal {}
+
+released_enum! {
     /// The answer to a query: see [`mvm_queue_core::Answer`].
     #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
     #[serde(tag = "answer", rename_all = "snake_case")]
@@ -102,14 +115,12 @@ released_enum! {
     }
 }
 
-pub(crate) fn convert_list<S, T: From<S>>(list: Vec<S>) -> Vec<T> {
-    list.into_iter().map(T::from).collect()
+pub(crate) fn convert_outcome<S, T: From<S>, E, F: From<E>>(outcome: Result<S, E>) -> Result<T, F> {
+    outcome.map(T::from).map_err(F::from)
 }
 
-fn convert_outcomes<S, T: From<S>>(list: Vec<Result<S, Refusal>>) -> Vec<Result<T, Refusal>> {
-    list.into_iter()
-        .map(|outcome| outcome.map(T::from))
-        .collect()
+fn convert_outcomes<S, T: From<S>, E, F: From<E>>(list: Vec<Result<S, E>>) -> Vec<Result<T, F>> {
+    list.into_iter().map(convert_outcome).collect()
 }
 
 fn convert_job<S, T: From<S>>(job: Option<Box<S>>) -> Option<Box<T>> {

@@ -3,10 +3,10 @@
 use mvm_queue_core::sql;
 pub use mvm_queue_core::sql::{
     Corrupt, Statement, TooOld, VERSION, VERSION_QUERY, Value, check_version, encoded_bytes,
-    merged, select, upgrade,
+    merged, upgrade,
 };
 
-use crate::{Answer, Command, Outcome, Query, responses::convert_list};
+use crate::{Answer, Command, Outcome, Query, convert::convert_list, responses::convert_outcome};
 
 /// Returns the statements that apply a batch of commands: see [`sql::statements`].
 pub fn statements(commands: &[Command]) -> Vec<Statement> {
@@ -30,11 +30,16 @@ pub fn interpret(
 ) -> Result<Vec<Option<Outcome>>, Corrupt> {
     let outcomes = sql::interpret(&convert_list(commands.to_vec()), rows)?.into_iter();
     Ok(outcomes
-        .map(|outcome| Some(outcome?.map(Into::into)))
+        .map(|outcome| outcome.map(convert_outcome))
         .collect())
+}
+
+/// Returns the statement that answers a query.
+pub fn select(query: &Query) -> Statement {
+    sql::select(&query.clone().into())
 }
 
 /// Decodes the rows of [`select`].
 pub fn answer(query: &Query, rows: impl IntoIterator<Item = String>) -> Result<Answer, Corrupt> {
-    sql::answer(query, rows).map(Into::into)
+    sql::answer(&query.clone().into(), rows).map(Into::into)
 }

@@ -24,24 +24,24 @@ impl Hex {
 }
 
 /// Bytes as base64, a third of what JSON makes of a list of numbers.
-pub(crate) mod as_base64 {
+pub mod as_base64 {
     use base64::{Engine as _, engine::general_purpose::STANDARD};
     use serde::{Deserialize, Deserializer, Serializer, de::Error as _};
 
-    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    /// Encodes a field.
+    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&STANDARD.encode(bytes))
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Vec<u8>, D::Error> {
+    /// Decodes a field.
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
         let text = String::deserialize(deserializer)?;
         STANDARD.decode(text).map_err(D::Error::custom)
     }
 }
 
 /// The same for each of a list.
-pub(crate) mod list_as_base64 {
+pub mod list_as_base64 {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     #[derive(Deserialize)]
@@ -50,14 +50,13 @@ pub(crate) mod list_as_base64 {
     #[derive(Serialize)]
     struct Borrowed<'a>(#[serde(serialize_with = "super::as_base64::serialize")] &'a [u8]);
 
-    pub(crate) fn serialize<S: Serializer>(
-        list: &[Vec<u8>],
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
+    /// Encodes a field.
+    pub fn serialize<S: Serializer>(list: &[Vec<u8>], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(list.iter().map(|bytes| Borrowed(bytes)))
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+    /// Decodes a field.
+    pub fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<Vec<u8>>, D::Error> {
         let list = Vec::<Owned>::deserialize(deserializer)?;

@@ -100,8 +100,8 @@ pub enum Change {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tick: Option<Tick>,
     },
-    /// Gives ready jobs to a worker: the highest priority first, then those its node took, then the
-    /// oldest.
+    /// Gives ready jobs to a worker: the highest priority first, then the oldest. A node's own
+    /// worker prefers that node's jobs, by up to [`crate::OWN_JOB_HEAD_START`] places.
     Claim {
         /// The worker's node.
         node: u64,
@@ -315,6 +315,50 @@ pub enum Change {
         /// The number of chunks.
         chunks: u32,
     },
+    /// Does what a [`Change::Log`] for each chunk does, as one request.
+    LogChunks {
+        /// The job's id.
+        job: JobId,
+        /// The token of the claim.
+        token: FencingToken,
+        /// The number of the first chunk.
+        first: u32,
+        /// The output, in the order in which it was written.
+        chunks: Vec<OutputChunk>,
+    },
+    /// Removes a finished job with its attempts, logs, journal and inbox.
+    Delete {
+        /// The job's id.
+        job: JobId,
+    },
+    /// Writes or removes a record: a small text that all nodes share, and that is never pruned.
+    SetRecord {
+        /// The set of records, such as [`DRAINED_WORKERS`].
+        set: String,
+        /// The record's key in that set.
+        key: String,
+        /// The new value. `None` removes the record.
+        value: Option<String>,
+    },
+}
+
+/// The set of records whose keys name the workers that get no jobs.
+pub const DRAINED_WORKERS: &str = "drained_workers";
+
+/// Returns the name under which a node claims jobs for itself.
+pub fn node_worker_name(node: u64) -> String {
+    format!("node{node}")
+}
+
+/// Output for [`Change::LogChunks`].
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct OutputChunk {
+    /// The output stream.
+    pub stream: Stream,
+    /// The output.
+    #[serde(with = "as_base64")]
+    pub bytes: Vec<u8>,
 }
 
 /// One tick of a schedule.
@@ -510,125 +554,4 @@ impl Change {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn submit(job: &str, url: &str, node: u64) -> Change {
-        Change::Submit {
-            job: JobId(job.into()),
-            submitted_on: node,
-            spec: Box::new(JobSpec::new("fetch", serde_json::json!({ "url": url }))),
-            tick: None,
-        }
-    }
-
-    /// A repeat that was sent before the upgrade is still the same request.
-    #[test]
-    fn what_was_added_to_a_command_leaves_its_digest() {
-        let job = JobId("a".into());
-        let cancel: Change = serde_json::from_str(r#"{"change":"cancel","job":"a"}"#).unwrap();
-        assert_eq!(
-            serde_json::to_string(&cancel).unwrap(),
-            r#"{"change":"cancel","job":"a"}"#
-        );
-        let reason = None;
-        assert_eq!(cancel, Change::Cancel { job, reason });
-    }
-
-    #[test]
-    fn the_digest_covers_what_the_client_said_and_nothing_else() {
-        assert_eq!(submit("a", "u", 1).digest(), submit("b", "u", 2).digest());
-        assert_ne!(submit("a", "u", 1).digest(), submit("a", "v", 1).digest());
-        let claim = |worker: &str, node| Change::Claim {
-            node,
-            worker: worker.into(),
-            slots: 1,
-            labels: BTreeSet::new(),
-            kinds: BTreeSet::new(),
-            start: false,
-        };
-        assert_eq!(claim("w", 1).digest(), claim("w", 2).digest());
-        assert_ne!(claim("w", 1).digest(), claim("v", 1).digest());
-    }
-
-    /// The format between nodes of different builds: a change here needs a new [`WIRE_VERSION`].
-    #[test]
-    fn the_wire_format_stays() {
-        let check = |change: Change, expected: expect_test::Expect| {
-            let command = Command {
-                request: RequestId("r".into()),
-                at: UnixMillis(7),
-                change,
-            };
-            let text = serde_json::to_string(&Versioned::new(command.clone())).unwrap();
-            expected.assert_eq(&text);
-            let back: Versioned<Command> = serde_json::from_str(&text).unwrap();
-            assert_eq!(back.body, command);
-        };
-        check(
-            submit("a", "u", 1),
-            expect_test::expect![[
-                r#"{"version":5,"body":{"request":"r","at":7,"change":{"change":"submit","job":"a","submitted_on":1,"spec":{"kind":"fetch","payload":{"url":"u"}}}}}"#
-            ]],
-        );
-        check(
-            Change::Log {
-                job: JobId("a".into()),
-                token: FencingToken(1),
-                number: 0,
-                stream: Stream::Stderr,
-                bytes: vec![0, 255],
-            },
-            expect_test::expect![[
-                r#"{"version":5,"body":{"request":"r","at":7,"change":{"change":"log","job":"a","token":1,"number":0,"stream":"stderr","bytes":"AP8="}}}"#
-            ]],
-        );
-        check(
-            Change::Expire {
-                job: JobId("a".into()),
-                token: FencingToken(1),
-                cause: Expiry::Lease { renewals: 3 },
-            },
-            expect_test::expect![[
-                r#"{"version":5,"body":{"request":"r","at":7,"change":{"change":"expire","job":"a","token":1,"cause":{"cause":"lease","renewals":3}}}}"#
-            ]],
-        );
-        check(
-            Change::Append {
-                job: JobId("a".into()),
-                token: FencingToken(1),
-                first: 2,
-                frames: vec![vec![0, 255], vec![1]],
-                consumed: vec![4],
-                response: None,
-            },
-            expect_test::expect![[
-                r#"{"version":5,"body":{"request":"r","at":7,"change":{"change":"append","job":"a","token":1,"first":2,"frames":["AP8=","AQ=="],"consumed":[4],"response":null}}}"#
-            ]],
-        );
-        check(
-            Change::Send {
-                job: JobId("a".into()),
-                kind: "approval".into(),
-                data: serde_json::json!(true),
-            },
-            expect_test::expect![[
-                r#"{"version":5,"body":{"request":"r","at":7,"change":{"change":"send","job":"a","type":"approval","data":true}}}"#
-            ]],
-        );
-        check(
-            Change::All {
-                changes: vec![
-                    Change::Start {
-                        job: JobId("a".into()),
-                        token: FencingToken(1),
-                    },
-                    Change::Settle { steps: 1 },
-                ],
-            },
-            expect_test::expect![[
-                r#"{"version":5,"body":{"request":"r","at":7,"change":{"change":"all","changes":[{"change":"start","job":"a","token":1},{"change":"settle","steps":1}]}}}"#
-            ]],
-        );
-    }
-}
+mod tests;

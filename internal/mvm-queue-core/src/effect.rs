@@ -148,6 +148,13 @@ pub enum Effect {
         /// Whether it was already deployed.
         existing: bool,
     },
+    /// The job is gone.
+    Deleted,
+    /// The record is written or removed.
+    RecordSet {
+        /// Whether its key had a record before.
+        existed: bool,
+    },
 }
 
 crate::tagged_serde!(Effect by effect {
@@ -182,6 +189,8 @@ impl Effect {
             | Self::Paused { .. }
             | Self::Appended { .. }
             | Self::ChunkPut
+            | Self::Deleted
+            | Self::RecordSet { .. }
             | Self::Deployed { .. } => false,
         }
     }

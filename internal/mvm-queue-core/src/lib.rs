@@ -62,7 +62,7 @@
 //!
 //! # Deliberate omissions
 //!
-//! - A registry of nodes. Draining is a worker that claims nothing; labels come with each claim.
+//! - A registry of nodes. Labels come with each claim.
 //! - Time zones. Cron lines are in UTC.
 //! - Fairness between users, and ageing of priorities: a steady stream of higher priority starves
 //!   what is below.
@@ -72,6 +72,7 @@
 mod backoff;
 mod bytes;
 mod command;
+mod compatibility;
 mod cron;
 mod effect;
 mod forms;
@@ -90,8 +91,11 @@ mod tests;
 
 pub use self::{
     backoff::Backoff,
-    bytes::Hex,
-    command::{Change, Command, Expiry, Report, Stream, Tick, Versioned, WIRE_VERSION},
+    bytes::{Hex, as_base64, list_as_base64},
+    command::{
+        Change, Command, DRAINED_WORKERS, Expiry, OutputChunk, Report, Stream, Tick, Versioned,
+        WIRE_VERSION, node_worker_name,
+    },
     cron::{Missed, Schedule, slip as cron_slip, validate_schedule},
     effect::{Effect, Outcome},
     forms::{
@@ -108,10 +112,11 @@ pub use self::{
         APPEND_BYTES_MAX, APPEND_FRAMES_MAX, ATTEMPTS_MAX, CHUNK_BYTES_MAX, CONCURRENCY_MAX,
         DEPENDENCIES_MAX, ERROR_BYTES_MAX, INBOX_BYTES_MAX, INBOX_MESSAGES_MAX, Invalid,
         JOURNAL_BYTES_MAX, JOURNAL_FRAMES_MAX, KEY_BYTES_MAX, KINDS_MAX, LABELS_MAX, LANES_MAX,
-        LOG_BYTES_MAX, MESSAGE_BYTES_MAX, MODULE_BYTES_MAX, MODULE_CHUNKS_MAX, MODULES_MAX,
-        PAUSE_MS_MAX, PAYLOAD_BYTES_MAX, REQUESTS_KEPT, RESULT_BYTES_MAX, SCHEDULES_MAX, SLOTS_MAX,
-        STEPS_MAX, WORD_BYTES_MAX, validate_append, validate_chunk, validate_message,
-        validate_module, validate_module_chunk, validate_offer, validate_reason,
+        LOG_BYTES_MAX, LOG_CHUNKS_MAX, MESSAGE_BYTES_MAX, MODULE_BYTES_MAX, MODULE_CHUNKS_MAX,
+        MODULES_MAX, OWN_JOB_HEAD_START, PAUSE_MS_MAX, PAYLOAD_BYTES_MAX, RECORD_SET_BYTES_MAX,
+        REQUESTS_KEPT, RESULT_BYTES_MAX, SCHEDULES_MAX, SLOTS_MAX, STEPS_MAX, WORD_BYTES_MAX,
+        validate_append, validate_chunk, validate_log_chunks, validate_message, validate_module,
+        validate_module_chunk, validate_offer, validate_reason, validate_record,
     },
     model::Queue,
     query::{

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{id::JobId, job::JobSpec};
+use crate::{command::OutputChunk, id::JobId, job::JobSpec};
 
 /// A job's payload, as JSON text.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
@@ -30,10 +30,21 @@ pub const SLOTS_MAX: u32 = 64;
 /// Distinct pairs of kind and label set among unfinished jobs: the `S` in a claim's cost of `S log
 /// n`.
 pub const LANES_MAX: usize = 512;
+/// The places in the queue by which a node's own worker prefers the jobs that this node accepted.
+/// So at most this number of younger jobs of equal priority overtake a ready job.
+pub const OWN_JOB_HEAD_START: i64 = 8;
+/// The keys and values of one set of records, together. One answer has the whole set.
+pub const RECORD_SET_BYTES_MAX: usize = 1024 * 1024;
+/// The name of a set of records, or a key in it.
+const RECORD_KEY_BYTES_MAX: usize = 512;
+/// A record's value.
+const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024;
 /// Schedules.
 pub const SCHEDULES_MAX: usize = 1_000;
 /// One log chunk.
 pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
+/// Log chunks in one command. Together they have at most [`CHUNK_BYTES_MAX`].
+pub const LOG_CHUNKS_MAX: usize = 1_024;
 /// Log of one attempt that the store keeps.
 pub const LOG_BYTES_MAX: u64 = 1024 * 1024;
 /// A result, as JSON text.
@@ -315,6 +326,29 @@ pub fn validate_chunk(bytes: &[u8]) -> Result<(), Invalid> {
     at_most("the log chunk in bytes", bytes.len(), CHUNK_BYTES_MAX)
 }
 
+/// Validates the log chunks of one command.
+pub fn validate_log_chunks(chunks: &[OutputChunk]) -> Result<(), Invalid> {
+    range(
+        "the number of log chunks",
+        chunks.len() as u64,
+        1,
+        LOG_CHUNKS_MAX as u64,
+    )?;
+    let bytes = chunks.iter().map(|chunk| chunk.bytes.len()).sum();
+    at_most("the output in bytes", bytes, CHUNK_BYTES_MAX)
+}
+
+/// Validates a record.
+pub fn validate_record(set: &str, key: &str, value: Option<&str>) -> Result<(), Invalid> {
+    key_within("the record's set", set, RECORD_KEY_BYTES_MAX)?;
+    key_within("the record's key", key, RECORD_KEY_BYTES_MAX)?;
+    at_most(
+        "the record in bytes",
+        value.map_or(0, str::len),
+        RECORD_VALUE_BYTES_MAX,
+    )
+}
+
 fn labels(what: &'static str, labels: &BTreeSet<String>) -> Result<(), Invalid> {
     at_most(what, labels.len(), LABELS_MAX)?;
     labels.iter().try_for_each(|label| word("a label", label))
@@ -334,10 +368,14 @@ fn word(what: &'static str, word: &str) -> Result<(), Invalid> {
 }
 
 pub(crate) fn key(what: &'static str, key: &str) -> Result<(), Invalid> {
+    key_within(what, key, KEY_BYTES_MAX.min(WORD_BYTES_MAX))
+}
+
+fn key_within(what: &'static str, key: &str, bytes_max: usize) -> Result<(), Invalid> {
     if key.is_empty() {
         return Err(Invalid::Empty { what });
     }
-    at_most(what, key.len(), KEY_BYTES_MAX.min(WORD_BYTES_MAX))?;
+    at_most(what, key.len(), bytes_max)?;
     // SQLite's text functions end at a NUL, and the others take six bytes each in JSON.
     if key.contains(char::is_control) {
         return Err(Invalid::Control {

@@ -8,6 +8,7 @@ mod answer;
 mod flow;
 mod housekeeping;
 mod lease;
+mod records;
 mod submit;
 mod transition;
 
@@ -45,6 +46,8 @@ pub struct Queue {
     pub(crate) uploads: Uploads,
     /// By name and then in the order of deployment.
     pub(crate) modules: BTreeMap<(String, usize), Module>,
+    /// By set and then by key.
+    records: BTreeMap<String, BTreeMap<String, String>>,
     requests: HashMap<RequestId, (i64, String, Outcome)>,
     request_order: BTreeMap<i64, RequestId>,
     #[cfg(test)]
@@ -153,6 +156,23 @@ impl Queue {
                 stream,
                 bytes,
             } => self.log(job, *token, *number, *stream, bytes, at),
+            Change::LogChunks {
+                job,
+                token,
+                first,
+                chunks,
+            } => {
+                let mut effect = Effect::Logged {
+                    next: *first,
+                    dropped_bytes: 0,
+                };
+                for (chunk, number) in chunks.iter().zip(*first..=u32::MAX) {
+                    effect = self.log(job, *token, number, chunk.stream, &chunk.bytes, at)?;
+                }
+                Ok(effect)
+            }
+            Change::Delete { job } => self.delete(job),
+            Change::SetRecord { set, key, value } => self.set_record(set, key, value.as_deref()),
             Change::Finish { job, token, report } => self.finish(job, *token, report, at),
             Change::Expire { job, token, cause } => self.expire(job, *token, *cause, at),
             Change::Cancel { job, reason } => self.cancel(job, reason.as_deref(), at),

@@ -1,6 +1,6 @@
 //! Queries of the queue, and their answers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -124,6 +124,11 @@ pub enum Query {
         hash: String,
         /// Its number.
         number: u32,
+    },
+    /// A set of records.
+    Records {
+        /// The set's name.
+        set: String,
     },
 }
 
@@ -259,6 +264,11 @@ pub enum Answer {
     Chunk {
         /// Its bytes.
         chunk: Option<Hex>,
+    },
+    /// A set of records.
+    Records {
+        /// The values by key.
+        records: BTreeMap<String, String>,
     },
 }
 

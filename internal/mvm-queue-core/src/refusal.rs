@@ -141,4 +141,19 @@ pub enum Refusal {
     /// There are as many modules as there may be.
     #[error("there are too many modules")]
     TooManyModules,
+    /// Only a finished job can be deleted.
+    #[error("the job has not finished: it is {state}")]
+    Unfinished {
+        /// The job's state.
+        state: JobState,
+    },
+    /// The job has just finished, and its dependents still need its state.
+    #[error("the jobs that depend on this job are still being updated")]
+    Unsettled,
+    /// The set of records would exceed [`crate::RECORD_SET_BYTES_MAX`].
+    #[error("the cluster has too many records of this kind")]
+    RecordsFull,
+    /// The change is unknown to an earlier release. This refusal is not remembered.
+    #[error("not all nodes of the cluster are known to run a release that supports this")]
+    NotUpgraded,
 }

@@ -308,6 +308,26 @@ impl Problem {
                 "there are too many modules",
                 "use versions that are already deployed",
             ),
+            Refusal::Unfinished { .. } => conflict(
+                "urn:mvm-ci:unfinished",
+                "the job has not finished",
+                "cancel the job, and wait for its end",
+            ),
+            Refusal::Unsettled => conflict(
+                "urn:mvm-ci:unsettled",
+                "other jobs still need this job",
+                "send a new request in a moment",
+            ),
+            Refusal::RecordsFull => conflict(
+                "urn:mvm-ci:records-full",
+                "there are too many records",
+                "remove those that are no longer needed",
+            ),
+            Refusal::NotUpgraded => conflict(
+                "urn:mvm-ci:not-upgraded",
+                "the cluster is not fully upgraded",
+                "upgrade and start all nodes, then repeat the request",
+            ),
             Refusal::IdTaken { .. }
             | Refusal::RenewedSince
             | Refusal::NotDue { .. }

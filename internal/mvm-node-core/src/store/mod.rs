@@ -15,6 +15,7 @@
 mod applied;
 mod backups;
 mod cluster;
+mod fallback;
 mod forward;
 mod handing;
 mod memory;
@@ -42,6 +43,7 @@ use serde::{Deserialize, Serialize};
 use self::applied::above;
 pub use self::{
     backups::{Backup, BackupContents, BackupMade, BackupsUnread},
+    fallback::{propose_compatibly, read_compatibly},
     memory::{MemoryStore, Outage},
 };
 pub(crate) use self::{

@@ -62,6 +62,7 @@ fn log(node: u64, request: &str, change: &Change, effect: &Effect) {
         (Change::Pause { job, .. }, Effect::Paused { state }) => {
             info!(node, request, %job, %state, "job paused, or its worker asked to park it");
         }
+        (Change::Delete { job }, _) => info!(node, request, %job, "job deleted"),
         (Change::Resume { job }, _) => info!(node, request, %job, "job resumed"),
         (Change::Park { job, token, .. }, Effect::Parked { state, .. }) => {
             debug!(node, request, %job, %token, %state, "workflow parked");

@@ -62,6 +62,7 @@ pub(super) fn is_new(change: &Change) -> bool {
         Change::Submit { .. }
         | Change::SetSchedule { .. }
         | Change::Log { .. }
+        | Change::LogChunks { .. }
         | Change::Append { .. }
         | Change::Send { .. }
         | Change::PutChunk { .. }
@@ -82,6 +83,8 @@ pub(super) fn is_new(change: &Change) -> bool {
         | Change::SkipTick { .. }
         | Change::RemoveSchedule { .. }
         | Change::Prune { .. }
+        | Change::Delete { .. }
+        | Change::SetRecord { .. }
         | Change::Park { .. } => false,
     }
 }

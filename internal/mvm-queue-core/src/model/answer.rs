@@ -82,6 +82,9 @@ impl Queue {
                         .collect(),
                 }
             }
+            Query::Records { set } => Answer::Records {
+                records: self.records(set),
+            },
             Query::Modules => Answer::Modules {
                 modules: self.modules.values().cloned().collect(),
             },

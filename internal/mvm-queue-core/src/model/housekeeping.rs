@@ -160,6 +160,20 @@ impl Queue {
         }
     }
 
+    pub(super) fn delete(&mut self, id: &JobId) -> Outcome {
+        let seq = self.seq(id)?;
+        let state = self.at(seq).job.state;
+        if !state.is_finished() {
+            return Err(Refusal::Unfinished { state });
+        }
+        if self.settling.contains(&seq) {
+            return Err(Refusal::Unsettled);
+        }
+        self.remove(seq);
+        self.leftovers.remove(&seq);
+        Ok(Effect::Deleted)
+    }
+
     fn remove(&mut self, seq: i64) {
         if let Some(entry) = self.jobs.remove(&seq) {
             self.ids.remove(&entry.job.id);

@@ -8,11 +8,11 @@ use super::{
 };
 use crate::{
     bytes::Hex,
-    command::{Expiry, Report, Stream},
+    command::{DRAINED_WORKERS, Expiry, Report, Stream, node_worker_name},
     effect::{Claim, Effect},
     id::{FencingToken, JobId, UnixMillis},
     job::{Attempt, AttemptOutcome, Job, JobState, WaitsFor},
-    limits::LOG_BYTES_MAX,
+    limits::{LOG_BYTES_MAX, OWN_JOB_HEAD_START},
     query::LogChunk,
     refusal::Refusal,
 };
@@ -28,8 +28,12 @@ impl Queue {
         at: UnixMillis,
     ) -> Effect {
         let mut claims = Vec::new();
+        if self.records(DRAINED_WORKERS).contains_key(worker) {
+            return Effect::Claimed { claims };
+        }
+        let preferred = (worker == node_worker_name(node)).then_some(node);
         for _ in 0..slots {
-            let Some(seq) = self.first_for(node, labels, kinds) else {
+            let Some(seq) = self.first_for(preferred, labels, kinds) else {
                 break;
             };
             let grows = i64::from(!self.repeats_tokens());
@@ -67,10 +71,10 @@ impl Queue {
         Effect::Claimed { claims }
     }
 
-    /// The highest priority first, then those that this node took, then the oldest.
+    /// The highest priority first, then the oldest. Jobs of the preferred node have a head start.
     fn first_for(
         &self,
-        node: u64,
+        preferred: Option<u64>,
         labels: &BTreeSet<String>,
         kinds: &BTreeSet<String>,
     ) -> Option<i64> {
@@ -81,10 +85,11 @@ impl Queue {
             .map(|(seq, entry)| (seq, &entry.job))
             .filter(|(_, job)| fits(job) || (grants_twice && job.state == JobState::InProgress))
             .min_by_key(|(seq, job)| {
+                let is_foreign = Some(job.submitted_on) != preferred;
                 (
                     -i64::from(job.spec.priority),
-                    job.submitted_on != node,
-                    **seq,
+                    **seq + OWN_JOB_HEAD_START * i64::from(is_foreign),
+                    is_foreign,
                 )
             })
             .map(|(seq, _)| *seq)

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
-    command::{Change, Command, Expiry, Stream},
+    command::{Change, Command, Expiry, OutputChunk, Stream},
     cron::Missed,
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{DependencyFailure, JobSpec},
@@ -91,7 +91,7 @@ fn unless_refused(statement: Statement, before: RequestId) -> Statement {
 /// Verdicts after which a change goes on to the next one of [`Change::All`].
 const EFFECTIVE: &str = " submitted existing claimed started renewed logged log_repeated ended cancelled retried ready \
     due settled schedule_set tick_skipped schedule_removed pruned paused resumed appended sent parked chunk_put deployed \
-    deployed_before ";
+    deployed_before deleted record_set ";
 
 /// An upper bound of what the statements take in a log entry.
 ///
@@ -224,6 +224,11 @@ fn call(change: &Change) -> Option<(&'static str, BTreeMap<&'static str, Value>)
         Start { job, token } => call_start(job, token);
         Renew { job, token } => call_renew(job, token);
         Log { job, token, number, stream, bytes } => call_log(job, token, number, stream, bytes);
+        LogChunks { job, token, first, chunks } => call_log_chunks(
+            job, token, first, places = Value::json(chunk_places(chunks)),
+            bytes = Value::Blob(chunks.iter().flat_map(|chunk| &chunk.bytes).copied().collect()));
+        Delete { job } => call_delete(job);
+        SetRecord { set, key, value } => call_set_record(set_name = set, key, value);
         Finish { job, token, report } => call_finish(
             job, token, outcome = report.outcome().as_str(), permanent = &report.permanent(), error = report.error(),
             result = report.result().map(serde_json::Value::to_string));
@@ -317,14 +322,23 @@ pub(super) fn number(number: u64) -> i64 {
 }
 
 /// Where each frame is in all of them one after another: its offset and its length.
-fn places(frames: &[Vec<u8>]) -> Vec<(usize, usize)> {
+fn places<'a>(frames: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(usize, usize)> {
     let mut offset = 0;
     let place = |frame: &Vec<u8>| {
         let place = (offset, frame.len());
         offset += frame.len();
         place
     };
-    frames.iter().map(place).collect()
+    frames.into_iter().map(place).collect()
+}
+
+/// Returns the offset, the length and the stream of each chunk.
+fn chunk_places(chunks: &[OutputChunk]) -> Vec<(usize, usize, Stream)> {
+    let places = places(chunks.iter().map(|chunk| &chunk.bytes)).into_iter();
+    places
+        .zip(chunks)
+        .map(|((offset, length), chunk)| (offset, length, chunk.stream))
+        .collect()
 }
 
 /// So many steps.

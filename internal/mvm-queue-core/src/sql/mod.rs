@@ -30,6 +30,7 @@ mod outcome;
 mod part;
 mod procedures;
 mod read;
+mod retention;
 mod schema;
 mod upgrade;
 
@@ -40,7 +41,8 @@ pub use self::{
     outcome::{interpret, outcomes, returning},
     part::Part,
     read::{answer, select},
-    schema::VERSION,
+    retention::newest_beyond,
+    schema::{SERVING_VERSION_MIN, VERSION},
     upgrade::{TooOld, VERSION_QUERY, check_version, upgrade},
 };
 

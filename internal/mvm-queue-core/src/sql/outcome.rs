@@ -166,10 +166,12 @@ impl Row {
                 cancel: flag & 1 != 0,
                 pause: flag & 2 != 0,
             },
-            (Change::Log { .. }, "logged" | "log_repeated") => Effect::Logged {
-                next: count,
-                dropped_bytes: flag.cast_unsigned(),
-            },
+            (Change::Log { .. } | Change::LogChunks { .. }, "logged" | "log_repeated") => {
+                Effect::Logged {
+                    next: count,
+                    dropped_bytes: flag.cast_unsigned(),
+                }
+            }
             (Change::Finish { job, .. } | Change::Expire { job, .. }, "ended") => {
                 let Some(state) = self.state else {
                     return Ok(None);
@@ -238,6 +240,8 @@ impl Row {
                     dependents: flag != 0,
                 }
             }
+            (Change::Delete { .. }, "deleted") => Effect::Deleted,
+            (Change::SetRecord { .. }, "record_set") => Effect::RecordSet { existed: flag != 0 },
             (Change::PutChunk { .. }, "chunk_put") => Effect::ChunkPut,
             (Change::Deploy { .. }, "deployed" | "deployed_before") => Effect::Deployed {
                 existing: self.verdict == "deployed_before",
@@ -310,6 +314,9 @@ impl Row {
                 chunks: u32::try_from(self.number?).ok()?,
                 bytes: self.flag?.cast_unsigned(),
             },
+            "unfinished" => Refusal::Unfinished { state: from? },
+            "unsettled" => Refusal::Unsettled,
+            "records_full" => Refusal::RecordsFull,
             "too_many_modules" => Refusal::TooManyModules,
             _ => return None,
         })
@@ -322,6 +329,8 @@ fn job_of(change: &Change) -> Option<&JobId> {
         | Change::Start { job, .. }
         | Change::Renew { job, .. }
         | Change::Log { job, .. }
+        | Change::LogChunks { job, .. }
+        | Change::Delete { job }
         | Change::Finish { job, .. }
         | Change::Cancel { job, .. }
         | Change::Retry { job, .. }
@@ -339,6 +348,7 @@ fn job_of(change: &Change) -> Option<&JobId> {
         | Change::SkipTick { .. }
         | Change::RemoveSchedule { .. }
         | Change::Prune { .. }
+        | Change::SetRecord { .. }
         | Change::All { .. }
         | Change::PutChunk { .. }
         | Change::Deploy { .. } => None,
@@ -350,6 +360,7 @@ fn token_of(change: &Change) -> Option<FencingToken> {
         Change::Start { token, .. }
         | Change::Renew { token, .. }
         | Change::Log { token, .. }
+        | Change::LogChunks { token, .. }
         | Change::Finish { token, .. }
         | Change::Expire { token, .. }
         | Change::Append { token, .. }
@@ -368,6 +379,8 @@ fn token_of(change: &Change) -> Option<FencingToken> {
         | Change::Pause { .. }
         | Change::Resume { .. }
         | Change::Send { .. }
+        | Change::Delete { .. }
+        | Change::SetRecord { .. }
         | Change::All { .. }
         | Change::PutChunk { .. }
         | Change::Deploy { .. } => None,

@@ -5,12 +5,15 @@
 //! Each procedure begins with the `INSERT` into `requests`. After any read of that table, SQLite would pass the row through a
 //! temporary table, which takes longer than the rest of a short procedure.
 
+mod claim;
 mod flow;
+mod log;
+mod removal;
 
-use super::schema::{NEXT_RUN_AFTER, log_bytes_max};
+use super::schema::NEXT_RUN_AFTER;
 use crate::{
     job::FLOW_KIND,
-    limits::{LANES_MAX, PRUNE_CHUNKS, PRUNE_FRAMES, REQUESTS_KEPT, SCHEDULES_MAX},
+    limits::{LANES_MAX, RECORD_SET_BYTES_MAX, REQUESTS_KEPT, SCHEDULES_MAX},
 };
 
 /// A procedure.
@@ -52,17 +55,20 @@ pub(super) fn all() -> Vec<String> {
 pub(super) fn list() -> Vec<Procedure> {
     vec![
         submit(),
-        claim(),
+        claim::claim(),
         start(),
         renew(),
-        log(),
+        log::log(),
+        log::log_chunks(),
         finish(),
         cancel(),
         retry(),
         ready(),
         due(),
         settle(),
-        prune(),
+        removal::prune(),
+        removal::delete(),
+        set_record(),
         set_schedule(),
         skip_tick(),
         remove_schedule(),
@@ -262,52 +268,6 @@ fn of_dependencies(none: &str, column: &str) -> String {
     format!("iif({IS_FREE}, {none}, (SELECT {column} FROM requests WHERE id = NEW.request))")
 }
 
-fn claim() -> Procedure {
-    // Where the plain comparison decides, nothing is read out of JSON.
-    let permitted = "lane.ready > 0
-        AND (NEW.kinds IS NULL OR NEW.kinds = json_array(lane.kind)
-            OR lane.kind IN (SELECT value FROM json_each(NEW.kinds)))
-        AND (lane.labels = '[]' OR NOT EXISTS (SELECT 1 FROM json_each(lane.labels) AS need
-            WHERE need.value NOT IN (SELECT value FROM json_each(NEW.labels))))";
-    // Of the jobs with the highest priority, one of this node's own goes first.
-    let first = "coalesce(
-        (SELECT own.seq FROM jobs AS own
-            WHERE own.lane = lane.id AND own.submitted_on = NEW.node AND own.waits_for = 'worker'
-                AND own.priority = (SELECT top.priority FROM jobs AS top
-                    WHERE top.lane = lane.id AND top.waits_for = 'worker' ORDER BY top.priority DESC LIMIT 1)
-            ORDER BY own.seq LIMIT 1),
-        (SELECT first.seq FROM jobs AS first
-            WHERE first.lane = lane.id AND first.waits_for = 'worker'
-            ORDER BY first.priority DESC, first.seq LIMIT 1))";
-    // Ranks as a text, since `ORDER BY` would make a temporary table. `seq` comes from the row that has the minimum.
-    let picked = format!(
-        "(SELECT seq FROM (SELECT job.seq,
-                min(printf('%010d%d%019d', {top} - job.priority, job.submitted_on <> NEW.node, job.seq))
-            FROM lanes AS lane CROSS JOIN jobs AS job ON job.seq = {first}
-            WHERE {permitted}))",
-        top = i32::MAX
-    );
-    Procedure {
-        name: "call_claim_4",
-        arguments: &["step", "node", "worker", "labels", "kinds", "start"],
-        body: format!(
-            "{step}
-            UPDATE jobs SET state = iif(NEW.start, 'in_progress', 'claimed'), waits_for = NULL, token = token + 1, renewals = 0,
-                claimed_by = NEW.worker, claimed_on = NEW.node, updated_at_ms = NEW.at
-                WHERE seq = {PICKED};
-            {IF_CHANGED}
-            INSERT INTO attempts (job_seq, token, worker, node, claimed_at_ms, started_at_ms, log_next, log_bytes,
-                    log_dropped_bytes)
-                SELECT seq, token, NEW.worker, NEW.node, NEW.at, iif(NEW.start, NEW.at, NULL), 0, 0, 0
-                FROM jobs WHERE seq = {PICKED};
-            UPDATE requests SET claims = json_insert(claims, '$[#]',
-                    json_array(picked, (SELECT token FROM jobs WHERE seq = picked)))
-                WHERE id = NEW.request;",
-            step = step("claimed", &picked, "picked IS NOT NULL"),
-        ),
-    }
-}
-
 fn start() -> Procedure {
     Procedure {
         name: "call_start",
@@ -343,40 +303,6 @@ fn renew() -> Procedure {
                 ]
             ),
             unless = unless("renewed"),
-        ),
-    }
-}
-
-fn log() -> Procedure {
-    // Within statements about the attempt.
-    let kept = format!(
-        "min(length(NEW.bytes), max(0, {} - log_bytes))",
-        log_bytes_max()
-    );
-    let attempt = format!("job_seq = {JOB} AND token = NEW.token");
-    let next = "(SELECT log_next FROM attempts WHERE job_seq = job.seq AND token = job.token)";
-    Procedure {
-        name: "call_log",
-        arguments: &["job", "token", "number", "stream", "bytes"],
-        body: format!(
-            "{decide}
-            UPDATE requests SET flag = (SELECT log_dropped_bytes FROM attempts WHERE {attempt}) WHERE id = NEW.request;
-            {unless}
-            INSERT INTO logs (job_seq, token, number, stream, at_ms, bytes)
-                SELECT job_seq, token, NEW.number, NEW.stream, NEW.at, substr(NEW.bytes, 1, {kept})
-                FROM attempts WHERE {attempt} AND {kept} > 0;
-            UPDATE attempts SET log_next = log_next + 1, log_bytes = log_bytes + {kept},
-                    log_dropped_bytes = log_dropped_bytes + length(NEW.bytes) - {kept}
-                WHERE {attempt};
-            UPDATE requests SET (number, flag) = (SELECT log_next, log_dropped_bytes FROM attempts WHERE {attempt})
-                WHERE id = NEW.request;",
-            decide = decide_held(
-                &format!(
-                    "WHEN NEW.number > {next} THEN 'log_gap' WHEN NEW.number < {next} THEN 'log_repeated' ELSE 'logged'"
-                ),
-                &[("number", next)]
-            ),
-            unless = unless("logged"),
         ),
     }
 }
@@ -571,46 +497,6 @@ fn settle() -> Procedure {
     }
 }
 
-/// Removes, in one step: a finished job, some of the frames that are left of a removed one, or some chunks of no module.
-fn prune() -> Procedure {
-    let stray =
-        "(SELECT hash FROM strays WHERE at_ms < NEW.chunks_before_ms ORDER BY at_ms, hash LIMIT 1)";
-    let picked = "coalesce((SELECT min(job_seq) FROM leftovers),
-        (SELECT seq FROM (
-            SELECT seq, finished_at_ms AS ended FROM jobs
-            WHERE finished_at_ms IS NOT NULL
-                AND NOT EXISTS (SELECT 1 FROM settling WHERE on_seq = jobs.seq)
-            ORDER BY finished_at_ms, seq LIMIT 1)
-        WHERE ended < NEW.before_ms OR NEW.keep < (SELECT sum(number) FROM state_counts
-            WHERE state IN ('completed', 'failed', 'cancelled', 'dead'))))";
-    Procedure {
-        name: "call_prune_3",
-        arguments: &["step", "keep", "before_ms", "chunks_before_ms"],
-        body: format!(
-            "{step}
-            DELETE FROM logs WHERE job_seq = {PICKED};
-            DELETE FROM attempts WHERE job_seq = {PICKED};
-            DELETE FROM messages WHERE job_seq = {PICKED};
-            DELETE FROM executions WHERE job_seq = {PICKED};
-            DELETE FROM dependencies WHERE waiting = {PICKED};
-            DELETE FROM jobs WHERE seq = {PICKED};
-            DELETE FROM frames WHERE job_seq = {PICKED} AND number IN (SELECT number FROM frames
-                WHERE job_seq = {PICKED} ORDER BY number DESC LIMIT {PRUNE_FRAMES});
-            DELETE FROM leftovers WHERE job_seq = {PICKED};
-            INSERT INTO leftovers (job_seq) SELECT {PICKED}
-                WHERE EXISTS (SELECT 1 FROM frames WHERE job_seq = {PICKED});
-            UPDATE requests SET number = number + 1 WHERE id = NEW.request AND picked IS NOT NULL;
-            SELECT RAISE(IGNORE) WHERE {PICKED} IS NOT NULL;
-            UPDATE requests SET number = number + 1 WHERE id = NEW.request AND {stray} IS NOT NULL;
-            DELETE FROM chunks WHERE hash = {stray} AND number IN (SELECT number FROM chunks
-                WHERE hash = {stray} ORDER BY number LIMIT {PRUNE_CHUNKS});
-            DELETE FROM strays WHERE hash = {stray}
-                AND NOT EXISTS (SELECT 1 FROM chunks WHERE chunks.hash = strays.hash);",
-            step = step("pruned", picked, "true"),
-        ),
-    }
-}
-
 fn set_schedule() -> Procedure {
     Procedure {
         name: "call_set_schedule",
@@ -657,6 +543,28 @@ fn remove_schedule() -> Procedure {
                 iif(EXISTS (SELECT 1 FROM schedules WHERE name = NEW.schedule), 'schedule_removed', 'unknown_schedule')) {once}
             DELETE FROM schedules WHERE name = NEW.schedule;",
             once = once(),
+        ),
+    }
+}
+
+fn set_record() -> Procedure {
+    let record = "set_name = NEW.set_name AND key = NEW.key";
+    Procedure {
+        name: "call_set_record",
+        arguments: &["set_name", "key", "value"],
+        body: format!(
+            "INSERT INTO requests (id, digest, verdict, flag) VALUES (NEW.request, NEW.digest,
+                iif(octet_length(NEW.key) + octet_length(NEW.value)
+                    + (SELECT coalesce(sum(octet_length(key) + octet_length(value)), 0) FROM records
+                        WHERE set_name = NEW.set_name AND key <> NEW.key) > {RECORD_SET_BYTES_MAX},
+                    'records_full', 'record_set'),
+                EXISTS (SELECT 1 FROM records WHERE {record})) {once}
+            {unless}
+            DELETE FROM records WHERE {record};
+            INSERT INTO records (set_name, key, value)
+                SELECT NEW.set_name, NEW.key, NEW.value WHERE NEW.value IS NOT NULL;",
+            once = once(),
+            unless = unless("record_set"),
         ),
     }
 }

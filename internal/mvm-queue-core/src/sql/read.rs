@@ -22,7 +22,7 @@ const JOB: &str = "json_object('id', id, 'spec', json(spec), 'state', state, 'wa
     'error', error, 'result', json(result))";
 
 /// The bytes that a row of `jobs` counts for in a page. `octet_length` does not load the value.
-const JOB_BYTES: &str = "octet_length(spec) + coalesce(octet_length(result), 0) + coalesce(octet_length(error), 0) \
+pub(super) const JOB_BYTES: &str = "octet_length(spec) + coalesce(octet_length(result), 0) + coalesce(octet_length(error), 0) \
     + coalesce(octet_length(paused), 0)";
 
 pub(super) const ATTEMPT: &str = "json_object('token', token, 'worker', worker, 'node', node, 'claimed_at_ms', claimed_at_ms, \
@@ -128,6 +128,10 @@ pub fn select(query: &Query) -> Statement {
                 Value::from(number(*beyond)),
                 Value::from(i64::from(*limit)),
             ],
+        ),
+        Query::Records { set } => Statement::new(
+            "SELECT json_array(key, value) AS row FROM records WHERE set_name = ?1",
+            vec![Value::from(&**set)],
         ),
         Query::Modules => Statement::new(
             format!("SELECT {MODULE} AS row FROM modules ORDER BY name, seq"),
@@ -308,6 +312,9 @@ pub fn answer(query: &Query, rows: impl IntoIterator<Item = String>) -> Result<A
         },
         Query::Inbox { .. } => Answer::Inbox {
             messages: parse(rows)?,
+        },
+        Query::Records { .. } => Answer::Records {
+            records: parse::<(String, String)>(rows)?.into_iter().collect(),
         },
         Query::Modules => Answer::Modules {
             modules: parse(rows)?,

@@ -2,10 +2,14 @@
 //! lanes have ready ones, which of a concurrency key may go, who must be told of an end.
 
 use super::procedures;
-use crate::{job::FLOW_KIND, limits::LOG_BYTES_MAX};
+use crate::job::FLOW_KIND;
 
-/// The version of the schema. The first release had 3, with the same tables and other procedures.
-pub const VERSION: i64 = 4;
+/// The version of the schema. The first release had 3, and releases up to b3ee9370 had 4.
+pub const VERSION: i64 = 5;
+
+/// The oldest version with which a node serves. It suffices unless a change
+/// [needs the upgrade](crate::Change::needs_upgrade).
+pub const SERVING_VERSION_MIN: i64 = 4;
 
 /// The tables and indexes.
 ///
@@ -197,6 +201,14 @@ pub(super) const FLOW_TABLES: &[&str] = &[
     "CREATE INDEX strays_by_age ON strays (at_ms, hash)",
 ];
 
+/// The table that version 5 added.
+pub(super) const RECORDS_TABLE: &str = "CREATE TABLE records (
+    set_name TEXT NOT NULL,
+    key TEXT NOT NULL,
+    value TEXT NOT NULL,
+    PRIMARY KEY (set_name, key)
+) STRICT, WITHOUT ROWID";
+
 /// The next time that a job waits for.
 pub(super) const NEXT_RUN_AFTER: &str = "(SELECT run_after_ms FROM jobs
     WHERE waits_for IN ('run_after', 'message') AND run_after_ms IS NOT NULL ORDER BY run_after_ms LIMIT 1)";
@@ -302,9 +314,4 @@ fn admit() -> String {
             UPDATE jobs SET waits_for = 'worker' WHERE seq IN ({admitted}) AND waits_for = 'concurrency';
          END"
     )
-}
-
-/// For the procedures.
-pub(super) const fn log_bytes_max() -> u64 {
-    LOG_BYTES_MAX
 }

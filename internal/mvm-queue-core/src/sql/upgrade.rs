@@ -60,6 +60,7 @@ pub fn upgrade(from: i64) -> Vec<Statement> {
         let replaced = programs.iter().filter_map(|it| it.strip_prefix("CREATE "));
         texts.extend(replaced.chain(RETIRED).filter_map(dropping));
     }
+    texts.push(schema::RECORDS_TABLE.to_owned());
     texts.extend(programs);
     texts
         .into_iter()

@@ -38,7 +38,7 @@ impl<S: Store> FlowJournal<S> {
     pub(super) fn offer(&self, slots: usize) -> Change {
         Change::Claim {
             node: self.node,
-            worker: format!("node{}", self.node),
+            worker: mvm_queue_core::node_worker_name(self.node),
             slots: u32::try_from(slots)
                 .unwrap_or(u32::MAX)
                 .min(mvm_queue_core::SLOTS_MAX),
