@@ -1,10 +1,52 @@
-//! Files that are read again when they change: tokens and certificates are renewed without a restart.
+//! Changes without a restart: values that a reload replaces, and files that are watched.
 
 use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::Duration,
 };
+
+use tokio::sync::watch;
+
+/// A value that a reload of the configuration may replace. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Live<T>(watch::Sender<T>);
+
+impl<T: Clone> Live<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self(watch::Sender::new(value))
+    }
+
+    pub(crate) fn get(&self) -> T {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn set(&self, value: T) {
+        self.0.send_replace(value);
+    }
+
+    /// Changes the value. Readers wait until `change` has returned.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut T)) {
+        self.0.send_modify(change);
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<T> {
+        self.0.subscribe()
+    }
+
+    /// Runs `task` with the value. Each change drops the task and starts it again.
+    pub(crate) async fn follow<F: Future>(&self, mut task: impl FnMut(T) -> F) -> F::Output {
+        let mut changes = self.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                // `self` is a sender, so the channel stays open.
+                _ = changes.changed() => {}
+                output = task(self.get()) => return output,
+            }
+        }
+    }
+}
 
 /// How often files are looked at.
 const PERIOD: Duration = Duration::from_secs(1);

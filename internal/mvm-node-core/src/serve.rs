@@ -32,6 +32,8 @@ use self::{
     announce::Announcer,
     host::{Ports, prepare_data_directory},
     p2p::Peers,
+    reload::Reloadable,
+    work::NodeWorker,
 };
 pub use self::{error::ServeError, reload::Reload};
 use crate::{
@@ -41,6 +43,7 @@ use crate::{
     http::{self, App, HEAD_TIMEOUT, Host, Limits},
     join::{self, Directory},
     notify::Manager,
+    reload::Live,
     restore::{self, Source},
     store::{BACKUPS, ClusterStore, Store, remove_unfinished_backups},
     worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
@@ -143,19 +146,21 @@ async fn run(
     part::give_up_store(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));
     let outputs = Arc::new(Outputs::new(&config.data_dir));
+    let (mut node_worker, jobs) = NodeWorker::new(&config, &store, &control, Arc::clone(&outputs));
+    node_worker.prepare(&config)?;
+    node_worker.apply(&config);
+    let repositories = Live::new(Arc::clone(&config.repositories));
     let members = config.members.iter();
     let flow_limits = flow::limits(config.flow_limits.as_deref())?;
     let host = Host {
         control: Arc::clone(&control),
-        labels: config.labels.clone(),
-        kinds: crate::worker::kinds(config.machines.as_ref()),
-        outputs: Arc::clone(&outputs),
+        outputs,
         artifacts: Artifacts {
             node: config.node_id,
             data_dir: Some(config.data_dir.clone()),
             peers: Some(Arc::clone(&store.peers)),
         },
-        repositories: Arc::clone(&config.repositories),
+        repositories: repositories.clone(),
         addresses: members.map(|member| (member.id, member.http())).collect(),
         speaks_tls: access.server.is_some(),
         flow_limits: flow_limits.clone(),
@@ -216,8 +221,8 @@ async fn run(
         ));
     }
     keeper.spawn({
-        let (store, keep) = (Arc::clone(&store), config.backup_keep);
-        async move { store.keep(keep).await }
+        let store = Arc::clone(&store);
+        async move { store.keep().await }
     });
     keeper.spawn({
         let (data_dir, metrics) = (config.data_dir.clone(), Arc::clone(store.metrics()));
@@ -226,32 +231,21 @@ async fn run(
     let (tokens, flow_tls) = (access.tokens.clone(), access.server.clone());
     let client_tls = access.client.clone();
     keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));
-    keeper.spawn(access.keep(config.clone(), reload, manager.clone()));
+    keeper.spawn(forge::run(
+        Arc::clone(&store),
+        config.node_id,
+        config.lease,
+        repositories.clone(),
+    ));
+    let reloadable = Reloadable {
+        access,
+        worker: node_worker,
+        repositories,
+        store: Arc::clone(&store),
+    };
+    keeper.spawn(reloadable.keep(reload, manager.clone()));
 
-    if !config.repositories.is_empty() {
-        match &config.machines {
-            _ if config.slots == 0 => {}
-            None => tracing::warn!(
-                "this node has no [machines], so the jobs of pushes wait for another node or a worker"
-            ),
-            Some(machines) => config
-                .repositories
-                .iter()
-                .flat_map(|repository| repository.warnings(machines, &config.labels))
-                .for_each(|warning| tracing::warn!("{warning}")),
-        }
-        keeper.spawn(forge::run(
-            Arc::clone(&store),
-            config.node_id,
-            config.lease,
-            Arc::clone(&config.repositories),
-        ));
-    }
-
-    let mut worker = JoinSet::new();
-    if config.slots > 0 {
-        worker.spawn(work::jobs(&config, &store, &control, outputs)?);
-    }
+    let mut worker = JoinSet::from_iter([jobs]);
 
     let mut workflows = JoinSet::new();
     let (stop_workflows, workflows_stop) = watch::channel(false);
@@ -304,11 +298,12 @@ async fn run(
     };
 
     tracing::info!(node = config.node_id, "node stopping");
-    // Jobs and workflows each get the grace period.
-    let at_most = 2 * config.stop_grace + STOP_TIMEOUT;
+    // Jobs and workflows each get a grace period. The engine keeps the one of its start.
+    let stop_grace = store.config.get().stop_grace;
+    let at_most = stop_grace + config.stop_grace + STOP_TIMEOUT;
     manager.stopping(at_most).await;
     // This is needed without a worker too, because `/ready` and the workflows depend on it.
-    control.stop(config.stop_grace).await;
+    control.stop(stop_grace).await;
     // Jobs that were not given back end with the worker, and are free when their leases expire.
     let _ = tokio::time::timeout(GIVE_BACK_TIMEOUT, worker.join_next()).await;
     worker.shutdown().await;

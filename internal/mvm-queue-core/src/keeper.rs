@@ -158,6 +158,11 @@ impl Keeper {
         self.sync(facts, now);
     }
 
+    /// Changes the limits, from the next pruning on.
+    pub const fn set_retention(&mut self, retention: Option<Retention>) {
+        self.config.retention = retention;
+    }
+
     /// The node leads no more: there is nothing to propose.
     pub fn deposed(&mut self) {
         *self = Self::new(self.config);

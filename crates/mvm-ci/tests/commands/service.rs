@@ -135,7 +135,7 @@ fn systemd_hears_how_a_node_is_and_has_it_read_its_configuration_again() {
     let second = new_token(service.folder.path().join("second").to_str().unwrap());
     assert!(!service.knows(&second));
     let configuration = configuration(service.port, "second");
-    service.reload(&format!("{configuration}slots = 1\n"));
+    service.reload(&format!("{configuration}flow_slots = 1\n"));
     assert!(service.knows(&second) && !service.knows(&first));
 
     service.reload("slots = \"many\"\n");

@@ -61,7 +61,6 @@ const CONCURRENT_CHANGES_MAX: usize = 64;
 pub(crate) struct FlowJournal<S> {
     store: Arc<S>,
     node: u64,
-    labels: BTreeSet<String>,
     lease: Duration,
     limits: Limits,
     /// Controls whether this node takes work.
@@ -82,7 +81,6 @@ impl<S: Store> FlowJournal<S> {
         Self {
             store,
             node,
-            labels: config.labels.clone(),
             lease: config.lease,
             limits: config.limits.clone(),
             leases: WorkflowLeases::new(Arc::clone(&control)),
@@ -458,6 +456,7 @@ impl<S: Store> Journal for FlowJournal<S> {
     /// The queue enforces each module's concurrency limit across all nodes.
     async fn claim(&self, slots: usize, _room: &Arc<Room>) -> Result<Vec<Claim>, Refused> {
         self.free.offer(slots);
+        let mut offers = self.control.offer.subscribe();
         loop {
             self.control.takes_jobs().await;
             let looked = Instant::now();
@@ -484,6 +483,7 @@ impl<S: Store> Journal for FlowJournal<S> {
             };
             tokio::select! {
                 () = news => {}
+                _ = offers.changed() => {}
                 () = self.ready.notified() => {}
             }
         }

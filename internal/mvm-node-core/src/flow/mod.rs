@@ -44,8 +44,6 @@ pub(crate) struct FlowConfig {
     pub(crate) node: u64,
     /// How many workflows run at once.
     pub(crate) slots: u32,
-    /// What it offers.
-    pub(crate) labels: std::collections::BTreeSet<String>,
     /// How long the cluster believes in it without a sign of life.
     pub(crate) lease: Duration,
     /// Where compiled modules are.

@@ -14,9 +14,10 @@ use super::{Jobs, TASK_KIND, Task, dispatch::dispatch, report::report};
 use crate::{
     id::{self, IdMaker},
     lease::LeaseRenewer,
+    reload::Live,
     repository::Repository,
     store::Store,
-    worker::{LocalQueue, Queue as _, Update, claim, update_until_decided},
+    worker::{LocalQueue, Offer, Queue as _, Update, claim, update_until_decided},
 };
 
 const AT_ONCE_MAX: usize = 32;
@@ -24,7 +25,7 @@ const AT_ONCE_MAX: usize = 32;
 struct Runner<S> {
     queue: LocalQueue<S>,
     ids: IdMaker,
-    repositories: Arc<[Repository]>,
+    repositories: Live<Arc<[Repository]>>,
 }
 
 /// Runs tasks until it is dropped. Another node takes those that were under way when their leases
@@ -33,14 +34,16 @@ pub(crate) async fn run<S: Store>(
     store: Arc<S>,
     node: u64,
     lease: Duration,
-    repositories: Arc<[Repository]>,
+    repositories: Live<Arc<[Repository]>>,
 ) {
     let ours = || [TASK_KIND.to_owned()].into();
     let queue = LocalQueue {
         store,
         node,
-        labels: ours(),
-        kinds: ours(),
+        offer: Live::new(Offer {
+            labels: ours(),
+            kinds: ours(),
+        }),
         members: Vec::new(),
         lease,
     };
@@ -54,7 +57,11 @@ pub(crate) async fn run<S: Store>(
         if running.len() == AT_ONCE_MAX {
             running.join_next().await;
         }
-        runner.queue.ready().await;
+        let ready = |repositories: Arc<[Repository]>| match repositories.is_empty() {
+            false => runner.queue.ready(),
+            true => Box::pin(std::future::pending()),
+        };
+        runner.repositories.follow(ready).await;
         let claimed_at = Instant::now();
         for claim in claim(&runner.queue, &runner.request(), 1).await {
             running.spawn(Arc::clone(&runner).run_attempt(claim, claimed_at));
@@ -99,7 +106,8 @@ impl<S: Store> Runner<S> {
             ids: &self.ids,
             node: self.queue.node,
         };
-        let find = |url| Repository::find(&self.repositories, url);
+        let repositories = self.repositories.get();
+        let find = |url| Repository::find(&repositories, url);
         match &Task::of(&claim.spec.clone().into()).ok_or("this node does not know the task")? {
             Task::Dispatch(push) => Ok(
                 json!({ "jobs": dispatch(&jobs, find(&push.repository)?, &claim.job, push).await? }),

@@ -38,13 +38,14 @@ pub(super) async fn drain<S: Store>(
 
 fn view<S: Store>(app: &App<S>) -> WorkerView {
     let control = &app.host.control;
+    let offer = control.offer.get();
     WorkerView {
         node: app.node,
         slots: control.slots(),
         busy: control.busy(),
         workflows: control.workflows(),
         draining: control.is_draining(),
-        labels: app.host.labels.iter().cloned().collect(),
-        kinds: app.host.kinds.clone(),
+        labels: offer.labels,
+        kinds: offer.kinds,
     }
 }

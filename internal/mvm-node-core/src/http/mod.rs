@@ -39,7 +39,7 @@ mod webhooks;
 mod work;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fmt::Write as _,
     sync::{Arc, LazyLock},
     time::Duration,
@@ -70,9 +70,10 @@ use crate::{
     forge::Jobs,
     id::IdMaker,
     protocol::{self, SECRET_HEADER},
+    reload::Live,
     repository::Repository,
     store::{MemoryStore, Store},
-    worker::{Control, Outputs, kinds},
+    worker::{Control, Outputs},
 };
 
 /// The node's state apart from the store. The default is a node that runs no jobs.
@@ -80,16 +81,12 @@ use crate::{
 pub(crate) struct Host {
     /// The node's worker.
     pub(crate) control: Arc<Control>,
-    /// The labels that the worker offers.
-    pub(crate) labels: Vec<String>,
-    /// The kinds of job that the worker runs.
-    pub(crate) kinds: BTreeSet<String>,
     /// Output on the node's disk.
     pub(crate) outputs: Arc<Outputs>,
     /// The files that jobs have kept.
     pub(crate) artifacts: Artifacts,
     /// The repositories whose webhooks it accepts.
-    pub(crate) repositories: Arc<[Repository]>,
+    pub(crate) repositories: Live<Arc<[Repository]>>,
     /// The HTTP addresses of the nodes, by number.
     pub(crate) addresses: BTreeMap<u64, String>,
     /// Whether they speak TLS.
@@ -106,11 +103,9 @@ impl Default for Host {
     fn default() -> Self {
         Self {
             control: Arc::default(),
-            labels: Vec::new(),
-            kinds: kinds(None),
             outputs: Arc::default(),
             artifacts: Artifacts::default(),
-            repositories: Arc::default(),
+            repositories: Live::default(),
             addresses: BTreeMap::new(),
             speaks_tls: false,
             flow_limits: mvm_flow_core::limits::Limits::default(),

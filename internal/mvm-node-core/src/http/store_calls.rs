@@ -95,7 +95,7 @@ pub(super) async fn propose<S: Store>(
     change: Change,
 ) -> Result<Effect, Problem> {
     if let Change::Retry { job, .. } = &change
-        && !app.host.repositories.is_empty()
+        && !app.host.repositories.get().is_empty()
     {
         let expected = forge::expect_retry(&app.jobs(), job).await;
         expected.map_err(|detail| Problem::not_prepared(detail).of_request(request))?;

@@ -119,7 +119,15 @@ pub(super) fn check_spec<S>(app: &App<S>, spec: &JobSpec) -> Result<(), Problem>
         )));
     }
     // Without `[machines]`, the name may be that of a user's own kind, as in earlier releases.
-    if spec.kind == mvm_job_core::KIND && app.host.kinds.contains(mvm_job_core::KIND) {
+    if spec.kind == mvm_job_core::KIND
+        && app
+            .host
+            .control
+            .offer
+            .get()
+            .kinds
+            .contains(mvm_job_core::KIND)
+    {
         mvm_job_core::MachineJob::parse(&spec.payload).map_err(Problem::bad_request)?;
     }
     if spec.kind == PROCESS_KIND {

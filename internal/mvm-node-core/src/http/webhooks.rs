@@ -33,7 +33,7 @@ pub(super) async fn receive<S: Store>(
     headers: HeaderMap,
     body: Body,
 ) -> Result<(StatusCode, Json<Delivered>), Problem> {
-    let repositories = Arc::clone(&app.host.repositories);
+    let repositories = app.host.repositories.get();
     if repositories.is_empty() {
         return Err(Problem::not_found(
             "this node's configuration has no [[repository]]",

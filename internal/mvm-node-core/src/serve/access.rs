@@ -2,12 +2,11 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
-use super::{ServeError, reload::Reload};
+use super::ServeError;
 use crate::{
     auth::{Tokens, local},
     config::{AccessConfig, Auth, Config},
     http::{Guard, Names, RateLimiter},
-    notify::Manager,
     reload::Watch,
     tls::{ClientTls, ServerTls},
 };
@@ -74,27 +73,10 @@ impl AccessControl {
         }
     }
 
-    /// Reloads the files after each change, and the whole configuration on request. Runs until
-    /// dropped.
-    pub(super) async fn keep(mut self, mut config: Config, mut reload: Reload, manager: Manager) {
-        loop {
-            tokio::select! {
-                () = self.watch.change() => self.read_files(),
-                () = reload.wanted() => {
-                    manager.reloading().await;
-                    match self.configure(&config, &reload) {
-                        Ok(next) => {
-                            config = next;
-                            tracing::info!("reloaded the configuration");
-                        }
-                        Err(error) => {
-                            tracing::error!(error, "could not use the new configuration; the previous one stays in use");
-                        }
-                    }
-                    manager.ready().await;
-                }
-            }
-        }
+    /// Waits until a file changes, and reads all of them again. Cancel safe.
+    pub(super) async fn follow_files(&mut self) {
+        self.watch.change().await;
+        self.read_files();
     }
 
     fn read_files(&self) {
@@ -119,15 +101,11 @@ impl AccessControl {
         }
     }
 
-    /// Reloads and applies the configuration. An error changes nothing.
-    fn configure(&mut self, running: &Config, reload: &Reload) -> Result<Config, String> {
-        let config = reload.read(running).map_err(|error| error.to_string())?;
-        let next = Self::open(&config).map_err(|error| error.to_string())?;
+    /// Applies a reloaded configuration. An error changes nothing.
+    pub(super) fn configure(&mut self, config: &Config) -> Result<(), ServeError> {
+        let next = Self::open(config)?;
         // Before the new names are allowed.
         self.tokens.take_over(&next.tokens);
-        if config.access.auth != running.access.auth {
-            warn(&config, config.listen);
-        }
         // A reload does not switch TLS on or off, so each certificate has a successor.
         for (server, next) in [(&self.server, &next.server), (&self.nodes, &next.nodes)] {
             if let (Some(server), Some(next)) = (server, next) {
@@ -142,7 +120,7 @@ impl AccessControl {
         }
         self.rate.set(config.access.rate_limit_per_s);
         self.watch = next.watch;
-        Ok(config)
+        Ok(())
     }
 }
 

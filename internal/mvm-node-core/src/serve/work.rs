@@ -8,13 +8,14 @@ use std::{
 
 use mvm_exec::Isolation;
 use mvm_flow_core::{Engine, limits::Limits};
+use tokio::sync::oneshot;
 
 use super::ServeError;
 use crate::{
     config::{Config, Member},
     flow::{self, FlowConfig, FlowJournal},
     store::{ClusterStore, Store as _},
-    worker::{Control, LocalQueue, Outputs, Worker, kinds},
+    worker::{Control, LocalQueue, Offer, Outputs, Worker, prepare_machines},
 };
 
 /// How long workflows may take to come to their next command, at least.
@@ -23,47 +24,105 @@ const FLOW_GRACE_MIN: Duration = Duration::from_secs(2);
 /// In the data directory; where compiled modules are.
 const FLOW_CACHE: &str = "flow-modules";
 
-/// Takes and runs jobs until it is dropped, or has given all back.
-pub(super) fn jobs(
-    config: &Config,
-    store: &Arc<ClusterStore>,
-    control: &Arc<Control>,
+/// A node's own worker. It starts with the first configuration that has slots, so that a node
+/// without any needs nothing of its host.
+pub(super) struct NodeWorker {
+    store: Arc<ClusterStore>,
+    control: Arc<Control>,
     outputs: Arc<Outputs>,
-) -> Result<impl Future<Output = ()> + use<>, ServeError> {
-    let isolation = Isolation::probe().map_err(|error| ServeError::Worker {
-        detail: error.to_string(),
-    })?;
-    tracing::info!(slots = config.slots, %isolation, "this node runs jobs");
-    let worker = Worker {
-        node: config.node_id,
-        host: isolation.into(),
-        outputs,
-        control: Arc::clone(control),
-        metrics: store.metrics().worker.clone(),
-    };
-    let queue = Arc::new(LocalQueue {
-        store: Arc::clone(store),
-        node: config.node_id,
-        labels: config.labels.iter().cloned().collect(),
-        kinds: kinds(config.machines.as_ref()),
-        members: config.members.iter().map(Member::http).collect(),
-        lease: config.lease,
-    });
-    let has_machines = config.machines.is_some();
-    let worker = worker
-        .with_machines(config.machines.clone(), &config.data_dir)
-        .map_err(|source| ServeError::DataDirectory {
-            path: config.data_dir.clone(),
-            source,
-        })?;
-    Ok(async move {
-        // The node serves meanwhile: the first trial downloads a kernel.
-        if has_machines {
-            worker.host.fit(&worker.control).await;
-            tracing::info!("this node runs jobs in machines");
+    start: Option<oneshot::Sender<Worker>>,
+    /// The worker, and the absolute path of its data directory.
+    started: Option<(Worker, PathBuf)>,
+}
+
+impl NodeWorker {
+    /// Also returns the task that runs jobs until it is dropped, or has given all back.
+    pub(super) fn new(
+        config: &Config,
+        store: &Arc<ClusterStore>,
+        control: &Arc<Control>,
+        outputs: Arc<Outputs>,
+    ) -> (Self, impl Future<Output = ()> + use<>) {
+        let queue = Arc::new(LocalQueue {
+            store: Arc::clone(store),
+            node: config.node_id,
+            offer: control.offer.clone(),
+            members: config.members.iter().map(Member::http).collect(),
+            lease: config.lease,
+        });
+        let (start, started) = oneshot::channel::<Worker>();
+        let this = Self {
+            store: Arc::clone(store),
+            control: Arc::clone(control),
+            outputs,
+            start: Some(start),
+            started: None,
+        };
+        let control = Arc::clone(control);
+        let jobs = async move {
+            tokio::select! {
+                Ok(worker) = started => worker.run(queue).await,
+                () = control.stopped() => {}
+            }
+        };
+        (this, jobs)
+    }
+
+    /// Checks that the host can run the jobs of `config`. This makes the node claim no job yet.
+    pub(super) fn prepare(&mut self, config: &Config) -> Result<(), ServeError> {
+        if config.slots == 0 || self.started.is_some() {
+            return Ok(());
         }
-        worker.run(queue).await;
-    })
+        let isolation = Isolation::probe().map_err(|error| ServeError::Worker {
+            detail: error.to_string(),
+        })?;
+        let data_dir =
+            prepare_machines(&config.data_dir).map_err(|source| ServeError::DataDirectory {
+                path: config.data_dir.clone(),
+                source,
+            })?;
+        tracing::info!(slots = config.slots, %isolation, "this node runs jobs");
+        let worker = Worker {
+            node: config.node_id,
+            host: isolation.into(),
+            outputs: Arc::clone(&self.outputs),
+            control: Arc::clone(&self.control),
+            metrics: self.store.metrics().worker.clone(),
+        };
+        self.started = Some((worker, data_dir));
+        Ok(())
+    }
+
+    /// Applies a configuration that [`NodeWorker::prepare`] has accepted.
+    pub(super) fn apply(&mut self, config: &Config) {
+        let Some((worker, data_dir)) = &self.started else {
+            // Workflows have labels too.
+            return self.control.offer.set(Offer::of(config));
+        };
+        worker.configure(config, data_dir);
+        if let Some(start) = self.start.take() {
+            // The node may be stopping.
+            let _ = start.send(worker.clone());
+        }
+        if config.slots > 0 {
+            warn_of_push_jobs(config);
+        }
+    }
+}
+
+/// Warns about the jobs of pushes that this node cannot run.
+fn warn_of_push_jobs(config: &Config) {
+    match &config.machines {
+        None if config.repositories.is_empty() => {}
+        None => tracing::warn!(
+            "this node has no [machines], so the jobs of pushes wait for another node or a worker"
+        ),
+        Some(machines) => config
+            .repositories
+            .iter()
+            .flat_map(|repository| repository.warnings(machines, &config.labels))
+            .for_each(|warning| tracing::warn!("{warning}")),
+    }
 }
 
 /// Sets up what runs workflows.
@@ -76,7 +135,6 @@ pub(super) fn engine(
     let flow_config = FlowConfig {
         node: config.node_id,
         slots: config.flow_slots,
-        labels: config.labels.iter().cloned().collect(),
         lease: config.lease,
         // Its path must be absolute.
         cache: absolute(&config.data_dir)?.join(FLOW_CACHE),

@@ -44,6 +44,7 @@ use crate::{
     consensus::{Barrier, Glance, Proposal, RaftGlance, Reading, Unavailable},
     metrics::Metrics,
     protocol::{self, Condition, Standing},
+    reload::Live,
     tls::ClientTls,
 };
 
@@ -74,6 +75,8 @@ pub(crate) struct ClusterStore {
     members: Vec<Member>,
     pub(crate) peers: Arc<Peers>,
     forwarder: Forwarder,
+    /// The configuration in use.
+    pub(crate) config: Live<Arc<Config>>,
     /// The standing that this node reports; see [`crate::join`].
     standing: Mutex<Standing>,
     /// The reason why this node does not participate, unless it has just started.
@@ -117,6 +120,7 @@ impl ClusterStore {
             members: config.members.clone(),
             forwarder: Forwarder::new(Arc::clone(&peers)),
             peers,
+            config: Live::new(Arc::new(config.clone())),
             standing: Mutex::new(standing),
             absent: Mutex::default(),
             damage: Mutex::default(),
@@ -156,7 +160,7 @@ impl ClusterStore {
         ));
         *self.absent.lock() = None;
         self.local.send_replace(Some(Arc::clone(&local)));
-        let timekeeper = Timekeeper::new(config, applied, Arc::clone(&self.metrics));
+        let timekeeper = Timekeeper::new(self.config.clone(), applied, Arc::clone(&self.metrics));
         let keeping = async {
             self.settle_schema(&local).await;
             timekeeper.keep(&local).await;
@@ -165,7 +169,7 @@ impl ClusterStore {
         let expiring = async {
             // The sender lives as long as the replica.
             while backed_up.changed().await.is_ok() {
-                backups::forget(&self.backups, config.backup_keep).await;
+                backups::forget(&self.backups, self.config.get().backup_keep).await;
             }
         };
         let ended = tokio::select! {
@@ -210,7 +214,7 @@ impl ClusterStore {
     }
 
     /// Remembers when a quorum was last seen, and looks after backups. Runs until dropped.
-    pub(crate) async fn keep(&self, keep_backups: Duration) {
+    pub(crate) async fn keep(&self) {
         let looking = async {
             loop {
                 if let Some(local) = self.part()
@@ -227,7 +231,7 @@ impl ClusterStore {
                 if let Some(local) = self.part() {
                     local.look_after_itself().await;
                 }
-                backups::forget(&self.backups, keep_backups).await;
+                backups::forget(&self.backups, self.config.get().backup_keep).await;
             }
         };
         tokio::join!(looking, daily, self.room.keep());

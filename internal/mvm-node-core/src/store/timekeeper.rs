@@ -17,6 +17,7 @@ use crate::{
     config::Config,
     id::{self, IdMaker},
     metrics::Metrics,
+    reload::Live,
 };
 
 /// How long beyond its timeout an attempt may go on before the lease is ended for it.
@@ -31,6 +32,7 @@ const LOOK: Duration = Duration::from_millis(250);
 /// The timekeeper of a node; it does something while the node leads.
 pub(super) struct Timekeeper {
     keeper: Keeper,
+    config: Live<Arc<Config>>,
     node: u64,
     ids: Arc<IdMaker>,
     ticks: Arc<Ticks>,
@@ -45,26 +47,23 @@ pub(super) struct Timekeeper {
 impl Timekeeper {
     /// The timekeeper of a node so configured.
     pub(super) fn new(
-        config: &Config,
+        config: Live<Arc<Config>>,
         applied: mpsc::UnboundedReceiver<Vec<Applied>>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let node = config.node_id;
-        let config = KeeperConfig {
+        let node = config.get().node_id;
+        let keeper = KeeperConfig {
             node,
-            lease: config.lease,
+            lease: config.get().lease,
             timeout_grace: TIMEOUT_GRACE,
             cancel_grace: CANCEL_GRACE,
             // A batch without an answer is given up after this.
             repeat: GIVE_UP_AFTER,
-            retention: Some(Retention {
-                keep: config.retain_jobs,
-                age: config.retain_for,
-                every: PRUNE_EVERY,
-            }),
+            retention: Some(retention(&config.get())),
         };
         Self {
-            keeper: Keeper::new(config),
+            keeper: Keeper::new(keeper),
+            config,
             node,
             ids: Arc::new(IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX))),
             ticks: Arc::new(Ticks::new()),
@@ -81,6 +80,8 @@ impl Timekeeper {
         loop {
             self.follow_the_lead(local).await;
             while self.proposals.try_join_next().is_some() {}
+            self.keeper
+                .set_retention(Some(retention(&self.config.get())));
             let (now, wall) = (self.now(), id::now());
             let ids = &self.ids;
             let changes = self
@@ -169,6 +170,14 @@ impl Timekeeper {
     /// This process's monotonic clock.
     fn now(&self) -> Duration {
         self.began.elapsed()
+    }
+}
+
+const fn retention(config: &Config) -> Retention {
+    Retention {
+        keep: config.retain_jobs,
+        age: config.retain_for,
+        every: PRUNE_EVERY,
     }
 }
 

@@ -7,6 +7,9 @@ use std::{
 
 use tokio::sync::watch;
 
+use super::Offer;
+use crate::reload::Live;
+
 /// What a worker is to do with jobs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Order {
@@ -21,7 +24,10 @@ pub(super) enum Order {
 /// A worker as others see it.
 #[derive(Debug)]
 pub(crate) struct Control {
-    slots: u32,
+    /// The offer of a node. That of a remote worker is in its queue.
+    pub(crate) offer: Live<Offer>,
+    slots: AtomicU32,
+    wants_trial: AtomicBool,
     busy: AtomicU32,
     workflows: AtomicU32,
     stopping: AtomicBool,
@@ -39,7 +45,9 @@ impl Control {
     /// Of a worker with so many slots, which takes jobs.
     pub(crate) fn new(slots: u32) -> Self {
         Self {
-            slots,
+            offer: Live::default(),
+            slots: AtomicU32::new(slots),
+            wants_trial: AtomicBool::new(false),
             busy: AtomicU32::new(0),
             workflows: AtomicU32::new(0),
             stopping: AtomicBool::new(false),
@@ -49,8 +57,32 @@ impl Control {
     }
 
     /// How many jobs it runs at once.
-    pub(crate) const fn slots(&self) -> u32 {
-        self.slots
+    pub(crate) fn slots(&self) -> u32 {
+        self.slots.load(Ordering::Relaxed)
+    }
+
+    /// Changes the number of slots, and wakes the worker. Jobs beyond that number continue.
+    pub(super) fn set_slots(&self, slots: u32) {
+        self.slots.store(slots, Ordering::Relaxed);
+        self.orders.send_modify(|_| {});
+    }
+
+    /// Makes the worker boot a machine before it claims more jobs.
+    pub(super) fn request_trial(&self) {
+        self.wants_trial.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_trial_request(&self) -> bool {
+        self.slots() > 0 && self.wants_trial.swap(false, Ordering::Relaxed)
+    }
+
+    /// Waits until [`Control::stop`] has ended the grace period.
+    pub(crate) async fn stopped(&self) {
+        // We have the sender.
+        let _ = self
+            .orders()
+            .wait_for(|order| *order == Order::GiveBack)
+            .await;
     }
 
     /// How many it runs now.

@@ -1,10 +1,11 @@
 //! Whether this host can run jobs. After one that it lost, the worker takes no other until a trial has gone well.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use mvm_exec::{Isolation, Job, Outcome, Spec};
 
 use super::{Control, machine::MachineHost};
+use crate::reload::Live;
 
 /// The pause before the first trial; each one that fails doubles it.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -17,14 +18,14 @@ const TRIAL_MEMORY_BYTES: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     pub(super) isolation: Isolation,
-    pub(super) machines: Option<Arc<MachineHost>>,
+    pub(super) machines: Live<Option<Arc<MachineHost>>>,
 }
 
 impl From<Isolation> for Host {
     fn from(isolation: Isolation) -> Self {
         Self {
             isolation,
-            machines: None,
+            machines: Live::default(),
         }
     }
 }
@@ -36,8 +37,28 @@ impl Host {
         self.fit(&control).await;
     }
 
+    /// Waits until the host boots a machine with new settings. The first trial downloads a kernel.
+    pub(super) async fn try_machines(self, control: Arc<Control>) {
+        // A reload may correct the settings meanwhile.
+        self.machines.follow(|_| self.fit(&control)).await;
+        if self.machines.get().is_some() {
+            tracing::info!("this node runs jobs in machines");
+        }
+    }
+
+    /// Keeps caches and artifacts within the current limits.
+    pub(super) async fn enforce_retention(self) -> Infallible {
+        let enforce = |machines: Option<Arc<MachineHost>>| async move {
+            match machines {
+                Some(machines) => machines.enforce_retention().await,
+                None => pending().await,
+            }
+        };
+        self.machines.follow(enforce).await
+    }
+
     /// Waits until a trial succeeds.
-    pub(crate) async fn fit(&self, control: &Control) {
+    async fn fit(&self, control: &Control) {
         let mut pause = PAUSE;
         while let Err(reason) = self.trial().await {
             tracing::error!(
@@ -55,7 +76,7 @@ impl Host {
     pub(super) async fn trial(&self) -> Result<(), String> {
         let trial = Spec::program("true").memory_limit(TRIAL_MEMORY_BYTES);
         let mut job = Job::start(&self.isolation, trial).map_err(|error| error.to_string())?;
-        match (job.wait().await, &self.machines) {
+        match (job.wait().await, self.machines.get()) {
             (Outcome::Lost { reason }, _) => Err(reason),
             (_, Some(machines)) => machines.trial(&self.isolation).await,
             (_, None) => Ok(()),

@@ -1,17 +1,18 @@
 //! The queue of a node's own worker: the node's store.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use mvm_queue_core::{
-    Answer, Change, Command, Effect, FencingToken, JobId, Query, RawClaim, RequestId,
+    Answer, Change, Command, Effect, FencingToken, JobId, JobSpec, Query, RawClaim, RequestId,
 };
 use tokio::time::Instant;
 
-use super::{Directive, Failure, POLL_INTERVAL, Queue, Update};
+use super::{Directive, Failure, Offer, POLL_INTERVAL, Queue, Update};
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
     id,
+    reload::Live,
     store::{Deadline, Store},
 };
 
@@ -20,8 +21,7 @@ use crate::{
 pub(crate) struct LocalQueue<S> {
     pub(crate) store: Arc<S>,
     pub(crate) node: u64,
-    pub(crate) labels: BTreeSet<String>,
-    pub(crate) kinds: BTreeSet<String>,
+    pub(crate) offer: Live<Offer>,
     pub(crate) members: Vec<String>,
     pub(crate) lease: Duration,
 }
@@ -36,8 +36,13 @@ impl<S: Store> Queue for LocalQueue<S> {
     }
 
     fn ready(&self) -> BoxFuture<'_, ()> {
-        let (labels, kinds) = (self.labels.clone(), self.kinds.clone());
-        until_ready(&*self.store, Query::Ready { labels, kinds }).boxed()
+        let ready =
+            |Offer { labels, kinds }| until_ready(&*self.store, Query::Ready { labels, kinds });
+        self.offer.follow(ready).boxed()
+    }
+
+    fn offers(&self, job: &JobSpec) -> bool {
+        self.offer.get().covers(job)
     }
 
     fn claim<'a>(
@@ -45,12 +50,13 @@ impl<S: Store> Queue for LocalQueue<S> {
         request: &'a RequestId,
         slots: u32,
     ) -> BoxFuture<'a, Result<Vec<RawClaim>, Failure>> {
+        let Offer { labels, kinds } = self.offer.get();
         let change = Change::Claim {
             node: self.node,
             worker: format!("node{}", self.node),
             slots,
-            labels: self.labels.clone(),
-            kinds: self.kinds.clone(),
+            labels,
+            kinds,
             start: false,
         };
         Box::pin(async move {

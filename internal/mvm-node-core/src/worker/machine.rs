@@ -42,31 +42,38 @@ const INHERITED: &str = "PATH HOME XDG_CACHE_HOME XDG_CONFIG_HOME XDG_RUNTIME_DI
     DOCKER_AUTH_CONFIG MVM_CI_KVM_PROBE_TIMEOUT \
     http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY";
 
+/// Names the folders in [`RUNNING`], where jobs of several [`MachineHost`]s meet after a reload.
+static NEXT_FOLDER: AtomicU64 = AtomicU64::new(0);
+
+/// Removes the leftovers of an earlier process, and returns the absolute path of the data
+/// directory, which the caller must have locked.
+pub(crate) fn prepare_machines(data_dir: &Path) -> io::Result<PathBuf> {
+    let data_dir = std::path::absolute(data_dir)?;
+    // It is missing at the first start.
+    let _ = fs::remove_dir_all(data_dir.join(RUNNING));
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(data_dir.join(RUNNING))?;
+    Ok(data_dir)
+}
+
 /// The part of a worker that runs machine jobs.
 #[derive(Debug)]
 pub(crate) struct MachineHost {
     pub(super) settings: Machines,
     data_dir: PathBuf,
-    next_folder: AtomicU64,
     job_ended: Notify,
 }
 
 impl MachineHost {
-    /// Removes the leftovers of an earlier process. The caller must have locked the data directory.
-    pub(super) fn new(settings: Machines, data_dir: &Path) -> io::Result<Self> {
-        let data_dir = std::path::absolute(data_dir)?;
-        // It is missing at the first start.
-        let _ = fs::remove_dir_all(data_dir.join(RUNNING));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(data_dir.join(RUNNING))?;
-        Ok(Self {
+    /// `data_dir` is from [`prepare_machines`].
+    pub(super) fn new(settings: Machines, data_dir: &Path) -> Self {
+        Self {
             settings,
-            data_dir,
-            next_folder: AtomicU64::default(),
+            data_dir: data_dir.to_owned(),
             job_ended: Notify::new(),
-        })
+        }
     }
 
     /// Boots a machine. The error says what the host lacks.
@@ -107,8 +114,7 @@ impl MachineHost {
         members: Vec<String>,
     ) -> io::Result<Runner> {
         let running = self.data_dir.join(RUNNING);
-        let folder =
-            Folder(running.join(self.next_folder.fetch_add(1, Ordering::Relaxed).to_string()));
+        let folder = Folder(running.join(NEXT_FOLDER.fetch_add(1, Ordering::Relaxed).to_string()));
         fs::create_dir(&folder.0)?;
         // This path survives an upgrade of the program's file.
         let mut spec = Spec::program("/proc/self/exe")

@@ -21,6 +21,7 @@ mod machine;
 mod outputs;
 mod process;
 mod queue;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -50,12 +51,15 @@ pub(crate) use self::{
     attempt::update_until_decided,
     control::Control,
     local::{LocalQueue, until_ready},
+    machine::prepare_machines,
     outputs::Outputs,
     process::{PROCESS_KIND, Process},
+    settings::Offer,
 };
 use crate::{
     id::{self, IdMaker},
     metrics::WorkerMetrics,
+    reload::Live,
 };
 
 /// The minimum interval between polls of the replica. A poll needs no write, but a busy cluster
@@ -118,10 +122,13 @@ impl Worker {
         settings: Option<Machines>,
         data_dir: &Path,
     ) -> io::Result<Self> {
-        self.host.machines = settings
-            .map(|settings| MachineHost::new(settings, data_dir))
-            .transpose()?
-            .map(Arc::new);
+        self.host.machines = Live::new(match settings {
+            Some(settings) => Some(Arc::new(MachineHost::new(
+                settings,
+                &prepare_machines(data_dir)?,
+            ))),
+            None => None,
+        });
         Ok(self)
     }
 
@@ -154,12 +161,7 @@ impl Worker {
         if let Err(error) = self.outputs.keep_bound() {
             tracing::warn!(%error, "could not clean up the output of jobs on disk");
         }
-        let _retention = JoinSet::from_iter(
-            self.host
-                .machines
-                .clone()
-                .map(MachineHost::enforce_retention),
-        );
+        let _retention = JoinSet::from_iter([self.host.clone().enforce_retention()]);
         let ids = IdMaker::new(u16::try_from(self.node).unwrap_or(u16::MAX));
         let runner = Arc::new(AttemptRunner {
             queue: Arc::clone(&queue),
@@ -188,6 +190,9 @@ impl Worker {
                 .min(mvm_queue_core::SLOTS_MAX);
             if recovering.is_empty() && runner.lost.swap(false, Ordering::Relaxed) {
                 recovering.spawn(self.host.clone().recovered(Arc::clone(&self.control)));
+            }
+            if recovering.is_empty() && self.control.take_trial_request() {
+                recovering.spawn(self.host.clone().try_machines(Arc::clone(&self.control)));
             }
             let looks = order == Order::Work && free > 0 && recovering.is_empty();
             ready = looks.then(|| ready.take().unwrap_or_else(|| queue.ready()));

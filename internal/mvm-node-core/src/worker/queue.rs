@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mvm_queue_core::{FencingToken, JobId, RawClaim, Report, RequestId, Stream};
+use mvm_queue_core::{FencingToken, JobId, JobSpec, RawClaim, Report, RequestId, Stream};
 
 /// The job queue, for one worker with its name and labels.
 ///
@@ -26,6 +26,11 @@ pub trait Queue: Send + Sync + 'static {
         request: &'a RequestId,
         slots: u32,
     ) -> BoxFuture<'a, Result<Vec<RawClaim>, Failure>>;
+
+    /// Whether the worker would still claim this job, after any reload.
+    fn offers(&self, _job: &JobSpec) -> bool {
+        true
+    }
 
     /// Reports on a claimed job.
     fn update<'a>(

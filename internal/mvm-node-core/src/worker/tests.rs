@@ -14,6 +14,7 @@ use super::{Control, LocalQueue, Outputs, PROCESS_KIND, Queue, Worker};
 use crate::{
     consensus::Unavailable,
     metrics::WorkerMetrics,
+    reload::Live,
     store::{MemoryStore, Outage},
 };
 
@@ -43,8 +44,7 @@ pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
     Arc::new(LocalQueue {
         store: Arc::clone(store),
         node: 1,
-        labels: [].into(),
-        kinds: super::kinds(None),
+        offer: Live::default(),
         members: Vec::new(),
         lease: 15 * SECOND,
     })

@@ -37,11 +37,18 @@ impl Work {
     pub(super) fn begin(host: &Host, queue: &dyn Queue, claim: &RawClaim) -> Result<Self, Report> {
         let job = &JobSpec::from(claim.spec.clone());
         let misunderstood = |problem: String| Report::failed(&problem, true);
-        let has_host_jobs = host
-            .machines
+        let machines = host.machines.get();
+        if !queue.offers(job) {
+            tracing::info!(
+                job = claim.job.0,
+                "gave back a job that was claimed during a reload"
+            );
+            return Err(Report::Lost);
+        }
+        let has_host_jobs = machines
             .as_ref()
             .is_none_or(|machines| machines.settings.host_jobs);
-        match (job.kind.as_str(), &host.machines) {
+        match (job.kind.as_str(), &machines) {
             (PROCESS_KIND, _) if has_host_jobs => {
                 let process = Process::parse(&job.payload).map_err(misunderstood)?;
                 Job::start(&host.isolation, process.spec(job))

@@ -18,7 +18,7 @@ impl<S: Store> FlowJournal<S> {
     /// Whether this node's replica has a workflow for it, and how far the replica had come.
     pub(super) async fn is_ready(&self) -> (bool, u64) {
         let query = Query::Ready {
-            labels: self.labels.clone(),
+            labels: self.control.offer.get().labels,
             kinds: kinds(),
         };
         let reading = self
@@ -42,7 +42,7 @@ impl<S: Store> FlowJournal<S> {
             slots: u32::try_from(slots)
                 .unwrap_or(u32::MAX)
                 .min(mvm_queue_core::SLOTS_MAX),
-            labels: self.labels.clone(),
+            labels: self.control.offer.get().labels,
             kinds: kinds(),
             start: false,
         }

@@ -1,7 +1,7 @@
 //! What is started on a node with room for it runs before the cluster knows of it; whatever becomes of its submission, no
 //! two runs have the same token.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
+use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use mvm_flow_core::{
     Engine, Settings, Started, abi,
@@ -42,7 +42,6 @@ impl Node {
         let config = FlowConfig {
             node: 1,
             slots: 4,
-            labels: BTreeSet::new(),
             lease: Duration::from_secs(10),
             cache: PathBuf::new(),
             secrets: None,

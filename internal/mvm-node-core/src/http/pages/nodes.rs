@@ -90,12 +90,13 @@ fn members(status: &Status, silent: &[bool], scheme: &str) -> Markup {
 
 fn workers<S>(app: &App<S>) -> Markup {
     let control = &app.host.control;
+    let offer = control.offer.get();
     let rows = html! {
         tr {
             td { "node" (app.node) @if control.is_draining() { " " (badge("draining")) } }
             td { (control.busy()) " of " (control.slots()) }
-            td.wrap { (text::words(&app.host.kinds)) }
-            td.wrap { (text::words(&app.host.labels)) }
+            td.wrap { (text::words(&offer.kinds)) }
+            td.wrap { (text::words(&offer.labels)) }
             td.muted { "built in" }
         }
         @for (presence, silent) in app.roster.list(Instant::now()) {

@@ -1,0 +1,65 @@
+//! The settings of a node's worker that a reload changes. Running jobs keep those of their start.
+
+use std::{collections::BTreeSet, path::Path, sync::Arc};
+
+use mvm_job_core::Machines;
+use mvm_queue_core::JobSpec;
+
+use super::{Worker, kinds, machine::MachineHost};
+use crate::config::Config;
+
+/// The jobs that a node claims.
+#[derive(Clone, Debug)]
+pub(crate) struct Offer {
+    pub(crate) labels: BTreeSet<String>,
+    pub(crate) kinds: BTreeSet<String>,
+}
+
+impl Default for Offer {
+    fn default() -> Self {
+        Self {
+            labels: BTreeSet::new(),
+            kinds: kinds(None),
+        }
+    }
+}
+
+impl Offer {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self {
+            labels: config.labels.iter().cloned().collect(),
+            kinds: kinds(config.machines.as_ref()),
+        }
+    }
+
+    pub(super) fn covers(&self, job: &JobSpec) -> bool {
+        self.kinds.contains(&job.kind) && job.labels.is_subset(&self.labels)
+    }
+}
+
+impl Worker {
+    /// Applies the slots, labels and `[machines]`. `data_dir` is from [`super::prepare_machines`].
+    pub(crate) fn configure(&self, config: &Config, data_dir: &Path) {
+        // Claims read the offer, so none of them sees a part of the change.
+        self.control.offer.update(|offer| {
+            *offer = Offer::of(config);
+            self.set_machines(config.machines.as_ref(), data_dir);
+            self.control.set_slots(config.slots);
+        });
+        self.metrics.set_slots(config.slots);
+    }
+
+    fn set_machines(&self, wanted: Option<&Machines>, data_dir: &Path) {
+        let running = self.host.machines.get();
+        let running = running.as_ref().map(|host| &host.settings);
+        if wanted == running {
+            return;
+        }
+        let host = |settings: &Machines| Arc::new(MachineHost::new(settings.clone(), data_dir));
+        self.host.machines.set(wanted.map(host));
+        let needs = |it: &Machines| (it.require_kvm, it.nested_virtualization, it.default_size());
+        if wanted.is_some() && wanted.map(needs) != running.map(needs) {
+            self.control.request_trial();
+        }
+    }
+}
