@@ -9,6 +9,7 @@ mod deterministic;
 mod doctor;
 mod flow;
 mod generate;
+mod hangup;
 mod image;
 mod init;
 mod job;

@@ -1,6 +1,6 @@
 //! `mvm-ci serve`: runs a node until a signal stops it.
 
-use std::{io::IsTerminal as _, process::ExitCode};
+use std::process::ExitCode;
 
 use mvm_node_core::{
     Reload,
@@ -8,6 +8,7 @@ use mvm_node_core::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::hangup::Hangup;
 use crate::{cli::ServeArgs, command_error::CommandResult};
 
 pub(super) async fn serve(arguments: ServeArgs) -> CommandResult<ExitCode> {
@@ -28,16 +29,14 @@ pub(super) async fn serve(arguments: ServeArgs) -> CommandResult<ExitCode> {
     };
     let config = Config::load(sources.clone())?;
     let reload = Reload::new(sources, signal(SignalKind::hangup())?);
-    // With a terminal, SIGHUP stops the node. Without one, it only reloads the configuration.
-    let mut hangup = signal(SignalKind::hangup())?;
-    let has_terminal = std::io::stdin().is_terminal();
+    let mut hangup = Hangup::new()?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let shutdown = async move {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
-            _ = hangup.recv(), if has_terminal => {}
+            () = hangup.terminal_closed() => {}
         }
     };
     mvm_node_core::serve(config, arguments.restore.as_deref(), reload, shutdown).await?;

@@ -30,7 +30,10 @@ pub(super) enum FatalError {
         "{source}; the worker needs a token of this cluster, which `mvm-ci token new NAME --scope worker --file TOKENS` makes on \
          a node, and reads it from --token-file or MVM_CI_TOKEN"
     )]
-    Token { source: ClientError },
+    Token {
+        source: ClientError,
+        has_worked: bool,
+    },
     #[error(transparent)]
     Other(ClientError),
 }
@@ -39,7 +42,7 @@ exit_code!(REFUSED for FatalError);
 
 /// A worker's client, its offer, and the cluster settings that it has learned.
 pub(super) struct ClusterContact {
-    pub(super) client: Client,
+    client: Mutex<Client>,
     pub(super) offer: Offer,
     worker: Worker,
     /// The lease duration from the most recent response.
@@ -50,12 +53,27 @@ pub(super) struct ClusterContact {
 impl ClusterContact {
     pub(super) const fn new(client: Client, offer: Offer, worker: Worker) -> Self {
         Self {
-            client,
+            client: Mutex::new(client),
             offer,
             worker,
             lease_ms: AtomicU64::new(0),
             members: Mutex::new(Vec::new()),
         }
+    }
+
+    /// Returns the client with the current token and CA certificates.
+    pub(super) fn client(&self) -> Client {
+        self.client.lock().clone()
+    }
+
+    /// Uses `client` from now on, if a node accepts its heartbeat.
+    pub(super) async fn connect_with(&self, client: Client) -> Result<(), ClientError> {
+        client
+            .quiet()
+            .announce(&self.offer, self.worker.busy())
+            .await?;
+        *self.client.lock() = client;
+        Ok(())
     }
 
     /// Returns the lease duration, which is known once [`ClusterContact::job_is_ready`] has
@@ -69,7 +87,7 @@ impl ClusterContact {
     pub(super) async fn job_is_ready(&self) {
         loop {
             match self
-                .client
+                .client()
                 .wait_for_job(&self.offer, self.worker.busy())
                 .await
             {
@@ -89,8 +107,8 @@ impl ClusterContact {
     /// Returns the addresses that the members have for each other, and those at which this worker
     /// reaches them.
     pub(super) fn members(&self) -> Vec<String> {
-        let servers = self
-            .client
+        let client = self.client();
+        let servers = client
             .servers()
             .iter()
             .filter(|server| server.ticket().is_none());
@@ -104,7 +122,7 @@ impl ClusterContact {
         if !self.offer.kinds.contains(mvm_job_core::KIND) {
             return true;
         }
-        let Ok(cluster) = self.client.cluster().await else {
+        let Ok(cluster) = self.client().cluster().await else {
             tokio::time::sleep(RETRY_DELAY).await;
             return false;
         };
@@ -120,9 +138,13 @@ impl ClusterContact {
     pub(super) async fn send_heartbeats(&self) -> FatalError {
         let (mut logged, mut has_worked) = (String::new(), false);
         loop {
-            let error = match self.client.announce(&self.offer, self.worker.busy()).await {
+            let error = match self
+                .client()
+                .announce(&self.offer, self.worker.busy())
+                .await
+            {
                 Ok(_) => {
-                    let server = self.client.answered_last().to_string();
+                    let server = self.client().answered_last().to_string();
                     if logged != server {
                         tracing::info!(server, "connected; taking jobs");
                         logged = server;
@@ -151,8 +173,8 @@ impl ClusterContact {
 
     /// The token goes only to servers that the user named, so the worker does not look for others.
     async fn warn_of_unnamed_nodes(&self) {
-        let named = self.client.servers().len();
-        if let Ok(cluster) = self.client.cluster().await
+        let named = self.client().servers().len();
+        if let Ok(cluster) = self.client().cluster().await
             && named == 1
             && cluster.members.len() > 1
         {
@@ -181,7 +203,10 @@ fn classify_error(error: ClientError, has_worked: bool) -> Result<String, FatalE
             if problem.is_from_node() && matches!(problem.status, 400 | 401 | 403) =>
         {
             match problem.status {
-                401 => Err(FatalError::Token { source: error }),
+                401 => Err(FatalError::Token {
+                    source: error,
+                    has_worked,
+                }),
                 _ => Err(FatalError::Other(error)),
             }
         }

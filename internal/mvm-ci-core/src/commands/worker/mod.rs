@@ -4,18 +4,18 @@
 //! client, and the heartbeats that keep the worker listed.
 
 mod contact;
+mod credentials;
 mod queue;
 
 use std::{
     fs::{File, TryLockError},
-    io::IsTerminal as _,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
     time::Duration,
 };
 
-use mvm_client::{Client, Offer};
+use mvm_client::Offer;
 use mvm_exec::Isolation;
 use mvm_job_core::Machines;
 use mvm_node_core::{
@@ -24,8 +24,8 @@ use mvm_node_core::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use self::{contact::ClusterContact, queue::RemoteQueue};
-use super::connect::{self, InputError};
+use self::{contact::ClusterContact, credentials::Credentials, queue::RemoteQueue};
+use super::{connect::InputError, hangup::Hangup};
 use crate::{
     cli::WorkerArgs,
     command_error::{CommandResult, ErrorContext as _},
@@ -38,7 +38,7 @@ pub(super) async fn worker(arguments: WorkerArgs) -> CommandResult<ExitCode> {
         .as_deref()
         .map_or(Ok(None), read_worker_file)?;
     let offer = offer(&arguments, machines.as_ref())?;
-    let client = client(&arguments)?;
+    let (credentials, client) = Credentials::open(&arguments)?;
     let data_dir = std::path::absolute(arguments.data_dir.unwrap_or_else(default_data_dir))?;
     let isolation = Isolation::probe().context("could not run jobs on this host")?;
     tracing::info!(name = offer.worker, slots = offer.slots, %isolation, "worker starting");
@@ -69,7 +69,7 @@ pub(super) async fn worker(arguments: WorkerArgs) -> CommandResult<ExitCode> {
     };
     // Dropping the worker's run ends its jobs.
     tokio::select! {
-        fatal = contact.send_heartbeats() => return Err(fatal.into()),
+        fatal = credentials.stay_connected(&contact) => return Err(fatal.into()),
         () = worker.run(queue) => {}
         () = stop => {}
     }
@@ -102,17 +102,6 @@ fn offer(arguments: &WorkerArgs, machines: Option<&Machines>) -> Result<Offer, I
     }
 }
 
-fn client(arguments: &WorkerArgs) -> CommandResult<Client> {
-    let (token_file, ca) = (arguments.token_file.as_deref(), arguments.ca.as_deref());
-    let mut options = connect::options(arguments.servers.clone(), token_file, ca)?;
-    // Failing over through several unresponsive nodes is slow, so log the progress.
-    options.when_waiting =
-        Some(|waiting| tracing::warn!("no answer yet: {}", connect::causes(waiting)));
-    let timeout = options.answer_timeout;
-    let client = Client::new(options)?.with_local_tokens();
-    Ok(client.asking_all().giving_each(timeout))
-}
-
 /// Keeps other workers from the directory. They would delete this one's output, and most likely
 /// have its name too.
 fn lock(data_dir: &Path) -> CommandResult<File> {
@@ -141,7 +130,7 @@ fn default_data_dir() -> PathBuf {
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    hangup: Signal,
+    hangup: Hangup,
     suspend: Signal,
 }
 
@@ -150,7 +139,7 @@ impl Signals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hangup: signal(SignalKind::hangup())?,
+            hangup: Hangup::new()?,
             suspend: signal(SignalKind::from_raw(rustix::process::Signal::TSTP.as_raw()))?,
         })
     }
@@ -161,7 +150,7 @@ impl Signals {
                 _ = self.interrupt.recv() => return,
                 _ = self.terminate.recv() => return,
                 // As for a node, closing its terminal ends it.
-                _ = self.hangup.recv(), if std::io::stdin().is_terminal() => return,
+                () = self.hangup.terminal_closed() => return,
                 _ = self.suspend.recv() => tracing::warn!("Ctrl-Z is ignored, because jobs would continue without their leases"),
             }
         }

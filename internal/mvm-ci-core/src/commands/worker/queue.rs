@@ -46,7 +46,7 @@ impl Queue for RemoteQueue {
             };
             let claimed = self
                 .contact
-                .client
+                .client()
                 .repeating(&request.0)
                 .claim(&offer)
                 .await;
@@ -72,7 +72,7 @@ impl Queue for RemoteQueue {
         update: Update,
     ) -> BoxFuture<'a, Result<Directive, Failure>> {
         Box::pin(async move {
-            let client = self.contact.client.repeating(&request.0);
+            let client = self.contact.client().repeating(&request.0);
             let is_renewal = matches!(update, Update::Renew);
             let client = match update {
                 // A silent node must leave time to renew at the next one.
