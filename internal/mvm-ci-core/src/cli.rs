@@ -118,7 +118,7 @@ pub enum Command {
     /// Builds and pulls images; lists and prunes cached images, snapshots and checkpoints
     #[command(subcommand)]
     Image(ImageCommand),
-    /// Creates access tokens for clients of a node
+    /// Creates, lists and revokes access tokens
     #[command(subcommand)]
     Token(TokenCommand),
     /// Checks this host for the programs and features that mvm-ci needs
@@ -187,6 +187,23 @@ pub struct ServeArgs {
 pub enum TokenCommand {
     /// Creates a token and prints it once; nodes store only its hash
     New(NewTokenArgs),
+    /// Lists the tokens of a file, with their scopes and expiry
+    List {
+        /// The token file, which `tokens` names in a node's configuration
+        #[arg(long, value_name = "PATH")]
+        file: PathBuf,
+        /// Prints one line of JSON for each token
+        #[arg(long)]
+        json: bool,
+    },
+    /// Removes a token from a file; repeat it for the file of each node
+    Revoke {
+        /// Name of the token
+        name: String,
+        /// The token file, which `tokens` names in a node's configuration
+        #[arg(long, value_name = "PATH")]
+        file: PathBuf,
+    },
 }
 
 /// Flags of `mvm-ci token new`.
@@ -197,7 +214,7 @@ pub struct NewTokenArgs {
     /// Permissions: read, submit (and read), worker (and read) or admin (everything)
     #[arg(long, required = true, value_name = "SCOPE,...", value_delimiter = ',')]
     pub scope: Vec<Scope>,
-    /// Lifetime, such as 90d, 12h or 30m [default: until it is taken out of the file]
+    /// Lifetime, such as 90d, 12h or 30m [default: until it is revoked]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     pub expires: Option<Duration>,
     /// Appends the token's hash to this token file, which nodes reload; if omitted, the entry is

@@ -1,10 +1,11 @@
-//! The file of tokens: a TOML list of names, scopes and hashes, which people edit and `mvm-ci token
-//! new` adds to.
+//! The file of tokens: a TOML list of names, scopes and hashes, which people and `mvm-ci token`
+//! edit.
 
 use std::{
     collections::BTreeSet,
     fs::{File, Permissions},
     io::{self, Write},
+    ops::Range,
     os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
 };
@@ -12,6 +13,7 @@ use std::{
 use jiff::Timestamp;
 use mvm_queue_core::UnixMillis;
 use serde::{Deserialize, Serialize};
+use toml::de::DeTable;
 
 use super::{Scope, TokenHash};
 
@@ -107,48 +109,102 @@ impl NewGrant {
 
 /// The permissions of one entry of the file.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Grant {
-    pub(super) name: String,
-    pub(super) scopes: Vec<Scope>,
-    pub(super) labels: Option<BTreeSet<String>>,
+pub struct Grant {
+    /// The token's name, which is unique in its file.
+    pub name: String,
+    /// The token's scopes.
+    pub scopes: Vec<Scope>,
+    /// The only labels that a worker with this token may offer; `None` allows any.
+    pub labels: Option<BTreeSet<String>>,
     pub(super) hash: TokenHash,
-    pub(super) expires_at: Option<UnixMillis>,
+    /// The creation time.
+    pub created_at: UnixMillis,
+    /// The expiry time, if any.
+    pub expires_at: Option<UnixMillis>,
 }
 
 /// Reads a file of tokens.
-pub(super) fn read(path: &Path) -> Result<Vec<Grant>, TokenFileError> {
-    let text = mvm_text::read(path).map_err(|source| TokenFileError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
-    parse(&text).map_err(|problem| TokenFileError::Malformed {
-        path: path.to_owned(),
-        problem,
-    })
+pub fn read_grants(path: &Path) -> Result<Vec<Grant>, TokenFileError> {
+    let text = mvm_text::read(path).map_err(unreadable(path))?;
+    parse(&text).map_err(malformed(path))
 }
 
 /// Adds a [`NewGrant::entry`] to a file, which is created if necessary and replaced atomically.
 pub fn append_entry(path: &Path, entry: &str) -> Result<(), TokenFileError> {
-    let before = match mvm_text::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        Err(source) => {
-            return Err(TokenFileError::Read {
-                path: path.to_owned(),
-                source,
-            });
-        }
+    let (_lock, before) = match read_locked(path) {
+        Ok((lock, text)) => (Some(lock), text),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (None, String::new()),
+        Err(error) => return Err(unreadable(path)(error)),
     };
     let gap = if before.is_empty() { "" } else { "\n" };
     let after = format!("{before}{gap}{entry}");
-    parse(&after).map_err(|problem| TokenFileError::Malformed {
-        path: path.to_owned(),
-        problem,
-    })?;
-    replace(path, &after).map_err(|source| TokenFileError::Write {
-        path: path.to_owned(),
-        source,
-    })
+    parse(&after).map_err(malformed(path))?;
+    replace(path, &after).map_err(unwritable(path))
+}
+
+/// Removes a token from a file, and keeps the other lines. Returns whether the file had the name.
+pub fn revoke(path: &Path, name: &str) -> Result<bool, TokenFileError> {
+    // Replacing a link would leave the token in the file that the node may read.
+    let target = path.canonicalize().map_err(unreadable(path))?;
+    let (_lock, mut text) = read_locked(&target).map_err(unreadable(path))?;
+    let mut grants = parse(&text).map_err(malformed(path))?;
+    let Some(index) = grants.iter().position(|grant| grant.name == name) else {
+        return Ok(false);
+    };
+    grants.remove(index);
+    text.replace_range(entry_span(&text, index).unwrap_or_default(), "");
+    if parse(&text) != Ok(grants) {
+        let problem = format!("token {name:?}: its entry has an unusual form; remove it by hand");
+        return Err(malformed(path)(problem));
+    }
+    replace(&target, &text).map_err(unwritable(path))?;
+    Ok(true)
+}
+
+/// Returns the bytes of an entry, with the blanks or the comma after it.
+fn entry_span(text: &str, index: usize) -> Option<Range<usize>> {
+    let file = DeTable::parse(text).ok()?;
+    let entry = file
+        .get_ref()
+        .get("token")?
+        .get_ref()
+        .as_array()?
+        .get(index)?;
+    // The span of a `[[token]]` covers only its header.
+    let ends = entry
+        .get_ref()
+        .as_table()?
+        .values()
+        .map(|value| value.span().end);
+    let rest = text.get(ends.fold(entry.span().end, usize::max)..)?;
+    let rest = rest.trim_start().trim_start_matches(',');
+    Some(entry.span().start..text.len() - rest.len())
+}
+
+/// Reads a file and excludes other editors, one of which could write a revoked token back.
+fn read_locked(path: &Path) -> io::Result<(File, String)> {
+    loop {
+        let file = File::open(path)?;
+        // Some network file systems have no locks. The previous holder may have replaced the file.
+        if file.lock().is_err() || file.metadata()?.ino() == path.metadata()?.ino() {
+            return Ok((file, mvm_text::read(path)?));
+        }
+    }
+}
+
+fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> TokenFileError {
+    let path = path.to_owned();
+    |source| TokenFileError::Read { path, source }
+}
+
+fn malformed(path: &Path) -> impl FnOnce(String) -> TokenFileError {
+    let path = path.to_owned();
+    |problem| TokenFileError::Malformed { path, problem }
+}
+
+fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> TokenFileError {
+    let path = path.to_owned();
+    |source| TokenFileError::Write { path, source }
 }
 
 pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
@@ -178,7 +234,10 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
         // The first error is reported, not that of the clean-up.
         let _ = std::fs::remove_file(&temporary);
     }
-    written
+    written?;
+    // A revoked token must not return after a power loss.
+    let folder = File::open(path.with_file_name("."));
+    folder.map_or(Ok(()), |folder| folder.sync_all())
 }
 
 fn parse(text: &str) -> Result<Vec<Grant>, String> {
@@ -228,13 +287,14 @@ fn grant(entry: Entry) -> Result<Grant, String> {
         let time = text.parse::<Timestamp>();
         time.map_err(|_| format!("{key} {text:?} is not a time like 2026-01-31T12:00:00Z"))
     };
-    time("created_at", &entry.created_at)?;
+    let created_at = time("created_at", &entry.created_at)?;
     let expires_at = entry.expires_at.map(|text| time("expires_at", &text));
     Ok(Grant {
         name,
         scopes: entry.scopes,
         labels: entry.labels,
         hash: TokenHash::parse(&entry.hash).ok_or("its hash is not 64 hexadecimal digits")?,
+        created_at: UnixMillis(created_at.as_millisecond()),
         expires_at: expires_at
             .transpose()?
             .map(|time| UnixMillis(time.as_millisecond())),
@@ -266,7 +326,7 @@ mod tests {
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("# mine\n{text}")).unwrap();
         append_entry(&path, &two.entry()).unwrap();
-        let grants = read(&path).unwrap();
+        let grants = read_grants(&path).unwrap();
         let found: Vec<_> = grants
             .iter()
             .map(|grant| (&*grant.name, grant.hash))
@@ -304,6 +364,45 @@ mod tests {
         let after = path.metadata().unwrap();
         assert_eq!((after.uid(), after.gid()), (before.uid(), before.gid()));
         assert_eq!(after.mode() & 0o777, 0o640);
+    }
+
+    #[test]
+    fn revoking_removes_only_the_entry() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, link] = ["tokens", "link"].map(|name| directory.path().join(name));
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        let [a, b] = ["a", "b"].map(|name| new_grant(name).entry());
+        let [inline_a, inline_b] =
+            [&a, &b].map(|entry| Vec::from_iter(entry.lines().skip(1)).join(","));
+        for (before, after) in [
+            (a.clone(), String::new()),
+            (format!("# é\n{a}\n# Bob\n{b}"), format!("# é\n# Bob\n{b}")),
+            (format!("{b}{a}# end"), format!("{b}# end")),
+            (
+                format!("token = [{{{inline_a}}},{{{inline_b}}}]"),
+                format!("token = [{{{inline_b}}}]"),
+            ),
+        ] {
+            std::fs::write(&path, before).unwrap();
+            assert!(revoke(&link, "a").unwrap() && !revoke(&link, "a").unwrap());
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), after);
+        }
+    }
+
+    #[test]
+    fn concurrent_edits_are_all_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = &directory.path().join("tokens");
+        File::create(path).unwrap();
+        std::thread::scope(|scope| {
+            for name in ["a", "b", "c", "d"] {
+                scope.spawn(move || {
+                    append_entry(path, &new_grant(name).entry()).unwrap();
+                    assert!(revoke(path, name).unwrap());
+                });
+            }
+        });
+        assert_eq!(read_grants(path).unwrap(), []);
     }
 
     #[test]

@@ -9,11 +9,13 @@ use mvm_api_core::local::FILE;
 use super::{Token, TokenFileError, file};
 use crate::config::{Auth, Config};
 
-/// The advice for a client without a valid token. It is public, so it has no path.
-pub(super) const REMEDY: &str = "this node has public_url or allowed_hosts, and no tokens: run mvm-ci on its host as its user or with \
-    sudo, and with localhost as the server; or pass local.token of its data directory to --token-file, or send its content as \
-    Authorization: Bearer mvm_...; an administrator can set \
-    tokens = \"PATH\" or auth = \"none\", see docs/security.md";
+/// The advice for a client without a valid token. It is public, so it has no path. Behind a proxy
+/// all clients look local, so it must suit those on any host.
+pub(super) const REMEDY: &str = "this node has public_url or allowed_hosts, and no tokens: copy \
+    local.token from its data directory and pass it to --token-file, or send its content as \
+    Authorization: Bearer mvm_...; mvm-ci finds the token itself only on the node's own host, as \
+    its user or with sudo, and without a proxy; an administrator can set tokens = \"PATH\" or \
+    auth = \"none\", see docs/security.md";
 
 /// Returns the setting of a node that has a local token in `data_dir`.
 pub(crate) fn auth(data_dir: &Path) -> Auth {

@@ -10,7 +10,7 @@ mod token;
 mod tokens;
 
 pub use self::{
-    file::{NewGrant, TokenFileError, append_entry, check_labels},
+    file::{Grant, NewGrant, TokenFileError, append_entry, check_labels, read_grants, revoke},
     scope::{Scope, UnknownScope},
     token::{Token, TokenHash},
     tokens::{Denied, Identity, Tokens},

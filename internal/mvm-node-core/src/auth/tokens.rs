@@ -153,12 +153,13 @@ impl Known {
     fn read(source: Source) -> Result<Arc<Self>, TokenFileError> {
         let grants = match &source {
             Source::None => Vec::new(),
-            Source::File(path) => file::read(path)?,
+            Source::File(path) => file::read_grants(path)?,
             Source::Local(path) => vec![Grant {
                 name: "local".into(),
                 scopes: vec![Scope::Admin],
                 labels: None,
                 hash: local::read(path)?.hash(),
+                created_at: UnixMillis(0),
                 expires_at: None,
             }],
         };
