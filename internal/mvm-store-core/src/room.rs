@@ -5,7 +5,7 @@ use std::path::Path;
 const MIB: u64 = 1024 * 1024;
 
 /// With less free space, the store gives back all that it can. A node refuses new work a little below this.
-pub(crate) const SHORT_BYTES: u64 = 64 * MIB;
+pub const SHORT_BYTES: u64 = 64 * MIB;
 
 /// The free space of the file system that holds `path`, or `u64::MAX` if it reports none, as a tmpfs without a limit does.
 pub fn free_bytes(path: &Path) -> u64 {

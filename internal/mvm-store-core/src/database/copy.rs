@@ -117,7 +117,8 @@ impl Drop for OwnCopy {
 /// The copies that somebody fetches.
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
-    latest: Mutex<Weak<OwnCopy>>,
+    /// The oldest first.
+    made: Mutex<Vec<Weak<OwnCopy>>>,
     /// Entries up to here may have been given up, so that an older copy leads nowhere.
     synced: Mutex<Option<LogId>>,
 }
@@ -135,9 +136,10 @@ impl Copies {
         with: Option<LogId>,
         pin: impl FnOnce() -> Result<Connection, rusqlite::Error>,
     ) -> Result<Arc<OwnCopy>, rusqlite::Error> {
-        let mut latest = self.latest.lock();
+        let mut made = self.made.lock();
+        made.retain(|copy| copy.strong_count() > 0);
         let synced = *self.synced.lock();
-        if let Some(copy) = latest.upgrade()
+        if let Some(copy) = made.last().and_then(Weak::upgrade)
             && copy.position.applied >= synced.max(with)
         {
             return Ok(copy);
@@ -152,13 +154,13 @@ impl Copies {
             health: health.clone(),
             made: Mutex::new(Making::Pinned(pinned)),
         });
-        *latest = Arc::downgrade(&copy);
+        made.push(Arc::downgrade(&copy));
         Ok(copy)
     }
 
-    /// The newest copy, if it is still in use.
-    pub(crate) fn latest(&self) -> Option<Arc<OwnCopy>> {
-        self.latest.lock().upgrade()
+    /// The copies that are still in use.
+    pub(crate) fn in_use(&self) -> Vec<Arc<OwnCopy>> {
+        self.made.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }
 

@@ -192,6 +192,17 @@ impl Log {
         self.segments.iter().map(|segment| segment.end).sum()
     }
 
+    /// The size on disk of the entries after `index`.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        let from = (index + 1).max(self.first());
+        let Some(place) = self.place(from) else {
+            return 0;
+        };
+        let begun = self.segments.partition_point(|it| it.first <= from);
+        let bytes: u64 = self.segments.range(begun - 1..).map(|it| it.end).sum();
+        bytes.saturating_sub(place.offset.into())
+    }
+
     /// The last entry to give up so that about as many bytes stay as may be kept, if there are too many.
     pub(crate) fn surplus(&self, bytes_max: u64, kept: u64) -> Option<u64> {
         if self.bytes() <= bytes_max {

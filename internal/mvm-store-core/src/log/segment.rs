@@ -50,7 +50,7 @@ pub(super) struct Segment {
 /// Where an entry is.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
-    offset: u32,
+    pub(super) offset: u32,
     length: u32,
     /// The chain up to it.
     pub(super) chain: u32,

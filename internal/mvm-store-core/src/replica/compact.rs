@@ -1,21 +1,31 @@
 //! Bounds what a replica takes on its disk.
 //!
-//! The log gives up what the database has for good, but for a tail that spares followers a whole copy. The database gives back
-//! the pages of deleted rows.
+//! The log drops entries that the database has synced. It keeps a tail, and the entries that a node
+//! is catching up on, since that node would need a whole copy otherwise. The database releases the
+//! pages of deleted rows.
 
-use std::{sync::Weak, time::Duration};
+use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    blocking::aside,
     hang::{DATABASE_PATIENCE, LOG_PATIENCE},
     replica::Replica,
     room::SHORT_BYTES,
+    state::database_bytes,
+    types::LogId,
 };
 
 const LOOK: Duration = Duration::from_secs(1);
 const MIB: u64 = 1024 * 1024;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// No entries are kept for a follower that has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A node may lag by this many times the database's size. On a link that is faster than the load,
+/// less than one is written while a copy is sent; the second covers making and checking the copy.
+const LAG_DATABASES_MAX: u64 = 2;
 
 /// The size at which the log is shortened, and how much of it stays.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +46,9 @@ const SHORT_OF_ROOM: Limits = Limits {
 
 /// Works until the replica is gone.
 pub(crate) async fn keep_small(replica: Weak<Replica>) {
+    // When a copy at each index was last in use. It counts for a while longer, until Raft reports
+    // the new position of its receiver.
+    let mut copies = BTreeMap::new();
     loop {
         sleep(LOOK).await;
         let Some(replica) = replica.upgrade() else {
@@ -46,14 +59,18 @@ pub(crate) async fn keep_small(replica: Weak<Replica>) {
         let (hang, state) = (replica.log().hang(), replica.state());
         let _ = hang.watch(DATABASE_PATIENCE, state.settle()).await;
         let is_short = replica.log().free_bytes().await < SHORT_BYTES;
-        let mut limits = if is_short { SHORT_OF_ROOM } else { USUAL };
-        // A node that gets a copy needs the entries since then. If those are larger than the copy, a new copy is cheaper.
-        limits.bytes_max += state.copied_bytes().unwrap_or(0);
-        // A leader writes its own entries into memory, which nobody measures. If even that hangs, it keeps the log, and this finds it.
-        let surplus = async {
-            let log = replica.log().lock().await;
-            log.surplus(limits.bytes_max, limits.bytes_kept)
+        let now = Instant::now();
+        copies.extend(state.copied_indexes().into_iter().map(|index| (index, now)));
+        copies.retain(|_, used| now - *used < SILENCE_MAX);
+        let (limits, positions) = if is_short {
+            (SHORT_OF_ROOM, Vec::new())
+        } else {
+            let mut positions = follower_positions(&replica);
+            positions.extend(copies.keys());
+            (USUAL, positions)
         };
+        // A leader's own appends are not watched. If one hangs, it holds the log, and this notices.
+        let surplus = surplus(&replica, limits, positions);
         if let Some(upto) = hang.watch(LOG_PATIENCE, surplus).await {
             // Raft reports a failure, and then stops.
             let _ = shorten(&replica, upto).await;
@@ -63,6 +80,36 @@ pub(crate) async fn keep_small(replica: Weak<Replica>) {
         {
         }
     }
+}
+
+/// On a leader, returns the index of the last entry of each follower that answers.
+fn follower_positions(replica: &Replica) -> Vec<u64> {
+    let followers = replica.raft().metrics().borrow().replication.clone();
+    let position = |(node, matching): (u64, Option<LogId>)| {
+        let silence = replica.links().answered.age(node)?;
+        (silence < SILENCE_MAX).then_some(matching?.index)
+    };
+    followers
+        .into_iter()
+        .flatten()
+        .filter_map(position)
+        .collect()
+}
+
+/// Returns the last entry to drop, if any. Other nodes need the entries after their `positions`.
+async fn surplus(replica: &Replica, limits: Limits, mut positions: Vec<u64>) -> Option<u64> {
+    let Limits {
+        bytes_max,
+        bytes_kept,
+    } = limits;
+    let upto = replica.log().lock().await.surplus(bytes_max, bytes_kept)?;
+    let folder = replica.options().folder.clone();
+    let lag_max = bytes_max + LAG_DATABASES_MAX * aside(move || database_bytes(&folder)).await;
+    let log = replica.log().lock().await;
+    let purged = log.purged().map(|purged| purged.index);
+    positions.retain(|index| Some(*index) >= purged && log.bytes_after(*index) <= lag_max);
+    let upto = positions.into_iter().fold(upto, u64::min);
+    (Some(upto) > purged).then_some(upto)
 }
 
 /// Gives up the log up to an entry, once the database has it for good.

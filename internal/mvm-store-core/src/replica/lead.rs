@@ -1,14 +1,14 @@
-//! What only a leader can say, and how it stops being one.
+//! Confirms with a majority that this node leads. Giving up the lead is in [`super::hand_over`].
 
 use async_recursion::async_recursion as boxed;
 use std::{collections::BTreeSet, time::Duration};
 
-use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
     CommittedLeaderId, ServerState,
     raft::{AppendEntriesRequest, AppendEntriesResponse},
 };
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
     raft_types::RaftTypes,
@@ -16,10 +16,6 @@ use crate::{
     types::{Incarnation, LogId, Membership, Vote},
     wire::{Envelope, Request, Response, ask, heartbeat_request},
 };
-
-/// A follower may take so long to have the last entries before it takes over.
-const CATCH_UP: Duration = Duration::from_millis(500);
-const PROMISE: Duration = Duration::from_millis(500);
 
 /// Why a read cannot be certain to see everything that was acknowledged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -47,10 +43,10 @@ pub(crate) fn promise(vote: Vote) -> AppendEntriesRequest<RaftTypes> {
     }
 }
 
-struct Leading {
-    vote: Vote,
+pub(super) struct Leading {
+    pub(super) vote: Vote,
     committed: Option<LogId>,
-    members: Membership,
+    pub(super) members: Membership,
 }
 
 impl Replica {
@@ -73,7 +69,7 @@ impl Replica {
 
     /// What this node knows as leader, once it has committed something as such: before, it may not know of the last
     /// acknowledged entries that they are.
-    async fn leading(&self, give_up_at: Instant) -> Result<Leading, Unconfirmed> {
+    pub(super) async fn leading(&self, give_up_at: Instant) -> Result<Leading, Unconfirmed> {
         let mut applied = self.applied();
         loop {
             let look = self.raft().with_raft_state(|state| {
@@ -170,66 +166,5 @@ impl Replica {
             asked,
         };
         ask(&self.links().wire, node, envelope, within).await.ok()
-    }
-
-    /// Lets another node lead, if this one does, and returns whether there was one to take over. Nothing may be written
-    /// here any more.
-    ///
-    /// Voters keep to a leader that they have just heard of. So they are first told that the next one may be elected.
-    #[boxed]
-    pub async fn hand_over(&self) -> bool {
-        let Ok(leading) = self.leading(Instant::now() + CATCH_UP).await else {
-            return false;
-        };
-        if leading.members.nodes().count() == 1 {
-            return false;
-        }
-        let Some(next) = self.closest_follower().await else {
-            return false;
-        };
-        let (term, leader) = (leading.vote.leader_id.term, self.node());
-        let promise = || promise(Vote::new(term + 1, next));
-        let incarnation_of =
-            |node: u64| leading.members.get_node(&node).copied().unwrap_or_default();
-        let others = leading.members.nodes().map(|(node, _)| *node);
-        let others = others.filter(|node| *node != leader && *node != next);
-        let told = others.map(|node| {
-            self.ask_member(
-                node,
-                incarnation_of(node),
-                Request::Append(promise()),
-                PROMISE,
-            )
-        });
-        drop(timeout(PROMISE, join_all(told)).await);
-        // From here on this node leads no more, whatever comes.
-        if self.raft().append_entries(promise()).await.is_err() {
-            return false;
-        }
-        let asked = self
-            .ask_member(next, incarnation_of(next), Request::Lead, PROMISE)
-            .await;
-        tracing::info!(node = leader, next, "another node is now the leader");
-        matches!(asked, Some(Response::Done(Ok(()))))
-    }
-
-    /// A voter that has the whole log, waited for if need be.
-    async fn closest_follower(&self) -> Option<u64> {
-        let mut metrics = self.raft().metrics();
-        let node = self.node();
-        let mut found = None;
-        let waited = metrics.wait_for(|metrics| {
-            let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-            let replication = metrics.replication.iter().flatten();
-            let whole = replication.filter(|(follower, matching)| {
-                **follower != node
-                    && voters.contains(follower)
-                    && matching.map(|matching| matching.index) == metrics.last_log_index
-            });
-            found = whole.map(|(follower, _)| *follower).next();
-            found.is_some()
-        });
-        drop(timeout(CATCH_UP, waited).await);
-        found
     }
 }

@@ -3,10 +3,12 @@
 
 mod admit;
 mod backlog;
+mod backpressure;
 pub(crate) mod compact;
 mod compare;
 mod elect;
 mod error;
+mod hand_over;
 mod lead;
 mod loan;
 mod majority;
@@ -31,7 +33,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Mutex as AsyncMutex, watch},
+    sync::{Mutex as AsyncMutex, RwLock, watch},
     task::JoinSet,
     time::Instant,
 };
@@ -108,6 +110,8 @@ pub struct Replica {
     /// The database copy that another node requested outside Raft.
     loan: Loan,
     backlog: Backlog,
+    /// Held exclusively during a hand-over, so that new writes wait.
+    write_gate: RwLock<()>,
     /// The node whose reads failed in a way that damage would explain, until the databases have
     /// been compared.
     pub(crate) suspect: watch::Sender<Option<u64>>,
@@ -194,6 +198,7 @@ impl Replica {
             requests: Contacts::default(),
             loan: Loan::default(),
             backlog: Backlog::default(),
+            write_gate: RwLock::default(),
             suspect: watch::Sender::default(),
             differs: watch::Sender::default(),
             confirmed: watch::Sender::default(),
@@ -394,6 +399,7 @@ impl Replica {
             self.state.ask(number, question);
             PendingQuestion(&self.state, number)
         });
+        drop(self.write_gate.read().await);
         let members = self.members();
         let written = self.raft.client_write(data).await.map_err(write_error)?;
         self.wait_for_majority(written.log_id, &members).await?;

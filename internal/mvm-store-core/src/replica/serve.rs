@@ -43,6 +43,9 @@ impl Replica {
                 if let Some(index) = self.backlog().end(&request) {
                     self.state().skip_backups(index);
                 }
+                if !request.entries.is_empty() {
+                    self.wait_for_database().await;
+                }
                 let appended = raft.append_entries(request).await;
                 let appended = appended.map_err(|error| stopped(&error))?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
@@ -85,6 +88,7 @@ impl Replica {
                     .await
                     .map_err(|error| stopped(&error)),
             ),
+            Request::Room => Response::Room(self.log().free_bytes().await),
             Request::Digest { index } => {
                 let digest = *self.state().digest().borrow();
                 Response::Digest(digest.filter(|digest| digest.index == index))

@@ -40,6 +40,13 @@ pub(crate) fn tidy(folder: &Path) {
     }
 }
 
+/// The size of the database in a store's folder, with its write-ahead log; 0 if there is none.
+pub fn database_bytes(folder: &Path) -> u64 {
+    let files = newest(folder).map(|(_, path)| [path.with_extension("db-wal"), path]);
+    let found = files.into_iter().flatten().flat_map(fs::metadata);
+    found.map(|file| file.len()).sum()
+}
+
 /// Whether there is a database, of whatever kind.
 pub(crate) fn exists(folder: &Path) -> bool {
     newest(folder).is_some()

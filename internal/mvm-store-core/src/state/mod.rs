@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, oneshot, watch};
 
+pub use self::files::database_bytes;
 use self::readers::Readers;
 pub(crate) use self::{
     digest::Digest,
@@ -464,14 +465,20 @@ impl State {
         copy.map_err(|error| self.health.examine(&error))
     }
 
-    /// The size of the copy that another node is getting, if one is.
-    pub(crate) fn copied_bytes(&self) -> Option<u64> {
-        self.copies.latest().map(|copy| copy.bytes)
+    /// The index of the last entry in each copy that another node is fetching.
+    pub(crate) fn copied_indexes(&self) -> Vec<u64> {
+        let copies = self.copies.in_use().into_iter();
+        copies
+            .filter_map(|copy| Some(copy.position.applied?.index))
+            .collect()
     }
 
     /// The copy with this number, if it is still kept.
     pub(crate) fn copy_numbered(&self, number: u64) -> Option<Arc<OwnCopy>> {
-        self.copies.latest().filter(|copy| copy.number == number)
+        self.copies
+            .in_use()
+            .into_iter()
+            .find(|copy| copy.number == number)
     }
 
     /// Replaces the database with a copy from another node.

@@ -148,3 +148,105 @@ async fn a_node_that_catches_up_makes_only_new_backups() {
     wait_until("it makes a backup", || !backups().is_empty()).await;
     assert_eq!(backups(), ["third"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_running_follower_with_the_most_room_takes_over() {
+    let cluster = Cluster::formed(5).await;
+    sleep(Duration::from_secs(1)).await;
+    let leader = cluster.leader().await;
+    let others = cluster.others(leader.node());
+    for (node, free) in others.iter().zip([40, 100, 200, 900]) {
+        cluster.disks[node].report_free(free * MIB);
+    }
+    cluster.kill(others[3]).await;
+    let term = leader.view().term;
+    assert!(!leader.hand_over_for_room(300 * MIB).await);
+    assert!(!leader.hand_over_to(others[3]).await);
+    assert_eq!(leader.view().term, term);
+    assert!(leader.hand_over_for_room(48 * MIB).await);
+    assert_eq!(cluster.leader().await.node(), others[2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_chosen_follower_takes_over_while_writes_keep_coming() {
+    let cluster = with_large_table(3).await;
+    for _ in 0..5 {
+        let leader = cluster.leader().await;
+        let next = 1 + leader.node() % 3;
+        let write = async |delay| {
+            sleep(Duration::from_millis(delay)).await;
+            let delete = || vec![statement("DELETE FROM large", vec![])];
+            while leader.write(delete(), None).await.is_ok() {}
+        };
+        let handing = async {
+            sleep(Duration::from_millis(50)).await;
+            assert!(leader.hand_over_to(next).await);
+        };
+        tokio::join!(write(0), write(1), write(2), write(3), handing);
+        assert_eq!(cluster.leader().await.node(), next);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_slow_database_accepts_a_bounded_backlog() {
+    let cluster = with_large_table(3).await;
+    sleep(Duration::from_secs(1)).await;
+    let leader = cluster.leader().await;
+    let slow = cluster.network.replica(1 + leader.node() % 3).unwrap();
+    let (before, stalled) = (slow.view(), slow.state().hang());
+    for byte in 0..14 {
+        write_large(&leader, 0, byte).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+    let backlog = slow.log().lock().await.bytes_after(before.applied_index);
+    assert!((16 * MIB..20 * MIB).contains(&backlog), "{backlog}");
+    assert!(!slow.misses_leader());
+    drop(stalled);
+    cluster.insert(1).await;
+    cluster.wait_count(slow.node(), 1).await;
+    assert_eq!(slow.view().term, before.term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_copy_suffices_although_the_log_grows_past_its_usual_limit() {
+    let cluster = with_large_table(3).await;
+    let leader = cluster.leader().await;
+    let node = 1 + leader.node() % 3;
+    cluster.kill(node).await;
+    for row in 0..6 {
+        write_large(&leader, row, 7).await;
+    }
+    let last = leader.view().applied_index;
+    crate::replica::compact::shorten(&leader, last)
+        .await
+        .unwrap();
+    sleep(Duration::from_secs(15)).await;
+    // The node stalls in the installation of its copy, and then catches up over a slow link.
+    let stalled = cluster.start(node).await.unwrap().state().hang();
+    wait_until("it has a copy", || {
+        cluster.store(node).join("received").exists()
+    })
+    .await;
+    for byte in 0..52 {
+        write_large(&leader, 0, byte).await;
+    }
+    cluster.insert(1).await;
+    cluster.network.limit(6 * MIB);
+    drop(stalled);
+    cluster.wait_count(node, 1).await;
+    assert!(cluster.store(node).join("state-00000002.db").exists());
+    sleep(Duration::from_secs(2)).await;
+    assert!(leader.log().lock().await.bytes() <= 96 * MIB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newer_copy_does_not_end_the_transfer_of_an_older_one() {
+    let cluster = Cluster::formed(1).await;
+    let leader = cluster.leader().await;
+    let older = leader.state().copy(None).await.unwrap();
+    cluster.insert(1).await;
+    leader.state().sync().await.unwrap();
+    let newer = leader.state().copy(None).await.unwrap();
+    assert_ne!(older.number, newer.number);
+    assert!(leader.state().copy_numbered(older.number).is_some());
+}

@@ -46,6 +46,8 @@ pub(crate) enum Request {
     Admit { incarnation: Incarnation },
     /// Take over the leadership.
     Lead,
+    /// Report the free space of the receiver's disk. Release b3ee9370 rejects it.
+    Room,
     /// Return the digest of the database after an entry.
     Digest { index: u64 },
     /// Fetch the database again, because it differs from the others.
@@ -81,6 +83,8 @@ pub(crate) enum Response {
     Fetch(Progress),
     Piece(Bytes),
     Copy(CopyInfo),
+    /// The free space in bytes.
+    Room(u64),
     /// Success, or the reason for the failure.
     Done(Result<(), String>),
     Digest(Option<Digest>),
@@ -99,6 +103,7 @@ const SAME: u8 = 10;
 const CANVASS: u8 = 11;
 const MEMBER: u8 = 12;
 const COMPARE: u8 = 13;
+const ROOM: u8 = 32;
 
 impl Envelope {
     pub(crate) fn encode(&self) -> Bytes {
@@ -137,6 +142,7 @@ impl Envelope {
                 out.put_u64_le(incarnation.0);
             }
             Request::Lead => out.put_u8(LEAD),
+            Request::Room => out.put_u8(ROOM),
             Request::Digest { index } => {
                 out.put_u8(DIGEST);
                 out.put_u64_le(*index);
@@ -186,6 +192,7 @@ impl Envelope {
                 incarnation: Incarnation(from.try_get_u64_le()?),
             },
             LEAD => Request::Lead,
+            ROOM => Request::Room,
             DIGEST => Request::Digest {
                 index: from.try_get_u64_le()?,
             },
@@ -318,6 +325,10 @@ impl Response {
                 out.put_u8(PIECE);
                 out.put_slice(bytes);
             }
+            Self::Room(free_bytes) => {
+                out.put_u8(ROOM);
+                out.put_u64_le(*free_bytes);
+            }
             Self::Copy(copy) => {
                 out.put_u8(COPY);
                 put_copy(&mut out, copy);
@@ -361,6 +372,7 @@ impl Response {
                 _ => return Err(Malformed),
             })),
             PIECE => Ok(Self::Piece(from)),
+            ROOM => Ok(Self::Room(from.try_get_u64_le()?)),
             COPY => Ok(Self::Copy(get_copy(&mut from)?)),
             LEAD => {
                 let is_done = from.try_get_u8()? == 1;
