@@ -67,7 +67,7 @@ released_struct! {
         pub access: AccessConfig,
         pub cluster_tls: bool,
     }
-    p2p: None, machines: None, repositories: Arc::default()
+    retain_bytes: None, p2p: None, machines: None, repositories: Arc::default()
 }
 
 impl Config {
@@ -91,6 +91,7 @@ pub struct NodeConfig {
     pub p2p: Option<P2pConfig>,
     pub machines: Option<Machines>,
     repositories: Arc<[product::Repository]>,
+    retain_bytes: Option<u64>,
 }
 
 impl From<Config> for NodeConfig {
@@ -100,6 +101,7 @@ impl From<Config> for NodeConfig {
             p2p: None,
             machines: None,
             repositories: Arc::default(),
+            retain_bytes: None,
         }
     }
 }
@@ -112,6 +114,7 @@ impl NodeConfig {
             p2p: config.p2p.take(),
             machines: released_machines(config.machines.take())?,
             repositories: Arc::clone(&config.repositories),
+            retain_bytes: config.retain_bytes,
             base: Config::part_of(config),
         })
     }
@@ -121,6 +124,7 @@ impl NodeConfig {
             p2p: self.p2p,
             machines: self.machines.map(Into::into),
             repositories: self.repositories,
+            retain_bytes: self.retain_bytes,
             ..self.base.into_core()
         }
     }
@@ -189,7 +193,9 @@ impl Settings {
         // Variables for fields that this type lacks were ignored, even with an invalid value.
         let mut environment = environment.to_vec();
         environment.retain(|(name, _)| {
-            name != "MVM_CI_PUBLIC_URL" && !name.as_encoded_bytes().starts_with(b"MVM_CI_P2P")
+            name != "MVM_CI_PUBLIC_URL"
+                && name != "MVM_CI_RETAIN_BYTES"
+                && !name.as_encoded_bytes().starts_with(b"MVM_CI_P2P")
         });
         product::Settings::from_environment(&environment).map(Self::part_of)
     }

@@ -436,7 +436,7 @@ fn serve_help() -> String {
     format!(
         "Settings without a flag, for the file or the environment (MVM_CI_SECRET_RAFT, ...): secret_raft, secret_store \
          (needed with several members), heartbeat_ms, election_min_ms, election_max_ms, lease_ms, labels, backup_keep_days, \
-         stop_grace_ms, flow_listen, flow_slots, flow_secrets, flow_limits, retain_jobs, retain_days, \
+         stop_grace_ms, flow_listen, flow_slots, flow_secrets, flow_limits, retain_jobs, retain_days, retain_bytes, \
          tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, \
          p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca.\n\n\
          The HTTP interface:\n{}",

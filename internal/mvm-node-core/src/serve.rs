@@ -10,6 +10,7 @@
 mod access;
 mod announce;
 mod error;
+mod expiry;
 mod first_release;
 mod host;
 mod p2p;
@@ -45,7 +46,7 @@ use crate::{
     notify::Manager,
     reload::Live,
     restore::{self, Source},
-    store::{BACKUPS, ClusterStore, Store, remove_unfinished_backups},
+    store::{BACKUPS, ClusterStore, Store, keep_space, remove_unfinished_backups},
     worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
 };
 
@@ -228,6 +229,18 @@ async fn run(
         let (data_dir, metrics) = (config.data_dir.clone(), Arc::clone(store.metrics()));
         async move { disk::probe(data_dir, &metrics).await }
     });
+    keeper.spawn(keep_space(
+        config.data_dir.clone(),
+        config.data_dir.join(join::STORE),
+        Arc::clone(store.metrics()),
+    ));
+    if let Some(server) = access.server.clone() {
+        keeper.spawn(expiry::watch(
+            server,
+            access.nodes.clone(),
+            Arc::clone(store.metrics()),
+        ));
+    }
     let (tokens, flow_tls) = (access.tokens.clone(), access.server.clone());
     let client_tls = access.client.clone();
     keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));

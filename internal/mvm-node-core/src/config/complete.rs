@@ -103,6 +103,7 @@ impl Settings {
             flow_limits: self.flow_limits,
             stop_grace: Duration::from_millis(self.stop_grace_ms.unwrap_or(0)),
             retain_jobs: self.retain_jobs.unwrap_or(RETAIN_JOBS),
+            retain_bytes: self.retain_bytes,
             retain_for: self.retain_days.map(|days| DAY * days),
             cluster_tls: self.cluster_tls.unwrap_or(access.tls.is_some()),
             access,

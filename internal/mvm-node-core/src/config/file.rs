@@ -15,7 +15,7 @@ use toml::{
 use super::{ConfigError, Settings};
 
 /// The keys of the file.
-pub(super) const KEYS: [&str; 35] = [
+pub(super) const KEYS: [&str; 36] = [
     "node_id",
     "data_dir",
     "listen",
@@ -37,6 +37,7 @@ pub(super) const KEYS: [&str; 35] = [
     "stop_grace_ms",
     "retain_jobs",
     "retain_days",
+    "retain_bytes",
     "auth",
     "tokens",
     "tls_cert",

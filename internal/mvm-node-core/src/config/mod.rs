@@ -87,6 +87,8 @@ pub struct Config {
     pub stop_grace: Duration,
     /// The number of finished jobs that the cluster keeps.
     pub retain_jobs: u64,
+    /// The maximum total size of finished jobs with their logs, if there is one.
+    pub retain_bytes: Option<u64>,
     /// The maximum age of finished jobs, if there is one.
     pub retain_for: Option<Duration>,
     /// Authentication, TLS and limits of the HTTP interface.

@@ -62,6 +62,8 @@ pub struct Settings {
     pub retain_jobs: Option<u64>,
     /// The maximum age of finished jobs.
     pub retain_days: Option<u32>,
+    /// The maximum total size of finished jobs with their logs.
+    pub retain_bytes: Option<u64>,
     /// Whether clients need tokens.
     pub auth: Option<AuthMode>,
     /// The file of tokens.
@@ -131,6 +133,7 @@ impl Settings {
             stop_grace_ms: variable(environment, "stop_grace_ms", |text| text.parse().ok())?,
             retain_jobs: variable(environment, "retain_jobs", |text| text.parse().ok())?,
             retain_days: variable(environment, "retain_days", |text| text.parse().ok())?,
+            retain_bytes: variable(environment, "retain_bytes", |text| text.parse().ok())?,
             auth: variable(environment, "auth", |text| text.parse().ok())?,
             tokens: variable(environment, "tokens", path)?,
             tls_cert: variable(environment, "tls_cert", path)?,
@@ -181,6 +184,7 @@ impl Settings {
             stop_grace_ms: stronger.stop_grace_ms.or(self.stop_grace_ms),
             retain_jobs: stronger.retain_jobs.or(self.retain_jobs),
             retain_days: stronger.retain_days.or(self.retain_days),
+            retain_bytes: stronger.retain_bytes.or(self.retain_bytes),
             auth: stronger.auth.or(self.auth),
             tokens: stronger.tokens.or(self.tokens),
             tls_cert: stronger.tls_cert.or(self.tls_cert),

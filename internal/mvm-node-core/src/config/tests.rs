@@ -287,7 +287,7 @@ fn a_malformed_file_names_line_and_key() {
     );
     check_error(
         "\nzzz = 1\n[members]\n",
-        r#"FILE, line 2: unknown key "zzz"; known keys are node_id, data_dir, listen, cluster_listen, members, secret_raft, secret_store, heartbeat_ms, election_min_ms, election_max_ms, lease_ms, backup_keep_days, slots, labels, flow_listen, flow_slots, flow_secrets, flow_limits, stop_grace_ms, retain_jobs, retain_days, auth, tokens, tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca, machines, public_url, repository"#,
+        r#"FILE, line 2: unknown key "zzz"; known keys are node_id, data_dir, listen, cluster_listen, members, secret_raft, secret_store, heartbeat_ms, election_min_ms, election_max_ms, lease_ms, backup_keep_days, slots, labels, flow_listen, flow_slots, flow_secrets, flow_limits, stop_grace_ms, retain_jobs, retain_days, retain_bytes, auth, tokens, tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca, machines, public_url, repository"#,
     );
     check_error(
         "node_id = \"one\"\n",

@@ -6,11 +6,13 @@
 //!   timekeeper ───▶ QueueMetrics   what became of jobs: counted where a command was written to the log, by the
 //!                                  leader, so that a sum over the nodes counts each event once
 //!   worker ───────▶ WorkerMetrics  slots
+//!   store, tls ───▶ HostMetrics    disk space, backups, certificates
 //!   GET /metrics ─▶ Scrape         queue depth, Raft, process: read when asked for
 //! ```
 //!
 //! Labels are of closed sets: no ids, nothing that a client chose. `docs/metrics.md` lists all; a test compares.
 
+mod host;
 mod http;
 mod process;
 mod queue;
@@ -25,6 +27,7 @@ use prometheus_client::{
 };
 
 pub(crate) use self::{
+    host::HostMetrics,
     http::HttpMetrics,
     queue::QueueMetrics,
     scrape::Scrape,
@@ -61,6 +64,8 @@ impl Format {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
+    /// Disk space, backups and certificates.
+    pub(crate) host: HostMetrics,
     /// The HTTP interface.
     pub(crate) http: HttpMetrics,
     /// The way into the log.
@@ -75,6 +80,7 @@ impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::with_prefix(PREFIX);
         Self {
+            host: HostMetrics::new(&mut registry),
             http: HttpMetrics::new(&mut registry),
             store: StoreMetrics::new(&mut registry),
             queue: QueueMetrics::new(&mut registry),

@@ -15,6 +15,7 @@
 mod applied;
 mod backups;
 mod cluster;
+mod dial;
 mod fallback;
 mod forward;
 mod handing;
@@ -23,6 +24,7 @@ mod noted;
 mod peers;
 mod raft;
 mod room;
+mod space;
 #[cfg(test)]
 mod tests;
 mod ticks;
@@ -51,6 +53,7 @@ pub(crate) use self::{
     cluster::{ClusterStore, Role},
     forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
     peers::{Exchange, Peers},
+    space::keep as keep_space,
 };
 use mvm_queue_core::{Command, Query, sql::Part};
 

@@ -7,6 +7,7 @@
 use std::{
     collections::HashMap,
     future::Future,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -21,6 +22,7 @@ use tokio::{net::TcpStream, time::timeout_at};
 use mvm_queue_core::{Versioned, WIRE_VERSION};
 use mvm_store_core::{NoAnswer, Sending, Wire};
 
+use super::dial::Dialer;
 use crate::{
     config::Secret,
     metrics::{Forwarded, Metrics},
@@ -29,7 +31,7 @@ use crate::{
     tls::ClientTls,
 };
 
-/// This is shorter than any deadline, so that an unreachable leader is
+/// The time for each address. It is shorter than any deadline, so that an unreachable leader is
 /// noticed while there is time to find its successor.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -45,9 +47,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest answer taken from a peer: a full page of the largest jobs, and then some.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// An idle connection, and the time of its last use.
-type Idle = (Connection, Instant);
 
 /// The result of one request to a peer.
 #[derive(Debug)]
@@ -66,11 +65,10 @@ pub(crate) enum Exchange<T> {
 /// The connections to all peers.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    addresses: HashMap<u64, (String, u16)>,
+    nodes: Mutex<HashMap<u64, Arc<Peer>>>,
     secret: Secret,
     /// Without it, peers speak plain HTTP.
     tls: Option<Arc<ClientTls>>,
-    idle: Mutex<HashMap<u64, Vec<Idle>>>,
     metrics: Arc<Metrics>,
 }
 
@@ -82,13 +80,33 @@ impl Peers {
         tls: Option<Arc<ClientTls>>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        Self {
-            addresses,
+        let peers = Self {
+            nodes: Mutex::default(),
             secret,
             tls,
-            idle: Mutex::default(),
             metrics,
+        };
+        peers.set_addresses(addresses);
+        peers
+    }
+
+    /// Replaces the hosts and ports of all peers. An unchanged peer keeps its connections.
+    pub(crate) fn set_addresses(&self, addresses: HashMap<u64, (String, u16)>) {
+        let mut nodes = self.nodes.lock();
+        nodes.retain(|node, peer| {
+            let wanted = addresses.get(node);
+            wanted.is_some_and(|(host, port)| *host == peer.host && *port == peer.port)
+        });
+        for (node, (host, port)) in addresses {
+            nodes
+                .entry(node)
+                .or_insert_with(|| Arc::new(Peer::new(host, port)));
         }
+    }
+
+    /// The number of nodes that have an address.
+    pub(crate) fn count(&self) -> usize {
+        self.nodes.lock().len()
     }
 
     /// Sends `body` to a route of a peer and reads the answer, until `give_up_at`.
@@ -154,17 +172,25 @@ impl Peers {
         body: Bytes,
         give_up_at: Instant,
     ) -> Exchange<Bytes> {
+        let Some(peer) = self.nodes.lock().get(&peer).cloned() else {
+            let detail = format!("node {peer} is not configured");
+            return Exchange::NotSent { detail };
+        };
         let left = give_up_at.saturating_duration_since(Instant::now());
-        let request = match self.request(peer, path, body, left) {
+        let request = match self.request(&peer, path, body, left) {
             Ok(request) => request,
             Err(detail) => return Exchange::NotSent { detail },
         };
-        let response = match until(give_up_at, self.deliver(peer, request)).await {
-            Some(Ok(response)) => response,
-            Some(Err(Failure::NotSent(detail))) => return Exchange::NotSent { detail },
-            Some(Err(Failure::Lost)) | None => return Exchange::Lost,
+        let response = match self.deliver(&peer, request, give_up_at).await {
+            Ok(response) => response,
+            Err(Failure::NotSent(detail)) => return Exchange::NotSent { detail },
+            Err(Failure::Lost) => return Exchange::Lost,
         };
         let status = response.status();
+        if status != StatusCode::OK {
+            // The address may belong to another node by now.
+            peer.dialer.refresh();
+        }
         match status {
             StatusCode::OK => Exchange::Answered(response.into_body()),
             // Nothing else is forbidden to a node.
@@ -180,15 +206,11 @@ impl Peers {
 
     fn request(
         &self,
-        peer: u64,
+        Peer { host, port, .. }: &Peer,
         path: &str,
         body: Bytes,
         left: Duration,
     ) -> Result<Request<Full<Bytes>>, String> {
-        let (host, port) = self
-            .addresses
-            .get(&peer)
-            .ok_or_else(|| format!("node {peer} is not configured"))?;
         let mut composed = Request::post(path);
         // The other node's log lines carry the name of the same request.
         if let Some(id) = request::current() {
@@ -207,44 +229,58 @@ impl Peers {
     /// written.
     async fn deliver(
         &self,
-        peer: u64,
+        peer: &Peer,
         request: Request<Full<Bytes>>,
+        give_up_at: Instant,
     ) -> Result<Response<Bytes>, Failure> {
         loop {
-            let (mut connection, is_new) = match self.take(peer) {
+            let ((address, mut connection), is_new) = match peer.take() {
                 Some(idle) => (idle, false),
-                None => (self.connect(peer).await.map_err(Failure::NotSent)?, true),
+                None => (self.connect(peer, give_up_at).await?, true),
             };
-            match connection.send(request.clone(), ANSWER_BYTES_MAX).await {
-                Ok(response) => {
-                    self.keep(peer, connection);
+            match until(
+                give_up_at,
+                connection.send(request.clone(), ANSWER_BYTES_MAX),
+            )
+            .await
+            {
+                Some(Ok(response)) => {
+                    peer.keep(address, connection);
                     return Ok(response);
                 }
-                Err(SendError::NotSent(error)) if is_new => {
+                Some(Err(SendError::NotSent(error))) if is_new => {
+                    peer.dialer.demote(address);
                     return Err(Failure::NotSent(error.to_string()));
                 }
-                Err(SendError::NotSent(_)) => {}
-                Err(SendError::OutcomeUnknown(error)) => {
-                    tracing::debug!(peer, %error, "connection to a peer ended");
-                    return Err(Failure::Lost);
+                Some(Err(SendError::NotSent(_))) => continue,
+                Some(Err(SendError::OutcomeUnknown(error))) => {
+                    tracing::debug!(%address, %error, "connection to a peer ended");
                 }
+                None => {}
             }
+            peer.dialer.demote(address);
+            return Err(Failure::Lost);
         }
     }
 
-    async fn connect(&self, peer: u64) -> Result<Connection, String> {
-        let (host, port) = self
-            .addresses
-            .get(&peer)
-            .ok_or_else(|| format!("node {peer} is not configured"))?;
-        self.open(host, *port)
-            .await
-            .map_err(|error| format!("no connection to {host}:{port}: {error}"))
+    async fn connect(
+        &self,
+        peer: &Peer,
+        give_up_at: Instant,
+    ) -> Result<(SocketAddr, Connection), Failure> {
+        let Peer { host, port, .. } = peer;
+        let left = give_up_at.saturating_duration_since(Instant::now());
+        // A first look-up leaves some time for the request.
+        let connecting = peer
+            .dialer
+            .connect(left * 3 / 4, |address| self.open(host, address));
+        let failed = |error| Failure::NotSent(format!("no connection to {host}:{port}: {error}"));
+        within(left, connecting).await.map_err(failed)
     }
 
-    async fn open(&self, host: &str, port: u16) -> Result<Connection, String> {
+    async fn open(&self, host: &str, address: SocketAddr) -> Result<Connection, String> {
         let connecting = async {
-            let connected = TcpStream::connect((host, port)).await;
+            let connected = TcpStream::connect(address).await;
             connected.map_err(|error| error.to_string())
         };
         let stream = within(CONNECT_TIMEOUT, connecting).await?;
@@ -261,23 +297,43 @@ impl Peers {
         };
         connection.map_err(|error| error.to_string())
     }
+}
 
-    fn take(&self, peer: u64) -> Option<Connection> {
+/// The addresses of one node, and the connections to it.
+#[derive(Debug)]
+struct Peer {
+    host: String,
+    port: u16,
+    dialer: Dialer,
+    /// Idle connections, each with the time of its last use.
+    idle: Mutex<Vec<(SocketAddr, Connection, Instant)>>,
+}
+
+impl Peer {
+    fn new(host: String, port: u16) -> Self {
+        Self {
+            dialer: Dialer::new(&host, port),
+            host,
+            port,
+            idle: Mutex::default(),
+        }
+    }
+
+    fn take(&self) -> Option<(SocketAddr, Connection)> {
         let mut idle = self.idle.lock();
-        let connections = idle.get_mut(&peer)?;
-        while let Some((connection, since)) = connections.pop() {
-            if connection.is_ready() && since.elapsed() < IDLE_TIMEOUT {
-                return Some(connection);
+        while let Some((address, connection, since)) = idle.pop() {
+            let is_fresh = connection.is_ready() && since.elapsed() < IDLE_TIMEOUT;
+            if is_fresh && self.dialer.prefers(address) {
+                return Some((address, connection));
             }
         }
         None
     }
 
-    fn keep(&self, peer: u64, connection: Connection) {
+    fn keep(&self, address: SocketAddr, connection: Connection) {
         let mut idle = self.idle.lock();
-        let connections = idle.entry(peer).or_default();
-        if !connection.is_closed() && connections.len() < IDLE_MAX {
-            connections.push((connection, Instant::now()));
+        if !connection.is_closed() && idle.len() < IDLE_MAX {
+            idle.push((address, connection, Instant::now()));
         }
     }
 }
@@ -297,7 +353,7 @@ pub(super) struct PeerWire(pub(super) Arc<Peers>);
 
 impl Wire for PeerWire {
     fn cluster_size(&self) -> usize {
-        self.0.addresses.len()
+        self.0.count()
     }
 
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {

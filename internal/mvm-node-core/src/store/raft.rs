@@ -25,7 +25,7 @@ use tokio::{
 use super::{
     BackupMade, backups,
     peers::until,
-    room::{LOOK, Room},
+    room::{Room, lead_with_room},
     writes::{Applied, Writer},
 };
 use crate::{
@@ -38,9 +38,6 @@ const BARRIER_QUEUE_MAX: usize = 1_024;
 
 /// How long a majority may take to say that this node leads.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// How long another node leads at least when this one's disk is nearly full: its own may be as well.
-const LEAD_OF_OTHERS: Duration = Duration::from_secs(60);
 
 /// What is under way when a node stops may take so long.
 const LAST_WRITES: Duration = Duration::from_millis(500);
@@ -306,23 +303,6 @@ impl LocalRaft {
 fn no_quorum(age: Duration) -> Unavailable {
     Unavailable::NoQuorum {
         since_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
-    }
-}
-
-/// Lets another node lead while this one's disk is nearly full.
-async fn lead_with_room(replica: Arc<Replica>, room: Arc<Room>) {
-    loop {
-        tokio::time::sleep(LOOK).await;
-        if room.is_short()
-            && replica.view().leader == Some(replica.node())
-            && replica.hand_over().await
-        {
-            tracing::warn!(
-                node = replica.node(),
-                "the disk is nearly full, so another node leads"
-            );
-            tokio::time::sleep(LEAD_OF_OTHERS).await;
-        }
     }
 }
 

@@ -3,17 +3,23 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use mvm_queue_core::Change;
+use mvm_store_core::Replica;
 
 /// With less, nothing new is accepted ...
-const FOR_NEW_BYTES: u64 = 48 * 1024 * 1024;
+pub(super) const FOR_NEW_BYTES: u64 = 48 * 1024 * 1024;
 /// ... and with less than this, nothing at all.
-const FOR_ALL_BYTES: u64 = 12 * 1024 * 1024;
+pub(super) const FOR_ALL_BYTES: u64 = 12 * 1024 * 1024;
 pub(super) const LOOK: Duration = Duration::from_secs(1);
+/// The pause after an attempt to hand over, which may delay writes.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(3);
 
 /// What was left when it was last looked.
 #[derive(Debug)]
@@ -39,11 +45,6 @@ impl Room {
         }
     }
 
-    /// Whether nothing new is accepted.
-    pub(super) fn is_short(&self) -> bool {
-        self.free.load(Ordering::Relaxed) < FOR_NEW_BYTES
-    }
-
     /// Whether a change may be made. If not, how much is left.
     pub(super) fn has_for(&self, change: &Change) -> Result<(), u64> {
         let free = self.free.load(Ordering::Relaxed);
@@ -53,6 +54,28 @@ impl Room {
             FOR_ALL_BYTES
         };
         if free >= needed { Ok(()) } else { Err(free) }
+    }
+}
+
+/// Hands the leadership to a node that would accept changes which this one refuses for lack of
+/// space. Runs until dropped.
+pub(super) async fn lead_with_room(replica: Arc<Replica>, room: Arc<Room>) {
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let (node, free_bytes) = (replica.node(), room.free.load(Ordering::Relaxed));
+        if free_bytes >= FOR_NEW_BYTES || replica.view().leader != Some(node) {
+            continue;
+        }
+        if replica.hand_over_for_room(FOR_NEW_BYTES).await
+            || free_bytes < FOR_ALL_BYTES && replica.hand_over_for_room(FOR_ALL_BYTES).await
+        {
+            tracing::warn!(
+                node,
+                free_bytes,
+                "the disk is nearly full, so another node leads"
+            );
+        }
+        tokio::time::sleep(HAND_OVER_PAUSE).await;
     }
 }
 

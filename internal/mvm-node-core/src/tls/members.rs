@@ -4,6 +4,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use parking_lot::RwLock;
 use tokio_rustls::rustls::{
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::{
@@ -16,20 +17,29 @@ use tokio_rustls::rustls::{
 
 use super::files::{TlsError, authorities, provider};
 
+/// The hosts in the cluster's own record of its members, which changes while the node runs.
+pub(super) type RecordedHosts = Arc<RwLock<Vec<ServerName<'static>>>>;
+
 /// Knows the nodes of a cluster.
 #[derive(Debug)]
 pub(super) struct Members {
     hosts: Vec<ServerName<'static>>,
+    recorded: RecordedHosts,
     verifier: Arc<WebPkiServerVerifier>,
 }
 
 impl Members {
     /// Nodes on these hosts, certified by the authorities of a file.
-    pub(super) fn new(ca: &Path, hosts: &[String]) -> Result<Self, TlsError> {
+    pub(super) fn new(
+        ca: &Path,
+        hosts: &[String],
+        recorded: RecordedHosts,
+    ) -> Result<Self, TlsError> {
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(authorities(ca)?), provider());
         let hosts = hosts.iter().map(|host| ServerName::try_from(host.clone()));
         Ok(Self {
+            recorded,
             verifier: verifier.build().map_err(|error| TlsError::new(ca, error))?,
             hosts: hosts
                 .collect::<Result<_, _>>()
@@ -50,7 +60,7 @@ impl ClientCertVerifier for Members {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let mut refused = Error::General("no member has this certificate".into());
-        for host in &self.hosts {
+        for host in self.hosts.iter().chain(&*self.recorded.read()) {
             let verified =
                 self.verifier
                     .verify_server_cert(end_entity, intermediates, host, &[], now);

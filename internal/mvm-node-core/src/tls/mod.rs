@@ -5,6 +5,7 @@ mod files;
 mod members;
 mod secret;
 mod server;
+mod validity;
 
 pub(crate) use self::client::ClientTls;
 pub use self::{files::TlsError, server::ServerTls};

@@ -10,9 +10,10 @@ use parking_lot::RwLock;
 use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 
 use super::{
-    files::{TlsError, identity, provider},
-    members::Members,
+    files::{TlsError, certificates, identity, provider},
+    members::{Members, RecordedHosts},
     secret::Shared,
+    validity::{Expiry, earliest_expiry},
 };
 use crate::config::Secret;
 
@@ -25,6 +26,8 @@ struct ActiveCertificate {
     /// `None` if the certificate derives from a secret.
     files: Option<Files>,
     config: Arc<ServerConfig>,
+    expiry: Expiry,
+    recorded: RecordedHosts,
 }
 
 #[derive(Clone, Debug)]
@@ -70,23 +73,21 @@ impl ServerTls {
         Ok(Self(RwLock::new(ActiveCertificate {
             files: None,
             config: Arc::new(config),
+            expiry: Expiry::default(),
+            recorded: RecordedHosts::default(),
         })))
     }
 
     fn of(files: Files) -> Result<Self, TlsError> {
-        Ok(Self(RwLock::new(ActiveCertificate {
-            config: files.config()?,
-            files: Some(files),
-        })))
+        Ok(Self(RwLock::new(files.load(RecordedHosts::default())?)))
     }
 
     /// Reads the files again, for connections to come. With an error the certificate stays as it
     /// was: one file may be written before the other.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let mut next = self.shown();
-        if let Some(files) = &next.files {
-            next.config = files.config()?;
-            self.show(next);
+        let shown = self.shown();
+        if let Some(files) = shown.files {
+            self.show(files.load(shown.recorded)?);
         }
         Ok(())
     }
@@ -94,6 +95,16 @@ impl ServerTls {
     /// Switches to the certificate and the files of `next`.
     pub fn take_over(&self, next: &Self) {
         self.show(next.shown());
+    }
+
+    /// Accepts these hosts as members, besides the configured ones. Reloads do not change them.
+    pub(crate) fn set_member_hosts(&self, hosts: Vec<String>) {
+        let names = hosts.into_iter().filter_map(|host| host.try_into().ok());
+        *self.0.read().recorded.write() = names.collect();
+    }
+
+    pub(crate) fn expiry(&self) -> Expiry {
+        self.0.read().expiry
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
@@ -106,19 +117,28 @@ impl ServerTls {
     }
 
     fn show(&self, shown: ActiveCertificate) {
-        *self.0.write() = shown;
+        let mut active = self.0.write();
+        let recorded = active.recorded.read().clone();
+        *shown.recorded.write() = recorded;
+        *active = shown;
     }
 }
 
 impl Files {
-    fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
+    fn load(self, recorded: RecordedHosts) -> Result<ActiveCertificate, TlsError> {
         let (chain, private) = identity(&self.cert, &self.key)?;
+        let mut expiry = Expiry {
+            chain: earliest_expiry(&chain),
+            authorities: None,
+        };
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::new(Path::new("this host"), error))?;
         let builder = match &self.members {
             Some((ca, hosts)) => {
-                builder.with_client_cert_verifier(Arc::new(Members::new(ca, hosts)?))
+                expiry.authorities = earliest_expiry(&certificates(ca)?);
+                let members = Members::new(ca, hosts, Arc::clone(&recorded))?;
+                builder.with_client_cert_verifier(Arc::new(members))
             }
             None => builder.with_no_client_auth(),
         };
@@ -126,6 +146,11 @@ impl Files {
             .with_single_cert(chain, private)
             .map_err(|error| TlsError::new(&self.cert, error))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
+        Ok(ActiveCertificate {
+            files: Some(self),
+            config: Arc::new(config),
+            expiry,
+            recorded,
+        })
     }
 }
