@@ -184,7 +184,8 @@ pub enum Change {
         /// The job's id.
         job: JobId,
     },
-    /// Ends an attempt, by the leader.
+    /// Ends an attempt, by the leader. If it had started, its log gets a last line that says that
+    /// output may be missing.
     Expire {
         /// The job's id.
         job: JobId,
@@ -344,6 +345,10 @@ pub enum Change {
 
 /// The set of records whose keys name the workers that get no jobs.
 pub const DRAINED_WORKERS: &str = "drained_workers";
+
+/// The last chunk of an attempt that the leader ended. A full log gets it too.
+pub(crate) const EXPIRY_NOTICE: &str =
+    "\n[the log may be incomplete: the worker did not report the end of this attempt]\n";
 
 /// Returns the name under which a node claims jobs for itself.
 pub fn node_worker_name(node: u64) -> String {

@@ -8,10 +8,10 @@ use super::{
 };
 use crate::{
     bytes::Hex,
-    command::{DRAINED_WORKERS, Expiry, Report, Stream, node_worker_name},
+    command::{DRAINED_WORKERS, EXPIRY_NOTICE, Expiry, Report, Stream, node_worker_name},
     effect::{Claim, Effect},
     id::{FencingToken, JobId, UnixMillis},
-    job::{Attempt, AttemptOutcome, Job, JobState, WaitsFor},
+    job::{Attempt, AttemptOutcome, FLOW_KIND, Job, JobState, WaitsFor},
     limits::{LOG_BYTES_MAX, OWN_JOB_HEAD_START},
     query::LogChunk,
     refusal::Refusal,
@@ -226,8 +226,27 @@ impl Queue {
             Expiry::Cancel if !job.cancel_requested => return Err(Refusal::NotDue { state }),
             Expiry::Lease { .. } | Expiry::Timeout | Expiry::Cancel => {}
         }
+        if state == JobState::InProgress && job.spec.kind != FLOW_KIND {
+            self.log_expiry(seq, token, at);
+        }
         let error = Some(cause.error().to_owned());
         Ok(self.end(seq, cause.outcome(), false, error, at))
+    }
+
+    fn log_expiry(&mut self, seq: i64, token: FencingToken, at: UnixMillis) {
+        let entry = self.at(seq);
+        let Some(attempt) = entry.attempts.get_mut(&token) else {
+            return;
+        };
+        let chunks = entry.logs.entry(token).or_default();
+        chunks.push(LogChunk {
+            number: chunks.last().map_or(0, |last| last.number + 1),
+            stream: Stream::Stderr,
+            at_ms: at,
+            hex: Hex::of(EXPIRY_NOTICE.as_bytes()),
+        });
+        attempt.log_next += 1;
+        attempt.log_bytes += EXPIRY_NOTICE.len() as u64;
     }
 
     fn end(

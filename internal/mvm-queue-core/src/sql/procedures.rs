@@ -341,7 +341,10 @@ fn finish() -> Procedure {
             UPDATE requests SET (waits_for, number, detail, flag) =
                 (SELECT waits_for, failures, json_object('token', token, 'backoff', json(backoff)),
                     EXISTS (SELECT 1 FROM settling WHERE on_seq = jobs.seq) FROM jobs WHERE id = NEW.job)
-                WHERE {RECORDED} AND (state = 'pending' OR EXISTS (SELECT 1 FROM settling));",
+                WHERE {RECORDED} AND (state = 'pending' OR EXISTS (SELECT 1 FROM settling));
+            SELECT RAISE(IGNORE) WHERE NEW.cause IS NULL;
+            {expiry_notice}",
+            expiry_notice = log::expiry_notice(),
             decide = decide_held(
                 "WHEN NEW.cause = 'lease' AND job.renewals <> NEW.renewals THEN 'renewed_since'
                 WHEN NEW.cause = 'timeout' AND (job.state <> 'in_progress' OR job.timeout_ms IS NULL) THEN 'not_due'

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Changes, and how they are in the log. Bytes are empty, since commands have them in base64.
-const CALLS: [(&str, &str); 25] = [
+const CALLS: [(&str, &str); 28] = [
     (
         r#"{"change":"submit","job":"j","submitted_on":1,"spec":{"kind":"k","payload":{"x":2},"labels":["l"],"priority":3,"run_after_ms":4,"attempts_max":5,"losses_max":6,"backoff":{"base_ms":7,"max_ms":8},"timeout_ms":9,"concurrency":{"key":"c","limit":10},"dependencies":["d"],"on_dependency_failure":"run","idempotency_key":"i"},"tick":{"schedule":"s","revision":11,"tick_ms":12,"next_ms":13}}"#,
         "INSERT OR FAIL INTO call_submit VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24)",
@@ -112,6 +112,18 @@ const CALLS: [(&str, &str); 25] = [
     (
         r#"{"change":"deploy","name":"m","version":"v","hash":"h","bytes":1,"chunks":2}"#,
         "INSERT OR FAIL INTO call_deploy VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)",
+    ),
+    (
+        r#"{"change":"log_chunks","job":"j","token":1,"first":2,"chunks":[]}"#,
+        "INSERT OR FAIL INTO call_log_chunks VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)",
+    ),
+    (
+        r#"{"change":"delete","job":"j"}"#,
+        "INSERT OR FAIL INTO call_delete VALUES (?1, ?2, ?3, ?4)",
+    ),
+    (
+        r#"{"change":"set_record","set":"s","key":"k","value":"v"}"#,
+        "INSERT OR FAIL INTO call_set_record VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
     ),
 ];
 

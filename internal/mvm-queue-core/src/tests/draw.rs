@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use crate::{
     backoff::Backoff,
-    command::{Change, Command, Expiry, Report, Stream, Tick},
+    command::{Change, Command, DRAINED_WORKERS, Expiry, OutputChunk, Report, Stream, Tick},
     cron::Missed,
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{Concurrency, DependencyFailure, FLOW_KIND, Job, JobSpec, JobState},
@@ -47,10 +47,19 @@ impl Drawer {
     fn change(&mut self, draw: Draw, queue: &Queue) -> Change {
         let [what, a, b, c, d, e, ..] = draw;
         match what % 54 {
+            16 | 26 if draw[7] % 2 == 1 => self.log_chunks(draw, queue),
+            30 if draw[7] % 2 == 1 => Change::Delete {
+                job: self.job_of(a, queue, |job| job.state.is_finished()),
+            },
+            25 if draw[7] % 2 == 1 => Change::SetRecord {
+                set: [DRAINED_WORKERS, "other"][usize::from(a % 2)].into(),
+                key: format!("node{}", b % 3),
+                value: (c % 3 > 0).then(|| "\u{1F600}'\"\u{0}".repeat(usize::from(d % 3))),
+            },
             0..=7 => self.submit(draw, queue),
             8..=12 | 46 => Change::Claim {
                 node: u64::from(a % 3),
-                worker: format!("w{}", a % 3),
+                worker: format!("node{}", a % 3 + u16::from(a % 5 == 4)),
                 slots: u32::from(b % 3) + 1,
                 labels: labels(c | 4),
                 kinds: if d % 3 == 0 {
@@ -223,6 +232,21 @@ impl Drawer {
             _ => Change::Resume {
                 job: self.job_of(a, queue, |job| job.paused.is_some()),
             },
+        }
+    }
+
+    fn log_chunks(&self, draw: Draw, queue: &Queue) -> Change {
+        let [_, a, b, c, d, e, ..] = draw;
+        let (job, token) = self.held(a, b, queue);
+        let chunk = |place: u8| OutputChunk {
+            stream: [Stream::Stdout, Stream::Stderr][usize::from(e >> place & 1)],
+            bytes: vec![place; usize::from(c >> place) % 3],
+        };
+        Change::LogChunks {
+            job,
+            token,
+            first: u32::from(d % 3),
+            chunks: (0..).take(1 + usize::from(e % 5)).map(chunk).collect(),
         }
     }
 

@@ -12,7 +12,7 @@ use super::{
     draw::{Draw, Drawer},
 };
 use crate::{
-    command::Command,
+    command::{Command, DRAINED_WORKERS},
     effect::{Effect, Outcome},
     id::FencingToken,
     job::JobState,
@@ -71,6 +71,7 @@ fn visible(whole: bool, answer: impl Fn(&Query) -> Answer) -> Vec<Answer> {
     seen.push(answer(&Query::Stats));
     seen.push(answer(&Query::Schedules));
     seen.push(answer(&Query::Modules));
+    seen.extend([DRAINED_WORKERS, "other"].map(|set| answer(&Query::Records { set: set.into() })));
     seen.push(answer(&Query::Module {
         name: "m1".into(),
         version: "0".into(),
@@ -150,6 +151,8 @@ pub(super) fn consistent(database: &Database) {
             UNION ALL SELECT seq FROM jobs WHERE kind = 'flow' EXCEPT SELECT job_seq FROM executions
             UNION ALL SELECT job_seq FROM messages EXCEPT SELECT job_seq FROM executions
             UNION ALL SELECT job_seq FROM frames EXCEPT SELECT job_seq FROM executions EXCEPT SELECT job_seq FROM leftovers)"),
+        ("whose a log or an attempt is", "SELECT count(*) FROM (
+            SELECT job_seq FROM logs UNION SELECT job_seq FROM attempts EXCEPT SELECT seq FROM jobs)"),
         ("whose a chunk is", "SELECT count(*) FROM (
             SELECT hash FROM chunks EXCEPT SELECT hash FROM modules EXCEPT SELECT hash FROM strays)"),
         ("who must be told", "SELECT count(*) FROM (SELECT DISTINCT on_seq FROM dependencies JOIN jobs ON seq = on_seq

@@ -93,7 +93,7 @@ fn no_command_walks_over_the_jobs() {
     let mut seen = std::collections::BTreeSet::new();
     for what in 0..54_u16 {
         for a in 0..6 {
-            let command = drawer.command([what, a, 0, 0, 0, 0, 0, 0], &queue);
+            let command = drawer.command([what, a, 0, 0, 0, 0, 0, a], &queue);
             for statement in sql::statements(&[command]) {
                 if seen.insert(statement.sql.clone()) {
                     check(&database, &statement, 1);
@@ -101,7 +101,7 @@ fn no_command_walks_over_the_jobs() {
             }
         }
     }
-    assert_eq!(seen.len(), 26, "{seen:#?}");
+    assert_eq!(seen.len(), 29, "{seen:#?}");
 }
 
 #[test]
@@ -150,6 +150,7 @@ fn no_query_walks_over_the_jobs() {
             limit: 9,
         },
         Query::Modules,
+        Query::Records { set: "s".into() },
         Query::Module {
             name: "m".into(),
             version: "1".into(),
@@ -210,7 +211,7 @@ fn a_walk_is_noticed() {
 /// plan of a trigger when it sorts what it found.
 const SEARCHES: [&str; 7] = [
     "SEARCH first USING COVERING INDEX jobs_ready (lane=?)",
-    "SEARCH own USING COVERING INDEX jobs_ready_own (lane=? AND submitted_on=? AND priority=?)",
+    "SEARCH own USING COVERING INDEX jobs_ready_own (lane=? AND submitted_on=? AND priority=? AND seq<?)",
     "SEARCH first USING INDEX jobs_of_key (concurrency_key=? AND lane=?)",
     "SEARCH jobs USING COVERING INDEX jobs_admitted (concurrency_key=?)",
     "SEARCH jobs USING INDEX jobs_run_after (run_after_ms<?)",

@@ -1,7 +1,7 @@
 //! The procedures that add output to an attempt's log.
 
-use super::{JOB, PICKED, Procedure, decide_held, unless};
-use crate::limits::LOG_BYTES_MAX;
+use super::{IF_CHANGED, JOB, PICKED, Procedure, decide_held, unless};
+use crate::{command::EXPIRY_NOTICE, job::FLOW_KIND, limits::LOG_BYTES_MAX};
 
 /// The number of the next chunk, within a decision.
 const NEXT: &str = "(SELECT log_next FROM attempts WHERE job_seq = job.seq AND token = job.token)";
@@ -73,4 +73,22 @@ pub(super) fn log_chunks() -> Procedure {
             unless = unless("logged"),
         ),
     }
+}
+
+/// Ends the log of a started attempt with [`EXPIRY_NOTICE`]. Workflows keep output in the journal.
+///
+/// The notice follows the last stored chunk, since readers accept no gap after dropped ones.
+pub(super) fn expiry_notice() -> String {
+    let attempt = format!("job_seq = {JOB} AND token = NEW.token");
+    format!(
+        "UPDATE attempts SET log_next = log_next + 1, log_bytes = log_bytes + {length}
+            WHERE {attempt} AND started_at_ms IS NOT NULL
+                AND (SELECT kind FROM jobs WHERE id = NEW.job) <> '{FLOW_KIND}';
+        {IF_CHANGED}
+        INSERT INTO logs (job_seq, token, number, stream, at_ms, bytes)
+            SELECT job_seq, token, (SELECT coalesce(max(number) + 1, 0) FROM logs WHERE {attempt}),
+                'stderr', NEW.at, CAST('{EXPIRY_NOTICE}' AS BLOB)
+            FROM attempts WHERE {attempt};",
+        length = EXPIRY_NOTICE.len(),
+    )
 }
