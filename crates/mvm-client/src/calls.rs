@@ -17,6 +17,7 @@ use crate::{
     error::{Cause, ClientError, Problem, ServerCause},
     exchange::{Call, Reply, Tried, exchange, open},
     keys::KeyMaker,
+    leader::LeaderTracker,
     options::{Options, OptionsError, Token, Waiting},
     rotation::{Rotation, Step},
     server::ServerUrl,
@@ -28,11 +29,14 @@ use crate::{
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Speaks to a cluster. Clones share connections, and know which server answered last.
+///
+/// Changes of jobs go to the leader once the client has found it among its servers.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) http: Transport,
     pub(crate) options: Arc<Options>,
     preferred: Arc<AtomicUsize>,
+    leader: Arc<LeaderTracker>,
     keys: Arc<KeyMaker>,
     /// Whether it was told that a call waits.
     told: Arc<AtomicBool>,
@@ -65,6 +69,7 @@ impl Client {
             http: Transport::new(&options, Interface::Queue)?,
             options: Arc::new(options),
             preferred: Arc::new(AtomicUsize::new(0)),
+            leader: Arc::default(),
             keys: Arc::new(keys),
             told: Arc::new(AtomicBool::new(false)),
             asks_all: false,
@@ -88,6 +93,7 @@ impl Client {
         Self {
             options: Arc::new(options),
             preferred: Arc::new(AtomicUsize::new(0)),
+            leader: Arc::default(),
             ..self.clone()
         }
     }
@@ -239,10 +245,15 @@ impl Client {
     }
 
     async fn call(&self, call: &Call<'_>) -> Result<(usize, Reply), ClientError> {
-        self.around(call, |url, token, allowed| {
+        let asking = self.around(call, |url, token, allowed| {
             exchange(&self.http, url, token, call, allowed)
-        })
-        .await
+        });
+        let (server, reply) = asking.await?;
+        if call.prefers_leader() {
+            self.leader
+                .observe(server, reply.roles, &self.http, &self.options);
+        }
+        Ok((server, reply))
     }
 
     /// Asks for something that is read piece by piece.
@@ -263,7 +274,10 @@ impl Client {
         call: &Call<'_>,
         ask: impl Fn(&'a ServerUrl, Option<&'a Token>, Duration) -> F,
     ) -> Result<(usize, T), ClientError> {
-        let mut attempt = Attempts::new(self, self.preferred());
+        let usual = self.preferred();
+        let leader = self.leader.server().filter(|_| call.prefers_leader());
+        let mut attempt = Attempts::new(self, leader.unwrap_or(usual));
+        attempt.is_detour = leader.is_some_and(|leader| leader != usual);
         loop {
             let (server, left) = attempt.next(call.key.as_deref()).await?;
             let allowed = left.min(self.options.answer_timeout);
@@ -272,6 +286,10 @@ impl Client {
             let tried = attempt.wait(server, asked).await;
             if let Some(answer) = attempt.judge(server, tried)? {
                 return Ok((server, answer));
+            }
+            self.leader.forget(server);
+            if std::mem::take(&mut attempt.is_detour) {
+                attempt.rotation.continue_at(usual);
             }
         }
     }
@@ -285,6 +303,8 @@ pub(crate) struct Attempts {
     rotation: Rotation,
     causes: Vec<Option<Cause>>,
     may_have_applied: bool,
+    /// Whether the leader is asked in place of the usual server, which may accept other tokens.
+    is_detour: bool,
 }
 
 impl Attempts {
@@ -297,6 +317,7 @@ impl Attempts {
             rotation: Rotation::new(servers, first, client.options.deadline),
             causes: std::iter::repeat_with(|| None).take(servers).collect(),
             may_have_applied: false,
+            is_detour: false,
         }
     }
 
@@ -421,7 +442,9 @@ impl Attempts {
     }
 
     fn tries_others(&self, server: usize, problem: &Problem) -> bool {
-        self.client.asks_all && problem.is_of_one_node() && self.rotation.has_others(server)
+        (self.client.asks_all || self.is_detour)
+            && problem.is_of_one_node()
+            && self.rotation.has_others(server)
     }
 
     /// What each server did last.

@@ -9,6 +9,7 @@ use reqwest::{
 
 use crate::{
     error::{Cause, Problem},
+    leader::Roles,
     options::Token,
     server::ServerUrl,
     transport::Transport,
@@ -50,6 +51,12 @@ impl<'a> Call<'a> {
             bytes_max: ANSWER_BYTES_MAX,
             last_event: None,
         }
+    }
+
+    /// Returns whether this is a change of jobs or a worker's contact, which need the leader.
+    pub(crate) fn prefers_leader(&self) -> bool {
+        self.method != Method::GET
+            && matches!(self.segments[..], [_, _, "jobs" | "claims" | "workers", ..])
     }
 
     /// Changes something, once for each `key`.
@@ -94,6 +101,7 @@ impl<T> Tried<T> {
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: StatusCode,
+    pub(crate) roles: Roles,
     pub(crate) body: Vec<u8>,
 }
 
@@ -108,9 +116,13 @@ pub(crate) async fn exchange(
     let whole = async {
         match open(http, server, token, call).await {
             Tried::Answered(response) => {
-                let status = response.status();
+                let (status, roles) = (response.status(), Roles::of(response.headers()));
                 match body(response, call.bytes_max).await {
-                    Ok(Some(body)) => Tried::Answered(Reply { status, body }),
+                    Ok(Some(body)) => Tried::Answered(Reply {
+                        status,
+                        roles,
+                        body,
+                    }),
                     Ok(None) => Tried::Violation(format!(
                         "its response has more than {} bytes",
                         call.bytes_max

@@ -32,6 +32,7 @@ mod exchange;
 mod follow;
 mod jobs;
 mod keys;
+mod leader;
 mod list;
 mod local;
 mod options;

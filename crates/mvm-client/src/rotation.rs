@@ -85,6 +85,11 @@ impl Rotation {
         self.next = (server + 1) % self.servers.len();
     }
 
+    /// Continues the round at this server.
+    pub(crate) const fn continue_at(&mut self, server: usize) {
+        self.next = server;
+    }
+
     /// Whether a server besides this one may still be asked.
     pub(crate) fn has_others(&self, server: usize) -> bool {
         let mut servers = self.servers.iter().enumerate();

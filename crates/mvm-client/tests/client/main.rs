@@ -6,4 +6,5 @@
 mod certificates;
 mod failover;
 mod follow;
+mod leader;
 mod support;
