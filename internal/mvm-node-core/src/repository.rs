@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use glob::Pattern;
@@ -14,6 +15,10 @@ use mvm_text::quoted;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
+/// Git's commit id for a ref that does not exist.
+pub(crate) const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
+pub(crate) const BRANCH_BYTES_MAX: usize = 1024;
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 const JOBS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 100;
 
@@ -32,6 +37,7 @@ pub(crate) enum Forge {
 pub(crate) struct Push {
     /// As configured; never a URL from the webhook.
     pub(crate) repository: RepositoryUrl,
+    /// [`NO_COMMIT`] if the branch was deleted, or the pull request closed.
     pub(crate) revision: String,
     /// The commit that it replaces, if the forge reports that.
     pub(crate) before: Option<String>,
@@ -49,6 +55,8 @@ pub struct RepositorySettings {
     url: RepositoryUrl,
     forge: Forge,
     forge_url: Option<RepositoryUrl>,
+    api_url: Option<RepositoryUrl>,
+    poll_interval: Option<String>,
     webhook_secret_file: PathBuf,
     token_file: PathBuf,
     #[serde(default, rename = "job")]
@@ -62,6 +70,10 @@ pub struct Repository {
     pub(crate) forge: Forge,
     /// The forge's home page, without a final slash.
     pub(crate) forge_url: String,
+    /// The root of the forge's API, without a final slash.
+    api_url: String,
+    /// Zero if the forge is not polled.
+    pub(crate) poll_interval: Duration,
     /// `OWNER/NAME`, with subgroups on GitLab.
     pub(crate) path: String,
     /// The cluster's pages, without a final slash.
@@ -93,6 +105,7 @@ pub(crate) struct JobSettings {
     size: Option<String>,
     #[serde(default)]
     labels: BTreeSet<String>,
+    fork_labels: Option<BTreeSet<String>>,
     time_limit: Option<String>,
     attempts_max: Option<u32>,
     losses_max: Option<u32>,
@@ -150,7 +163,19 @@ impl Repository {
         let path = path.ok_or("the url must be http(s)://HOST/OWNER/NAME; set forge_url if the forge's own URL has a path")?;
         secret("webhook_secret_file", &settings.webhook_secret_file)?;
         secret("token_file", &settings.token_file)?;
+        let api_url = match &settings.api_url {
+            Some(url) if is_http(url.url()) => url.identity().to_owned(),
+            Some(_) => return Err("api_url must be http(s)://HOST[/PATH]".into()),
+            None => default_api_url(settings.forge, &forge_url),
+        };
+        let poll_interval = settings
+            .poll_interval
+            .as_deref()
+            .map_or(Ok(POLL_INTERVAL), mvm_text::duration::parse)
+            .map_err(|error| format!("poll_interval: {error}"))?;
         let repository = Self {
+            api_url,
+            poll_interval,
             path: path.to_owned(),
             public_url: public_url.trim_end_matches('/').to_owned(),
             forge_url,
@@ -192,7 +217,13 @@ impl Repository {
                     of_job(format!("branch pattern {}: {}", quoted(pattern), error.msg))
                 })?;
             }
-            job.spec(&self.example_push()).map_err(of_job)?;
+            for fork in [false, true] {
+                let push = Push {
+                    fork,
+                    ..self.example_push()
+                };
+                job.spec(&push).map_err(of_job)?;
+            }
         }
         Ok(())
     }
@@ -200,7 +231,7 @@ impl Repository {
     fn example_push(&self) -> Push {
         Push {
             repository: self.url.clone(),
-            revision: "0".repeat(40),
+            revision: NO_COMMIT.into(),
             before: None,
             updated_ms: None,
             branch: "main".into(),
@@ -253,6 +284,22 @@ impl Repository {
         }
     }
 
+    /// Returns the repository's address in the forge's API.
+    pub(crate) fn project_url(&self) -> String {
+        let Self { api_url, path, .. } = self;
+        match self.forge {
+            Forge::GitHub | Forge::Gitea => format!("{api_url}/repos/{path}"),
+            Forge::GitLab => format!("{api_url}/projects/{}", path.replace('/', "%2F")),
+        }
+    }
+
+    /// Returns the labels of each job, for branches and for forks.
+    pub(crate) fn label_sets(&self) -> impl Iterator<Item = BTreeSet<String>> {
+        self.jobs
+            .iter()
+            .flat_map(|job| [false, true].map(|fork| job.labels(fork)))
+    }
+
     pub(crate) fn jobs_for(&self, push: &Push) -> impl Iterator<Item = &JobSettings> {
         self.jobs.iter().filter(move |job| job.runs_for(push))
     }
@@ -273,11 +320,29 @@ impl JobSettings {
         }
     }
 
+    fn labels(&self, fork: bool) -> BTreeSet<String> {
+        let labels = self
+            .fork_labels
+            .as_ref()
+            .filter(|_| fork)
+            .unwrap_or(&self.labels);
+        let size = self.size.as_deref().and_then(size_label);
+        labels.iter().cloned().chain(size).collect()
+    }
+
     /// Returns the job for a push, with the current content of its secrets.
     pub(crate) fn spec(&self, push: &Push) -> Result<JobSpec, String> {
         let secrets = self.secrets.iter().filter(|_| !push.fork);
         let secrets = secrets
             .map(|(name, file)| Ok((name.clone(), secret(&format!("secrets.{name}"), file)?)));
+        self.spec_with(push, secrets.collect::<Result<_, String>>()?)
+    }
+
+    pub(crate) fn spec_with(
+        &self,
+        push: &Push,
+        secret_environment: BTreeMap<String, String>,
+    ) -> Result<JobSpec, String> {
         let job = MachineJob {
             name: Some(self.name.clone()),
             image: self.image.clone(),
@@ -292,18 +357,13 @@ impl JobSettings {
             fork: push.fork,
             network: self.network,
             environment: self.environment.clone(),
-            secret_environment: secrets.collect::<Result<_, String>>()?,
+            secret_environment,
             caches: self.caches.clone(),
             artifacts: self.artifacts.clone(),
         };
         job.validate()?;
         let mut spec = job.spec();
-        spec.labels = self
-            .labels
-            .iter()
-            .cloned()
-            .chain(self.size.as_deref().and_then(size_label))
-            .collect();
+        spec.labels = self.labels(push.fork);
         spec.attempts_max = self.attempts_max.unwrap_or(spec.attempts_max);
         spec.losses_max = self.losses_max.unwrap_or(spec.losses_max);
         if let Some(limit) = &self.time_limit {
@@ -320,6 +380,22 @@ impl JobSettings {
 /// written.
 pub(crate) fn secret(key: &str, file: &Path) -> Result<String, String> {
     read_secret(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
+}
+
+/// Returns whether a text is a SHA-1 commit id.
+pub(crate) fn is_commit(text: &str) -> bool {
+    text.len() == NO_COMMIT.len() && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+fn default_api_url(forge: Forge, forge_url: &str) -> String {
+    match forge {
+        Forge::GitHub if forge_url == "https://github.com" || forge_url.ends_with(".ghe.com") => {
+            forge_url.replacen("://", "://api.", 1)
+        }
+        Forge::GitHub => format!("{forge_url}/api/v3"),
+        Forge::Gitea => format!("{forge_url}/api/v1"),
+        Forge::GitLab => format!("{forge_url}/api/v4"),
+    }
 }
 
 fn is_http(url: &Url) -> bool {

@@ -153,6 +153,7 @@ async fn run(
     let repositories = Live::new(Arc::clone(&config.repositories));
     let members = config.members.iter();
     let flow_limits = flow::limits(config.flow_limits.as_deref())?;
+    let forges = Arc::default();
     let host = Host {
         control: Arc::clone(&control),
         outputs,
@@ -162,6 +163,7 @@ async fn run(
             peers: Some(Arc::clone(&store.peers)),
         },
         repositories: repositories.clone(),
+        forges: Arc::clone(&forges),
         addresses: members.map(|member| (member.id, member.http())).collect(),
         speaks_tls: access.server.is_some(),
         flow_limits: flow_limits.clone(),
@@ -249,7 +251,9 @@ async fn run(
         config.node_id,
         config.lease,
         repositories.clone(),
+        forges,
     ));
+    keeper.spawn(Arc::clone(&app).monitor_forges());
     let reloadable = Reloadable {
         access,
         worker: node_worker,

@@ -1,67 +1,212 @@
 //! Turns a push into jobs, and cancels those that it supersedes.
 
-use mvm_queue_core::{Concurrency, Filter, Job, JobId, JobState, UnixMillis};
+use std::collections::BTreeMap;
+
+use mvm_queue_core::{Concurrency, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
     Jobs, TASK_KIND, Task,
+    heads::{self, Head},
     history::History,
     refs,
-    task::{Check, key},
+    task::{Check, NOT_STARTED, key},
 };
 use crate::{
-    repository::{Push, Repository},
+    repository::{JobSettings, NO_COMMIT, Push, Repository},
     store::Store,
 };
 
 /// Longer than a task is retried.
 const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
 
-/// Returns the push's jobs. `task` is the job that does this.
+/// Performs a [`Task::Dispatch`] or [`Task::Reconcile`], and returns the push's jobs.
 pub(super) async fn dispatch<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    id: &JobId,
+    task: &Task,
+) -> Result<Vec<JobId>, String> {
+    let (push, is_reconcile) = (task.push(), matches!(task, Task::Reconcile(_)));
+    let history = history(jobs, id, push).await?;
+    let head = match head(jobs, repository, push, &history).await {
+        // Otherwise the push is unconfirmed, late or a reset, and must wait for the answer.
+        Err(problem) if !is_reconcile && !history.has_left(&push.revision) => {
+            tracing::warn!("{problem}");
+            None
+        }
+        asked => Some(asked?),
+    };
+    let is_head = |commit: &str| head.as_deref() == Some(commit);
+    if is_reconcile && !is_head(&push.revision) {
+        return Ok(Vec::new());
+    }
+    let recorded = match push.fork {
+        true => None,
+        false => heads::read(jobs, repository)
+            .await?
+            .branches
+            .remove(&push.branch),
+    };
+    // A forge's list may lag one push behind its webhooks.
+    let head_has_jobs = head != push.before
+        && recorded
+            .as_ref()
+            .is_some_and(|it| it.task.is_some() && is_head(&it.commit));
+    // If the head's own webhook is missing, the last commit that we know of is still tested.
+    let is_known = push.fork || is_head(&push.revision) || head_has_jobs;
+    let is_replaced = |commit: &str| !is_head(commit) && (is_known || history.has_left(commit));
+    cancel_replaced(jobs, push, is_replaced).await?;
+    if push.revision == NO_COMMIT || is_replaced(&push.revision) {
+        if recorded.is_some_and(|it| is_replaced(&it.commit)) {
+            jobs.apply(vec![heads::change(repository, &push.branch, None)])
+                .await?;
+        }
+        // An earlier attempt may have submitted them.
+        let checks = submitted(jobs, repository, id, push).await?;
+        return submit_reports(jobs, id, checks).await;
+    }
+    let checks = match assign(jobs, repository, id, task, recorded).await? {
+        None => Vec::new(),
+        Some(owner) if owner != *id => submitted(jobs, repository, &owner, push).await?,
+        Some(_) => {
+            let mut checks = Vec::new();
+            for job in Vec::from_iter(repository.jobs_for(push)) {
+                checks.push(check(push, job, submit_job(jobs, id, push, job).await?));
+            }
+            checks
+        }
+    };
+    submit_reports(jobs, id, checks).await
+}
+
+/// Returns the task that submits the commit's jobs, and records it. Returns nothing for a commit
+/// whose jobs are older than its record.
+async fn assign<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    id: &JobId,
+    task: &Task,
+    recorded: Option<Head>,
+) -> Result<Option<JobId>, String> {
+    let (push, early) = (task.push(), matches!(task, Task::Reconcile(_)));
+    if push.fork {
+        return Ok(Some(id.clone()));
+    }
+    let owner = match recorded.filter(|head| head.task.is_some()) {
+        Some(head) if head.commit == push.revision && (early || head.early) => return Ok(head.task),
+        None if early && is_tested(jobs, push).await? => None,
+        _ => Some(id.clone()),
+    };
+    let head = Head {
+        branch: push.branch.clone(),
+        commit: push.revision.clone(),
+        task: owner,
+        early,
+    };
+    match jobs
+        .propose(heads::change(repository, &push.branch, Some(&head)))
+        .await?
+    {
+        // Without the record, each poll would start the jobs again. A webhook needs none.
+        Err(refusal) if early => Err(refusal.to_string()),
+        _ => Ok(head.task),
+    }
+}
+
+/// Returns whether the branch's latest job is for this commit, and was not cancelled.
+async fn is_tested<S: Store>(jobs: &Jobs<'_, S>, push: &Push) -> Result<bool, String> {
+    let branch_key = branch_key(push);
+    let tests_it = |job: Job| {
+        Some(
+            commit_of(&job, &branch_key)? == push.revision
+                && job.state != JobState::Cancelled
+                && !job.cancel_requested,
+        )
+    };
+    Ok(jobs.recent(Filter::default(), tests_it).await?.first() == Some(&true))
+}
+
+/// Submits a job once. If its secrets are unusable, it is cancelled at once, with the reason.
+async fn submit_job<S: Store>(
+    jobs: &Jobs<'_, S>,
+    task: &JobId,
+    push: &Push,
+    job: &JobSettings,
+) -> Result<JobId, String> {
+    if let Some(known) = jobs.of_key(job_key(task, push, job)).await? {
+        return Ok(known.id);
+    }
+    let with_keys = |spec: JobSpec| JobSpec {
+        idempotency_key: Some(job_key(task, push, job)),
+        // A cancelled job takes a while to stop, and two deployments must not overlap.
+        concurrency: Some(Concurrency {
+            key: key(&[&branch_key(push), &job.name]),
+            limit: 1,
+        }),
+        ..spec
+    };
+    match job.spec(push) {
+        Ok(spec) => Ok(jobs.submit(with_keys(spec)).await?.0),
+        Err(problem) => {
+            tracing::warn!(repository = %push.repository, name = job.name, problem, "could not start a job");
+            let spec = with_keys(job.spec_with(push, BTreeMap::new())?);
+            jobs.submit_cancelled(spec, format!("{NOT_STARTED}{problem}"))
+                .await
+        }
+    }
+}
+
+/// Returns the checks of a task's jobs, if it has submitted all of them.
+async fn submitted<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     task: &JobId,
     push: &Push,
-) -> Result<Vec<JobId>, String> {
-    let history = history(jobs, task, push).await?;
-    let head = head(repository, push, &history).await?;
-    // If the head's own webhook is missing, the last commit that we know of is still tested.
-    let is_known = push.fork || head.as_ref() == Some(&push.revision);
-    let is_replaced =
-        |commit: &str| head.as_deref() != Some(commit) && (is_known || history.has_left(commit));
-    cancel_replaced(jobs, push, is_replaced).await?;
-    // With only some of its statuses, a commit would look green. So all secrets are read before any job is submitted, all jobs are
-    // submitted before any report, and the reports wait for the end of this task.
-    let specs = repository
-        .jobs_for(push)
-        .map(|job| Ok((job.name.clone(), job.spec(push)?)));
-    let specs: Vec<_> = specs.collect::<Result<_, String>>()?;
+) -> Result<Vec<Check>, String> {
     let mut checks = Vec::new();
-    for (name, mut spec) in specs {
-        let job_key = format!("{}:{}", branch_key(push), key(&[&task.0, &name]));
-        spec.idempotency_key = Some(job_key.clone());
-        // A cancelled job takes a while to stop, and two deployments must not overlap.
-        spec.concurrency = Some(Concurrency {
-            key: key(&[&branch_key(push), &name]),
-            limit: 1,
-        });
-        // An earlier attempt may have submitted it with another secret, and then the queue would refuse the key.
-        let job = match jobs.of_key(job_key).await? {
-            Some(job) => job.id,
-            None if is_replaced(&push.revision) => return Ok(Vec::new()),
-            None => jobs.submit(spec).await?.0,
-        };
-        checks.push(Check {
-            push: push.clone(),
-            name,
-            job,
-        });
+    for job in Vec::from_iter(repository.jobs_for(push)) {
+        match jobs.of_key(job_key(task, push, job)).await? {
+            Some(known) => checks.push(check(push, job, known.id)),
+            None => return Ok(Vec::new()),
+        }
     }
-    for check in &checks {
-        jobs.submit(Task::Report(check.clone()).spec_after(&check.job.0, task))
+    Ok(checks)
+}
+
+/// Submits the first report of each job, to run after this task. Returns the jobs.
+async fn submit_reports<S: Store>(
+    jobs: &Jobs<'_, S>,
+    task: &JobId,
+    checks: Vec<Check>,
+) -> Result<Vec<JobId>, String> {
+    let all = Vec::from_iter(checks.iter().map(|check| check.job.clone()));
+    for (mut check, job) in checks.into_iter().zip(&all) {
+        if all.len() > 1 {
+            check.siblings.clone_from(&all);
+        }
+        jobs.submit(Task::Report(check).spec_after(&job.0, vec![task.clone()]))
             .await?;
     }
-    Ok(checks.into_iter().map(|check| check.job).collect())
+    Ok(all)
+}
+
+fn check(push: &Push, settings: &JobSettings, job: JobId) -> Check {
+    Check {
+        push: push.clone(),
+        name: settings.name.clone(),
+        job,
+        siblings: Vec::new(),
+    }
+}
+
+fn job_key(task: &JobId, push: &Push, job: &JobSettings) -> String {
+    format!("{}:{}", branch_key(push), key(&[&task.0, &job.name]))
+}
+
+/// Returns a job's commit, if a push to this branch has started it.
+fn commit_of<'a>(job: &'a Job, branch_key: &str) -> Option<&'a str> {
+    let is_ours = job.spec.idempotency_key.as_ref()?.starts_with(branch_key);
+    job.spec.payload["revision"].as_str().filter(|_| is_ours)
 }
 
 /// The keys of a branch's jobs begin with this, which tells them from jobs that were submitted by hand.
@@ -73,27 +218,25 @@ fn branch_key(push: &Push) -> String {
     ])
 }
 
-/// Returns the branch's current commit, if that can be known.
-async fn head(
+/// Returns the branch's current commit, or [`NO_COMMIT`].
+async fn head<S: Store>(
+    jobs: &Jobs<'_, S>,
     repository: &Repository,
     push: &Push,
     history: &History,
-) -> Result<Option<String>, String> {
+) -> Result<String, String> {
     if push.fork {
-        return Ok(Some(
-            history
-                .head_of_pull_request()
-                .unwrap_or(&push.revision)
-                .to_owned(),
-        ));
+        return Ok(history
+            .head_of_pull_request()
+            .unwrap_or(&push.revision)
+            .to_owned());
     }
-    match refs::head(repository, &push.branch).await {
-        // Otherwise the push is either late or a reset, and must wait for the answer.
-        Err(problem) if !history.has_left(&push.revision) => {
-            tracing::warn!("{problem}");
-            Ok(None)
-        }
-        asked => asked,
+    match refs::branches(jobs, repository).await {
+        Ok(mut all) => Ok(all.remove(&push.branch).unwrap_or_else(|| NO_COMMIT.into())),
+        Err(error) => Err(format!(
+            "could not list the branches of {}: {error}",
+            repository.url
+        )),
     }
 }
 
@@ -103,8 +246,10 @@ async fn history<S: Store>(
     push: &Push,
 ) -> Result<History, String> {
     let of_branch = |job: Job| match Task::of(&job.spec)? {
-        Task::Dispatch(other) if branch_key(&other) == branch_key(push) => Some(other),
-        Task::Dispatch(_) | Task::Report(_) => None,
+        Task::Dispatch(other) | Task::Reconcile(other) => {
+            (branch_key(&other) == branch_key(push)).then_some(other)
+        }
+        Task::Report(_) | Task::Progress(_) => None,
     };
     let filter = Filter {
         label: Some(TASK_KIND.to_owned()),
@@ -125,9 +270,11 @@ async fn cancel_replaced<S: Store>(
     is_replaced: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
     let branch_key = branch_key(push);
-    let replaced = |job: Job| {
-        let is_ours = job.spec.idempotency_key?.starts_with(&branch_key);
-        (is_ours && is_replaced(job.spec.payload["revision"].as_str()?)).then_some(job.id)
+    let replaced = |job: Job| is_replaced(commit_of(&job, &branch_key)?).then_some(job.id);
+    let reason = match (push.revision == NO_COMMIT, push.fork) {
+        (true, true) => "the pull request was closed",
+        (true, false) => "the branch was deleted",
+        (false, _) => "superseded by a newer push",
     };
     // In the order in which a job passes through them.
     for state in [JobState::Pending, JobState::Claimed, JobState::InProgress] {
@@ -136,8 +283,7 @@ async fn cancel_replaced<S: Store>(
             ..Filter::default()
         };
         for job in jobs.recent(filter, replaced).await? {
-            jobs.cancel(job, "superseded by a newer push".to_owned())
-                .await?;
+            jobs.cancel(job, reason.to_owned()).await?;
         }
     }
     Ok(())

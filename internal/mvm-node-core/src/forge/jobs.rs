@@ -1,10 +1,17 @@
 //! The operations of the queue that tasks need. An error is a sentence for the task's attempt,
 //! which is then retried.
 
+use std::{collections::BTreeMap, sync::atomic::Ordering};
+
 use mvm_queue_core::{
-    Answer, Change, Command, Effect, Filter, Job, JobId, JobSpec, Order, PAGE_MAX, Query, RequestId,
+    Answer, Change, Command, Effect, Filter, Job, JobId, JobSpec, Order, PAGE_MAX, Query, Refusal,
+    RequestId,
 };
 
+use super::{
+    Forges, Task,
+    task::{Check, key, successor_cause},
+};
 use crate::{
     consensus::{Barrier, Proposal, Reading},
     id::{self, IdMaker},
@@ -20,22 +27,131 @@ pub(crate) struct Jobs<'a, S> {
     pub(crate) store: &'a S,
     pub(crate) ids: &'a IdMaker,
     pub(crate) node: u64,
+    pub(crate) forges: &'a Forges,
 }
 
 impl<S: Store> Jobs<'_, S> {
     /// Returns the job's id, and whether its key had a job already.
     pub(crate) async fn submit(&self, spec: JobSpec) -> Result<(JobId, bool), String> {
-        let change = Change::Submit {
-            job: self.ids.job(id::now()),
+        let key = spec.idempotency_key.clone().unwrap_or_default();
+        match self
+            .propose(self.submission(self.ids.job(id::now()), spec))
+            .await?
+        {
+            Ok(Effect::Submitted { job, existing, .. }) => Ok((job, existing)),
+            Ok(_) => Err(UNEXPECTED.into()),
+            // An earlier attempt had another time, configuration or version.
+            Err(Refusal::KeyReused) => Ok((self.of_key(key).await?.ok_or(UNEXPECTED)?.id, true)),
+            Err(refusal) => Err(refusal.to_string()),
+        }
+    }
+
+    /// Submits and cancels a job in one write, so that it can be shown but never runs.
+    pub(super) async fn submit_cancelled(
+        &self,
+        spec: JobSpec,
+        reason: String,
+    ) -> Result<JobId, String> {
+        let job = self.ids.job(id::now());
+        let cancel = Change::Cancel {
+            job: job.clone(),
+            reason: Some(reason),
+        };
+        self.apply(vec![self.submission(job.clone(), spec), cancel])
+            .await?;
+        Ok(job)
+    }
+
+    fn submission(&self, job: JobId, spec: JobSpec) -> Change {
+        Change::Submit {
+            job,
             submitted_on: self.node,
             spec: Box::new(spec),
             tick: None,
-        };
-        match self.propose(change).await? {
-            Ok(Effect::Submitted { job, existing, .. }) => Ok((job, existing)),
-            Ok(_) => Err(UNEXPECTED.into()),
-            Err(refusal) => Err(refusal.to_string()),
         }
+    }
+
+    /// Follows the task of a cause and its successors until one `is_done`. Otherwise returns the
+    /// one that is under way, which it submits if necessary.
+    pub(super) async fn ensure(
+        &self,
+        task: &Task,
+        mut cause: String,
+        is_done: fn(&Job) -> bool,
+    ) -> Result<Option<JobId>, String> {
+        loop {
+            match self.of_key(key(&[&cause])).await? {
+                Some(job) if is_done(&job) => return Ok(None),
+                Some(job) if job.state.is_finished() => cause = successor_cause(&job.id),
+                Some(job) => return Ok(Some(job.id)),
+                None => return Ok(Some(self.submit(task.spec(&cause)).await?.0)),
+            }
+        }
+    }
+
+    /// Returns the check of a push's job, from its first report.
+    pub(super) async fn check_of(&self, job: &JobId) -> Result<Option<Check>, String> {
+        let first = self.of_key(key(&[&job.0])).await?;
+        Ok(first.and_then(|first| Task::of(&first.spec)?.into_check()))
+    }
+
+    /// Returns whether the job's last attempt ended before its command began.
+    pub(super) async fn ended_unstarted(&self, job: &JobId) -> Result<bool, String> {
+        match self.read(Query::Attempts { job: job.clone() }).await? {
+            Answer::Attempts { attempts } => Ok(attempts
+                .last()
+                .is_some_and(|last| last.started_at_ms.is_none())),
+            _ => Err(UNEXPECTED.into()),
+        }
+    }
+
+    pub(super) async fn records(&self, set: &str) -> Result<BTreeMap<String, String>, String> {
+        match self.read(Query::Records { set: set.into() }).await? {
+            Answer::Records { records } => Ok(records),
+            _ => Err(UNEXPECTED.into()),
+        }
+    }
+
+    pub(super) async fn set_record(
+        &self,
+        set: &str,
+        key: String,
+        value: Option<String>,
+    ) -> Result<(), String> {
+        let set = set.to_owned();
+        self.apply(vec![Change::SetRecord { set, key, value }])
+            .await
+    }
+
+    /// Returns whether every member supports records, and so knows all kinds of [`Task`].
+    pub(crate) async fn is_upgraded(&self) -> Result<bool, String> {
+        let is_upgraded = &self.forges.is_upgraded;
+        if !is_upgraded.load(Ordering::Relaxed) {
+            let no_change = Change::SetRecord {
+                set: "forge".into(),
+                key: "unused".into(),
+                value: None,
+            };
+            is_upgraded.fetch_or(self.propose(no_change).await?.is_ok(), Ordering::Relaxed);
+        }
+        Ok(is_upgraded.load(Ordering::Relaxed))
+    }
+
+    pub(super) async fn leads(&self) -> bool {
+        self.store
+            .glance()
+            .await
+            .raft
+            .is_some_and(|raft| raft.leads)
+    }
+
+    /// Applies changes in one write. A refusal is an error.
+    pub(super) async fn apply(&self, changes: Vec<Change>) -> Result<(), String> {
+        let refusal = match self.propose(Change::All { changes }).await? {
+            Ok(Effect::All { outcomes }) => outcomes.into_iter().find_map(Result::err),
+            outcome => outcome.err(),
+        };
+        refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))
     }
 
     /// Cancels a job, unless it has ended.
@@ -101,10 +217,7 @@ impl<S: Store> Jobs<'_, S> {
         }
     }
 
-    async fn propose(
-        &self,
-        change: Change,
-    ) -> Result<Result<Effect, mvm_queue_core::Refusal>, String> {
+    pub(super) async fn propose(&self, change: Change) -> Result<Result<Effect, Refusal>, String> {
         let command = Command {
             request: RequestId(self.ids.request(id::now())),
             at: id::now(),

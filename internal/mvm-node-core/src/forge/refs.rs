@@ -1,60 +1,97 @@
-//! Asks a forge for the head of a branch, with Git's HTTP protocol, which all forges share.
+//! Asks a forge for the heads of branches, with Git's HTTP protocol, which all forges share.
 
-use super::http;
-use crate::repository::{Repository, secret};
+use std::collections::BTreeMap;
 
-/// The list has every ref of the repository, with the branches near its start.
+use super::{
+    Jobs,
+    http::{self, RequestError},
+    rate_limit::Traffic,
+};
+use crate::{
+    repository::{BRANCH_BYTES_MAX, NO_COMMIT, Repository, is_commit},
+    store::Store,
+};
+
 const LIST_BYTES_MAX: usize = 16 << 20;
-const COMMIT_DIGITS: usize = 40;
+/// A longer list is read only to the end of its branches: it may have a ref for each pull request.
+const READ_WHOLE_BYTES_MAX: usize = 256 << 10;
 const LIST_START: &[u8] = b"001e# service=git-upload-pack";
+const BRANCH_PREFIX: &str = "refs/heads/";
 
-/// Returns nothing if the branch is gone.
-pub(super) async fn head(repository: &Repository, branch: &str) -> Result<Option<String>, String> {
-    let failed =
-        |cause: &str| format!("could not list the branches of {}: {cause}", repository.url);
-    let list = list(repository).await.map_err(|cause| failed(&cause))?;
-    // A line is `LENGTH COMMIT NAME`, without the first space. The first one continues after a NUL.
-    let name = format!(" refs/heads/{branch}");
-    let commit = |line: &str| {
-        let start = line.strip_suffix(&name)?;
-        start
-            .get(start.len().checked_sub(COMMIT_DIGITS)?..)
-            .map(str::to_owned)
-    };
-    match String::from_utf8_lossy(&list)
-        .split(['\n', '\0'])
-        .find_map(commit)
-    {
-        None if !list.ends_with(b"\n0000") => {
-            Err(failed("the list is incomplete, or exceeds 16 MiB"))
-        }
-        found => Ok(found),
-    }
-}
-
-async fn list(repository: &Repository) -> Result<Vec<u8>, String> {
-    let failed = |error| http::describe(&error);
-    let token = secret("token_file", &repository.token_file)?;
+/// Returns the commit of each branch.
+pub(super) async fn branches<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+) -> Result<BTreeMap<String, String>, RequestError> {
     let url = format!(
         "{}/{}.git/info/refs?service=git-upload-pack",
         repository.forge_url, repository.path
     );
-    let request = http::client()
-        .map_err(failed)?
-        .get(url)
-        .basic_auth("x-access-token", Some(token.trim()));
-    let mut response = request.send().await.map_err(failed)?;
-    let mut list = Vec::new();
-    while list.len() < LIST_BYTES_MAX
-        && let Some(chunk) = response.chunk().await.map_err(failed)?
-    {
-        list.extend(chunk);
+    let mut response = http::send(jobs, repository, Traffic::Git, |client| client.get(url)).await?;
+    let list = http::read_until(&mut response, |list| {
+        list.len() >= LIST_BYTES_MAX || is_past_branches(list)
+    });
+    Ok(parse(&list.await?)?)
+}
+
+fn parse(list: &[u8]) -> Result<BTreeMap<String, String>, String> {
+    if !list.starts_with(LIST_START) {
+        return Err("the forge answered without a list".into());
     }
-    match list.starts_with(LIST_START) {
-        true => Ok(list),
-        false => Err(format!(
-            "the forge answered {}, without a list",
-            response.status()
-        )),
+    let is_whole = list.ends_with(b"\n0000") || &list[LIST_START.len()..] == b"\n00000000";
+    if !is_whole && !is_past_branches(list) {
+        return Err("the list is incomplete, or exceeds 16 MiB".into());
+    }
+    let branch = |line| {
+        let (commit, name) = parse_line(line)?;
+        let name = name.strip_prefix(BRANCH_PREFIX)?;
+        (commit != NO_COMMIT && name.len() <= BRANCH_BYTES_MAX)
+            .then(|| (name.to_owned(), commit.to_owned()))
+    };
+    Ok(list
+        .split(|byte| *byte == b'\n')
+        .filter_map(branch)
+        .collect())
+}
+
+/// Git sorts refs by name.
+fn is_past_branches(list: &[u8]) -> bool {
+    let last = list
+        .rsplit(|byte| *byte == b'\n')
+        .nth(1)
+        .and_then(parse_line);
+    list.len() > READ_WHOLE_BYTES_MAX
+        && last.is_some_and(|(_, name)| name > BRANCH_PREFIX && !name.starts_with(BRANCH_PREFIX))
+}
+
+/// A line is `LENGTH COMMIT NAME`, without the first space. The first one follows `0000`, and
+/// continues after a NUL.
+fn parse_line(line: &[u8]) -> Option<(&str, &str)> {
+    let line = str::from_utf8(line.strip_prefix(b"0000").unwrap_or(line)).ok()?;
+    let parts = line.get(4..)?.split('\0').next()?.split_once(' ');
+    parts.filter(|(commit, _)| is_commit(commit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_counts_only_if_it_has_all_branches() {
+        let line = |name: &str| format!("{:04x}{} {name}\n", 46 + name.len(), "a".repeat(40));
+        let names = |rest: &str| {
+            let list = format!("001e# service=git-upload-pack\n0000{rest}");
+            parse(list.as_bytes())
+                .ok()
+                .map(|all| mvm_text::listed(all.keys()))
+        };
+        let two = line("refs/heads/a\0thin-pack") + &line("refs/heads/ü");
+        assert_eq!(names(&format!("{two}0000")).unwrap(), "a, ü");
+        assert_eq!(names("0000").unwrap(), "none");
+        assert_eq!(names(&two.repeat(5_000)), None);
+        assert_eq!(
+            names(&(two + &line("refs/pull/1/head").repeat(5_000))).unwrap(),
+            "a, ü"
+        );
     }
 }

@@ -1,10 +1,14 @@
 //! Keeps a commit's status in step with its job. A report posts the state that the job has now, so a late one is never out of date.
 
 use mvm_queue_core::{Filter, Job, JobId, JobSpec, JobState, UnixMillis};
+use mvm_text::listed;
+use serde_json::{Value, json};
 
 use super::{
-    Jobs, TASK_KIND, Task, status,
-    task::{Check, key},
+    Jobs, TASK_KIND, Task,
+    http::RequestError,
+    status::{self, Status},
+    task::{Check, NOT_STARTED, key, no_host_cause, successor_cause},
 };
 use crate::{
     id,
@@ -12,30 +16,133 @@ use crate::{
     store::{GIVE_UP_AFTER, Store},
 };
 
-/// Posts a job's state, and arranges another report for its end. `task` is the job that does this.
+/// Performs a [`Task::Report`] or [`Task::Progress`]. The result is null unless a rate limit has
+/// left the post to a successor.
 pub(super) async fn report<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
-    task: &JobId,
+    id: &JobId,
+    task: &Task,
     check: &Check,
-) -> Result<(), String> {
-    let Some(job) = jobs.get(&check.job).await? else {
-        tracing::warn!(
-            job = check.job.0,
-            "a job was removed before its status was posted; see retain_jobs"
-        );
-        return Ok(());
-    };
-    if !job.state.is_finished() {
-        let next = Task::Report(check.clone()).spec_after(&task.0, &job.id);
-        jobs.submit(next).await?;
+) -> Result<Value, String> {
+    let job = jobs.get(&check.job).await?;
+    let has_ended = job.as_ref().is_none_or(|job| job.state.is_finished());
+    let is_progress = matches!(task, Task::Progress(_));
+    if is_progress && has_ended {
+        return Ok(Value::Null);
     }
-    let job = match repository.forge {
-        // It keeps the statuses of branches apart.
-        Forge::GitLab => job,
-        Forge::GitHub | Forge::Gitea => substitute(jobs, check, job.state).await?.unwrap_or(job),
+    let mut status = status_of(jobs, job.as_ref()).await?;
+    let mut shown = check.clone();
+    // GitLab keeps the statuses of branches apart.
+    if repository.forge != Forge::GitLab
+        && let Some((other, job)) = substitute(jobs, check, &status).await?
+    {
+        (shown, status) = (other, status_of(jobs, Some(&job)).await?);
+    }
+    if status == Status::Passed {
+        // With only some of its statuses, the commit would look green.
+        let has_others = |reports: &[JobId]| reports.iter().any(|report| report != id);
+        let mut awaited = unposted_reports(jobs, check).await?;
+        if !has_others(&awaited) && shown.job != check.job {
+            awaited = unposted_reports(jobs, &shown).await?;
+        }
+        if has_others(&awaited) {
+            let is_awaited = awaited.contains(id);
+            let later = Task::Report(check.clone()).spec_after(&format!("held {id}"), awaited);
+            jobs.submit(later).await?;
+            if !is_awaited && shown.job == check.job {
+                return Ok(Value::Null);
+            }
+            status = Status::Running;
+        }
+    }
+    let health = &jobs.forges.health;
+    let posted = status::post(jobs, repository, check, &shown.job, &status).await;
+    if let Err(RequestError::Paused { until }) = posted {
+        // A failure would use up attempts, and its backoff would outlast the pause.
+        let successor = JobSpec {
+            run_after_ms: Some(until),
+            ..task.spec(&successor_cause(id))
+        };
+        return Ok(json!({ "postponed_to": jobs.submit(successor).await?.0 }));
+    }
+    if !has_ended && !is_progress {
+        jobs.submit(task.spec_after(&id.0, vec![check.job.clone()]))
+            .await?;
+    }
+    let problem = posted
+        .err()
+        .map(|error| format!("could not post the commit's status: {error}"));
+    health.set_failed_post(repository, problem.as_deref().map(|problem| (id, problem)));
+    problem.map_or(Ok(Value::Null), Err)
+}
+
+async fn status_of<S: Store>(jobs: &Jobs<'_, S>, job: Option<&Job>) -> Result<Status, String> {
+    let Some(job) = job else {
+        return Ok(Status::Error(
+            "The job was removed before its result was reported".into(),
+        ));
     };
-    status::post(repository, check, &job).await
+    let (error, labels) = (job.error.as_deref().unwrap_or_default(), &job.spec.labels);
+    let is_unclaimed = job.claimed_by.is_none();
+    Ok(match job.state {
+        JobState::Pending
+            if is_unclaimed
+                && !labels.is_empty()
+                && jobs
+                    .of_key(key(&[&no_host_cause(&job.id)]))
+                    .await?
+                    .is_some() =>
+        {
+            Status::Error(format!("{NOT_STARTED}no host has {}", listed(labels)))
+        }
+        JobState::Pending => Status::Queued,
+        JobState::Claimed | JobState::InProgress => Status::Running,
+        JobState::Completed => Status::Passed,
+        JobState::Failed if jobs.ended_unstarted(&job.id).await? => {
+            Status::Error(format!("{NOT_STARTED}{error}"))
+        }
+        JobState::Failed => Status::Failed,
+        JobState::Dead => Status::Error("All attempts failed or were lost".into()),
+        JobState::Cancelled if is_prevented(job) => Status::Error(error.into()),
+        JobState::Cancelled => Status::Cancelled,
+    })
+}
+
+fn is_prevented(job: &Job) -> bool {
+    job.error
+        .as_ref()
+        .is_some_and(|error| error.starts_with(NOT_STARTED))
+}
+
+/// Returns a task for each job of the push that may have no status yet. Such a task never waits
+/// for another report, so no two wait for each other.
+async fn unposted_reports<S: Store>(
+    jobs: &Jobs<'_, S>,
+    check: &Check,
+) -> Result<Vec<JobId>, String> {
+    let has_posted = |task: &Job| {
+        task.state == JobState::Completed && task.result.as_ref().is_none_or(Value::is_null)
+    };
+    let mut unposted = Vec::new();
+    for job in &check.siblings {
+        let name = match jobs.of_key(key(&[&job.0])).await? {
+            Some(first) if has_posted(&first) => continue,
+            Some(first) => Some(first),
+            // Retention has removed the report, so the status is posted again to be sure.
+            None => jobs.get(job).await?,
+        }
+        .and_then(|named| Some(named.spec.payload["name"].as_str()?.to_owned()));
+        if let Some(name) = name {
+            let report = Task::Report(Check {
+                name,
+                job: job.clone(),
+                ..check.clone()
+            });
+            unposted.extend(jobs.ensure(&report, job.0.clone(), has_posted).await?);
+        }
+    }
+    Ok(unposted)
 }
 
 /// Returns a recent job of the same commit that says more about it. Neither a branch that starts at a tested commit and moves on, nor a
@@ -43,29 +150,31 @@ pub(super) async fn report<S: Store>(
 async fn substitute<S: Store>(
     jobs: &Jobs<'_, S>,
     check: &Check,
-    state: JobState,
-) -> Result<Option<Job>, String> {
-    if state != JobState::Cancelled && !check.push.fork {
+    status: &Status,
+) -> Result<Option<(Check, Job)>, String> {
+    let is_cancelled = *status == Status::Cancelled;
+    if !is_cancelled && !check.push.fork {
         return Ok(None);
     }
-    let sibling = |task: Job| match Task::of(&task.spec)? {
-        Task::Report(other) if other.status_key() == check.status_key() => Some(other),
-        Task::Report(_) | Task::Dispatch(_) => None,
+    let same_status = |task: Job| {
+        Task::of(&task.spec)?
+            .into_check()
+            .filter(|other| other.status_key() == check.status_key())
     };
     let filter = Filter {
         label: Some(TASK_KIND.to_owned()),
         ..Filter::default()
     };
-    let mut siblings = jobs.recent(filter, sibling).await?;
-    siblings.retain(|other| !other.push.fork || state == JobState::Cancelled);
-    siblings.sort_by_key(|other| other.push.fork);
-    for other in siblings {
+    let mut others = jobs.recent(filter, same_status).await?;
+    others.retain(|other| !other.push.fork || is_cancelled);
+    others.sort_by_key(|other| other.push.fork);
+    for other in others {
         if let Some(job) = jobs
             .get(&other.job)
             .await?
-            .filter(|job| job.state != JobState::Cancelled)
+            .filter(|job| job.state != JobState::Cancelled || is_prevented(job))
         {
-            return Ok(Some(job));
+            return Ok(Some((other, job)));
         }
     }
     Ok(None)
@@ -74,11 +183,7 @@ async fn substitute<S: Store>(
 /// Arranges a report for a push's job that is about to be retried. It is stored before the retry, so that no crash loses it, and is due
 /// once the retry is decided.
 pub(crate) async fn expect_retry<S: Store>(jobs: &Jobs<'_, S>, job: &JobId) -> Result<(), String> {
-    let Some(task) = jobs
-        .of_key(key(&[&job.0]))
-        .await?
-        .and_then(|first| Task::of(&first.spec))
-    else {
+    let Some(task) = jobs.check_of(job).await?.map(Task::Report) else {
         return Ok(());
     };
     if jobs

@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Jobs, TASK_KIND, Task, dispatch::dispatch, report::report};
+use super::{Forges, Jobs, TASK_KIND, Task, dispatch::dispatch, report::report};
 use crate::{
     id::{self, IdMaker},
     lease::LeaseRenewer,
@@ -26,6 +26,7 @@ struct Runner<S> {
     queue: LocalQueue<S>,
     ids: IdMaker,
     repositories: Live<Arc<[Repository]>>,
+    forges: Arc<Forges>,
 }
 
 /// Runs tasks until it is dropped. Another node takes those that were under way when their leases
@@ -35,6 +36,7 @@ pub(crate) async fn run<S: Store>(
     node: u64,
     lease: Duration,
     repositories: Live<Arc<[Repository]>>,
+    forges: Arc<Forges>,
 ) {
     let ours = || [TASK_KIND.to_owned()].into();
     let queue = LocalQueue {
@@ -51,6 +53,7 @@ pub(crate) async fn run<S: Store>(
         queue,
         ids: IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX)),
         repositories,
+        forges,
     });
     let mut running = JoinSet::new();
     loop {
@@ -105,16 +108,19 @@ impl<S: Store> Runner<S> {
             store: &*self.queue.store,
             ids: &self.ids,
             node: self.queue.node,
+            forges: &self.forges,
         };
         let repositories = self.repositories.get();
-        let find = |url| Repository::find(&repositories, url);
-        match &Task::of(&claim.spec.clone().into()).ok_or("this node does not know the task")? {
-            Task::Dispatch(push) => Ok(
-                json!({ "jobs": dispatch(&jobs, find(&push.repository)?, &claim.job, push).await? }),
-            ),
-            Task::Report(check) => report(&jobs, find(&check.push.repository)?, &claim.job, check)
-                .await
-                .map(|()| Value::Null),
+        let task =
+            Task::of(&claim.spec.clone().into()).ok_or("this node does not know the task")?;
+        let repository = Repository::find(&repositories, &task.push().repository)?;
+        match &task {
+            Task::Dispatch(_) | Task::Reconcile(_) => {
+                Ok(json!({ "jobs": dispatch(&jobs, repository, &claim.job, &task).await? }))
+            }
+            Task::Report(check) | Task::Progress(check) => {
+                report(&jobs, repository, &claim.job, &task, check).await
+            }
         }
     }
 

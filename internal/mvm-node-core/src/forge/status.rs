@@ -1,90 +1,104 @@
 //! Commit statuses in the API of each forge.
 
-use mvm_queue_core::{Job, JobId, JobState};
+use std::time::Duration;
+
+use mvm_queue_core::JobId;
 use reqwest::{StatusCode, header::CONTENT_TYPE};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
-use super::{http, task::Check};
-use crate::repository::{Forge, Repository, secret};
+use super::{
+    Jobs,
+    http::{self, RequestError},
+    rate_limit::Traffic,
+    task::Check,
+};
+use crate::{
+    repository::{Forge, Repository},
+    store::Store,
+};
 
-const QUOTED_CHARACTERS_MAX: usize = 300;
+/// GitHub refuses a longer description, and characters of four bytes.
+const DESCRIPTION_CHARACTERS_MAX: usize = 140;
+/// A forge that hangs must not hold the places of other tasks for long.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) async fn post(repository: &Repository, check: &Check, job: &Job) -> Result<(), String> {
-    let failed = |error| {
-        format!(
-            "could not post the commit's status: {}",
-            http::describe(&error)
-        )
-    };
-    let (url, body) = request(repository, check, &job.id, job.state);
-    let token = secret("token_file", &repository.token_file)?;
-    let request = http::client()
-        .map_err(failed)?
-        .post(&url)
-        .bearer_auth(token.trim())
-        .header(CONTENT_TYPE, "application/json")
-        .body(body.to_string());
-    let mut response = request.send().await.map_err(failed)?;
-    let status = response.status();
-    let said = response.chunk().await.ok().flatten().unwrap_or_default();
-    let said: String = String::from_utf8_lossy(&said)
-        .replace(token.trim(), "***")
-        .chars()
-        .take(QUOTED_CHARACTERS_MAX)
-        .collect();
-    // GitLab refuses to make a pending status pending again.
-    let is_repeated = status == StatusCode::BAD_REQUEST
-        && !job.state.is_finished()
-        && said.contains("Cannot transition status");
-    match status.is_success() || is_repeated {
-        true => Ok(()),
-        false => Err(format!(
-            "could not post the commit's status: {url} answered {status}: {}",
-            said.trim()
-        )),
+/// The state of a job, as a commit shows it. Statuses may be public, so none has text that a job's
+/// command could have written.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Status {
+    Queued,
+    Running,
+    Passed,
+    Failed,
+    Cancelled,
+    /// The job has no result, for this reason.
+    Error(String),
+}
+
+pub(super) async fn post<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    check: &Check,
+    job: &JobId,
+    status: &Status,
+) -> Result<(), RequestError> {
+    let (url, body) = request(repository, check, job, status);
+    let writer = jobs.forges.limits.writer(repository);
+    let _turn = timeout(TURN_TIMEOUT, writer.lock())
+        .await
+        .map_err(|_| "the forge has not answered the earlier posts".to_owned())?;
+    let sent = http::send(jobs, repository, Traffic::Write, |client| {
+        client
+            .post(url)
+            .header(CONTENT_TYPE, "application/json")
+            .body(body.to_string())
+    });
+    let is_unfinished = matches!(status, Status::Queued | Status::Running);
+    match sent.await {
+        // GitLab refuses to repeat these states, and to go back from running to pending.
+        Err(RequestError::Refused {
+            status: StatusCode::BAD_REQUEST,
+            message,
+        }) if is_unfinished && message.contains("Cannot transition status") => Ok(()),
+        sent => sent.map(drop),
     }
 }
 
-/// Returns the URL and the body. The job's error is left out, because statuses may be public.
+/// Returns the URL and the body.
 pub(super) fn request(
     repository: &Repository,
     check: &Check,
     job: &JobId,
-    state: JobState,
+    status: &Status,
 ) -> (String, Value) {
-    let Repository {
-        forge,
-        forge_url,
-        path,
-        public_url,
-        ..
-    } = repository;
-    let project = match forge {
-        Forge::GitHub if forge_url == "https://github.com" => {
-            format!("https://api.github.com/repos/{path}")
-        }
-        Forge::GitHub => format!("{forge_url}/api/v3/repos/{path}"),
-        Forge::Gitea => format!("{forge_url}/api/v1/repos/{path}"),
-        Forge::GitLab => format!("{forge_url}/api/v4/projects/{}", path.replace('/', "%2F")),
+    let (usual, on_gitlab, description) = match status {
+        Status::Queued => ("pending", "pending", "Queued or running"),
+        Status::Running => ("pending", "running", "Queued or running"),
+        Status::Passed => ("success", "success", "Passed"),
+        Status::Failed => ("failure", "failed", "Failed"),
+        Status::Cancelled => ("error", "canceled", "Cancelled"),
+        Status::Error(reason) => ("error", "failed", reason.as_str()),
     };
-    let (usual, on_gitlab, description) = match state {
-        JobState::Pending | JobState::Claimed | JobState::InProgress => {
-            ("pending", "pending", "Queued or running")
-        }
-        JobState::Completed => ("success", "success", "Passed"),
-        JobState::Failed => ("failure", "failed", "Failed"),
-        JobState::Dead => ("error", "failed", "All attempts failed or were lost"),
-        JobState::Cancelled => ("error", "canceled", "Cancelled"),
-    };
+    let description = String::from_iter(description.chars().take(DESCRIPTION_CHARACTERS_MAX));
+    let description = description.replace(|it: char| it.is_control() || it.len_utf8() == 4, " ");
     let mut body = json!({
-        "state": if *forge == Forge::GitLab { on_gitlab } else { usual },
+        "state": usual,
         "context": format!("mvm-ci/{}", check.name),
         "description": description,
-        "target_url": format!("{public_url}/jobs/{job}"),
+        "target_url": format!("{}/jobs/{job}", repository.public_url),
     });
-    if *forge == Forge::GitLab {
+    if repository.forge == Forge::GitLab {
+        body["state"] = json!(on_gitlab);
         // Without it, GitLab picks any branch with the commit, and finds none for a fork.
         body["ref"] = json!(check.push.branch);
     }
-    (format!("{project}/statuses/{}", check.push.revision), body)
+    (
+        format!(
+            "{}/statuses/{}",
+            repository.project_url(),
+            check.push.revision
+        ),
+        body,
+    )
 }

@@ -9,14 +9,23 @@ use crate::repository::Push;
 /// The kind of the nodes' own jobs for pushes, which clients cannot submit. It is their label too, so that no worker of any kind takes them.
 pub const TASK_KIND: &str = "mvm-ci.push";
 
+/// Begins the error of a job that is cancelled as it is submitted, and the status of any job that
+/// ends before its command runs.
+pub(super) const NOT_STARTED: &str = "not started: ";
+
 /// The payload of such a job.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(tag = "task", rename_all = "snake_case")]
 pub(crate) enum Task {
     /// Submit the jobs of a push.
     Dispatch(Push),
-    /// Post the current state of a job.
+    /// The same for a change that no push's webhook has reported, or a deletion. It does nothing
+    /// unless the forge confirms the change, or if the commit has its jobs.
+    Reconcile(Push),
+    /// Post the current state of a job, and again at its end.
     Report(Check),
+    /// Post the current state of a job, unless it has ended.
+    Progress(Check),
 }
 
 /// A job, and the commit status that shows it.
@@ -26,6 +35,9 @@ pub(crate) struct Check {
     pub(super) push: Push,
     pub(super) name: String,
     pub(super) job: JobId,
+    /// All jobs of the push, if it has several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) siblings: Vec<JobId>,
 }
 
 impl Check {
@@ -44,8 +56,8 @@ impl Task {
     pub(crate) fn spec(&self, cause: &str) -> JobSpec {
         // The pushes of a repository are handled one at a time, and so are the posts of a status.
         let (serial, priority) = match self {
-            Self::Dispatch(push) => (key(&[push.repository.identity()]), 1),
-            Self::Report(check) => (check.status_key(), 0),
+            Self::Dispatch(push) | Self::Reconcile(push) => (key(&[push.repository.identity()]), 1),
+            Self::Report(check) | Self::Progress(check) => (check.status_key(), 0),
         };
         JobSpec {
             labels: [TASK_KIND.to_owned()].into(),
@@ -61,12 +73,26 @@ impl Task {
         }
     }
 
-    /// Returns a job that waits until another has ended, in any state.
-    pub(super) fn spec_after(&self, cause: &str, other: &JobId) -> JobSpec {
+    /// Returns a job that waits until others have ended, in any state.
+    pub(super) fn spec_after(&self, cause: &str, dependencies: Vec<JobId>) -> JobSpec {
         JobSpec {
-            dependencies: vec![other.clone()],
+            dependencies,
             on_dependency_failure: DependencyFailure::Run,
             ..self.spec(cause)
+        }
+    }
+
+    pub(super) const fn push(&self) -> &Push {
+        match self {
+            Self::Dispatch(push) | Self::Reconcile(push) => push,
+            Self::Report(check) | Self::Progress(check) => &check.push,
+        }
+    }
+
+    pub(super) fn into_check(self) -> Option<Check> {
+        match self {
+            Self::Dispatch(_) | Self::Reconcile(_) => None,
+            Self::Report(check) | Self::Progress(check) => Some(check),
         }
     }
 
@@ -75,6 +101,16 @@ impl Task {
             .ok()
             .filter(|_| spec.kind == TASK_KIND)
     }
+}
+
+/// Returns the cause of the task that takes over from one that ended without doing its work.
+pub(super) fn successor_cause(task: &JobId) -> String {
+    format!("successor {task}")
+}
+
+/// Returns the cause of the task which reports that a job has no host.
+pub(super) fn no_host_cause(job: &JobId) -> String {
+    format!("no host {job}")
 }
 
 /// Returns a key of the queue for strings of any length.

@@ -2,16 +2,19 @@
 
 use axum::http::{HeaderMap, HeaderName};
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use mvm_queue_core::{JobId, JobState};
+use mvm_queue_core::JobId;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::{
-    status,
+    Task,
+    health::Health,
+    signature,
+    status::{self, Status},
     task::Check,
     webhook::{self, Delivery, NoJobs},
 };
-use crate::repository::{Push, Repository};
+use crate::repository::{NO_COMMIT, Push, Repository};
 
 const JOBS: &str = r#"job = [
     { name = "test", image = "a", command = "true", secrets.KEY = FILE },
@@ -68,10 +71,10 @@ fn deliver(
     let headers = HeaderMap::from_iter(
         headers.map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())),
     );
-    let delivery = webhook::read(&repositories, &headers, body.as_bytes())?;
+    let delivery = webhook::read(&repositories, &Health::default(), &headers, body.as_bytes())?;
     let jobs = repositories[0]
-        .jobs_for(&delivery.push)
-        .map(|job| job.spec(&delivery.push).unwrap().payload);
+        .jobs_for(delivery.task.push())
+        .map(|job| job.spec(delivery.task.push()).unwrap().payload);
     let jobs = jobs
         .map(|job| json!([job["name"], job["secret_environment"]["KEY"]]))
         .collect();
@@ -109,11 +112,11 @@ fn pushes_are_verified_and_select_jobs_by_branch() {
         let form = url::form_urlencoded::Serializer::new(String::new())
             .append_pair("payload", &main)
             .finish();
-        assert_eq!(send(&form).unwrap().0.push, first.push);
+        assert_eq!(send(&form).unwrap().0.task.push(), first.task.push());
         for branch in ["--upload-pack=x", "$(id)"] {
             let (other, jobs) = send(&push(&format!("refs/heads/{branch}"), "a")).unwrap();
             assert_eq!(
-                (&*other.push.branch, jobs),
+                (&*other.task.push().branch, jobs),
                 (branch, json!([["test", "hush"]]))
             );
             assert_ne!(other.id, first.id);
@@ -124,18 +127,13 @@ fn pushes_are_verified_and_select_jobs_by_branch() {
                 NoJobs::Unverified
             );
         }
-        for ignored in [push("refs/tags/main", "a"), push("refs/heads/main", "0")] {
+        for ignored in [push("refs/tags/main", "a"), main.replace("team/", "other/")] {
             assert!(
                 matches!(send(&ignored), Err(NoJobs::Ignored(_))),
                 "{ignored}"
             );
         }
-        for invalid in [
-            push("refs/heads/main", "-"),
-            main.replace("team/", "other/"),
-            "[]".into(),
-            "{".into(),
-        ] {
+        for invalid in [push("refs/heads/main", "-"), "[]".into(), "{".into()] {
             assert!(
                 matches!(send(&invalid), Err(NoJobs::Invalid(_))),
                 "{invalid}"
@@ -148,7 +146,7 @@ fn pushes_are_verified_and_select_jobs_by_branch() {
 fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
     let commit = "a".repeat(40);
     for (forge, new, other) in [
-        ("github", "synchronize", "closed"),
+        ("github", "synchronize", "labeled"),
         ("gitea", "synchronized", "edited"),
         ("gitlab", "open", "update"),
     ] {
@@ -158,7 +156,7 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
                     "Merge Request Hook",
                     json!({ "object_attributes": {
                         "action": action, "iid": 7, "source_project_id": source, "target_project_id": 1, "last_commit": { "id": commit },
-                        "updated_at": "1970-01-01 00:00:05 UTC",
+                        "updated_at": "1970-01-01 00:00:05 UTC", "source_branch": "main",
                     }}),
                 ),
                 _ => (
@@ -172,14 +170,22 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
             deliver(forge, event, "hush", &body(forge, fields))
         };
         for source in [json!(2), Value::Null] {
-            let (Delivery { push, .. }, jobs) = send(new, source).unwrap();
+            let (Delivery { task, .. }, jobs) = send(new, source).unwrap();
+            let push = task.push();
             assert_eq!(
                 (&*push.branch, &push.revision, push.fork, push.updated_ms),
                 ("pull/7", &commit, true, Some(5000))
             );
             assert_eq!(jobs, json!([["test", null]]));
         }
-        assert!(matches!(send(new, json!(1)), Err(NoJobs::Ignored(_))));
+        let own = send(new, json!(1)).unwrap().0.task;
+        assert!(matches!(own, Task::Reconcile(push) if push.branch == "main" && !push.fork));
+        let close = if forge == "gitlab" { "close" } else { "closed" };
+        assert_eq!(
+            send(close, json!(2)).unwrap().0.task.push().revision,
+            NO_COMMIT
+        );
+        assert!(matches!(send(close, json!(1)), Err(NoJobs::Ignored(_))));
         assert!(matches!(send(other, json!(2)), Err(NoJobs::Ignored(_))));
     }
 }
@@ -187,6 +193,20 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
 #[test]
 fn each_forge_gets_its_own_route_and_states() {
     for (forge, url, more, project, failed) in [
+        (
+            "github",
+            "https://x.ghe.com/a/b",
+            "",
+            "https://api.x.ghe.com/repos/a/b",
+            "failure",
+        ),
+        (
+            "github",
+            "https://h.example/a/b",
+            "api_url = 'https://api.example/v3/'",
+            "https://api.example/v3/repos/a/b",
+            "failure",
+        ),
         (
             "github",
             "https://github.com/a/b.git",
@@ -228,13 +248,14 @@ fn each_forge_gets_its_own_route_and_states() {
             },
             name: "test".into(),
             job: JobId("J".into()),
+            siblings: Vec::new(),
         };
         let mut body = json!({ "state": failed, "context": "mvm-ci/test", "description": "Failed", "target_url": "https://ci.example/jobs/J" });
         if forge == "gitlab" {
             body["ref"] = json!("main");
         }
         assert_eq!(
-            status::request(repository, &check, &check.job, JobState::Failed),
+            status::request(repository, &check, &check.job, &Status::Failed),
             (format!("{project}/statuses/abc"), body)
         );
     }
@@ -244,6 +265,8 @@ fn each_forge_gets_its_own_route_and_states() {
 fn mistakes_in_a_configuration_are_named() {
     for (right, wrong, cause) in [
         (JOBS, "", "1 to 64 tables"),
+        ("job =", "poll_interval = 'often'\njob =", "poll_interval"),
+        ("job =", "api_url = '/api'\njob =", "api_url"),
         ("deploy", "Test", "must be unique"),
         ("main", "refs/heads/main", "without refs/heads/"),
         ("pull/*", "[", "branch pattern"),
@@ -308,4 +331,77 @@ fn the_payload_has_the_settings_of_its_job_and_marks_a_fork() {
         json!(["fork", "network", "caches", "artifacts"].map(|field| &payload[field])),
         json!([true, "public", { "build": "target" }, ["site"]])
     );
+}
+
+#[test]
+fn forks_can_go_to_other_workers() {
+    let jobs = JOBS.replace(
+        "secrets.KEY = FILE",
+        "labels = ['own'], fork_labels = ['open']",
+    );
+    let (repositories, _file) = configure("gitea", "https://h/a/b", &jobs).unwrap();
+    for (fork, label) in [(false, "own"), (true, "open")] {
+        let push =
+            json!({ "repository": "https://h/a/b", "revision": "a", "branch": "b", "fork": fork });
+        let push = serde_json::from_value(push).unwrap();
+        let job = repositories[0].jobs_for(&push).next().unwrap();
+        assert_eq!(Vec::from_iter(job.spec(&push).unwrap().labels), [label]);
+    }
+}
+
+#[test]
+fn gitea_has_its_own_events_for_deletions_and_agit() {
+    let send = |event, fields| deliver("gitea", event, "hush", &body("gitea", fields));
+    let deleted = |kind| send("delete", json!({ "ref": "main", "ref_type": kind }));
+    assert_eq!(deleted("branch").unwrap().0.task.push().revision, NO_COMMIT);
+    assert!(matches!(deleted("tag"), Err(NoJobs::Ignored(_))));
+    let head = json!({ "ref": "refs/pull/7/head", "sha": "a".repeat(40), "repo": { "id": 1 } });
+    let request = json!({ "head": head, "base": { "repo": { "id": 1 } } });
+    let event = json!({ "action": "opened", "number": 7, "pull_request": request });
+    assert!(send("pull_request", event).unwrap().0.task.push().fork);
+}
+
+#[test]
+fn a_signing_token_covers_the_body_and_a_recent_time() {
+    let (repositories, file) = configure("gitlab", "https://h/a/b", JOBS).unwrap();
+    std::fs::write(&file, "whsec_a2V5").unwrap();
+    for (key, age, body, is_verified) in [
+        ("key", 0, "{}", true),
+        ("other", 0, "{}", false),
+        ("key", 3_600, "{}", false),
+        ("key", 0, "[]", false),
+    ] {
+        let time = crate::id::now().0 / 1_000 - age;
+        let mac = Hmac::<sha2::Sha256>::new_from_slice(key.as_bytes()).unwrap();
+        let mac = mac.chain_update(format!("id.{time}.{body}")).finalize();
+        let signatures = format!(
+            "v1,AAAA v1,{}",
+            data_encoding::BASE64.encode(&mac.into_bytes())
+        );
+        let headers = [
+            ("webhook-id", "id".to_owned()),
+            ("webhook-timestamp", time.to_string()),
+            ("webhook-signature", signatures),
+        ];
+        let headers = HeaderMap::from_iter(
+            headers.map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap())),
+        );
+        assert_eq!(
+            signature::is_verified(&repositories[0], &headers, b"{}"),
+            is_verified
+        );
+    }
+}
+
+#[test]
+fn another_project_of_a_group_is_no_rename() {
+    let (repositories, _file) = configure("gitlab", "https://h/a/b", JOBS).unwrap();
+    let health = Health::default();
+    health.confirm_name(&repositories[0], Some(1));
+    health.suspect_rename(&repositories[0], "a/other", Some(2));
+    assert!(health.problems().is_empty());
+    health.suspect_rename(&repositories[0], "a/new", Some(1));
+    assert!(health.problems()[0].contains("a/new"));
+    health.retain(&[]);
+    assert!(health.problems().is_empty());
 }

@@ -1,26 +1,24 @@
-//! Verifies and reads the webhooks of GitHub, Gitea, Forgejo and GitLab. No JSON is parsed before
-//! it is verified.
-
-use std::borrow::Cow;
+//! Reads the webhooks of GitHub, Gitea, Forgejo and GitLab. No JSON is parsed before it is
+//! verified.
 
 use axum::http::HeaderMap;
-use data_encoding::HEXLOWER_PERMISSIVE;
-use hmac::{Hmac, KeyInit as _, Mac as _};
 use mvm_job_core::RepositoryUrl;
-use mvm_text::quoted;
 use serde_json::Value;
-use sha2::Sha256;
 
-use crate::repository::{Forge, Push, Repository, secret};
+use super::{
+    Task,
+    health::Health,
+    http::excerpt,
+    signature::{header, is_verified, json},
+};
+use crate::repository::{BRANCH_BYTES_MAX, Forge, NO_COMMIT, Push, Repository, is_commit};
 
-const BRANCH_BYTES_MAX: usize = 1024;
-
-/// A verified webhook that starts jobs.
+/// A verified webhook that starts or cancels jobs.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     /// The same for each repetition.
     pub(crate) id: String,
-    pub(crate) push: Push,
+    pub(crate) task: Task,
 }
 
 /// The reason why a webhook starts no job.
@@ -35,6 +33,7 @@ pub(crate) enum NoJobs {
 /// Reads a webhook. Blocks.
 pub(crate) fn read(
     repositories: &[Repository],
+    health: &Health,
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<Delivery, NoJobs> {
@@ -59,6 +58,7 @@ pub(crate) fn read(
         .ok_or_else(|| NoJobs::Invalid("it has no header that names the event".into()))?
     {
         "push" | "Push Hook" => branch_push,
+        "delete" => deletion,
         "pull_request" => pull_request,
         "Merge Request Hook" => merge_request,
         _ => {
@@ -68,149 +68,159 @@ pub(crate) fn read(
         }
     };
     let body = json(body);
-    let payload = serde_json::from_slice(&body)
+    let payload: Value = serde_json::from_slice(&body)
         .map_err(|error| NoJobs::Invalid(format!("its JSON is invalid: {error}")))?;
     let path = text(&payload, "/project/path_with_namespace")
         .or_else(|_| text(&payload, "/repository/full_name"))?;
-    let repository = verified
-        .into_iter()
-        .find(|repository| repository.path.eq_ignore_ascii_case(path));
-    let repository = repository.ok_or_else(|| {
-        NoJobs::Invalid(format!(
-            "no [[repository]] with this secret has the path {}",
-            quoted(path)
-        ))
-    })?;
-    let push = parse(&payload, repository.url.clone())?;
-    if repository.jobs_for(&push).next().is_none() {
+    let project = payload["project"]["id"]
+        .as_u64()
+        .or(payload["repository"]["id"].as_u64());
+    let Some(repository) = verified
+        .iter()
+        .find(|repository| repository.path.eq_ignore_ascii_case(path))
+    else {
+        tracing::info!(
+            path = excerpt(path),
+            "ignored a webhook of another repository"
+        );
+        for repository in verified {
+            health.suspect_rename(repository, path, project);
+        }
+        // After a few errors, GitLab would disable a group's webhook for all its projects.
+        return Err(NoJobs::Ignored(
+            "no [[repository]] with this secret has this path",
+        ));
+    };
+    health.confirm_name(repository, project);
+    let task = parse(&payload, repository.url.clone())?;
+    if repository.jobs_for(task.push()).next().is_none() {
         return Err(NoJobs::Ignored(
             "no job is configured for this branch or for forks",
         ));
     }
-    // A signature does not cover the delivery's header, so a replay could change that. GitLab signs
-    // nothing, and its bodies can recur.
-    let given = header(headers, &["idempotency-key", "x-gitlab-event-uuid"])
-        .filter(|_| repository.forge == Forge::GitLab);
+    // GitHub and Gitea do not sign the delivery's id, so a replay could change that. GitLab's
+    // bodies can recur. It signs `webhook-id`, which has the value of `idempotency-key`.
+    let given = header(
+        headers,
+        &["webhook-id", "idempotency-key", "x-gitlab-event-uuid"],
+    )
+    .filter(|_| repository.forge == Forge::GitLab);
     let id = blake3::Hasher::new()
         .update(&body)
         .update(given.unwrap_or_default().as_bytes())
         .finalize()
         .to_string();
-    Ok(Delivery { id, push })
+    Ok(Delivery { id, task })
 }
 
-fn is_verified(repository: &Repository, headers: &HeaderMap, body: &[u8]) -> bool {
-    let proof = match repository.forge {
-        Forge::GitHub => header(headers, &["x-hub-signature-256"])
-            .and_then(|value| value.strip_prefix("sha256=")),
-        Forge::Gitea => header(headers, &["x-forgejo-signature", "x-gitea-signature"]),
-        Forge::GitLab => header(headers, &["x-gitlab-token"]),
-    };
-    let Some(proof) = proof else { return false };
-    let secret = match secret("webhook_secret_file", &repository.webhook_secret_file) {
-        Ok(secret) => secret,
-        Err(problem) => {
-            tracing::error!(repository = %repository.url, "{problem}");
-            return false;
-        }
-    };
-    // Both comparisons take constant time.
-    match repository.forge {
-        Forge::GitLab => blake3::hash(proof.as_bytes()) == blake3::hash(secret.as_bytes()),
-        Forge::GitHub | Forge::Gitea => {
-            let signature = HEXLOWER_PERMISSIVE
-                .decode(proof.as_bytes())
-                .unwrap_or_default();
-            // Gitea signs the JSON within a form, and GitHub the whole form.
-            let signed = if repository.forge == Forge::Gitea {
-                json(body)
-            } else {
-                body.into()
-            };
-            Hmac::<Sha256>::new_from_slice(secret.as_bytes())
-                .is_ok_and(|mac| mac.chain_update(signed).verify_slice(&signature).is_ok())
-        }
-    }
-}
-
-/// Returns the JSON of a body, which GitHub by default sends in a form.
-fn json(body: &[u8]) -> Cow<'_, [u8]> {
-    let field = body
-        .starts_with(b"payload=")
-        .then(|| url::form_urlencoded::parse(body).next());
-    field.flatten().map_or(body.into(), |(_, value)| {
-        value.into_owned().into_bytes().into()
-    })
-}
-
-fn branch_push(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJobs> {
+fn branch_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
     let branch = text(payload, "/ref")?
         .strip_prefix("refs/heads/")
-        .ok_or(NoJobs::Ignored("tags start no jobs"))?;
+        .ok_or(TAG)?;
+    Ok(task_of(Push {
+        before: commit(payload, "/before").ok(),
+        ..push_to(repository, branch, commit(payload, "/after")?)?
+    }))
+}
+
+/// Gitea sends only this event for a deleted branch.
+fn deletion(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+    if payload["ref_type"] != "branch" {
+        return Err(TAG);
+    }
+    let name = text(payload, "/ref")?;
+    let branch = name.strip_prefix("refs/heads/").unwrap_or(name);
+    push_to(repository, branch, NO_COMMIT.into()).map(task_of)
+}
+
+fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+    let revision = match text(payload, "/action")? {
+        "opened" | "reopened" | "synchronize" | "synchronized" => {
+            commit(payload, "/pull_request/head/sha")?
+        }
+        "closed" => NO_COMMIT.into(),
+        _ => return Err(NO_NEW_COMMIT),
+    };
+    let request = &payload["pull_request"];
+    let branch = request["head"]["ref"].as_str();
+    // An AGit request has no branch. Any reader can make one, so it is trusted like a fork.
+    let is_agit = branch.is_some_and(|name| name.starts_with("refs/pull/"));
+    if is_same(
+        &request["head"]["repo"]["id"],
+        &request["base"]["repo"]["id"],
+    ) && !is_agit
+    {
+        return request_of_branch(repository, branch, revision);
+    }
+    Ok(task_of(Push {
+        repository,
+        branch: fork_branch(&payload["number"])?,
+        revision,
+        before: commit(payload, "/before").ok(),
+        updated_ms: updated_ms(request),
+        fork: true,
+    }))
+}
+
+fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+    let request = &payload["object_attributes"];
+    let before = commit(request, "/oldrev").ok();
+    let revision = match (request["action"].as_str(), &before) {
+        (Some("open" | "reopen"), _) | (Some("update"), Some(_)) => {
+            commit(payload, "/object_attributes/last_commit/id")?
+        }
+        (Some("close" | "merge"), _) => NO_COMMIT.into(),
+        _ => return Err(NO_NEW_COMMIT),
+    };
+    if is_same(&request["source_project_id"], &request["target_project_id"]) {
+        return request_of_branch(repository, request["source_branch"].as_str(), revision);
+    }
+    Ok(task_of(Push {
+        repository,
+        branch: fork_branch(&request["iid"])?,
+        revision,
+        before,
+        updated_ms: updated_ms(request),
+        fork: true,
+    }))
+}
+
+/// A request within the repository stands in for the push, of which a forge may send no event.
+fn request_of_branch(
+    repository: RepositoryUrl,
+    branch: Option<&str>,
+    revision: String,
+) -> Result<Task, NoJobs> {
+    let branch = branch
+        .filter(|_| revision != NO_COMMIT)
+        .ok_or(NO_NEW_COMMIT)?;
+    push_to(repository, branch, revision).map(Task::Reconcile)
+}
+
+fn push_to(repository: RepositoryUrl, branch: &str, revision: String) -> Result<Push, NoJobs> {
     if branch.len() > BRANCH_BYTES_MAX || branch.contains('\0') {
         return Err(NoJobs::Invalid(format!(
             "its branch has a NUL or more than {BRANCH_BYTES_MAX} bytes"
         )));
     }
-    let revision = commit(payload, "/after")?;
-    if revision.bytes().all(|digit| digit == b'0') {
-        return Err(NoJobs::Ignored("the branch was deleted"));
-    }
     Ok(Push {
         repository,
         revision,
-        before: commit(payload, "/before").ok(),
+        before: None,
         updated_ms: None,
         branch: branch.to_owned(),
         fork: false,
     })
 }
 
-fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJobs> {
-    if !matches!(
-        text(payload, "/action")?,
-        "opened" | "reopened" | "synchronize" | "synchronized"
-    ) {
-        return Err(NO_NEW_COMMIT);
+fn task_of(push: Push) -> Task {
+    match push.revision == NO_COMMIT {
+        true => Task::Reconcile(push),
+        false => Task::Dispatch(push),
     }
-    let request = &payload["pull_request"];
-    Ok(Push {
-        repository,
-        branch: fork_branch(
-            &request["head"]["repo"]["id"],
-            &request["base"]["repo"]["id"],
-            &payload["number"],
-        )?,
-        revision: commit(payload, "/pull_request/head/sha")?,
-        before: commit(payload, "/before").ok(),
-        updated_ms: updated_ms(request),
-        fork: true,
-    })
 }
 
-fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Push, NoJobs> {
-    let request = &payload["object_attributes"];
-    let before = commit(request, "/oldrev").ok();
-    if !matches!(
-        (request["action"].as_str(), &before),
-        (Some("open" | "reopen"), _) | (Some("update"), Some(_))
-    ) {
-        return Err(NO_NEW_COMMIT);
-    }
-    Ok(Push {
-        repository,
-        branch: fork_branch(
-            &request["source_project_id"],
-            &request["target_project_id"],
-            &request["iid"],
-        )?,
-        revision: commit(payload, "/object_attributes/last_commit/id")?,
-        before,
-        updated_ms: updated_ms(request),
-        fork: true,
-    })
-}
-
+const TAG: NoJobs = NoJobs::Ignored("tags start no jobs");
 const NO_NEW_COMMIT: NoJobs = NoJobs::Ignored("the pull request has no new commit");
 
 /// GitLab writes either RFC 3339 or `2026-01-02 03:04:05 UTC`.
@@ -223,12 +233,11 @@ fn updated_ms(request: &Value) -> Option<i64> {
     time.parse().ok().map(jiff::Timestamp::as_millisecond)
 }
 
-fn fork_branch(source: &Value, target: &Value, number: &Value) -> Result<String, NoJobs> {
-    if source == target && !source.is_null() {
-        return Err(NoJobs::Ignored(
-            "the pull request is from this repository, so the push to its branch starts the jobs",
-        ));
-    }
+fn is_same(source: &Value, target: &Value) -> bool {
+    source == target && !source.is_null()
+}
+
+fn fork_branch(number: &Value) -> Result<String, NoJobs> {
     let number = number
         .as_u64()
         .ok_or_else(|| NoJobs::Invalid("the pull request has no number".into()))?;
@@ -237,7 +246,7 @@ fn fork_branch(source: &Value, target: &Value, number: &Value) -> Result<String,
 
 fn commit(payload: &Value, pointer: &str) -> Result<String, NoJobs> {
     let id = text(payload, pointer)?;
-    if id.len() == 40 && id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+    if is_commit(id) {
         Ok(id.to_ascii_lowercase())
     } else {
         Err(NoJobs::Invalid(format!(
@@ -251,10 +260,4 @@ fn text<'a>(payload: &'a Value, pointer: &str) -> Result<&'a str, NoJobs> {
         .pointer(pointer)
         .and_then(Value::as_str)
         .ok_or_else(|| NoJobs::Invalid(format!("it has no string at {pointer}")))
-}
-
-fn header<'a>(headers: &'a HeaderMap, names: &[&str]) -> Option<&'a str> {
-    names
-        .iter()
-        .find_map(|name| headers.get(*name)?.to_str().ok())
 }

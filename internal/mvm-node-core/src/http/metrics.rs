@@ -26,6 +26,7 @@ pub(super) async fn metrics<S: Store>(
 ) -> Result<impl IntoResponse, Problem> {
     let format = format(&headers);
     let scrape = Scrape {
+        forge_problems: app.host.forges.health.problems().len(),
         glance: app.store.glance().await,
         depth: depth(&*app.store).await,
     };

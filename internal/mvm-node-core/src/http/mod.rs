@@ -67,7 +67,7 @@ use self::{events::Streams, problem::Problem, roster::Roster};
 use crate::{
     artifacts::Artifacts,
     config::LEASE,
-    forge::Jobs,
+    forge::{Forges, Jobs},
     id::IdMaker,
     protocol::{self, SECRET_HEADER},
     reload::Live,
@@ -87,6 +87,8 @@ pub(crate) struct Host {
     pub(crate) artifacts: Artifacts,
     /// The repositories whose webhooks it accepts.
     pub(crate) repositories: Live<Arc<[Repository]>>,
+    /// Their problems and rate limits.
+    pub(crate) forges: Arc<Forges>,
     /// The HTTP addresses of the nodes, by number.
     pub(crate) addresses: BTreeMap<u64, String>,
     /// Whether they speak TLS.
@@ -106,6 +108,7 @@ impl Default for Host {
             outputs: Arc::default(),
             artifacts: Artifacts::default(),
             repositories: Live::default(),
+            forges: Arc::default(),
             addresses: BTreeMap::new(),
             speaks_tls: false,
             flow_limits: mvm_flow_core::limits::Limits::default(),
@@ -170,6 +173,7 @@ impl<S: Store> App<S> {
         Jobs {
             store: &self.store,
             ids: &self.ids,
+            forges: &self.host.forges,
             node: self.node,
         }
     }

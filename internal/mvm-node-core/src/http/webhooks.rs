@@ -1,28 +1,35 @@
 //! `POST /api/v1/webhooks`: stores a push with one write, and leaves the rest to [`crate::forge`].
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use axum::{
     Json,
-    body::Body,
+    body::{Body, HttpBody as _},
     extract::State,
     http::{HeaderMap, StatusCode},
 };
 use mvm_api_core::Delivered;
-use mvm_queue_core::{JobId, JobSpec};
-use tokio::time::{Instant, sleep, timeout};
+use mvm_queue_core::JobId;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{App, body, problem::Problem};
 use crate::{
     forge::{
-        Task,
+        self, Task,
         webhook::{self, Delivery, NoJobs},
     },
+    repository::Repository,
     store::Store,
 };
 
-/// GitHub lists up to 2,048 commits in one.
-const BODY_BYTES_MAX: usize = 5 * 1024 * 1024;
+/// GitHub sends no larger one.
+const BODY_BYTES_MAX: usize = 25 << 20;
+/// A body is held in memory before it can be verified, so few above this size are read at once.
+const LARGE_BODY_BYTES: u64 = 5 << 20;
+static LARGE_BODIES: Semaphore = Semaphore::const_new(4);
 const ANSWER_WITHIN: Duration = Duration::from_millis(800);
 /// Forges do not send a webhook again by themselves, so a node keeps one through an election.
 const KEPT_FOR: Duration = Duration::from_secs(300);
@@ -39,11 +46,19 @@ pub(super) async fn receive<S: Store>(
             "this node's configuration has no [[repository]]",
         ));
     }
+    let permit = match body.size_hint().upper() {
+        Some(..=LARGE_BODY_BYTES) => None,
+        _ => LARGE_BODIES.acquire().await.ok(),
+    };
     let body = body::read(&headers, body, BODY_BYTES_MAX)
         .await
-        .map_err(|problem| problem.hint("nothing was started; push another commit"))?;
-    let read =
-        tokio::task::spawn_blocking(move || webhook::read(&repositories, &headers, &body)).await;
+        .map_err(|problem| problem.hint("nothing was started; a poll finds a push to a branch"))?;
+    let forges = Arc::clone(&app.host.forges);
+    let read = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        webhook::read(&repositories, &forges.health, &headers, &body)
+    })
+    .await;
     let answer = |status, task: Option<JobId>, detail: &str| {
         Ok((
             status,
@@ -53,10 +68,11 @@ pub(super) async fn receive<S: Store>(
             }),
         ))
     };
-    let Delivery { id, push } = match read.map_err(|error| Problem::broken(error.to_string()))? {
+    let Delivery { id, task } = match read.map_err(|error| Problem::broken(error.to_string()))? {
         Ok(delivery) => delivery,
         Err(NoJobs::Ignored(why)) => return answer(StatusCode::OK, None, why),
         Err(NoJobs::Invalid(why)) => {
+            tracing::warn!("could not use a verified webhook: {why}");
             return Err(Problem::bad_request(format!(
                 "could not use the webhook: {why}"
             )));
@@ -67,29 +83,44 @@ pub(super) async fn receive<S: Store>(
         }
     };
     // The task outlives the request on purpose.
-    match timeout(
-        ANSWER_WITHIN,
-        tokio::spawn(store(app, Task::Dispatch(push).spec(&id))),
-    )
-    .await
-    {
-        Ok(Ok(Some((task, false)))) => {
+    match timeout(ANSWER_WITHIN, tokio::spawn(store(app, task, id))).await {
+        Ok(Ok(Some(Stored::New(task)))) => {
             answer(StatusCode::ACCEPTED, Some(task), "the push is stored")
         }
-        Ok(Ok(Some((task, true)))) => answer(
+        Ok(Ok(Some(Stored::Before(task)))) => answer(
             StatusCode::OK,
             Some(task),
             "this delivery was received before",
+        ),
+        Ok(Ok(Some(Stored::NotUpgraded))) => answer(
+            StatusCode::OK,
+            None,
+            "this event is ignored until every node is upgraded",
         ),
         Ok(Ok(None) | Err(_)) | Err(_) => Err(Problem::unknown()
             .hint("this node keeps trying for 5 minutes; delivering the webhook again is safe")),
     }
 }
 
-async fn store<S: Store>(app: Arc<App<S>>, spec: JobSpec) -> Option<(JobId, bool)> {
-    let began = Instant::now();
+enum Stored {
+    New(JobId),
+    Before(JobId),
+    NotUpgraded,
+}
+
+async fn store<S: Store>(app: Arc<App<S>>, task: Task, delivery: String) -> Option<Stored> {
+    let (began, jobs, spec) = (Instant::now(), app.jobs(), task.spec(&delivery));
     loop {
-        match app.jobs().submit(spec.clone()).await {
+        let attempt = async {
+            if matches!(task, Task::Reconcile(_)) && !jobs.is_upgraded().await? {
+                return Ok(Stored::NotUpgraded);
+            }
+            jobs.submit(spec.clone()).await.map(|stored| match stored {
+                (task, false) => Stored::New(task),
+                (task, true) => Stored::Before(task),
+            })
+        };
+        match attempt.await {
             Ok(stored) => return Some(stored),
             Err(_) if began.elapsed() < KEPT_FOR => sleep(RETRY).await,
             Err(problem) => {
@@ -97,5 +128,30 @@ async fn store<S: Store>(app: Arc<App<S>>, spec: JobSpec) -> Option<(JobId, bool
                 return None;
             }
         }
+    }
+}
+
+impl<S: Store> App<S> {
+    /// Runs [`forge::monitor()`] for the current repositories, until it is dropped.
+    pub(crate) async fn monitor_forges(self: Arc<Self>) {
+        let app = &*self;
+        let monitor = |repositories: Arc<[Repository]>| async move {
+            forge::monitor(&app.jobs(), &repositories, || app.machine_hosts()).await;
+        };
+        app.host.repositories.follow(monitor).await;
+    }
+
+    /// Returns the labels of this node and of its remote workers, as far as they run machines.
+    fn machine_hosts(&self) -> BTreeSet<BTreeSet<String>> {
+        let offer = self.host.control.offer.get();
+        let own = (self.host.control.slots() > 0).then_some((offer.labels, offer.kinds));
+        let workers = self.roster.list(std::time::Instant::now()).into_iter();
+        let hosts = workers
+            .map(|(worker, _)| (worker.labels, worker.kinds))
+            .chain(own);
+        hosts
+            .filter(|(_, kinds)| kinds.is_empty() || kinds.contains(mvm_job_core::KIND))
+            .map(|(labels, _)| labels)
+            .collect()
     }
 }

@@ -16,6 +16,8 @@ use crate::consensus::Glance;
 /// What was seen for one answer. What could not be seen has no sample.
 #[derive(Debug)]
 pub(crate) struct Scrape {
+    /// The number of this node's problems with repositories.
+    pub(crate) forge_problems: usize,
     /// The state of this node.
     pub(crate) glance: Glance,
     /// The number of jobs in each state, in this node's replica.
@@ -30,6 +32,11 @@ impl Scrape {
             "build",
             "The version of mvm-ci on this node",
             Info::new([("version", env!("CARGO_PKG_VERSION"))]),
+        );
+        registry.register(
+            "forge_problems",
+            "Current problems of this node with repositories; cluster status lists them",
+            ConstGauge::new(self.forge_problems as u64),
         );
         self.depth(&mut registry);
         self.raft(&mut registry);

@@ -1,5 +1,7 @@
 //! From webhooks to statuses, with a mock of GitHub's status API. The test is the worker.
 
+mod faults;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -10,6 +12,7 @@ use axum::{
     Json, Router,
     extract::Path,
     http::{HeaderMap, StatusCode},
+    response::IntoResponse as _,
     routing::{get, post},
 };
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -21,10 +24,15 @@ use crate::{
     support::{Answer, exchange, insist, request},
 };
 
+const UNPOLLED: &str = "forge = 'github'\npoll_interval = '0s'";
+
 #[derive(Default)]
 struct Forge {
     is_down: bool,
+    refused_name: Option<&'static str>,
+    retry_after: Option<&'static str>,
     refused: usize,
+    lists: usize,
     heads: BTreeMap<String, String>,
     statuses: Vec<(String, Value)>,
 }
@@ -39,21 +47,44 @@ struct Team {
 
 impl Team {
     fn start(size: usize) -> Team {
+        Team::with(size, UNPOLLED)
+    }
+
+    /// `keys` continue the table `[[repository]]`.
+    fn with(size: usize, keys: &str) -> Team {
         let (runtime, forge) = (Runtime::new().unwrap(), Arc::<Mutex<Forge>>::default());
+        forge
+            .lock()
+            .unwrap()
+            .heads
+            .insert("old".into(), "f".repeat(40));
+        let project =
+            async |headers: HeaderMap| match headers["authorization"] == "Bearer the-token" {
+                true => Ok(Json(json!({ "full_name": "team/app" }))),
+                false => Err(StatusCode::UNAUTHORIZED),
+            };
         let state = Arc::clone(&forge);
         let status =
             async move |Path(commit): Path<String>, headers: HeaderMap, Json(body): Json<Value>| {
                 let mut forge = state.lock().unwrap();
-                if forge.is_down || headers["authorization"] != "Bearer the-token" {
+                if let Some(seconds) = forge.retry_after {
                     forge.refused += 1;
-                    return StatusCode::BAD_GATEWAY;
+                    return (StatusCode::FORBIDDEN, [("retry-after", seconds)]).into_response();
+                }
+                if forge.is_down
+                    || forge.refused_name == body["context"].as_str()
+                    || headers["authorization"] != "Bearer the-token"
+                {
+                    forge.refused += 1;
+                    return StatusCode::BAD_GATEWAY.into_response();
                 }
                 forge.statuses.push((commit, body));
-                StatusCode::CREATED
+                StatusCode::CREATED.into_response()
             };
         let state = Arc::clone(&forge);
         let refs = async move || {
-            let forge = state.lock().unwrap();
+            let mut forge = state.lock().unwrap();
+            forge.lists += 1;
             let lines = forge.heads.iter().map(|(branch, commit)| {
                 format!("{:04x}{commit} refs/heads/{branch}\n", 57 + branch.len())
             });
@@ -67,8 +98,8 @@ impl Team {
         };
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
-            "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nforge = 'github'\nwebhook_secret_file = 'secret'\n\
-             token_file = 'token'\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n\
+            "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nwebhook_secret_file = 'secret'\n\
+             token_file = 'token'\n{keys}\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n\
              [[repository.job]]\nname = 'deploy'\nimage = 'rust:1'\ncommand = 'true'\nbranches = ['release']\nsecrets.KEY = 'key'\n",
             listener.local_addr().unwrap()
         );
@@ -76,7 +107,15 @@ impl Team {
             axum::serve(
                 listener,
                 Router::new()
-                    .route("/api/v3/repos/team/app/statuses/{commit}", post(status))
+                    .route(
+                        "/api/v3/repos/team/app/statuses/{commit}",
+                        post(status.clone()),
+                    )
+                    .route(
+                        "/api/v4/projects/team%2Fapp/statuses/{commit}",
+                        post(status),
+                    )
+                    .route("/api/v3/repos/team/app", get(project))
                     .route("/team/app.git/info/refs", get(refs)),
             )
             .into_future(),
@@ -356,28 +395,6 @@ fn a_fork_does_not_replace_the_result_of_a_branch() {
     team.forge.lock().unwrap().statuses.clear();
     team.deliver(&pull_request("a"));
     assert_eq!(team.status("a", "success"), job);
-}
-
-#[test]
-fn a_push_starts_no_job_until_all_secrets_can_be_read() {
-    let team = Team::start(1);
-    let (key, body) = (
-        team.cluster.directory().join("key"),
-        push("release", "0", "a"),
-    );
-    fs::remove_file(&key).unwrap();
-    team.send("hush", &body);
-    let jobs = wait("the task fails", || {
-        let answer = team.ask("GET", "jobs", "");
-        answer
-            .text()
-            .contains("secrets.KEY")
-            .then(|| answer.json()["jobs"].take())
-            .ok_or(answer.text())
-    });
-    assert_eq!(jobs.as_array().unwrap().len(), 1, "{jobs}");
-    fs::write(key, "a key").unwrap();
-    assert_eq!(team.deliver(&body).len(), 2);
 }
 
 #[test]
