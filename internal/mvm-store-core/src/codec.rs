@@ -1,12 +1,22 @@
 //! The binary format of votes, log ids and memberships, on disk and in messages. Integers are
 //! fixed-width and little-endian.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::{Buf as _, BufMut as _, Bytes, TryGetError};
 use openraft::{CommittedLeaderId, LeaderId};
 
-use crate::types::{Incarnation, LogId, Membership, StoredMembership, Vote};
+use crate::{
+    record::{Address, Listing, Record, Stage, VERSION},
+    types::{Incarnation, LogId, Membership, StoredMembership, Vote, record_of, seats},
+};
+
+/// Begins a membership that has a record. Older releases read it as the number of voter sets, and
+/// reject the membership as truncated.
+const RECORD_MARK: [u8; 4] = [0xff; 4];
 
 /// The input is truncated or not in this format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -82,6 +92,11 @@ pub(crate) fn get_log_id(from: &mut Bytes) -> Result<Option<LogId>, Malformed> {
 }
 
 pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
+    let record = record_of(membership);
+    if record.revision > 0 {
+        out.put_slice(&RECORD_MARK);
+        put_record(out, &record);
+    }
     let configs = membership.get_joint_config();
     out.put_u32_le(length(configs.len()));
     for voters in configs {
@@ -89,13 +104,18 @@ pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
         voters.iter().for_each(|voter| out.put_u64_le(*voter));
     }
     out.put_u32_le(length(membership.nodes().count()));
-    for (node, Incarnation(incarnation)) in membership.nodes() {
+    for (node, seat) in membership.nodes() {
         out.put_u64_le(*node);
-        out.put_u64_le(*incarnation);
+        out.put_u64_le(seat.incarnation.0);
     }
 }
 
 pub(crate) fn get_membership(from: &mut Bytes) -> Result<Membership, Malformed> {
+    let mut record = Record::default();
+    if from.starts_with(&RECORD_MARK) {
+        from.advance(RECORD_MARK.len());
+        record = get_record(from)?;
+    }
     let mut configs = Vec::new();
     for _ in 0..from.try_get_u32_le()? {
         let mut voters = BTreeSet::new();
@@ -114,10 +134,69 @@ pub(crate) fn get_membership(from: &mut Bytes) -> Result<Membership, Malformed> 
         .flatten()
         .all(|voter| nodes.contains_key(voter));
     if known {
-        Ok(Membership::new(configs, nodes))
+        Ok(Membership::new(configs, seats(nodes, &Arc::new(record))))
     } else {
         Err(Malformed)
     }
+}
+
+fn put_record(out: &mut Vec<u8>, record: &Record) {
+    out.put_u32_le(record.version);
+    out.put_u64_le(record.revision);
+    out.put_u32_le(length(record.listings.len()));
+    for (node, listing) in &record.listings {
+        out.put_u64_le(*node);
+        put_address(out, &listing.address);
+        out.put_u8(match listing.stage {
+            Stage::Joining => 0,
+            Stage::Member => 1,
+            Stage::Leaving => 2,
+            Stage::Removed => 3,
+        });
+        out.put_u8(u8::from(listing.is_pinned));
+    }
+}
+
+fn get_record(from: &mut Bytes) -> Result<Record, Malformed> {
+    let (version, revision) = (from.try_get_u32_le()?, from.try_get_u64_le()?);
+    if version > VERSION {
+        return Err(Malformed);
+    }
+    let mut listings = BTreeMap::new();
+    for _ in 0..from.try_get_u32_le()? {
+        let node = from.try_get_u64_le()?;
+        let listing = Listing {
+            address: get_address(from)?,
+            stage: match from.try_get_u8()? {
+                0 => Stage::Joining,
+                1 => Stage::Member,
+                2 => Stage::Leaving,
+                3 => Stage::Removed,
+                _ => return Err(Malformed),
+            },
+            is_pinned: from.try_get_u8()? == 1,
+        };
+        listings.insert(node, listing);
+    }
+    Ok(Record {
+        revision,
+        version,
+        listings,
+    })
+}
+
+pub(crate) fn put_address(out: &mut Vec<u8>, address: &Address) {
+    put_bytes(out, address.host.as_bytes());
+    out.put_u16_le(address.http_port);
+    out.put_u16_le(address.raft_port);
+}
+
+pub(crate) fn get_address(from: &mut Bytes) -> Result<Address, Malformed> {
+    Ok(Address {
+        host: get_text(from)?,
+        http_port: from.try_get_u16_le()?,
+        raft_port: from.try_get_u16_le()?,
+    })
 }
 
 pub(crate) fn put_stored_membership(out: &mut Vec<u8>, stored: &StoredMembership) {

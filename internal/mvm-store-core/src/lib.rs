@@ -25,6 +25,7 @@ mod options;
 mod planted;
 mod raft_types;
 mod rebuild;
+mod record;
 mod replica;
 mod restore;
 mod room;
@@ -43,6 +44,7 @@ pub use self::{
     hiqlite::{ImportError, is_hiqlite, is_migrated, migrate},
     options::Options,
     rebuild::rebuild,
+    record::{Address, Addresses, Listing, Record, Stage, removal_notice},
     replica::{
         Compared, ENTRY_BYTES_MAX, Ended, OpenError, Rejected, Replica, Unconfirmed, View,
         WriteError,
@@ -54,5 +56,5 @@ pub use self::{
     state::database_bytes,
     tune::tune,
     types::{Answer, Incarnation, Reach},
-    wire::{NoAnswer, Sending, Wire},
+    wire::{ChangeOutcome, MemberChange, NoAnswer, Sending, Wire},
 };

@@ -40,6 +40,10 @@ pub(crate) enum Bug {
     IgnoresLostEntries,
     /// A leader admits any host that claims a node's number, in place of that node.
     AdmitsAnyHost,
+    /// A removal is finished only by the request that began it.
+    AbandonsRemoval,
+    /// A leader admits a removed node that asks to join.
+    AdmitsRemoved,
 }
 
 #[cfg(test)]

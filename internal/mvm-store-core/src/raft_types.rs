@@ -2,7 +2,7 @@
 
 use crate::{
     database::Copy,
-    types::{Answer, EntryData, Incarnation},
+    types::{Answer, EntryData, Seat},
 };
 
 openraft::declare_raft_types!(
@@ -11,7 +11,7 @@ openraft::declare_raft_types!(
         D = EntryData,
         R = Answer,
         NodeId = u64,
-        Node = Incarnation,
+        Node = Seat,
         SnapshotData = Copy,
 );
 

@@ -1,11 +1,6 @@
 //! A new cluster that begins with the contents of a backup.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs, io,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
 use openraft::CommittedLeaderId;
 use rusqlite::Connection;
@@ -17,7 +12,7 @@ use crate::{
     log::{LOG_FOLDER, Log},
     options::Options,
     state::first_path,
-    types::{Incarnation, LogId, Membership, StoredMembership, Vote},
+    types::{Incarnation, LogId, Membership, StoredMembership, Vote, seats},
 };
 
 /// Makes the store of the node that founds it, with a backup as its database. The others have nothing, and get it from this
@@ -29,10 +24,10 @@ pub fn restore(
 ) -> Result<(), ImportError> {
     fs::create_dir_all(&options.folder)?;
     let first = LogId::new(CommittedLeaderId::new(1, options.node), 1);
-    let voters = vec![members.keys().copied().collect::<BTreeSet<_>>()];
+    let seats = seats(members.clone(), &Arc::default());
     let position = Position {
         applied: Some(first),
-        membership: StoredMembership::new(Some(first), Membership::new(voters, members.clone())),
+        membership: StoredMembership::new(Some(first), Membership::from(seats)),
         log_from: first.index,
     };
     let path = first_path(&options.folder);

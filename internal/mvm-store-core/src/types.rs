@@ -1,15 +1,17 @@
 //! Identifiers and values that all layers of the store share.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::record::Record;
+
 pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;
-pub(crate) type Membership = openraft::Membership<u64, Incarnation>;
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, Incarnation>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Incarnation>;
+pub(crate) type Membership = openraft::Membership<u64, Seat>;
+pub(crate) type StoredMembership = openraft::StoredMembership<u64, Seat>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Seat>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
 
@@ -17,6 +19,44 @@ pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
 /// which inherits no votes or acknowledgements and must be admitted through the log.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Incarnation(pub u64);
+
+/// A node in Raft's membership. openraft has no place for data about the whole membership, so all
+/// seats have the same record, which is encoded once.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Seat {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) record: Arc<Record>,
+}
+
+pub(crate) fn seats(
+    directories: impl IntoIterator<Item = (u64, Incarnation)>,
+    record: &Arc<Record>,
+) -> BTreeMap<u64, Seat> {
+    let seat = |(node, incarnation)| {
+        let record = Arc::clone(record);
+        (
+            node,
+            Seat {
+                incarnation,
+                record,
+            },
+        )
+    };
+    directories.into_iter().map(seat).collect()
+}
+
+pub(crate) fn record_of(members: &Membership) -> Arc<Record> {
+    let first = members.nodes().next();
+    first.map_or_else(Arc::default, |(_, seat)| Arc::clone(&seat.record))
+}
+
+pub(crate) fn directory_in(members: &Membership, node: u64) -> Option<Incarnation> {
+    members.get_node(&node).map(|seat| seat.incarnation)
+}
+
+pub(crate) fn votes_in(members: &Membership, node: u64) -> bool {
+    members.voter_ids().any(|voter| voter == node)
+}
 
 /// The last entry of a log or database. A greater reach means newer data, as in an election.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]

@@ -13,7 +13,7 @@ use crate::{
     codec::Malformed,
     database::Position,
     raft_types::{Entry, Payload},
-    types::{Incarnation, LogId, Membership, StoredMembership, Vote},
+    types::{LogId, Membership, Seat, StoredMembership, Vote},
     write::Work,
 };
 
@@ -83,7 +83,7 @@ impl HiqliteBytes {
             let _same = self.number()?;
             // Where they are is configured.
             let _addresses = (self.bytes()?, self.bytes()?);
-            nodes.insert(node, Incarnation::default());
+            nodes.insert(node, Seat::default());
         }
         Ok(Membership::new(configs, nodes))
     }

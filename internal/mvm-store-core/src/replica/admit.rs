@@ -4,18 +4,15 @@
 //! Any host can claim a node's number. The leader therefore admits only the directory that answers
 //! at its own address for that number, and only while the member that it replaces shows no activity.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use openraft::ChangeMembers;
 
 use crate::{
     planted::{self, Bug},
-    replica::{
-        Replica,
-        members::{ADMIT_TIMEOUT, within},
-    },
-    types::{Incarnation, Membership},
-    wire::{Envelope, Request, ask},
+    record::{Stage, removal_notice},
+    replica::{Replica, members::within, upgrade::runs_older_release},
+    types::{Incarnation, Membership, Seat, directory_in, record_of, seats, votes_in},
 };
 
 /// So many entries may be missing when a node becomes a voter; it gets them at once.
@@ -46,23 +43,28 @@ impl Replica {
                 None => "it is not the leader".into(),
             });
         }
+        self.check_listed(node)?;
         // Without the lock, so that a silent address does not delay other nodes.
         let known = self.directory_of(node);
         if known != Some(incarnation) && !planted::has(Bug::AdmitsAnyHost) {
             self.check_host(node, incarnation, known).await?;
         }
         let _one_at_a_time = self.admitting.lock().await;
-        let members = self.settle_members().await?;
+        let members = self.update_record(Some(node)).await?;
         let members = members.membership();
-        match members.get_node(&node).copied() {
-            Some(member) if member == incarnation && is_voter(members, node) => return Ok(()),
+        self.check_listed(node)?;
+        match directory_in(members, node) {
+            Some(member) if member == incarnation && votes_in(members, node) => return Ok(()),
             Some(member) if member == incarnation => {}
             member if member != known => return Err("the membership is changing".into()),
             member => {
                 if member.is_some() {
                     self.remove(node, members).await?;
                 }
-                let learner = BTreeMap::from([(node, incarnation)]);
+                let basis = self.members();
+                let learner = seats([(node, incarnation)], &record_of(basis.membership()));
+                self.check_unchanged(&basis).await?;
+                self.check_listed(node)?;
                 self.change(ChangeMembers::AddNodes(learner)).await?;
             }
         }
@@ -74,8 +76,22 @@ impl Replica {
         Ok(())
     }
 
-    fn directory_of(&self, node: u64) -> Option<Incarnation> {
-        self.members().membership().get_node(&node).copied()
+    /// Checks that the record or this node's configuration makes a number a member.
+    fn check_listed(&self, node: u64) -> Result<(), String> {
+        let configured = self.links().wire.configured();
+        match self.record().stage(node) {
+            Some(Stage::Leaving | Stage::Removed) if !planted::has(Bug::AdmitsRemoved) => {
+                Err(removal_notice(node))
+            }
+            None if !configured.is_empty() && !configured.contains_key(&node) => Err(format!(
+                "node {node} is not a member; add it with `mvm-ci cluster add`"
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(crate) fn directory_of(&self, node: u64) -> Option<Incarnation> {
+        directory_in(self.members().membership(), node)
     }
 
     /// Checks that the new directory answers at this node's address for it, and that the `known`
@@ -86,15 +102,7 @@ impl Replica {
         new: Incarnation,
         known: Option<Incarnation>,
     ) -> Result<(), String> {
-        let probe = |directory: Incarnation| {
-            let envelope = Envelope {
-                from: self.node(),
-                to: Some(directory),
-                // Every release answers this request, which has no effect.
-                asked: Request::Digest { index: 0 },
-            };
-            ask(&self.links().wire, node, envelope, ADMIT_TIMEOUT)
-        };
+        let probe = |directory| self.version_of(node, Some(directory));
         let known_answer = async { probe(known?).await.ok() };
         let (new_answer, known_answer) = tokio::join!(probe(new), known_answer);
         let quiet = QUIET_TIMEOUTS * self.options().election_max;
@@ -102,11 +110,14 @@ impl Replica {
         if known_answer.is_some() || known.is_some() && has_asked {
             return Err(still_runs(node));
         }
-        if let Err(cause) = new_answer {
-            return Err(format!(
+        let version = new_answer.map_err(|cause| {
+            format!(
                 "it does not reach this host at its address for node {node} ({cause}); \
-                 list this host in `members` on all nodes, and restart them one at a time"
-            ));
+                 set the address with `mvm-ci cluster replace`"
+            )
+        })?;
+        if version < self.record().version {
+            return Err(runs_older_release(node));
         }
         // A member asks nothing while it hears a leader: this one, or the one before.
         let has_answered = self
@@ -125,12 +136,14 @@ impl Replica {
     /// Removes a member whose data directory is gone.
     async fn remove(&self, node: u64, members: &Membership) -> Result<(), String> {
         let gone = BTreeSet::from([node]);
-        if !is_voter(members, node) {
+        if !votes_in(members, node) {
             return self.change(ChangeMembers::RemoveNodes(gone)).await;
         }
-        if members.voter_ids().count() <= self.majority() && !planted::has(Bug::AdmitsAnyHost) {
+        if members.voter_ids().count() <= self.majority(members)
+            && !planted::has(Bug::AdmitsAnyHost)
+        {
             return Err(format!(
-                "without node {node}, the voters would be no majority of `members`; \
+                "without node {node}, the voters would be no majority of the members; \
                  the other members must join first"
             ));
         }
@@ -141,14 +154,14 @@ impl Replica {
         self.change(ChangeMembers::RemoveVoters(gone)).await
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Incarnation>) -> Result<(), String> {
+    pub(crate) async fn change(&self, change: ChangeMembers<u64, Seat>) -> Result<(), String> {
         // A removed voter does not stay as a learner.
         let retain = !matches!(change, ChangeMembers::RemoveVoters(_));
         let changed = self.raft().change_membership(change, retain);
         within(async { changed.await.map(drop).map_err(|error| error.to_string()) }).await
     }
 
-    async fn wait_for_log_of(&self, node: u64) -> Result<(), String> {
+    pub(crate) async fn wait_for_log_of(&self, node: u64) -> Result<(), String> {
         let mut metrics = self.raft().metrics();
         let caught_up = metrics.wait_for(|metrics| {
             let last = metrics.last_log_index.unwrap_or(0);
@@ -160,13 +173,9 @@ impl Replica {
     }
 }
 
-fn is_voter(members: &Membership, node: u64) -> bool {
-    members.voter_ids().any(|voter| voter == node)
-}
-
 fn still_runs(node: u64) -> String {
     format!(
         "node {node} still runs on another host; to replace it, stop it first, \
-         and list this host in `members` on all nodes"
+         and run `mvm-ci cluster replace`"
     )
 }

@@ -86,7 +86,7 @@ impl Replica {
     }
 
     async fn request_comparison(&self, leader: u64) -> bool {
-        let incarnation = self.members().membership().get_node(&leader).copied();
+        let incarnation = self.directory_of(leader);
         let incarnation = incarnation.unwrap_or_default();
         let asked = self.ask_member(leader, incarnation, Request::Compare, ASK_TIMEOUT);
         matches!(asked.await, Some(Response::Done(Ok(()))))
@@ -118,7 +118,7 @@ impl Replica {
         let members = self.members();
         let members: Vec<(u64, Incarnation)> = members
             .nodes()
-            .map(|(node, incarnation)| (*node, *incarnation))
+            .map(|(node, seat)| (*node, seat.incarnation))
             .filter(|(node, _)| *node != self.node())
             .collect();
         let mut held: HashMap<[u8; 32], Vec<u64>> = HashMap::from([(own.hash, vec![self.node()])]);

@@ -39,7 +39,7 @@ const FAIL_BY_CHANCE: u32 = 2;
 /// ... as often as this.
 const DOUBLED_MAX: u32 = 4;
 
-/// After this many election timeouts without a majority of the configured members, a leader lets
+/// After this many election timeouts without a majority of the members, a leader lets
 /// another voter try. That is time enough for a new node to ask for admission.
 const BLOCKING_TIMEOUTS: u32 = 10;
 
@@ -123,7 +123,7 @@ pub(crate) async fn stand_when_silent(replica: Weak<Replica>) {
     let mut pause = 0_u32;
     // For how many ticks this node has led without the answers of a majority.
     let mut unanswered = 0_u32;
-    // The same for a majority of the configured members, where Raft's quorum is smaller.
+    // The same for a majority of the members, where Raft's quorum is smaller.
     let mut blocking = 0_u32;
     loop {
         sleep(times.tick).await;
@@ -237,7 +237,7 @@ impl Replica {
         incarnation: Option<Incarnation>,
         last: Option<LogId>,
     ) -> Result<(), String> {
-        let member = self.members().membership().get_node(&node).copied();
+        let member = self.directory_of(node);
         let is_other = member
             .zip(incarnation)
             .is_some_and(|(member, own)| member != own);

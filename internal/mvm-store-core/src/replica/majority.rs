@@ -1,4 +1,4 @@
-//! The rule that a write is acknowledged only when a majority of the configured members has it.
+//! The rule that a write is acknowledged only when a majority of the members has it.
 //!
 //! Raft counts voters, and there are fewer of those while a node replaces its disk or the cluster
 //! grows. Its quorum can then be too small: two of four members, or one of three. In that case the
@@ -10,22 +10,22 @@ use openraft::ServerState;
 
 use crate::{
     replica::{Replica, WriteError},
-    types::{LogId, Membership, StoredMembership},
+    types::{LogId, Membership, StoredMembership, record_of},
 };
 
 impl Replica {
-    /// The smallest majority of the configured members.
-    pub(crate) fn majority(&self) -> usize {
-        self.links().wire.cluster_size() / 2 + 1
+    /// The smallest majority of the members.
+    pub(crate) fn majority(&self, members: &Membership) -> usize {
+        record_of(members).majority(&self.links().wire.configured())
     }
 
-    /// Whether every quorum of this membership is a majority of the configured members.
+    /// Whether every quorum of this membership is a majority of the members.
     fn has_full_quorum(&self, members: &Membership) -> bool {
         let mut sets = members.get_joint_config().iter();
-        sets.any(|voters| voters.len() / 2 + 1 >= self.majority())
+        sets.any(|voters| voters.len() / 2 + 1 >= self.majority(members))
     }
 
-    /// Waits until a majority of the configured members has a committed entry. `proposed_in` is the
+    /// Waits until a majority of the members has a committed entry. `proposed_in` is the
     /// membership from before the entry was proposed.
     pub(crate) async fn wait_for_majority(
         &self,
@@ -47,7 +47,7 @@ impl Replica {
             let followers = metrics.replication.iter().flatten();
             let copies = followers
                 .filter(|(node, matching)| **node != self.node() && **matching >= Some(entry));
-            is_stored = 1 + copies.count() >= self.majority();
+            is_stored = 1 + copies.count() >= self.majority(metrics.membership_config.membership());
             is_stored || metrics.state != ServerState::Leader
         });
         // An error means that the store has stopped.
@@ -72,7 +72,7 @@ impl Replica {
         let answers = followers.filter_map(|node| self.links().answered.age(node));
         let mut ages: Vec<Duration> = answers.chain([Duration::ZERO]).collect();
         ages.sort();
-        match ages.get(self.majority() - 1) {
+        match ages.get(self.majority(members.membership()) - 1) {
             Some(age) => (*age > allowed).then_some(*age),
             None => Some(self.led_for(self.view().term)),
         }
@@ -81,8 +81,9 @@ impl Replica {
     /// Whether this leader can acknowledge nothing, while another voter might reach enough members.
     /// A node that joins ends the shortage too, and needs its leader to stay.
     pub(crate) fn may_block_majority(&self) -> bool {
+        let members = self.members();
         self.lacks_majority(self.options().election_min).is_some()
-            && self.members().voter_ids().count() >= self.majority()
+            && members.voter_ids().count() >= self.majority(members.membership())
             && self.admitting.try_lock().is_ok()
     }
 }

@@ -11,7 +11,7 @@ use async_recursion::async_recursion as boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,8 +20,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     planted::{self, Bug},
+    record::{Record, Stage},
     replica::Replica,
-    types::{Incarnation, Membership, StoredMembership},
+    types::{Incarnation, Membership, StoredMembership, directory_in, record_of, seats, votes_in},
     wire::{Envelope, Request, Response, ask},
 };
 
@@ -34,22 +35,7 @@ const JOINING_PAUSE: Duration = Duration::from_millis(50);
 /// Between two looks at whether this node is still a member.
 const MEMBER_LOOK: Duration = Duration::from_secs(1);
 
-/// Finishes joint memberships whenever this node leads. Works until the replica is gone.
-pub(crate) async fn finish_changes(replica: Weak<Replica>) {
-    while let Some(replica) = replica.upgrade() {
-        if is_joint(replica.members().membership()) && replica.leads() {
-            let _one_at_a_time = replica.admitting.lock().await;
-            if let Err(reason) = replica.settle_members().await {
-                tracing::debug!(reason, "the membership is still joint");
-            }
-        }
-        let pause = replica.options().heartbeat;
-        drop(replica);
-        sleep(pause).await;
-    }
-}
-
-fn is_joint(members: &Membership) -> bool {
+pub(crate) fn is_joint(members: &Membership) -> bool {
     members.get_joint_config().len() > 1
 }
 
@@ -59,13 +45,30 @@ impl Replica {
     #[boxed]
     pub async fn initialize(&self, members: BTreeMap<u64, Incarnation>) -> Result<(), String> {
         use openraft::error::InitializeError;
-        self.meet(&Membership::from(members.clone())).await;
+        let founders = Membership::from(seats(members.clone(), &Arc::default()));
+        self.meet(&founders).await;
+        let record = timeout(2 * self.options().heartbeat, self.first_record(&founders)).await;
+        let members = seats(members, &Arc::new(record.unwrap_or_default()));
         // Raft stands at once.
         self.silence().wait_for_candidate();
         match self.raft().initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// Waits until all founders report this version, so that a new cluster needs no upgrade.
+    async fn first_record(&self, founders: &Membership) -> Record {
+        while !self.links().wire.configured().is_empty() {
+            if let Ok(record) = self.upgraded_record(founders, None).await {
+                return Record {
+                    revision: 1,
+                    ..record
+                };
+            }
+            sleep(MEETING_PAUSE).await;
+        }
+        Record::default()
     }
 
     /// Waits until a majority answers. Who still opens its files cannot vote, and is asked again only an election's time later.
@@ -100,24 +103,24 @@ impl Replica {
     pub fn electorates(&self) -> Vec<Vec<(u64, Incarnation)>> {
         let members = self.members();
         let members = members.membership();
-        let with_directory = |node: &u64| Some((*node, *members.get_node(node)?));
+        let with_directory = |node: &u64| Some((*node, directory_in(members, *node)?));
         let sets = members.get_joint_config().iter();
         sets.map(|voters| voters.iter().filter_map(with_directory).collect())
             .collect()
     }
 
-    /// Whether this replica's own files list its node with another data directory, or not at all.
+    /// Whether this replica's own files list its node with another data directory, or not at
+    /// all. A removed node may have fetched a database that no longer lists it.
     #[boxed]
     pub async fn is_foreign(&self) -> bool {
         let (node, own) = (self.node(), self.incarnation());
         // The metrics may not have the membership yet.
         let looking = self.raft().with_raft_state(move |state| {
-            state
-                .membership_state
-                .effective()
-                .membership()
-                .get_node(&node)
-                != Some(&own)
+            let members = state.membership_state.effective().membership();
+            match directory_in(members, node) {
+                Some(directory) => directory != own,
+                None => matches!(record_of(members).stage(node), None | Some(Stage::Member)),
+            }
         });
         looking.await.unwrap_or(false)
     }
@@ -138,8 +141,8 @@ impl Replica {
     }
 
     fn is_among_voters(&self, members: &Membership) -> bool {
-        members.get_node(&self.node()) == Some(&self.incarnation())
-            && members.voter_ids().any(|voter| voter == self.node())
+        directory_in(members, self.node()) == Some(self.incarnation())
+            && votes_in(members, self.node())
     }
 
     fn is_settled(&self, members: &StoredMembership) -> bool {
@@ -170,9 +173,10 @@ impl Replica {
         }
     }
 
-    /// Keeps this node a voter. Returns only if another data directory has taken its place, with the leader that says so.
+    /// Keeps this node a voter. Returns only if it was removed or another data directory has taken
+    /// its place, with the leader that says so.
     ///
-    /// That happens when a node has run without its volume for a while. No leader sends anything to its earlier directory.
+    /// The latter happens when a node has run without its volume for a while. No leader sends anything to its earlier directory.
     #[boxed]
     pub async fn stay_member(&self, others: &[u64]) -> u64 {
         loop {
@@ -233,6 +237,10 @@ impl Replica {
             if !is_joint(members.membership()) || planted::has(Bug::LeavesJoint) {
                 return Ok(members);
             }
+            let newer = members.membership().get_joint_config().last();
+            if newer.is_some_and(|voters| !voters.contains(&self.node())) {
+                return Err(self.hand_over_to_leave().await);
+            }
             // Adding no voter is a step to the newer half. Voters that only the older half has are dropped.
             let step = ChangeMembers::AddVoterIds(BTreeSet::new());
             let finished = self.raft().change_membership(step, false);
@@ -251,7 +259,7 @@ impl Replica {
         let caught_up = self.catch_up(Instant::now() + ADMIT_TIMEOUT).await;
         caught_up.map_err(|error| error.to_string())?;
         match self.is_settled(&members) && self.members() == members {
-            true => Ok(members.membership().get_node(&node) == Some(&incarnation)),
+            true => Ok(directory_in(members.membership(), node) == Some(incarnation)),
             false => Err("the membership is changing".into()),
         }
     }

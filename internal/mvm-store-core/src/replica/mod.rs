@@ -4,6 +4,7 @@
 mod admit;
 mod backlog;
 mod backpressure;
+mod changes;
 pub(crate) mod compact;
 mod compare;
 mod elect;
@@ -14,7 +15,9 @@ mod loan;
 mod majority;
 mod members;
 mod open;
+mod reconcile;
 mod serve;
+mod upgrade;
 
 use async_recursion::async_recursion as boxed;
 use std::{
@@ -57,7 +60,7 @@ use crate::{
     options::Options,
     raft_types::Raft,
     state::{self, Machine, State},
-    types::{Answer, Incarnation, Reach},
+    types::{Answer, Incarnation, Reach, Seat},
     wire::{Contacts, Fetching, Links, Wire},
     write::Work,
 };
@@ -207,7 +210,8 @@ impl Replica {
         let mut tasks = JoinSet::new();
         tasks.spawn(replica.log.clone().keep_synced());
         tasks.spawn(compact::keep_small(Arc::downgrade(&replica)));
-        tasks.spawn(members::finish_changes(Arc::downgrade(&replica)));
+        tasks.spawn(upgrade::open_gate(Arc::downgrade(&replica)));
+        tasks.spawn(reconcile::finish_changes(Arc::downgrade(&replica)));
         tasks.spawn(compare::on_suspicion(Arc::downgrade(&replica)));
         tasks.spawn(elect::stand_when_silent(Arc::downgrade(&replica)));
         tasks.spawn(Self::watch_leadership(Arc::downgrade(&replica)));
@@ -532,7 +536,7 @@ fn difference(index: u64) -> String {
     format!("after entry {index} it differs from the other nodes")
 }
 
-fn write_error(error: RaftError<u64, ClientWriteError<u64, Incarnation>>) -> WriteError {
+fn write_error(error: RaftError<u64, ClientWriteError<u64, Seat>>) -> WriteError {
     WriteError::Unknown(error.to_string())
 }
 

@@ -8,6 +8,7 @@ use openraft::raft::AppendEntriesResponse;
 
 use crate::{
     blocking::aside,
+    record::VERSION,
     replica::Replica,
     wire::{Envelope, PIECE_BYTES, Progress, Request, Response, heartbeat_request},
 };
@@ -81,6 +82,8 @@ impl Replica {
                 self.note_request(from, Some(incarnation));
                 Response::Done(self.admit(from, incarnation).await)
             }
+            Request::Version => Response::Version(VERSION),
+            Request::Change(change) => Response::Change(self.lead_change(change).await),
             Request::Lead if !self.has_vote() => Response::Done(Err("it is not a voter".into())),
             Request::Lead => Response::Done(
                 raft.trigger()
@@ -114,7 +117,7 @@ impl Replica {
                 Response::Done(if self.has_member(from, incarnation).await? {
                     Ok(())
                 } else {
-                    Err("another data directory has taken its place".into())
+                    Err("it was removed or replaced".into())
                 })
             }
             Request::Compare => Response::Done(self.compare_soon(from)),

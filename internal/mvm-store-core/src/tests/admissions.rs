@@ -16,7 +16,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_millis(400);
 
 /// Lets a replica ask to join for a minute, in vain, and returns all reasons.
-async fn refusal(cluster: &Cluster, replica: &Replica) -> String {
+pub(super) async fn refusal(cluster: &Cluster, replica: &Replica) -> String {
     let (reasons, others) = (Mutex::new(BTreeSet::new()), cluster.others(replica.node()));
     let note = |reason| _ = reasons.lock().unwrap().insert(reason);
     let joined = timeout(MINUTE, replica.join(&others, &note)).await;
@@ -24,7 +24,7 @@ async fn refusal(cluster: &Cluster, replica: &Replica) -> String {
     Vec::from_iter(reasons.into_inner().unwrap()).join("\n")
 }
 
-async fn join(cluster: &Cluster, replica: &Replica) {
+pub(super) async fn join(cluster: &Cluster, replica: &Replica) {
     let others = cluster.others(replica.node());
     let joining = timeout(MINUTE, replica.join(&others, &|_| {}));
     joining.await.unwrap();

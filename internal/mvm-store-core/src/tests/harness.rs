@@ -74,20 +74,20 @@ impl Cluster {
     }
 
     pub(super) async fn formed(size: u64) -> Self {
-        let cluster = Self::new(size);
-        for node in 1..=size {
-            cluster.start(node).await.unwrap();
+        Self::new(size).form().await
+    }
+
+    pub(super) async fn form(self) -> Self {
+        for node in self.disks.keys() {
+            self.start(*node).await.unwrap();
         }
-        let first = cluster.network.replica(1).unwrap();
-        first
-            .initialize(cluster.incarnations.clone())
-            .await
-            .unwrap();
-        let made = cluster
+        let first = self.network.replica(1).unwrap();
+        first.initialize(self.incarnations.clone()).await.unwrap();
+        let made = self
             .write(statement("CREATE TABLE t (n INTEGER PRIMARY KEY)", vec![]))
             .await;
         assert_eq!(made, Answer::Done(vec![]));
-        cluster
+        self
     }
 
     pub(super) async fn leader(&self) -> Arc<Replica> {

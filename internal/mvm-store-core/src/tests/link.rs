@@ -55,7 +55,7 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
         heartbeat: BEAT,
         log: LogStore::new(1, Log::open(disk).unwrap()),
     };
-    let mut link = links.new_client(2, &Incarnation(2)).await;
+    let mut link = links.new_client(2, &crate::types::Seat::default()).await;
     let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
     let request = |before, entries| AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),

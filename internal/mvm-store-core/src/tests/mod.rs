@@ -1,6 +1,7 @@
 //! Whole clusters in one process and one thread, on a clock, a network and disks of the test's own.
 
 mod admissions;
+mod changes;
 mod cluster;
 mod damage;
 mod disk;

@@ -18,7 +18,19 @@ use rand_pcg::{
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::{NoAnswer, Replica, Sending, Wire};
+use crate::{
+    Address, Addresses, NoAnswer, Replica, Sending, Wire,
+    wire::{Envelope, Request},
+};
+
+/// The address of a host. Messages are delivered by number, whatever the record says.
+pub(super) fn address(host: u64) -> Address {
+    Address {
+        host: format!("host{host}"),
+        http_port: 3020,
+        raft_port: 9000,
+    }
+}
 
 /// The network; clones are the same one.
 #[derive(Clone)]
@@ -26,8 +38,9 @@ pub(super) struct Network(Arc<Mutex<Inner>>);
 
 struct Inner {
     random: Pcg64Mcg,
-    /// The number of configured members.
-    size: usize,
+    configured: Arc<Addresses>,
+    /// The nodes that reject the requests which release b3ee9370 does not know.
+    older: BTreeSet<u64>,
     replicas: BTreeMap<u64, Arc<Replica>>,
     cut: BTreeSet<(u64, u64)>,
     /// Of so many messages one is lost; 0 for none.
@@ -49,7 +62,8 @@ impl Network {
     pub(super) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             random: Pcg64Mcg::seed_from_u64(seed),
-            size: 0,
+            configured: Arc::default(),
+            older: BTreeSet::new(),
             replicas: BTreeMap::new(),
             cut: BTreeSet::new(),
             lossy: 0,
@@ -64,7 +78,11 @@ impl Network {
 
     /// Sets the number of members in the configuration of all nodes.
     pub(super) fn configure(&self, size: u64) {
-        self.inner().size = size as usize;
+        self.inner().configured = Arc::new((1..=size).map(|node| (node, address(node))).collect());
+    }
+
+    pub(super) fn set_older(&self, nodes: &[u64]) {
+        self.inner().older = nodes.iter().copied().collect();
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -192,8 +210,8 @@ impl fmt::Debug for End {
 }
 
 impl Wire for End {
-    fn cluster_size(&self) -> usize {
-        self.network.inner().size
+    fn configured(&self) -> Arc<Addresses> {
+        Arc::clone(&self.network.inner().configured)
     }
 
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {
@@ -206,6 +224,12 @@ impl Wire for End {
                 sleep_until(network.carry(from, node, message.len()) + delay).await;
                 let gone = || NoAnswer::NotSent("connection refused".into());
                 let replica = network.replica(node).ok_or_else(gone)?;
+                if network.inner().older.contains(&node)
+                    && let Request::Version | Request::Change(_) =
+                        Envelope::decode(message.clone()).unwrap().asked
+                {
+                    return Err(NoAnswer::NotSent("unknown request".into()));
+                }
                 // What has arrived is done, whether or not anybody waits for it.
                 let answering = tokio::spawn({
                     let network = network.clone();

@@ -39,7 +39,7 @@ use crate::{
     log::LogStore,
     planted::{self, Bug},
     raft_types::{RaftTypes, Snapshot},
-    types::{Incarnation, LogId, Vote},
+    types::{Incarnation, LogId, Seat, Vote},
     wire::Contacts,
 };
 
@@ -67,7 +67,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 const SLOW: Duration = Duration::from_millis(400);
 const QUICK: Duration = Duration::from_millis(100);
 
-type CallError = RPCError<u64, Incarnation, RaftError<u64>>;
+type CallError = RPCError<u64, Seat, RaftError<u64>>;
 type Called = Result<Response, NoAnswer>;
 
 /// Asks one node something.
@@ -97,11 +97,11 @@ pub(crate) struct Links {
 impl RaftNetworkFactory<RaftTypes> for Links {
     type Network = Link;
 
-    async fn new_client(&mut self, target: u64, incarnation: &Incarnation) -> Link {
+    async fn new_client(&mut self, target: u64, seat: &Seat) -> Link {
         Link {
             links: self.clone(),
             target,
-            incarnation: *incarnation,
+            incarnation: seat.incarnation,
             sending: None,
             beat: None,
             silent: None,

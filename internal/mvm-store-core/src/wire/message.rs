@@ -13,6 +13,7 @@ use crate::{
     raft_types::RaftTypes,
     state::Digest,
     types::{Incarnation, LogId, Vote},
+    wire::{ChangeOutcome, MemberChange},
 };
 
 /// A message with its sender, and the data directory that it is for.
@@ -44,6 +45,10 @@ pub(crate) enum Request {
     Copy { with: Option<LogId> },
     /// Make the sender, which has this incarnation, a member. Only a leader can.
     Admit { incarnation: Incarnation },
+    /// Return the version that the receiver understands. Release b3ee9370 rejects it.
+    Version,
+    /// Change the members. Only a leader can. Release b3ee9370 rejects it.
+    Change(MemberChange),
     /// Take over the leadership.
     Lead,
     /// Report the free space of the receiver's disk. Release b3ee9370 rejects it.
@@ -85,6 +90,8 @@ pub(crate) enum Response {
     Copy(CopyInfo),
     /// The free space in bytes.
     Room(u64),
+    Version(u32),
+    Change(ChangeOutcome),
     /// Success, or the reason for the failure.
     Done(Result<(), String>),
     Digest(Option<Digest>),
@@ -104,6 +111,8 @@ const CANVASS: u8 = 11;
 const MEMBER: u8 = 12;
 const COMPARE: u8 = 13;
 const ROOM: u8 = 32;
+const VERSION: u8 = 14;
+const CHANGE: u8 = 15;
 
 impl Envelope {
     pub(crate) fn encode(&self) -> Bytes {
@@ -140,6 +149,11 @@ impl Envelope {
             Request::Admit { incarnation } => {
                 out.put_u8(ADMIT);
                 out.put_u64_le(incarnation.0);
+            }
+            Request::Version => out.put_u8(VERSION),
+            Request::Change(change) => {
+                out.put_u8(CHANGE);
+                change.put(&mut out);
             }
             Request::Lead => out.put_u8(LEAD),
             Request::Room => out.put_u8(ROOM),
@@ -191,6 +205,8 @@ impl Envelope {
             ADMIT => Request::Admit {
                 incarnation: Incarnation(from.try_get_u64_le()?),
             },
+            VERSION => Request::Version,
+            CHANGE => Request::Change(MemberChange::get(&mut from)?),
             LEAD => Request::Lead,
             ROOM => Request::Room,
             DIGEST => Request::Digest {
@@ -321,6 +337,14 @@ impl Response {
                     }
                 }
             }
+            Self::Version(version) => {
+                out.put_u8(VERSION);
+                out.put_u32_le(*version);
+            }
+            Self::Change(outcome) => {
+                out.put_u8(CHANGE);
+                outcome.put(&mut out);
+            }
             Self::Piece(bytes) => {
                 out.put_u8(PIECE);
                 out.put_slice(bytes);
@@ -371,6 +395,8 @@ impl Response {
                 2 => Progress::Failed(get_text(&mut from)?),
                 _ => return Err(Malformed),
             })),
+            VERSION => Ok(Self::Version(from.try_get_u32_le()?)),
+            CHANGE => Ok(Self::Change(ChangeOutcome::get(&mut from)?)),
             PIECE => Ok(Self::Piece(from)),
             ROOM => Ok(Self::Room(from.try_get_u64_le()?)),
             COPY => Ok(Self::Copy(get_copy(&mut from)?)),

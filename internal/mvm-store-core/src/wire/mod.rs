@@ -10,22 +10,25 @@
 //!    Piece                                     ◀─────────────
 //! ```
 
+mod change;
 mod contacts;
 mod fetch;
 mod link;
 mod message;
 mod offer;
 
-use std::{fmt, future::Future, pin::Pin, time::Duration};
+use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
+pub use self::change::{ChangeOutcome, MemberChange};
 pub(crate) use self::{
     contacts::Contacts,
     fetch::{Fetching, PIECE_BYTES, download},
     link::{Links, ask},
     message::{Envelope, Progress, Request, Response, heartbeat_request},
 };
+use crate::record::Addresses;
 
 /// A request got no response.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -46,8 +49,8 @@ pub trait Wire: fmt::Debug + Send + Sync + 'static {
     /// Sends a message to a node, and returns the result of its [`crate::Replica::answer`].
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending;
 
-    /// The number of configured members, this node included; 0 if it is not known.
-    fn cluster_size(&self) -> usize {
-        0
+    /// The members that this node's configuration lists, itself included; empty if not known.
+    fn configured(&self) -> Arc<Addresses> {
+        Arc::default()
     }
 }

@@ -1,7 +1,7 @@
 //! What must hold beyond the clients' view: of the messages while they pass, and of the nodes once all faults have ended.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, Mutex, Weak},
     time::Duration,
@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::nodes::Cluster;
 use crate::{
-    Incarnation, NoAnswer, Replica, Sending, SetAside, Wire,
+    Addresses, Incarnation, NoAnswer, Replica, Sending, SetAside, Stage, Wire,
     raft_types::Payload,
     tests::network::Network,
-    types::LogId,
+    types::{LogId, record_of},
     wire::{Envelope, Request},
 };
 
@@ -29,6 +29,8 @@ pub(super) struct Findings {
     first: Mutex<Option<String>>,
     /// The entries that leaders have sent.
     entries: Mutex<BTreeMap<LogId, Payload>>,
+    /// The nodes whose removal was requested.
+    removals: Mutex<BTreeSet<u64>>,
 }
 
 impl Findings {
@@ -38,6 +40,14 @@ impl Findings {
 
     pub(super) fn check(&self) -> Result<(), String> {
         self.first.lock().unwrap().clone().map_or(Ok(()), Err)
+    }
+
+    pub(super) fn note_removal(&self, node: u64) {
+        self.removals.lock().unwrap().insert(node);
+    }
+
+    pub(super) fn was_asked_to_leave(&self, node: u64) -> bool {
+        self.removals.lock().unwrap().contains(&node)
     }
 
     /// A restored cluster has a log of its own.
@@ -85,8 +95,17 @@ impl Watched {
                     .add(format!("two entries have the id {}", entry.log_id));
             }
             if let Payload::Membership(members) = &entry.payload {
+                let record = record_of(members);
+                if members
+                    .nodes()
+                    .any(|(node, _)| record.stage(*node) == Some(Stage::Removed))
+                {
+                    self.findings
+                        .add(format!("a removed node is a member: {members:?}"));
+                }
                 let mut sets = members.get_joint_config().iter();
-                if sets.any(|voters| 2 * voters.len() <= self.cluster_size()) {
+                let majority = record.majority(&self.configured());
+                if sets.any(|voters| voters.len() < majority) {
                     self.findings
                         .add(format!("the voters are no majority: {members:?}"));
                 }
@@ -98,7 +117,7 @@ impl Watched {
     fn is_replaced_at(&self, receiver: &Replica) -> bool {
         let members = receiver.members();
         let known = members.membership().get_node(&self.node);
-        receiver.is_voter() && known.is_some_and(|known| known.0 > self.incarnation.0)
+        receiver.is_voter() && known.is_some_and(|known| known.incarnation.0 > self.incarnation.0)
     }
 }
 
@@ -109,8 +128,8 @@ impl fmt::Debug for Watched {
 }
 
 impl Wire for Watched {
-    fn cluster_size(&self) -> usize {
-        self.network.wire(self.node).cluster_size()
+    fn configured(&self) -> Arc<Addresses> {
+        self.network.wire(self.node).configured()
     }
 
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {

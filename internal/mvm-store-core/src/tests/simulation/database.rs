@@ -15,7 +15,7 @@ use crate::{
     Incarnation,
     database::Position,
     state,
-    types::{LogId, Membership, StoredMembership},
+    types::{LogId, Membership, StoredMembership, seats},
 };
 
 /// Gives the statements that drop what never runs here: clients only submit and cancel, without concurrency keys. Each connection
@@ -63,10 +63,10 @@ pub(super) fn make_template(folder: &Path, size: u64) {
     connection.execute_batch(TABLES).unwrap();
     let members: BTreeMap<u64, Incarnation> =
         (1..=size).map(|node| (node, Incarnation(node))).collect();
-    let voters = vec![members.keys().copied().collect()];
+    let seats = seats(members, &std::sync::Arc::default());
     let position = Position {
         applied: Some(first_entry()),
-        membership: StoredMembership::new(Some(first_entry()), Membership::new(voters, members)),
+        membership: StoredMembership::new(Some(first_entry()), Membership::from(seats)),
         log_from: 1,
     };
     Position::read(&connection).unwrap();

@@ -79,7 +79,7 @@ impl Cluster {
     }
 
     /// Waits for less than so many milliseconds.
-    async fn pause(&self, ms_max: u32) {
+    pub(super) async fn pause(&self, ms_max: u32) {
         sleep(Duration::from_millis(u64::from(self.below(ms_max)))).await;
     }
 
@@ -103,6 +103,12 @@ impl Cluster {
                 (fault == Fault::PowerLoss).then(|| self.earlier(node)),
             )
         };
+        if self.is_administered {
+            self.lasting
+                .lock()
+                .unwrap()
+                .spawn(Arc::clone(self).administer());
+        }
         let mut next = draw();
         while self.began.elapsed() < TROUBLE {
             let (node, fault, mut earlier) = std::mem::replace(&mut next, draw());
@@ -118,10 +124,17 @@ impl Cluster {
             }
         }
         self.network.heal();
+        if self.is_administered
+            && let Err(problem) = self.restore_members().await
+        {
+            self.findings.add(problem);
+        }
     }
 
     async fn inject(self: &Arc<Self>, node: u64, fault: Fault, earlier: Option<Earlier>) {
         match fault {
+            // Any node may become the only member, and no cluster survives the loss of all copies.
+            Fault::Damage | Fault::Episode if self.is_administered => {}
             Fault::Kill | Fault::PowerLoss => {
                 self.kill(node);
                 if fault == Fault::PowerLoss {

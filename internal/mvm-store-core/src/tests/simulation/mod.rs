@@ -1,9 +1,11 @@
 //! A cluster of three or five nodes under everything that happens to one, and clients whose history is checked (`mvm-check-core`). One
 //! seed, one run.
 //!
-//! The faults are in [`faults`] and [`episodes`]. In the end all nodes must be voters of one uniform membership, and all databases
+//! The faults are in [`faults`] and [`episodes`], and changes of the members in [`administrator`].
+//! In the end all nodes must be voters of one uniform membership, and all databases
 //! the same to the last row ([`checks`]).
 
+mod administrator;
 mod checks;
 mod clients;
 mod database;
@@ -30,8 +32,8 @@ fn run(seed: u64, folder: &Path) -> Result<(), String> {
     let _inside = runtime.enter();
     // The times of elections.
     fastrand::seed(seed);
-    let size = SIZES[usize::from(seed % 3 == 2)];
-    let cluster = Cluster::new(seed, size, folder);
+    let cluster = Cluster::new(seed, SIZES[usize::from(seed % 3 == 2)], folder);
+    let size = cluster.size;
     let ran = runtime.block_on(async {
         cluster.nodes().for_each(|node| cluster.start(node));
         while (cluster.network.replicas().len() as u64) < size {
@@ -143,6 +145,7 @@ fn planted_bugs_that_lose_writes_are_found() {
         Bug::IgnoresLostVote,
         Bug::HearsReplaced,
         Bug::AdmitsAnyHost,
+        Bug::AdmitsRemoved,
     ]);
 }
 
@@ -159,6 +162,7 @@ fn planted_bugs_that_delete_or_spread_damage_are_found() {
 fn planted_bugs_that_stop_a_cluster_are_found() {
     check_found(&[
         Bug::LeavesJoint,
+        Bug::AbandonsRemoval,
         Bug::KeepsLeading,
         Bug::IgnoresReplacement,
         Bug::IgnoresLostEntries,

@@ -57,7 +57,10 @@ pub(super) struct Directory {
 type Process = (JoinSet<()>, Arc<()>);
 
 pub(super) struct Cluster {
+    /// The number of nodes, whether they are members or not.
     pub(super) size: u64,
+    /// Whether an administrator changes the members in this run.
+    pub(super) is_administered: bool,
     pub(super) network: Network,
     pub(super) folder: PathBuf,
     pub(super) began: Instant,
@@ -74,9 +77,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(seed: u64, size: u64, folder: &Path) -> Arc<Self> {
+    pub(super) fn new(seed: u64, founders: u64, folder: &Path) -> Arc<Self> {
+        let is_administered = seed % 4 == 3;
         let cluster = Self {
-            size,
+            // Nodes beyond the founders are in no configuration.
+            size: if is_administered { 5 } else { founders },
+            is_administered,
             network: Network::new(seed),
             folder: folder.join(seed.to_string()),
             began: Instant::now(),
@@ -88,11 +94,14 @@ impl Cluster {
             processes: Mutex::default(),
             incarnations: AtomicU64::new(1),
         };
-        cluster.network.configure(size);
-        for node in cluster.nodes() {
+        cluster.network.configure(founders);
+        for node in founders + 1..=cluster.size {
+            cluster.replace_directory(node, Phase::Joining);
+        }
+        for node in 1..=founders {
             cluster.replace_directory(node, Phase::Member);
             let first = first_path(&cluster.store(node));
-            fs::copy(database::template(folder, size), first).unwrap();
+            fs::copy(database::template(folder, founders), first).unwrap();
             let mut log = Log::open(Arc::new(cluster.disk(node))).unwrap();
             log.purge(first_entry()).unwrap();
         }
@@ -302,7 +311,8 @@ impl Cluster {
     }
 
     fn set_aside(&self, node: u64, detail: &str) {
-        if !self.directory(node).is_unusable {
+        let directory = self.directory(node);
+        if !directory.is_unusable && !self.findings.was_asked_to_leave(node) {
             self.findings.add(format!("node {node}: {detail}"));
         }
         self.disk(node).export(&self.store(node).join(LOG_FOLDER));
