@@ -67,7 +67,7 @@ released_struct! {
         pub access: AccessConfig,
         pub cluster_tls: bool,
     }
-    retain_bytes: None, p2p: None, machines: None, repositories: Arc::default()
+    retain_bytes: None, can_grow: false, p2p: None, machines: None, repositories: Arc::default()
 }
 
 impl Config {

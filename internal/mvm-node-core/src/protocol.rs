@@ -2,7 +2,7 @@
 //!
 //! [`crate::http`] serves these routes and [`crate::store`] calls them. Both depend on this module, and it depends on neither.
 
-use mvm_store_core::{Incarnation, Reach};
+use mvm_store_core::{Incarnation, Reach, Record};
 use serde::{Deserialize, Serialize};
 
 /// Takes commands that a follower forwards, and answers the outcome of each.
@@ -98,16 +98,20 @@ pub struct Condition {
     /// The leader that the node hears now, which may be itself.
     #[serde(default)]
     pub(crate) leader: Option<u64>,
+    /// The newest committed record of the members that the node knows.
+    #[serde(default)]
+    pub(crate) record: Record,
 }
 
 impl Condition {
     /// That of a node whose replica is not open.
-    pub(crate) const fn new(data: Data, reach: Option<Reach>) -> Self {
+    pub(crate) fn new(data: Data, reach: Option<Reach>) -> Self {
         Self {
             data,
             reach,
             electorates: Vec::new(),
             leader: None,
+            record: Record::default(),
         }
     }
 }

@@ -13,6 +13,7 @@ mod error;
 mod expiry;
 mod first_release;
 mod host;
+mod members;
 mod p2p;
 mod part;
 mod pulse;
@@ -143,6 +144,8 @@ async fn run(
         directory.note(directory.standing().clone())?;
     }
     let store = ClusterStore::new(&config, directory.standing().clone(), access.client.clone());
+    let record_file = directory.record_file();
+    store.reset_record(record_file.record());
     // This precedes serving other nodes, which must not mistake this node for a new one.
     part::give_up_store(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));
@@ -208,6 +211,11 @@ async fn run(
     if let Some(listener) = peers.listener.clone() {
         keeper.spawn(async move { listener.run().await });
     }
+    keeper.spawn(members::follow(
+        Arc::clone(&store),
+        record_file,
+        access.nodes.clone(),
+    ));
     if let Some(listener) = node_listener {
         let limits = Limits {
             connections_max: NODE_CONNECTIONS_MAX,

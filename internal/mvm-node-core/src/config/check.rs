@@ -9,7 +9,8 @@ const SECRET_CHARS_MIN: usize = 16;
 
 const BACKUP_KEEP_DAYS_MAX: u64 = 3_650;
 
-pub(super) fn members(node_id: u64, members: &[Member]) -> Result<(), ConfigError> {
+/// A list that `is_given` may lack number 1, which may have left the cluster.
+pub(super) fn members(node_id: u64, members: &[Member], is_given: bool) -> Result<(), ConfigError> {
     let bad = |problem: String| {
         Err(ConfigError::Inconsistent {
             key: "members",
@@ -38,7 +39,7 @@ pub(super) fn members(node_id: u64, members: &[Member]) -> Result<(), ConfigErro
     if !members.iter().any(|member| member.id == node_id) {
         return bad(format!("node_id is {node_id}, and no member has that id"));
     }
-    if !members.iter().any(|member| member.id == 1) {
+    if !is_given && node_id != 1 {
         return bad("no member has id 1, which founds the cluster".into());
     }
     Ok(())

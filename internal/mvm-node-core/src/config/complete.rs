@@ -44,7 +44,7 @@ impl Settings {
         let public_url = self.public_url.as_deref();
         let node_id = self.node_id.unwrap_or(1);
         let members = self.members.unwrap_or_else(|| vec![alone(node_id)]);
-        check::members(node_id, &members)?;
+        check::members(node_id, &members, given.members.is_some())?;
         let single = members.len() == 1;
         let loopback = single || members.iter().all(Member::is_loopback);
         let own = members
@@ -83,11 +83,20 @@ impl Settings {
                 connections_max: self.connections_max,
             },
         )?;
+        let can_grow = given.members.is_some()
+            && self.secret_raft.is_some()
+            && self.secret_store.is_some()
+            && access.tls.as_ref().is_none_or(|tls| tls.ca.is_some());
+        let nodes_listen = if can_grow && !own.is_loopback() {
+            Ipv4Addr::UNSPECIFIED
+        } else {
+            own_listen
+        };
         let mut config = Config {
             node_id,
             data_dir,
             listen,
-            cluster_listen: self.cluster_listen.unwrap_or(own_listen.into()),
+            cluster_listen: self.cluster_listen.unwrap_or(nodes_listen.into()),
             secret_raft: check::secret("secret_raft", self.secret_raft, single)?,
             secret_store: check::secret("secret_store", self.secret_store, single)?,
             heartbeat: Duration::from_millis(self.heartbeat_ms.unwrap_or(HEARTBEAT_MS)),
@@ -108,6 +117,7 @@ impl Settings {
             cluster_tls: self.cluster_tls.unwrap_or(access.tls.is_some()),
             access,
             members,
+            can_grow,
             p2p: None,
             machines: None,
             repositories: Arc::default(),

@@ -5,7 +5,9 @@ use std::{
     str::FromStr,
 };
 
+use mvm_store_core::Address;
 use serde::Deserialize;
+use tokio_rustls::rustls::pki_types::DnsName;
 
 const HTTP_PORT: u16 = 3020;
 const RAFT_PORT: u16 = 9000;
@@ -43,6 +45,42 @@ const fn store_port() -> u16 {
 }
 
 impl Member {
+    pub(crate) fn at_address(id: u64, address: Address) -> Self {
+        Self {
+            id,
+            host: address.host,
+            http_port: address.http_port,
+            raft_port: address.raft_port,
+            store_port: STORE_PORT,
+        }
+    }
+
+    pub(crate) fn address(&self) -> Address {
+        Address {
+            host: self.host.clone(),
+            http_port: self.http_port,
+            raft_port: self.raft_port,
+        }
+    }
+
+    /// Checks a member that a request names, before it enters the cluster's record.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if !(1..=u64::from(u16::MAX)).contains(&self.id) {
+            return Err(format!("the number must be between 1 and {}", u16::MAX));
+        }
+        let is_host = match self.host.parse::<IpAddr>() {
+            Ok(address) => !address.is_unspecified() && !address.is_multicast(),
+            Err(_) => DnsName::try_from(self.host.as_str()).is_ok(),
+        };
+        if !is_host {
+            return Err("the host must be a DNS name or the IP address of one host".into());
+        }
+        if self.http_port == 0 || self.raft_port == 0 || self.http_port == self.raft_port {
+            return Err("the two ports must differ, and neither may be 0".into());
+        }
+        Ok(())
+    }
+
     /// Host and HTTP port.
     pub fn http(&self) -> String {
         self.at(self.http_port)
@@ -133,6 +171,25 @@ pub(super) fn alone(id: u64) -> Member {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_requested_member_needs_a_usable_number_host_and_ports() {
+        let is_valid = |text: &str| text.parse::<Member>().unwrap().check().is_ok();
+        for text in ["4=node4", "65535=::1", "4=ci-4.example.org:1:2:3"] {
+            assert!(is_valid(text), "{text}");
+        }
+        for text in [
+            "0=a",
+            "65536=a",
+            "4=a b",
+            "4=a/b",
+            "4=0.0.0.0",
+            "4=a:1:1:3",
+            "4=a:1:0:3",
+        ] {
+            assert!(!is_valid(text), "{text}");
+        }
+    }
 
     #[test]
     fn a_member_is_read_or_refused_as_a_whole() {

@@ -55,8 +55,10 @@ pub struct Config {
     pub listen: SocketAddr,
     /// Address of the Raft and store ports.
     pub cluster_listen: IpAddr,
-    /// All nodes, this one included; never empty.
+    /// The configured nodes, this one included; never empty. The cluster's record may differ.
     pub members: Vec<Member>,
+    /// Whether the settings name this node's address and all that other nodes need to connect.
+    pub can_grow: bool,
     /// Authenticates this node at the Raft ports of other nodes.
     pub secret_raft: Secret,
     /// Authenticates this node at the store and HTTP ports of other nodes.
@@ -133,6 +135,11 @@ impl Config {
             .overridden_by(sources.flags)
             .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
         settings.complete(directory("HOME"))
+    }
+
+    /// Whether this node opens its port for other nodes.
+    pub(crate) const fn accepts_nodes(&self) -> bool {
+        self.members.len() > 1 || self.can_grow
     }
 
     /// Returns this node's entry in `members`.

@@ -46,7 +46,7 @@ pub(crate) async fn run<S: Store>(
             labels: ours(),
             kinds: ours(),
         }),
-        members: Vec::new(),
+        members: Live::default(),
         lease,
     };
     let runner = Arc::new(Runner {

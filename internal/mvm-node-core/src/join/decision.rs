@@ -52,10 +52,17 @@ pub(super) fn decide(node: u64, had_data: bool, others: &[(u64, Heard)]) -> Step
     if !had_data && is_founded_now && all(|heard| is_founding(heard) || has_nothing(heard)) {
         return Step::Join;
     }
-    let reasons: Vec<_> = others
+    let mut reasons: Vec<_> = others
         .iter()
         .map(|(peer, heard)| format!("node {peer} {}", reason(node, *peer, heard)))
         .collect();
+    if node != FOUNDER
+        && others
+            .iter()
+            .all(|(peer, heard)| *peer != FOUNDER && has_nothing(heard))
+    {
+        reasons.push("no member has id 1, which founds a new cluster".into());
+    }
     Step::Wait(reasons.join("; "))
 }
 
@@ -80,7 +87,7 @@ fn reason(node: u64, peer: u64, heard: &Heard) -> String {
         }
         Heard::Follows(leader) if *leader == node => format!(
             "follows another node {node}; if node {node} still runs on another host, stop it first, \
-             and list this host in `members` on all nodes"
+             and run `mvm-ci cluster replace`"
         ),
         Heard::Follows(leader) => format!("follows node {leader}"),
         Heard::HadData => "has the remains of a cluster's data directory".into(),

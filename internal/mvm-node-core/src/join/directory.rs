@@ -7,9 +7,11 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use mvm_store_core::SetAside;
+use mvm_store_core::{Record, SetAside};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -22,6 +24,9 @@ const FILE: &str = "node.json";
 
 /// Of the file.
 const VERSION: u32 = 1;
+/// The version of a file with a record. Older releases refuse it before they touch the store, which
+/// they would take to be damaged.
+const VERSION_WITH_RECORD: u32 = 2;
 
 /// Locked while a node uses the directory.
 pub(crate) const LOCK_FILE: &str = "node.lock";
@@ -38,11 +43,74 @@ const LOGS: [&str; 2] = ["store/log", "logs"];
 /// The databases of both.
 const DATABASES: [&str; 2] = ["store", "state_machine/db"];
 
-#[derive(Deserialize, Serialize)]
+#[derive(Debug, Deserialize, Serialize)]
 struct Kept {
     version: u32,
     #[serde(flatten)]
     standing: Standing,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    record: Option<Record>,
+}
+
+impl Kept {
+    const fn new(standing: Standing, record: Option<Record>) -> Self {
+        let version = if record.is_some() {
+            VERSION_WITH_RECORD
+        } else {
+            VERSION
+        };
+        Self {
+            version,
+            standing,
+            record,
+        }
+    }
+}
+
+/// The copy of the cluster's record in `node.json`, by which a node without a usable store finds
+/// the other members.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordFile {
+    directory: PathBuf,
+    /// Locked while the file is written.
+    kept: Arc<Mutex<Kept>>,
+}
+
+impl RecordFile {
+    pub(crate) fn record(&self) -> Record {
+        self.kept.lock().record.clone().unwrap_or_default()
+    }
+
+    /// Saves a record if it is a newer one of the cluster in which this directory takes part.
+    pub(crate) fn save(
+        &self,
+        cluster: Option<&str>,
+        record: &Record,
+    ) -> Result<(), DirectoryError> {
+        let mut kept = self.kept.lock();
+        if kept.standing.phase != Phase::New
+            && kept.standing.cluster.as_deref() == cluster
+            && record.revision > kept.record.as_ref().map_or(0, |saved| saved.revision)
+        {
+            *kept = self.write(Kept::new(kept.standing.clone(), Some(record.clone())))?;
+        }
+        Ok(())
+    }
+
+    fn write(&self, kept: Kept) -> Result<Kept, DirectoryError> {
+        let path = self.directory.join(FILE);
+        let fresh = path.with_extension("json~");
+        let write = || -> io::Result<()> {
+            let mut file = File::create(&fresh)?;
+            file.write_all(&serde_json::to_vec(&kept)?)?;
+            file.sync_all()?;
+            fs::rename(&fresh, &path)?;
+            // The new name is on the disk only with its directory.
+            File::open(&self.directory)?.sync_all()
+        };
+        write().map_err(|source| DirectoryError::Io { path, source })?;
+        Ok(kept)
+    }
 }
 
 /// Why a data directory cannot be used by this node.
@@ -117,6 +185,7 @@ pub(crate) struct Directory {
     /// Whether the note says that the node has been a voter, and its store is gone. The note then stays until the node joins, in
     /// case the operator restores the folder.
     has_lost_store: bool,
+    file: RecordFile,
 }
 
 impl Directory {
@@ -134,7 +203,9 @@ impl Directory {
         let (has_log, has_database) = (has_any(&LOGS)?, has_any(&DATABASES)?);
         // A node that took no part has left nothing, and its `node_id` may have been corrected.
         let is_used = |kept: &Standing| kept.phase != Phase::New || has_log || has_database;
-        let known = kept(&path.join(FILE))?.filter(|kept| kept.node == node || is_used(kept));
+        let (known, mut record) =
+            kept(&path.join(FILE))?.map_or((None, None), |kept| (Some(kept.standing), kept.record));
+        let known = known.filter(|kept| kept.node == node || is_used(kept));
         let is_known = known.is_some();
         if !is_known && has_entries(&path.join(LOGS[0]))? {
             return Err(DirectoryError::Unreadable {
@@ -175,20 +246,30 @@ impl Directory {
                 standing.phase = Phase::New;
                 if !has_lost_store && SetAside::of(&path.join(STORE)).is_empty() {
                     standing.cluster = None;
+                    record = None;
                 }
             }
             Phase::New | Phase::Founding | Phase::Joining | Phase::Member => {}
         }
+        let file = RecordFile {
+            directory: path.clone(),
+            kept: Arc::new(Mutex::new(Kept::new(standing.clone(), record))),
+        };
         Ok(Self {
             path,
             standing,
             has_lost_store,
+            file,
         })
     }
 
     /// What it says.
     pub(crate) const fn standing(&self) -> &Standing {
         &self.standing
+    }
+
+    pub(crate) fn record_file(&self) -> RecordFile {
+        self.file.clone()
     }
 
     /// The stores that this node no longer uses.
@@ -249,31 +330,20 @@ impl Directory {
 
     /// Notes a new standing. It is on the disk when this returns.
     pub(crate) fn note(&mut self, standing: Standing) -> Result<(), DirectoryError> {
-        let path = self.path.join(FILE);
-        let failed = |source| DirectoryError::Io {
-            path: path.clone(),
-            source,
-        };
-        let kept = Kept {
-            version: VERSION,
-            standing: standing.clone(),
-        };
-        let text = serde_json::to_vec(&kept).map_err(|error| failed(error.into()))?;
-        let fresh = path.with_extension("json~");
-        let mut file = File::create(&fresh).map_err(failed)?;
-        file.write_all(&text).map_err(failed)?;
-        file.sync_all().map_err(failed)?;
-        fs::rename(&fresh, &path).map_err(failed)?;
-        // The new name is on the disk only with its directory.
-        let directory = File::open(&self.path).map_err(failed)?;
-        directory.sync_all().map_err(failed)?;
+        let mut kept = self.file.kept.lock();
+        let record = kept
+            .record
+            .clone()
+            .filter(|_| kept.standing.cluster == standing.cluster);
+        *kept = self.file.write(Kept::new(standing.clone(), record))?;
+        drop(kept);
         self.standing = standing;
         self.has_lost_store = false;
         Ok(())
     }
 }
 
-fn kept(path: &Path) -> Result<Option<Standing>, DirectoryError> {
+fn kept(path: &Path) -> Result<Option<Kept>, DirectoryError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -290,10 +360,10 @@ fn kept(path: &Path) -> Result<Option<Standing>, DirectoryError> {
     };
     let kept: Kept =
         serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
-    if kept.version != VERSION {
+    if ![VERSION, VERSION_WITH_RECORD].contains(&kept.version) {
         return Err(unreadable(format!("it has version {}", kept.version)));
     }
-    Ok(Some(kept.standing))
+    Ok(Some(kept))
 }
 
 fn has_entries(path: &Path) -> Result<bool, DirectoryError> {

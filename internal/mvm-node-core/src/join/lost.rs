@@ -23,7 +23,7 @@ pub(crate) async fn report_lost_majority(store: &Arc<ClusterStore>, restores: bo
     let mut logged: Option<Instant> = None;
     loop {
         sleep(PAUSE).await;
-        let lost = match store.misses_leader() {
+        let lost = match store.misses_leader() && !store.is_removed() {
             true => diagnose(&ask_all(store).await),
             false => None,
         };

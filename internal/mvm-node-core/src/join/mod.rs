@@ -30,13 +30,13 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mvm_store_core::Incarnation;
+use mvm_store_core::{Incarnation, Record, removal_notice};
 use tokio::{task::JoinSet, time::Instant};
 
 use self::decision::{Heard, Step, decide};
 pub use self::directory::DirectoryError;
 pub(crate) use self::{
-    directory::{Directory, LOCK_FILE, STORE},
+    directory::{Directory, LOCK_FILE, RecordFile, STORE},
     lost::report_lost_majority,
 };
 pub use crate::protocol::{Phase, Standing};
@@ -51,6 +51,12 @@ use crate::{
 /// Between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
+/// The same for a removed node, which may be left running.
+const REMOVED_PAUSE: Duration = Duration::from_secs(1);
+
+const UNLISTED_CLUSTER: &str = "a cluster contacts this node, and `members` names none of its \
+    running nodes; add them to `members`, and restart this node";
+
 /// A node of the earlier release answers at once.
 const EARLIER_TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -61,9 +67,19 @@ pub(crate) const LOG_PERIOD: Duration = Duration::from_secs(30);
 ///
 /// That may be never. Nothing is lost by dropping the future. The error is a node of another cluster than the one whose data this
 /// node had, if it `had_data`.
-pub(crate) async fn admission(store: &Arc<ClusterStore>, had_data: bool) -> Result<Standing, u64> {
+pub(crate) async fn admission(
+    config: &Config,
+    store: &Arc<ClusterStore>,
+    had_data: bool,
+) -> Result<Standing, u64> {
     let own = store.standing();
     let mut logged: Option<Instant> = None;
+    // A cluster that has grown from this node shows itself by heartbeats or requests for votes.
+    let contact_interval = config.election_max + config.heartbeat;
+    let is_alone = store.others().is_empty();
+    if is_alone && config.accepts_nodes() {
+        tokio::time::sleep(contact_interval).await;
+    }
     loop {
         let heard = ask_all(store).await;
         let named = heard
@@ -73,7 +89,24 @@ pub(crate) async fn admission(store: &Arc<ClusterStore>, had_data: bool) -> Resu
             .into_iter()
             .map(|(peer, heard, _)| (peer, heard))
             .collect();
-        let (phase, cluster) = match decide(own.node, had_data, &others) {
+        let is_contacted = store
+            .contact_age()
+            .is_some_and(|age| is_alone || age < contact_interval);
+        let step = match decide(own.node, had_data, &others) {
+            Step::Found if is_contacted => Step::Wait(UNLISTED_CLUSTER.into()),
+            // The cluster of that record is gone, and a new one has the configured members.
+            Step::Found if store.members.committed.get().record.revision > 0 => {
+                store.reset_record(Record::default());
+                continue;
+            }
+            // A cluster that is being founded or restored has removed no one.
+            Step::Join if !others.iter().any(|(_, heard)| *heard == Heard::Commits) => Step::Join,
+            Step::Join | Step::Wait(_) if store.is_removed() => {
+                Step::Wait(removal_notice(own.node))
+            }
+            step => step,
+        };
+        let (phase, cluster) = match step {
             Step::Found => (Phase::Founding, Some(id::random_cluster())),
             Step::Join => match named {
                 Some((peer, name)) if had_data && Some(&name) != own.cluster.as_ref() => {
@@ -82,7 +115,7 @@ pub(crate) async fn admission(store: &Arc<ClusterStore>, had_data: bool) -> Resu
                 named => (Phase::Joining, named.map(|(_, name)| name)),
             },
             Step::Wait(mut reason) => {
-                if had_data {
+                if had_data && !store.is_removed() {
                     reason.insert_str(
                         0,
                         "this node had data before, so it does not found a cluster; ",
@@ -93,7 +126,12 @@ pub(crate) async fn admission(store: &Arc<ClusterStore>, had_data: bool) -> Resu
                     logged = Some(Instant::now());
                 }
                 store.wait_for(reason);
-                tokio::time::sleep(ROUND_PAUSE).await;
+                let pause = if store.is_removed() {
+                    REMOVED_PAUSE
+                } else {
+                    ROUND_PAUSE
+                };
+                tokio::time::sleep(pause).await;
                 continue;
             }
         };

@@ -15,7 +15,7 @@ use crate::{config::Config, join::LOCK_FILE};
 /// Open ports that nobody serves yet.
 pub(super) struct Ports {
     pub(super) clients: TcpListener,
-    /// If there are any others.
+    /// If there are other nodes, or some can be added.
     pub(super) nodes: Option<TcpListener>,
     /// If the node runs any and its configuration names a port for them.
     pub(super) workflows: Option<TcpListener>,
@@ -24,9 +24,10 @@ pub(super) struct Ports {
 impl Ports {
     pub(super) async fn open(config: &Config) -> Result<Self, ServeError> {
         let own = SocketAddr::new(config.cluster_listen, config.this_member().raft_port);
-        let nodes = match config.members.len() {
-            1 => None,
-            _ => Some(listen(own, "other nodes", "raft_port").await?),
+        let nodes = if config.accepts_nodes() {
+            Some(listen(own, "other nodes", "raft_port").await?)
+        } else {
+            None
         };
         let clients = listen(config.listen, "HTTP", "listen").await?;
         let workflows = match config.flow_listen.filter(|_| config.flow_slots > 0) {

@@ -72,8 +72,8 @@ pub(super) async fn take_part(
     {
         return Err(ServeError::EarlierRelease { peer });
     }
-    let is_alone = store.others().is_empty();
-    if is_alone && directory.has_lost_store() {
+    let is_alone = || store.others().is_empty();
+    if is_alone() && directory.has_lost_store() {
         let detail = "the folder `store` is missing (to start without any jobs, remove node.json)";
         return Err(lost_alone(config, detail));
     }
@@ -127,7 +127,7 @@ pub(super) async fn take_part(
             ReplicaExit::Ended(Ended::Failed(detail)) => {
                 tell_of_failure(config, store, &OpenError::Host(detail));
             }
-            ReplicaExit::Ended(Ended::Damaged(detail)) if is_alone => {
+            ReplicaExit::Ended(Ended::Damaged(detail)) if is_alone() => {
                 return Err(lost_alone(
                     config,
                     &format!("the database is damaged ({detail})"),
@@ -137,9 +137,11 @@ pub(super) async fn take_part(
                 tell_of_failure(config, store, &OpenError::DatabaseDamaged(detail));
                 fetch_database(config, store, directory, options).await?;
             }
-            ReplicaExit::Unusable(detail) if is_alone => return Err(lost_alone(config, &detail)),
+            ReplicaExit::Unusable(detail) if is_alone() => return Err(lost_alone(config, &detail)),
             ReplicaExit::Unusable(detail) => {
-                tell_of_failure(config, store, &OpenError::LogDamaged(detail));
+                if !store.is_removed() {
+                    tell_of_failure(config, store, &OpenError::LogDamaged(detail));
+                }
                 directory.forget()?;
                 give_up_store(config, store, directory).await?;
                 store.stands(directory.standing().clone());
@@ -191,14 +193,15 @@ async fn run(
     Ok(setback)
 }
 
-/// Waits until this cluster's leader reports that another data directory has replaced this one.
+/// Waits until this cluster's leader reports that this data directory was removed or replaced.
 async fn replaced(
     config: &Config,
     store: &ClusterStore,
     replica: &Replica,
 ) -> Result<String, ServeError> {
     loop {
-        let leader = replica.stay_member(&store.others()).await;
+        let stay = |others: Vec<u64>| async move { replica.stay_member(&others).await };
+        let leader = store.members.others.follow(stay).await;
         match store.introduction_of(leader).await {
             Ok(other) if other.standing.cluster == store.standing().cluster => {
                 return Ok(
@@ -378,7 +381,7 @@ async fn join_cluster(
     directory: &mut Directory,
     backup: Option<Source>,
 ) -> Result<(), ServeError> {
-    let admitted = join::admission(store, directory.had_data()).await;
+    let admitted = join::admission(config, store, directory.had_data()).await;
     let mut standing = admitted.map_err(|peer| other_cluster(config, peer))?;
     if backup.is_some() {
         if standing.phase != Phase::Founding {
@@ -462,7 +465,9 @@ async fn become_voter(store: &ClusterStore, replica: &Replica) {
         }
         store.wait_for(reason);
     };
-    replica.join(&store.others(), &waiting).await;
+    let waiting = &waiting;
+    let join = |others: Vec<u64>| async move { replica.join(&others, waiting).await };
+    store.members.others.follow(join).await;
     replica
         .wait_for_leader(|leader, _term| leader.is_some())
         .await;

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::ServeError;
 use crate::{
-    config::{Config, Member},
+    config::Config,
     flow::{self, FlowConfig, FlowJournal},
     store::{ClusterStore, Store as _},
     worker::{Control, LocalQueue, Offer, Outputs, Worker, prepare_machines},
@@ -47,7 +47,7 @@ impl NodeWorker {
             store: Arc::clone(store),
             node: config.node_id,
             offer: control.offer.clone(),
-            members: config.members.iter().map(Member::http).collect(),
+            members: store.members.all.clone(),
             lease: config.lease,
         });
         let (start, started) = oneshot::channel::<Worker>();

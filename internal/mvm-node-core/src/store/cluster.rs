@@ -9,6 +9,7 @@
 //!      │                      id, until give_up_at; then the outcome is unknown
 //! ```
 
+mod members;
 mod presence;
 mod reads;
 
@@ -40,7 +41,7 @@ use super::{
     timekeeper::Timekeeper,
 };
 use crate::{
-    config::{Config, Member},
+    config::Config,
     consensus::{Barrier, Glance, Proposal, RaftGlance, Reading, Unavailable},
     metrics::Metrics,
     protocol::{self, Condition, Standing},
@@ -72,7 +73,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node's handle to the replicated store.
 pub(crate) struct ClusterStore {
     node: u64,
-    members: Vec<Member>,
+    pub(crate) members: members::KnownMembers,
+    /// When a message last arrived for a replica that this node did not have.
+    contacted: Mutex<Option<Instant>>,
     pub(crate) peers: Arc<Peers>,
     forwarder: Forwarder,
     /// The configuration in use.
@@ -107,17 +110,18 @@ impl ClusterStore {
         standing: Standing,
         tls: Option<Arc<ClientTls>>,
     ) -> Arc<Self> {
-        let addresses: HashMap<_, _> = config
-            .members
-            .iter()
-            .map(|member| (member.id, (member.host.clone(), member.raft_port)))
-            .collect();
         let metrics = Arc::new(Metrics::default());
         let secret = config.secret_store.clone();
-        let peers = Arc::new(Peers::new(addresses, secret, tls, Arc::clone(&metrics)));
+        let peers = Arc::new(Peers::new(
+            HashMap::new(),
+            secret,
+            tls,
+            Arc::clone(&metrics),
+        ));
         Arc::new(Self {
             node: config.node_id,
-            members: config.members.clone(),
+            members: members::KnownMembers::new(config),
+            contacted: Mutex::default(),
             forwarder: Forwarder::new(Arc::clone(&peers)),
             peers,
             config: Live::new(Arc::new(config.clone())),
@@ -138,7 +142,10 @@ impl ClusterStore {
 
     /// Returns the transport between replicas.
     pub(crate) fn wire(&self) -> Arc<dyn Wire> {
-        Arc::new(PeerWire(Arc::clone(&self.peers)))
+        Arc::new(PeerWire {
+            peers: Arc::clone(&self.peers),
+            configured: Arc::new(self.members.configured()),
+        })
     }
 
     /// Sets or clears the replica that handles messages from other nodes.
@@ -387,7 +394,7 @@ impl Store for ClusterStore {
             .as_ref()
             .map(|view| view.voters.as_slice())
             .unwrap_or_default();
-        let members = self.members.iter().map(|member| MemberStatus {
+        let members = self.members().into_iter().map(|member| MemberStatus {
             id: member.id,
             http: member.http(),
             raft: member.raft(),
@@ -473,7 +480,10 @@ impl Store for ClusterStore {
 
     async fn answer(&self, message: Bytes) -> Result<Bytes, String> {
         let replica = self.replica.lock().clone();
-        let replica = replica.ok_or("this node has not joined yet")?;
+        let Some(replica) = replica else {
+            *self.contacted.lock() = Some(Instant::now());
+            return Err("this node has not joined yet".into());
+        };
         let answered = replica.answer(message).await;
         answered.map_err(|away| away.to_string())
     }

@@ -20,7 +20,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{net::TcpStream, time::timeout_at};
 
 use mvm_queue_core::{Versioned, WIRE_VERSION};
-use mvm_store_core::{NoAnswer, Sending, Wire};
+use mvm_store_core::{Addresses, NoAnswer, Sending, Wire};
 
 use super::dial::Dialer;
 use crate::{
@@ -102,11 +102,6 @@ impl Peers {
                 .entry(node)
                 .or_insert_with(|| Arc::new(Peer::new(host, port)));
         }
-    }
-
-    /// The number of nodes that have an address.
-    pub(crate) fn count(&self) -> usize {
-        self.nodes.lock().len()
     }
 
     /// Sends `body` to a route of a peer and reads the answer, until `give_up_at`.
@@ -349,15 +344,18 @@ async fn within<T>(
 
 /// The transport between replicas.
 #[derive(Debug)]
-pub(super) struct PeerWire(pub(super) Arc<Peers>);
+pub(super) struct PeerWire {
+    pub(super) peers: Arc<Peers>,
+    pub(super) configured: Arc<Addresses>,
+}
 
 impl Wire for PeerWire {
-    fn cluster_size(&self) -> usize {
-        self.0.count()
+    fn configured(&self) -> Arc<Addresses> {
+        Arc::clone(&self.configured)
     }
 
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {
-        let peers = Arc::clone(&self.0);
+        let peers = Arc::clone(&self.peers);
         Box::pin(async move {
             let give_up_at = Instant::now() + within;
             match peers.raw(node, protocol::STORE, message, give_up_at).await {

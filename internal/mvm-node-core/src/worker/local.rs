@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Directive, Failure, Offer, POLL_INTERVAL, Queue, Update};
 use crate::{
+    config::Member,
     consensus::{Barrier, Proposal, Reading, Unavailable},
     id,
     reload::Live,
@@ -22,7 +23,7 @@ pub(crate) struct LocalQueue<S> {
     pub(crate) store: Arc<S>,
     pub(crate) node: u64,
     pub(crate) offer: Live<Offer>,
-    pub(crate) members: Vec<String>,
+    pub(crate) members: Live<Vec<Member>>,
     pub(crate) lease: Duration,
 }
 
@@ -32,7 +33,9 @@ impl<S: Store> Queue for LocalQueue<S> {
     }
 
     fn members(&self) -> Vec<String> {
-        self.members.clone()
+        let members = self.members.get();
+        let known = members.iter().filter(|member| !member.host.is_empty());
+        known.map(Member::http).collect()
     }
 
     fn ready(&self) -> BoxFuture<'_, ()> {

@@ -45,7 +45,7 @@ pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
         store: Arc::clone(store),
         node: 1,
         offer: Live::default(),
-        members: Vec::new(),
+        members: Live::default(),
         lease: 15 * SECOND,
     })
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     replica::{Replica, lead::promise},
     room::SHORT_BYTES,
-    types::{Incarnation, Vote},
+    types::{Incarnation, Vote, directory_in},
     wire::{Request, Response},
 };
 
@@ -72,7 +72,7 @@ impl Replica {
             silence.is_some_and(|silence| silence < self.options().election_max)
                 && leading.members.voter_ids().any(|voter| voter == **node)
         });
-        let asking = asked.map(|(node, incarnation)| self.ask_for_room(*node, *incarnation));
+        let asking = asked.map(|(node, seat)| self.ask_for_room(*node, seat.incarnation));
         let asking: Vec<_> = asking.collect();
         let mut successors: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
         successors.sort_by_key(|successor| Reverse(successor.free_bytes));
@@ -106,7 +106,7 @@ impl Replica {
         let (term, leader) = (leading.vote.leader_id.term, self.node());
         let promise = || promise(Vote::new(term + 1, next));
         let ask = |node: u64, request| {
-            let incarnation = leading.members.get_node(&node).copied().unwrap_or_default();
+            let incarnation = directory_in(&leading.members, node).unwrap_or_default();
             self.ask_member(node, incarnation, request, ANSWER_TIMEOUT)
         };
         // Voters refuse their vote while they hear a leader, unless they are released first.

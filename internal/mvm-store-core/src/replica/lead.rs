@@ -134,8 +134,8 @@ impl Replica {
         };
         let others = members.nodes().filter(|(node, _)| **node != self.node());
         let mut asking: FuturesUnordered<_> = others
-            .map(async |(node, incarnation)| {
-                let answer = self.ask_member(*node, *incarnation, asked(), within);
+            .map(async |(node, seat)| {
+                let answer = self.ask_member(*node, seat.incarnation, asked(), within);
                 (*node, answer.await)
             })
             .collect();

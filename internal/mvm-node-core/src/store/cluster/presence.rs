@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use mvm_queue_core::Query;
+use mvm_store_core::Record;
 
 use super::ClusterStore;
 use crate::{
@@ -28,7 +29,14 @@ pub(crate) enum Role {
 impl ClusterStore {
     /// Says from now on that this node is such; it waits for nobody.
     pub(crate) fn stands(&self, standing: Standing) {
+        let known = self.members.committed.get();
+        let is_own = known.cluster == standing.cluster;
         *self.standing.lock() = standing;
+        self.reset_record(if is_own {
+            Record::clone(&known.record)
+        } else {
+            Record::default()
+        });
         *self.absent.lock() = None;
     }
 
@@ -58,12 +66,6 @@ impl ClusterStore {
         replica.is_none_or(|replica| replica.misses_leader())
     }
 
-    /// All members but this node.
-    pub(crate) fn others(&self) -> Vec<u64> {
-        let ids = self.members.iter().map(|member| member.id);
-        ids.filter(|id| *id != self.node).collect()
-    }
-
     /// Asks another node what it is. An error says why there is no answer.
     pub(crate) async fn introduction_of(&self, peer: u64) -> Result<Introduction, String> {
         let give_up_at = Instant::now() + STANDING_TIMEOUT;
@@ -72,7 +74,10 @@ impl ClusterStore {
             .call(peer, protocol::STANDING, &(), give_up_at)
             .await
         {
-            Exchange::Answered(introduction) => Ok(introduction),
+            Exchange::Answered(introduction) => {
+                self.learn_from(&introduction);
+                Ok(introduction)
+            }
             Exchange::NotSent { detail } => Err(detail),
             Exchange::Lost => Err("no answer".into()),
         }
@@ -110,6 +115,8 @@ impl ClusterStore {
         };
         let damage = self.damage.lock().clone();
         let mut condition = damage.unwrap_or_else(|| Condition::new(data, None));
+        self.refresh_members();
+        condition.record = Record::clone(&self.members.committed.get().record);
         if let Some(replica) = &*self.replica.lock() {
             condition.reach = condition.reach.max(replica.reach());
             condition.electorates = replica.electorates();
