@@ -10,7 +10,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`ClientError`]; it is refused with 404 if there is no such attempt, or a remote worker ran it.
+    /// See [`ClientError`]; it is refused with 404 if there is no such attempt, or a remote
+    /// worker ran it and sent none, and with 503 if the node that has them is down.
     pub async fn artifacts(
         &self,
         job: &JobId,

@@ -182,6 +182,8 @@ async fn not_success<T>(response: Response) -> Tried<T> {
         && seconds.is_some()
         && problem.request_id.is_none();
     match status {
+        // Artifacts are on one node, so the other nodes cannot help.
+        _ if problem.r#type == "urn:mvm-ci:artifacts-unavailable" => Tried::Refused(problem),
         status if busy || status == StatusCode::SERVICE_UNAVAILABLE => Tried::GoOn {
             cause: Cause::Unavailable(Box::new(problem)),
             retry_after,

@@ -126,6 +126,15 @@ impl Client {
         self.change(job, "retry").await
     }
 
+    /// Deletes a job with its attempts, output and artifacts.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`]; it is refused with 409 if the job has not ended.
+    pub async fn delete_job(&self, job: &JobId) -> Result<(), ClientError> {
+        self.delete(&["api", "v1", "jobs", &job.0]).await
+    }
+
     async fn change(&self, job: &JobId, how: &str) -> Result<Changed, ClientError> {
         let segments = ["api", "v1", "jobs", &job.0, how];
         Ok(self.write(&segments, NOTHING).await?.1)

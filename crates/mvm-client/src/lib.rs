@@ -27,6 +27,7 @@ mod backups;
 mod calls;
 mod cluster;
 mod download;
+mod drain;
 mod error;
 mod exchange;
 mod follow;
@@ -42,6 +43,7 @@ mod server;
 mod source;
 mod sse;
 mod transport;
+mod upload;
 mod view;
 mod work;
 

@@ -177,7 +177,7 @@ released_subcommands! {
     }
 
     /// Subcommands of `mvm-ci job`.
-    enum JobCommand {
+    enum JobCommand without ["delete"] {
         Submit(Box<SubmitArgs>) = "submit",
         List(ListArgs) = "list",
         Show(OneJobArgs) = "show",
@@ -196,7 +196,7 @@ released_subcommands! {
     }
 
     /// Subcommands of `mvm-ci cluster`.
-    enum ClusterCommand without ["ticket"] {
+    enum ClusterCommand without ["ticket", "drain-worker", "resume-worker"] {
         Status = "status",
         Drain(DrainArgs) = "drain",
         Resume(OneNodeArgs) = "resume",

@@ -12,6 +12,7 @@
 
 mod ci;
 mod common;
+mod drain;
 pub mod generic;
 mod jobs;
 pub mod local;
@@ -24,8 +25,12 @@ mod short;
 mod work;
 
 pub use self::{
-    ci::{Artifact, Artifacts, Delivered},
+    ci::{
+        Artifact, ArtifactPiece, ArtifactUpload, Artifacts, ArtifactsReceived, Delivered,
+        UPLOAD_PIECES_MAX,
+    },
     common::{Problem, Read},
+    drain::{DrainedWorkers, WorkerDrain},
     jobs::{Attempts, Changed, Chunk, End, Log, Stats, Submitted},
     node::{
         BackupView, BackupsView, Cluster, Drain, Health, HostView, Member, NodeTicket, Ready,

@@ -148,6 +148,7 @@ pub const fn of_error(error: &ClientError) -> u8 {
     match error {
         ClientError::Unreachable { .. } => UNREACHABLE,
         ClientError::OutcomeUnknown { .. } | ClientError::Violation { .. } => UNKNOWN,
+        ClientError::Refused { problem, .. } if problem.status == 503 => UNREACHABLE,
         ClientError::Refused { .. } => REFUSED,
     }
 }

@@ -1,4 +1,8 @@
-//! Reads artifacts from the disk of the node that has them. Other nodes pass them on, so clients need to reach only one node.
+//! Artifacts are on the disk of one node. Other nodes pass requests on, so clients and workers need
+//! to reach only one node.
+
+mod cleanup;
+mod uploads;
 
 use std::{
     fs::{self, File},
@@ -9,29 +13,33 @@ use std::{
 };
 
 use bytes::Bytes;
-use mvm_api_core::Artifact;
+use mvm_api_core::{Artifact, ArtifactUpload};
 use mvm_job_core::order::artifacts_folder;
 use mvm_queue_core::{FencingToken, JobId};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::uploads::UploadError;
+use self::uploads::Uploads;
 use crate::{
+    config::Config,
     protocol,
     store::{Exchange, Peers},
 };
 
 const PIECE_BYTES: u64 = 256 * 1024;
-/// A job's page waits so long for a node that hangs.
-const PEER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time that a request waits for a node that hangs. Clients wait for 5 s.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The artifacts of a cluster; none by default.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Artifacts {
-    pub(crate) node: u64,
-    pub(crate) data_dir: Option<PathBuf>,
+    node: u64,
+    data_dir: Option<PathBuf>,
     pub(crate) peers: Option<Arc<Peers>>,
+    uploads: Arc<Uploads>,
 }
 
-/// A request to the node that ran an attempt.
+/// A request to the node that has the files of an attempt.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Request {
     pub(crate) job: JobId,
@@ -47,9 +55,29 @@ pub(crate) enum Part {
     Size(String),
     /// Some bytes of a file, from an offset on.
     Piece(String, u64),
+    /// Stores pieces, and returns a `Result<bool, UploadError>` as JSON: whether all have arrived.
+    Upload(ArtifactUpload),
+    /// Removes the artifacts and the long output of all attempts.
+    RemoveJob,
 }
 
 impl Artifacts {
+    /// A node without `[machines]` applies the default limits to uploads.
+    pub(crate) fn new(config: &Config, peers: Arc<Peers>) -> Self {
+        let limits = config.machines.clone().unwrap_or_default();
+        Self {
+            node: config.node_id,
+            data_dir: Some(config.data_dir.clone()),
+            peers: Some(peers),
+            uploads: Arc::new(Uploads::new(&config.data_dir, limits)),
+        }
+    }
+
+    pub(crate) fn configure(&self, config: &Config) {
+        let limits = config.machines.clone().unwrap_or_default();
+        self.uploads.limits.set(limits);
+    }
+
     pub(crate) async fn ask(&self, node: u64, request: Request) -> io::Result<Bytes> {
         let Some(peers) = self.peers.as_ref().filter(|_| node != self.node) else {
             return self.answer(request).await;
@@ -70,7 +98,7 @@ impl Artifacts {
         }
     }
 
-    /// Reads from this node's disk.
+    /// Serves a request from this node's disk.
     pub(crate) async fn answer(
         &self,
         Request { job, attempt, part }: Request,
@@ -79,8 +107,11 @@ impl Artifacts {
             .data_dir
             .as_ref()
             .and_then(|data_dir| artifacts_folder(data_dir, &job, attempt));
+        let (data_dir, uploads) = (self.data_dir.clone(), Arc::clone(&self.uploads));
         let reading = move || {
-            let root = folder.and_then(|folder| folder.canonicalize().ok());
+            let root = folder
+                .as_ref()
+                .and_then(|folder| folder.canonicalize().ok());
             // A path with `..` or a link is not its own canonical form.
             let find = |path: &str| {
                 let (root, file) = root.as_ref().map(|root| (root, root.join(path)))?;
@@ -97,6 +128,15 @@ impl Artifacts {
                         .transpose()?
                         .map(|file| file.len()),
                 )?),
+                Part::Upload(upload) => Ok(serde_json::to_vec(&match folder {
+                    Some(folder) => uploads.receive(&folder, &upload),
+                    None => Err(UploadError::Invalid(
+                        "this job cannot have artifacts".into(),
+                    )),
+                })?),
+                Part::RemoveJob => data_dir
+                    .map_or(Ok(()), |data_dir| cleanup::remove(&data_dir, &job))
+                    .map(|()| Vec::new()),
                 Part::Piece(path, offset) => {
                     read(&find(&path).ok_or(io::ErrorKind::NotFound)?, offset)
                 }

@@ -20,7 +20,7 @@
 //! - `lease`: renews the leases of jobs, tasks and workflows.
 //! - `repository`: the configured repositories and their jobs.
 //! - `forge`: webhooks, the jobs of pushes, and commit statuses.
-//! - `artifacts`: reads the files that jobs have kept, on any node.
+//! - `artifacts`: receives, reads and removes the files that jobs have kept, on any node.
 //! - `notify`: reports the node's status to systemd.
 //! - [`serve`]: runs a node until shutdown.
 //!

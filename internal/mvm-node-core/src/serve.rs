@@ -157,14 +157,11 @@ async fn run(
     let members = config.members.iter();
     let flow_limits = flow::limits(config.flow_limits.as_deref())?;
     let forges = Arc::default();
+    let artifacts = Artifacts::new(&config, Arc::clone(&store.peers));
     let host = Host {
         control: Arc::clone(&control),
         outputs,
-        artifacts: Artifacts {
-            node: config.node_id,
-            data_dir: Some(config.data_dir.clone()),
-            peers: Some(Arc::clone(&store.peers)),
-        },
+        artifacts: artifacts.clone(),
         repositories: repositories.clone(),
         forges: Arc::clone(&forges),
         addresses: members.map(|member| (member.id, member.http())).collect(),
@@ -208,6 +205,7 @@ async fn run(
     }
     http.spawn(http::serve(listener, router, tls, limits, closing()));
     let mut keeper = JoinSet::new();
+    keeper.spawn(artifacts.clone().clean_up(Arc::clone(&store)));
     if let Some(listener) = peers.listener.clone() {
         keeper.spawn(async move { listener.run().await });
     }
@@ -263,6 +261,7 @@ async fn run(
     ));
     keeper.spawn(Arc::clone(&app).monitor_forges());
     let reloadable = Reloadable {
+        artifacts,
         access,
         worker: node_worker,
         repositories,

@@ -24,6 +24,7 @@ fn help_tells_every_flag() {
               retry      Retries a job that failed, is dead, or was cancelled because another one failed
               wait       Waits until jobs have ended
               artifacts  Lists or downloads the files that a job has kept
+              delete     Deletes a job that has ended, with its output and artifacts; backups keep their copies
               help       Print this message or the help of the given subcommand(s)
 
             Options:

@@ -28,6 +28,19 @@ pub enum ClusterCommand {
     Drain(DrainArgs),
     /// Lets a node take jobs again
     Resume(OneNodeArgs),
+    /// Stops giving jobs to a remote worker, even after restarts; its running jobs finish
+    DrainWorker {
+        /// Worker name, as in `cluster status`
+        name: String,
+        /// Waits until the worker holds no jobs
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Gives jobs to a drained worker again
+    ResumeWorker {
+        /// Worker name, as in `cluster status`
+        name: String,
+    },
     /// Backs up the queue
     #[command(subcommand)]
     Backup(BackupCommand),

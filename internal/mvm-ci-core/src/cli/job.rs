@@ -43,6 +43,8 @@ pub enum JobCommand {
     Wait(WaitArgs),
     /// Lists or downloads the files that a job has kept
     Artifacts(ArtifactsArgs),
+    /// Deletes a job that has ended, with its output and artifacts; backups keep their copies
+    Delete(OneJobArgs),
 }
 
 /// Names one job.

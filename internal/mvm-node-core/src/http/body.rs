@@ -118,11 +118,20 @@ pub(super) async fn json<T: DeserializeOwned>(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<T, Problem> {
+    json_up_to(headers, body, BODY_BYTES_MAX).await
+}
+
+/// Reads a JSON body that has a limit of its own.
+pub(super) async fn json_up_to<T: DeserializeOwned>(
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+) -> Result<T, Problem> {
     if encoding(headers)? != Encoding::Json {
         return Err(Problem::media_type("this route accepts application/json")
             .hint("with curl: -H 'content-type: application/json'"));
     }
-    parse_json(&read(headers, body, BODY_BYTES_MAX).await?)
+    parse_json(&read(headers, body, bytes_max).await?)
 }
 
 /// Reads JSON, and says where it is wrong.

@@ -69,7 +69,7 @@ pub(super) async fn artifacts<S: Store>(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Bytes, Problem> {
-    let request = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
+    let request = admit(&app, &headers, body, 2 * super::artifacts::UPLOAD_BYTES_MAX).await?;
     app.host
         .artifacts
         .answer(request)

@@ -11,6 +11,7 @@ mod backups;
 mod body;
 mod cluster;
 mod download;
+mod drain;
 mod events;
 mod form;
 mod host;

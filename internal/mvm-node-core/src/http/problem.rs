@@ -9,7 +9,7 @@ use axum::{
 use mvm_queue_core::{Invalid, JobState, Refusal, RequestId};
 use serde::Serialize;
 
-use crate::{consensus::Unavailable, protocol};
+use crate::{artifacts::UploadError, consensus::Unavailable, protocol};
 
 /// Carries the id under which a request may be repeated.
 pub(super) const REQUEST_ID_HEADER: HeaderName =
@@ -447,6 +447,25 @@ impl Problem {
             detail,
         )
         .hint("artifacts are not replicated; retry when that node is back")
+    }
+
+    pub(super) fn upload_failed(node: u64, error: UploadError) -> Self {
+        match error {
+            UploadError::Invalid(detail) => Self::bad_request(detail),
+            UploadError::TooLarge(detail) => Self::too_large(detail),
+            UploadError::Gap => Self::new(
+                StatusCode::CONFLICT,
+                "urn:mvm-ci:upload-gap",
+                "a part of the upload is missing",
+                format!("node {node} lacks earlier pieces; send all files again"),
+            ),
+            UploadError::Disk(detail) => Self::new(
+                StatusCode::INSUFFICIENT_STORAGE,
+                "urn:mvm-ci:no-room",
+                "the artifacts could not be stored",
+                format!("node {node}: {detail}"),
+            ),
+        }
     }
 
     pub(super) fn unverified_webhook() -> Self {

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde_json::{Value, json};
 
 use super::{
-    App, artifacts, backups, cluster, events, host, metrics, openapi, output, pages, queue,
+    App, artifacts, backups, cluster, drain, events, host, metrics, openapi, output, pages, queue,
     schedules, v1, webhooks, work,
 };
 use crate::{auth::Scope, store::Store};
@@ -134,6 +134,10 @@ fn jobs<S: Store>() -> Vec<Endpoint<S>> {
             .streams::<api::Chunk>("chunk"),
         Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/cancel", "cancel a job", v1::cancel::<S>).moves(),
         Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/retry", "retry a failed or dead job", v1::retry::<S>).moves(),
+        Endpoint::delete(ADMIN, "/api/v1/jobs/{id}", "delete a job that has ended, with its output and artifacts", artifacts::delete_job::<S>)
+            .changes()
+            .problem(409)
+            .reply(204, "the job is deleted", Content::Nothing),
     ]
 }
 
@@ -236,6 +240,14 @@ fn work<S: Store>() -> Vec<Endpoint<S>> {
             .answers::<api::Prospect>(200, "whether a job is ready; with `wait`, as soon as one is, or after 2 s"),
         Endpoint::get(READ, "/api/v1/workers", "list the workers that announced themselves to this node", work::workers::<S>)
             .answers::<api::Workers>(200, "the workers of the last 24 hours, sorted by name"),
+        Endpoint::post(ADMIN, "/api/v1/workers/drain", "stop or resume giving jobs to a worker (JSON: worker, draining)", drain::set::<S>)
+            .takes::<api::WorkerDrain>(json!({"worker": "builder-2", "draining": true}))
+            .changes()
+            .problem(409)
+            .answers::<api::WorkerDrain>(200, "the change holds at every node"),
+        Endpoint::get(READ, "/api/v1/workers/drained", "list the drained workers", drain::list::<S>)
+            .reads()
+            .answers::<Read<api::DrainedWorkers>>(200, "their names"),
         Endpoint::post(WORKER, "/api/v1/claims", "claim jobs (JSON: worker, slots, labels, kinds, start)", work::claim::<S>)
             .takes::<api::Offer>(json!({"worker": "builder-1", "slots": 2, "labels": ["linux"], "kinds": ["build"]}))
             .changes()
@@ -256,6 +268,12 @@ fn work<S: Store>() -> Vec<Endpoint<S>> {
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/finish", "finish an attempt (JSON: token, report)", work::finish::<S>)
             .takes::<api::Finish>(json!({"token": 1, "report": {"report": "failed", "error": "no space left", "permanent": false}}))
             .moves(),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/artifacts", "upload artifacts (JSON: token, node, files, bytes, pieces)", artifacts::upload::<S>)
+            .takes::<api::ArtifactUpload>(json!({"token": 1, "files": 1, "bytes": 3, "pieces": [{"path": "out/a", "offset": 0, "base64": "aGkK"}]}))
+            .problem(409)
+            .problem(503)
+            .problem(507)
+            .answers::<api::ArtifactsReceived>(200, "the pieces are on one node's disk"),
         Endpoint::get(READ, "/api/v1/stats", "count the jobs in each state", v1::stats::<S>)
             .reads()
             .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),

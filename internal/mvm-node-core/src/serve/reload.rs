@@ -9,6 +9,7 @@ use super::{
     work::NodeWorker,
 };
 use crate::{
+    artifacts::Artifacts,
     auth::local,
     config::{AccessConfig, Auth, Config, ConfigError, Origin, Repository, Sources},
     notify::Manager,
@@ -40,6 +41,7 @@ impl Reload {
 /// The parts of a node that a reload changes.
 pub(super) struct Reloadable {
     pub(super) access: AccessControl,
+    pub(super) artifacts: Artifacts,
     pub(super) worker: NodeWorker,
     pub(super) repositories: Live<Arc<[Repository]>>,
     pub(super) store: Arc<ClusterStore>,
@@ -77,6 +79,7 @@ impl Reloadable {
         // before it gets slots or secrets.
         self.access.configure(&config)?;
         self.worker.apply(&config);
+        self.artifacts.configure(&config);
         self.repositories.set(Arc::clone(&config.repositories));
         if config.access.auth != running.access.auth || config.slots != running.slots {
             access::warn(&config, config.listen);

@@ -30,10 +30,13 @@ pub(crate) struct Outputs {
 }
 
 impl Outputs {
+    /// The folder in the data directory.
+    pub(crate) const FOLDER: &str = "outputs";
+
     /// Those of a node with this data directory.
     pub(crate) fn new(data_dir: &Path) -> Self {
         Self {
-            folder: data_dir.join("outputs"),
+            folder: data_dir.join(Self::FOLDER),
             total_max: TOTAL_BYTES_MAX,
         }
     }

@@ -201,6 +201,7 @@ fn each_route_asks_for_its_scope() {
         read   GET  /api/v1/jobs/{id}/log/events
         submit POST /api/v1/jobs/{id}/cancel
         submit POST /api/v1/jobs/{id}/retry
+        admin  DELETE /api/v1/jobs/{id}
         read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts
         read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}
         open   POST /api/v1/webhooks
@@ -209,11 +210,14 @@ fn each_route_asks_for_its_scope() {
         submit DELETE /api/v1/schedules/{name}
         worker POST /api/v1/workers
         read   GET  /api/v1/workers
+        admin  POST /api/v1/workers/drain
+        read   GET  /api/v1/workers/drained
         worker POST /api/v1/claims
         worker POST /api/v1/jobs/{id}/start
         worker POST /api/v1/jobs/{id}/renew
         worker POST /api/v1/jobs/{id}/log
         worker POST /api/v1/jobs/{id}/finish
+        worker POST /api/v1/jobs/{id}/artifacts
         read   GET  /api/v1/stats
         submit POST /new-job
         submit POST /queue/publish

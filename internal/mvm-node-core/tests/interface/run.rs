@@ -24,7 +24,7 @@ const JSON: &str = "application/json";
 
 /// What no store in memory answers: `http/output.rs` and `mvm-ci/tests/commands/worker.rs` show output on a disk, and `tests/processes`
 /// artifacts and webhooks.
-const ELSEWHERE: [(&str, &[u16]); 4] = [
+const ELSEWHERE: &[(&str, &[u16])] = &[
     (
         "/api/v1/jobs/{id}/attempts/{attempt}/{stream}",
         &[200, 307, 503],
@@ -37,6 +37,8 @@ const ELSEWHERE: [(&str, &[u16]); 4] = [
         "/api/v1/jobs/{id}/attempts/{attempt}/artifacts/{path}",
         &[200, 503],
     ),
+    ("/api/v1/jobs/{id}/artifacts", &[200, 507]),
+    ("/api/v1/workers/drain", &[409]),
     ("/api/v1/webhooks", &[200, 202, 400, 403, 413, 504]),
 ];
 
@@ -343,6 +345,7 @@ async fn life(run: &mut Run) {
     }
     run.post(200, "/api/v1/node/drain", json!({"draining": true}))
         .await;
+    management(run).await;
     times(run).await;
     copies(run).await;
     assert_eq!(run.send("GET", "/metrics", &[], b"").await.status, 200);
@@ -355,6 +358,19 @@ async fn life(run: &mut Run) {
     ] {
         assert_eq!(run.send("GET", &path, &[], b"").await.status, 200);
     }
+}
+
+/// Drains a worker, and deletes a job.
+async fn management(run: &mut Run) {
+    let drain = json!({"worker": "old", "draining": true});
+    run.post(200, "/api/v1/workers/drain", drain).await;
+    run.get("/api/v1/workers/drained").await;
+    let job = json!({"kind": "a", "payload": null});
+    let job = run.post(201, "/api/v1/jobs", job).await;
+    let job = format!("/api/v1/jobs/{}", job["id"].as_str().unwrap());
+    assert_eq!(run.send("DELETE", &job, &[], b"").await.status, 409);
+    run.post(200, &format!("{job}/cancel"), json!(null)).await;
+    assert_eq!(run.send("DELETE", &job, &[], b"").await.status, 204);
 }
 
 /// Schedules, as many as there may be, and one more.
@@ -437,7 +453,7 @@ async fn refusals(run: &mut Run) {
                 "{path}"
             );
         }
-        if has("409") {
+        if has("409") && operation.method != "DELETE" {
             assert_eq!(
                 run.example(&operation, &finished, &[]).await.status,
                 409,
@@ -459,7 +475,8 @@ async fn refusals(run: &mut Run) {
             );
         }
         if has("413") {
-            let large = vec![b' '; BODY_BYTES_MAX + 1];
+            let factor = if path.ends_with("/artifacts") { 16 } else { 1 };
+            let large = vec![b' '; factor * BODY_BYTES_MAX + 1];
             let method = &operation.method;
             assert_eq!(
                 run.send(method, &path, &[("content-type", JSON)], &large)

@@ -2,7 +2,9 @@
 //!
 //! The tests of tickets need the feature `p2p`, and run in the full tier. NAT and a working relay are in `scenarios/p2p`.
 
+mod fleet;
 mod jobs;
+mod management;
 #[cfg(not(feature = "p2p"))]
 mod not_built;
 #[cfg(feature = "p2p")]

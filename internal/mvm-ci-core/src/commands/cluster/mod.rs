@@ -21,6 +21,10 @@ pub(super) async fn cluster(arguments: ClusterArgs) -> CommandResult<ExitCode> {
         ClusterCommand::Status => status::status(&client, json).await,
         ClusterCommand::Drain(arguments) => drain::drain(&client, &arguments, json).await,
         ClusterCommand::Resume(arguments) => drain::resume(&client, arguments.node, json).await,
+        ClusterCommand::DrainWorker { name, wait } => {
+            workers::drain(&client, &name, wait, json).await
+        }
+        ClusterCommand::ResumeWorker { name } => workers::resume(&client, &name, json).await,
         ClusterCommand::Backup(command) => backup::backup(&client, command, json).await,
         ClusterCommand::Ticket => ticket::ticket(&client, json).await,
     }

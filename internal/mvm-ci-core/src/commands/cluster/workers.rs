@@ -1,13 +1,99 @@
-//! The table of remote workers in `mvm-ci cluster status`.
+//! Remote workers: `mvm-ci cluster drain-worker` and `resume-worker`, and their table in `status`.
 
-use std::time::Duration;
-
-use mvm_client::RemoteWorker;
-
-use crate::commands::{
-    members,
-    output::{Cell, CellStyle},
+use std::{
+    collections::BTreeSet,
+    io::{self, Write as _},
+    process::ExitCode,
+    time::Duration,
 };
+
+use futures_util::TryStreamExt as _;
+use mvm_client::{Client, ClientError, JobsQuery, RemoteWorker};
+use mvm_queue_core::{Filter, JobState};
+use mvm_text::{counted, quoted};
+use serde_json::json;
+
+use crate::{
+    command_error::CommandResult,
+    commands::{
+        members,
+        output::{self, Cell, CellStyle},
+    },
+};
+
+/// Each poll of `--wait` lists all running jobs.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) async fn drain(
+    client: &Client,
+    name: &str,
+    wait: bool,
+    json: bool,
+) -> CommandResult<ExitCode> {
+    client.drain_worker(name, true).await?;
+    let mut busy = held_jobs(client, name).await?;
+    if busy == 0 && !is_listed(client, name).await? {
+        output::print_notice(&format!(
+            "no node lists a worker {}; check the name in `mvm-ci cluster status`",
+            quoted(name)
+        ))?;
+    }
+    while wait && busy > 0 {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        busy = held_jobs(client, name).await?;
+    }
+    print_state(name, true, busy, json)
+}
+
+pub(super) async fn resume(client: &Client, name: &str, json: bool) -> CommandResult<ExitCode> {
+    client.drain_worker(name, false).await?;
+    print_state(name, false, held_jobs(client, name).await?, json)
+}
+
+/// Counts in the queue, because the number that a worker announces is some seconds old.
+async fn held_jobs(client: &Client, name: &str) -> Result<usize, ClientError> {
+    let mut held = BTreeSet::new();
+    // In this order, a job that starts between the two lists is not missed.
+    for state in [JobState::Claimed, JobState::InProgress] {
+        let query = JobsQuery::new(Filter {
+            state: Some(state),
+            ..Filter::default()
+        });
+        let jobs: Vec<_> = client.all_jobs(query).try_collect().await?;
+        let own = jobs
+            .into_iter()
+            .filter(|job| job.claimed_by.as_deref() == Some(name));
+        held.extend(own.map(|job| job.id));
+    }
+    Ok(held.len())
+}
+
+async fn is_listed(client: &Client, name: &str) -> Result<bool, ClientError> {
+    let lists =
+        members::query_each(client, async |node: &Client| node.remote_workers().await).await?;
+    let mut workers = lists
+        .into_iter()
+        .flat_map(|(_, list)| list.unwrap_or_default());
+    Ok(workers.any(|worker| worker.worker == name))
+}
+
+fn print_state(name: &str, draining: bool, busy: usize, json: bool) -> CommandResult<ExitCode> {
+    let mut output = io::stdout().lock();
+    if json {
+        output::json_line(
+            &mut output,
+            &json!({"worker": name, "draining": draining, "busy": busy}),
+        )?;
+    } else {
+        let takes = if draining { "no more jobs" } else { "jobs" };
+        writeln!(
+            output,
+            "worker {name} takes {takes}, and runs {}",
+            counted(busy, "job", "jobs")
+        )?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
 
 pub(super) fn rows(workers: &[RemoteWorker]) -> Vec<Vec<Cell>> {
     let titles = ["WORKER", "BUSY", "LABELS", "NODE", "LAST CONTACT"];

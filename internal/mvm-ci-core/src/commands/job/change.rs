@@ -1,4 +1,4 @@
-//! `mvm-ci job cancel` and `retry`.
+//! `mvm-ci job cancel`, `retry` and `delete`.
 
 use std::{
     io::{self, Write as _},
@@ -21,6 +21,20 @@ pub(super) async fn cancel(client: &Client, id: &JobId, json: bool) -> CommandRe
 
 pub(super) async fn retry(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
     print_state(&client.retry(id).await?, json)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn delete(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
+    client.delete_job(id).await?;
+    let mut output = io::stdout().lock();
+    if json {
+        output::json_line(&mut output, &serde_json::json!({"id": id, "deleted": true}))?;
+    } else {
+        writeln!(output, "{id} deleted")?;
+        output::print_notice(
+            "if it leaked a secret, replace the secret: backups and disks may keep copies",
+        )?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

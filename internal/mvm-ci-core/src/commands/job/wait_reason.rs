@@ -1,6 +1,6 @@
 //! Explains why a followed job is still queued, from its state and the cluster's workers.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::try_join;
 use mvm_client::{Client, ClientError, Consistency, RemoteWorker, WorkerView};
@@ -42,7 +42,8 @@ async fn current_reason(client: &Client, id: &JobId) -> Result<Option<String>, C
         None => None,
         Some(WaitsFor::Worker) => {
             let (own, remote) = workers(client).await?;
-            Some(for_worker(&job.spec, &own, &remote))
+            let drained = client.drained_workers(Consistency::Local).await?;
+            Some(for_worker(&job.spec, &own, &remote, &drained))
         }
         Some(WaitsFor::Paused) => Some("is paused".to_owned()),
         Some(other) => Some(format!("waits for {}", other.as_str().replace('_', " "))),
@@ -64,7 +65,12 @@ async fn workers(
 }
 
 /// Explains why no worker has claimed a job that is otherwise ready.
-fn for_worker(job: &JobSpec, own: &[Option<WorkerView>], remote: &[RemoteWorker]) -> String {
+fn for_worker(
+    job: &JobSpec,
+    own: &[Option<WorkerView>],
+    remote: &[RemoteWorker],
+    drained: &BTreeSet<String>,
+) -> String {
     let runs_kind =
         |worker: &&RemoteWorker| worker.kinds.is_empty() || worker.kinds.contains(&job.kind);
     let remote: Vec<_> = remote.iter().filter(runs_kind).collect();
@@ -87,7 +93,11 @@ fn for_worker(job: &JobSpec, own: &[Option<WorkerView>], remote: &[RemoteWorker]
     let with_slots = nodes().filter(|worker| worker.slots > 0);
     let offers = with_slots.map(|worker| (&worker.labels, worker.draining));
     let offers: Vec<_> = offers
-        .chain(remote.iter().map(|worker| (&worker.labels, false)))
+        .chain(
+            remote
+                .iter()
+                .map(|worker| (&worker.labels, drained.contains(&worker.worker))),
+        )
         .collect();
     if offers.is_empty() {
         return format!("waits: {subject} has slots, and no worker is connected");
@@ -110,7 +120,8 @@ fn for_worker(job: &JobSpec, own: &[Option<WorkerView>], remote: &[RemoteWorker]
         return format!("waits: {subject} offers all of its labels");
     }
     if fit.all(|(_, draining)| *draining) {
-        "waits: the nodes that could run it are draining".to_owned()
+        let hosts = if remote.is_empty() { "nodes" } else { "hosts" };
+        format!("waits: the {hosts} that could run it are draining")
     } else {
         "waits for a free slot".to_owned()
     }
@@ -136,7 +147,7 @@ mod tests {
     fn check(labels: &[&str], workers: &[Option<WorkerView>], expected: &str) {
         let mut job = JobSpec::new("process", serde_json::Value::Null);
         job.labels = labels.iter().map(ToString::to_string).collect();
-        assert_eq!(for_worker(&job, workers, &[]), expected);
+        assert_eq!(for_worker(&job, workers, &[], &[].into()), expected);
     }
 
     #[test]
@@ -173,7 +184,7 @@ mod tests {
         check(&["linux"], &[drained, linux], "waits for a free slot");
         let build = JobSpec::new("build", serde_json::Value::Null);
         assert_eq!(
-            for_worker(&build, &[worker(2, &[], false)], &[]),
+            for_worker(&build, &[worker(2, &[], false)], &[], &[].into()),
             "waits for a worker that runs jobs of kind build"
         );
     }
@@ -184,12 +195,24 @@ mod tests {
             "worker": "w", "node": 1, "slots": 1, "busy": 1, "labels": ["gpu"], "kinds": ["process"], "silent_ms": 0,
         });
         let remote = [serde_json::from_value(remote).unwrap()];
-        let reason = |label: &str| {
+        let reason = |label: &str, drained: &str| {
             let mut job = JobSpec::new("process", serde_json::Value::Null);
             job.labels = [label.to_owned()].into();
-            for_worker(&job, &[worker(0, &[], false)], &remote)
+            for_worker(
+                &job,
+                &[worker(0, &[], false)],
+                &remote,
+                &[drained.into()].into(),
+            )
         };
-        assert_eq!(reason("gpu"), "waits for a free slot");
-        assert_eq!(reason("arm"), "waits: no node or worker offers label arm");
+        assert_eq!(
+            reason("gpu", "w"),
+            "waits: the hosts that could run it are draining"
+        );
+        assert_eq!(reason("gpu", "other"), "waits for a free slot");
+        assert_eq!(
+            reason("arm", "other"),
+            "waits: no node or worker offers label arm"
+        );
     }
 }

@@ -58,16 +58,17 @@ fn a_remote_worker_takes_only_its_kinds_and_sizes() {
         ci.job(&["submit", "--", "true"], 0),
         ci.submit(&["--size", "huge"], "true"),
     ];
-    assert_has(
-        &ci.ends(
-            &ci.submit(
-                &["--size", "two", "--repo", &ci.path("repo")],
-                "echo cpus: $(nproc)",
-            ),
-            "completed",
-        ),
-        &["cpus: 2"],
-    );
+    let flags = [
+        "--size",
+        "two",
+        "--repo",
+        &ci.path("repo"),
+        "--artifact",
+        "folder",
+    ];
+    let id = ci.submit(&flags, "echo cpus: $(nproc)");
+    assert_has(&ci.ends(&id, "completed"), &["cpus: 2"]);
+    assert_has(&ci.job(&["artifacts", &id], 0), &["folder/file"]);
     for id in others {
         assert_eq!(ci.show(id.trim())["job"]["attempts"], 0);
     }
