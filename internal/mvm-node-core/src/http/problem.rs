@@ -354,7 +354,7 @@ impl Problem {
                 cause.to_string(),
             )
             .hint(
-                "nothing was changed; free space for that node's data_dir or lower retain_jobs, and retry; running jobs can \
+                "nothing was changed; free space for that node's data_dir or lower retain_jobs or retain_bytes, and retry; running jobs can \
                  still finish",
             );
         }

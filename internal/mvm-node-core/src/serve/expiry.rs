@@ -47,3 +47,45 @@ pub(super) async fn watch(
         tokio::time::sleep(INTERVAL).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, pin::pin};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_expiry_is_logged_once_and_the_metric_follows_a_reload() {
+        let folder = tempfile::tempdir().unwrap();
+        let [cert, key, log] = ["cert", "key", "log"].map(|name| folder.path().join(name));
+        let subscriber = tracing_subscriber::fmt().with_writer(fs::File::create(&log).unwrap());
+        let _logging = tracing::subscriber::set_default(subscriber.finish());
+        let pair = rcgen::KeyPair::generate().unwrap();
+        fs::write(&key, pair.serialize_pem()).unwrap();
+        let issue = |days: i64| {
+            let second = Timestamp::now().as_second() + days * DAY_SECONDS + 3_600;
+            let mut parameters = rcgen::CertificateParams::default();
+            parameters.not_after =
+                rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(second.unsigned_abs());
+            fs::write(&cert, parameters.self_signed(&pair).unwrap().pem()).unwrap();
+            second
+        };
+        issue(90);
+        let server = Arc::new(ServerTls::open(&cert, &key).unwrap());
+        let metrics = Arc::<Metrics>::default();
+        let mut watching = pin!(watch(Arc::clone(&server), None, Arc::clone(&metrics)));
+        for (days, lines) in [(14, [0, 0]), (13, [1, 0]), (-1, [1, 1])] {
+            let expiry = issue(days);
+            server.reload().unwrap();
+            tokio::time::timeout(5 * INTERVAL, &mut watching)
+                .await
+                .unwrap_err();
+            assert_eq!(metrics.host.certificate_expiry.get(), expiry);
+            let logged = fs::read_to_string(&log).unwrap();
+            assert_eq!(
+                ["expires soon", "has expired"].map(|it| logged.matches(it).count()),
+                lines
+            );
+        }
+    }
+}

@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::{
     cluster::{Cluster, wait},
-    support::{Answer, new_job, post_json},
+    exposition::Exposition,
+    support::{Answer, get, new_job, post_json},
 };
 
 /// Set in this program when it is started again, with its temporary files on a small disk.
@@ -39,6 +40,11 @@ fn little_room_is_refused_before_anything_breaks() {
 fn jobs_are_accepted_again_once_those_that_filled_the_disk_are_pruned() {
     let test = "room::jobs_are_accepted_again_once_those_that_filled_the_disk_are_pruned";
     run_on_small_disk(test, fill_and_prune);
+}
+
+#[test]
+fn old_backups_give_way_to_the_queue() {
+    run_on_small_disk("room::old_backups_give_way_to_the_queue", fill_with_backups);
 }
 
 /// Starts this program again for the one test, which then runs `body`.
@@ -127,4 +133,28 @@ fn fill_and_prune() {
         free => Err(format!("{free} bytes free")),
     });
     wait_status(201, submit);
+}
+
+fn fill_with_backups() {
+    let cluster = Cluster::formed(1);
+    let node = cluster.address(1);
+    let folder = cluster.data_dir(1).join("state_machine/backups");
+    let path = |second| folder.join(format!("backup_node_1_{second}.sqlite"));
+    for second in 1..=3 {
+        let backup = File::create(path(second)).unwrap();
+        fallocate(&backup, FallocateFlags::empty(), 0, 70 * MIB).unwrap();
+    }
+    wait("the metrics show two backups and their room", || {
+        let metrics = Exposition::prometheus(&get(node, "/metrics").unwrap().text())?;
+        let value = |name| metrics.sum(name, &[]) as u64;
+        let is_shown = value("mvm_ci_backups_bytes") == 140 * MIB
+            && value("mvm_ci_last_backup_timestamp_seconds") == 3
+            && value("mvm_ci_database_bytes") > 0
+            && (64..116).contains(&(value("mvm_ci_data_dir_free_bytes") / MIB));
+        is_shown
+            .then_some(())
+            .ok_or_else(|| format!("{} bytes", value("mvm_ci_backups_bytes")))
+    });
+    assert_eq!([1, 2, 3].map(|it| path(it).exists()), [false, true, true]);
+    wait_status(201, || new_job(node, "http://x/", "key").unwrap());
 }
