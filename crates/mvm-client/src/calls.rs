@@ -116,6 +116,14 @@ impl Client {
         }
     }
 
+    /// Undoes [`Client::asking_all`], for a call whose caller can fall back to an older route.
+    pub(crate) fn asking_one(&self) -> Self {
+        Self {
+            asks_all: false,
+            ..self.clone()
+        }
+    }
+
     /// The same client for one change that the caller repeats: under the same `request`, it is applied once.
     ///
     /// A request has at most 90 visible ASCII characters. Those of clients that are not clones of each other are distinct.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{
-    Changed, Claimed, Claims, Contact, Finish, Held, Logged, Output, Prospect, Renewed,
+    Changed, Claimed, Claims, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Logged,
+    NewChunk, NewChunks, Output, Prospect, Renewed,
 };
 use mvm_queue_core::{FencingToken, JobId, Report, Stream};
 use reqwest::Method;
@@ -23,6 +24,18 @@ pub struct Offer {
     pub labels: BTreeSet<String>,
     /// The kinds it can do; none means any.
     pub kinds: BTreeSet<String>,
+}
+
+impl Offer {
+    fn request(&self, start: bool) -> mvm_api_core::Offer {
+        mvm_api_core::Offer {
+            worker: self.worker.clone(),
+            slots: self.slots,
+            labels: self.labels.clone(),
+            kinds: self.kinds.clone(),
+            start,
+        }
+    }
 }
 
 impl Client {
@@ -88,19 +101,7 @@ impl Client {
     }
 
     async fn take(&self, offer: &Offer, start: bool) -> Result<Vec<Claimed>, ClientError> {
-        let Offer {
-            worker,
-            slots,
-            labels,
-            kinds,
-        } = offer.clone();
-        let offer = mvm_api_core::Offer {
-            worker,
-            slots,
-            labels,
-            kinds,
-            start,
-        };
+        let offer = offer.request(start);
         let (_, claims): (_, Claims) = self.write(&["api", "v1", "claims"], Some(&offer)).await?;
         Ok(claims.claims)
     }
@@ -136,14 +137,50 @@ impl Client {
         stream: Stream,
         bytes: &[u8],
     ) -> Result<(), ClientError> {
-        let base64 = STANDARD.encode(bytes);
-        let body = Output {
-            token,
-            number,
-            stream,
-            base64,
+        let chunks = [(stream, bytes)];
+        self.append_chunks(job, token, number, &chunks)
+            .await
+            .map(drop)
+    }
+
+    /// Adds chunks as [`Client::append_log`] does, numbered from `first`, in one request of at most
+    /// 512 KiB of JSON. Returns the number that the log expects next; send the rest again from there.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::append_log`]. For more than one chunk, a node of an older release
+    /// [lacks the route](crate::Problem::lacks_route).
+    pub async fn append_chunks(
+        &self,
+        job: &JobId,
+        token: FencingToken,
+        first: u32,
+        chunks: &[(Stream, &[u8])],
+    ) -> Result<u32, ClientError> {
+        let logged: Logged = if let [(stream, bytes)] = *chunks {
+            let body = Output {
+                token,
+                number: first,
+                stream,
+                base64: STANDARD.encode(bytes),
+            };
+            self.held(job, "log", &body).await?
+        } else {
+            let chunks = chunks
+                .iter()
+                .map(|&(stream, bytes)| NewChunk {
+                    stream,
+                    base64: STANDARD.encode(bytes),
+                })
+                .collect();
+            let body = NewChunks {
+                token,
+                first,
+                chunks,
+            };
+            self.asking_one().held(job, "chunks", &body).await?
         };
-        self.held::<Logged>(job, "log", &body).await.map(drop)
+        Ok(logged.next)
     }
 
     /// Ends a job.
@@ -162,6 +199,57 @@ impl Client {
             report: report.clone(),
         };
         self.held(job, "finish", &body).await
+    }
+
+    /// Does [`Client::finish`] and [`Client::claim`] in one write. A refusal claims nothing.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::start`]; a node of an older release
+    /// [lacks the route](crate::Problem::lacks_route).
+    pub async fn finish_and_claim(
+        &self,
+        job: &JobId,
+        token: FencingToken,
+        report: &Report,
+        offer: &Offer,
+    ) -> Result<(Changed, Vec<Claimed>), ClientError> {
+        self.finish_and_take(job, token, report, offer.request(false))
+            .await
+    }
+
+    /// Does [`Client::finish`] and [`Client::claim_and_start`] in one write.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::finish_and_claim`].
+    pub async fn finish_and_start_next(
+        &self,
+        job: &JobId,
+        token: FencingToken,
+        report: &Report,
+        offer: &Offer,
+    ) -> Result<(Changed, Vec<Claimed>), ClientError> {
+        self.finish_and_take(job, token, report, offer.request(true))
+            .await
+    }
+
+    async fn finish_and_take(
+        &self,
+        job: &JobId,
+        token: FencingToken,
+        report: &Report,
+        offer: mvm_api_core::Offer,
+    ) -> Result<(Changed, Vec<Claimed>), ClientError> {
+        let body = FinishAndClaim {
+            token,
+            report: report.clone(),
+            offer,
+        };
+        let client = self.asking_one();
+        let FinishedAndClaimed { id, state, claims } =
+            client.held(job, "finish-and-claim", &body).await?;
+        Ok((Changed { id, state }, claims))
     }
 
     async fn held<T: serde::de::DeserializeOwned>(

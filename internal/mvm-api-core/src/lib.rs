@@ -41,12 +41,16 @@ pub use self::{
     schemas::{BodyType, Schemas},
     short::{NewJob, Publish, SetStatus, ShortOffer},
     work::{
-        Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
+        Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Logged, NewChunk, NewChunks,
+        Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
     },
 };
 
 /// The maximum length of the URL that a job fetches.
 pub const URL_BYTES_MAX: usize = 2_048;
+
+/// The maximum size of [`NewChunks`] as JSON. It is half of nginx's default limit.
+pub const CHUNKS_BODY_BYTES_MAX: usize = 512 * 1024;
 
 /// The maximum length of a job's kind.
 pub const KIND_BYTES_MAX: usize = 64;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mvm_queue_core::{FencingToken, JobId, Report, Stream, generic::JobSpec};
+use mvm_queue_core::{FencingToken, JobId, JobState, Report, Stream, generic::JobSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -169,6 +169,33 @@ pub struct Output {
     pub base64: String,
 }
 
+/// Consecutive chunks of output to add to an attempt's log.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewChunks {
+    /// The claim's token.
+    #[schemars(with = "shape::Token")]
+    pub token: FencingToken,
+    /// The position of the first chunk in the log.
+    #[schemars(with = "shape::Unsigned32")]
+    pub first: u32,
+    /// The chunks, in the order in which they were written.
+    #[schemars(length(min = 1))]
+    pub chunks: Vec<NewChunk>,
+}
+
+/// One of several chunks of output.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewChunk {
+    /// The output stream.
+    #[schemars(with = "shape::Stream")]
+    pub stream: Stream,
+    /// From 1 byte to 64 KiB of output.
+    #[schemars(with = "shape::Base64")]
+    pub base64: String,
+}
+
 /// The response to a chunk of output.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Logged {
@@ -188,4 +215,32 @@ pub struct Finish {
     /// The claim's token.
     #[schemars(with = "shape::Token")]
     pub token: FencingToken,
+}
+
+/// A request to finish an attempt and to claim further jobs.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct FinishAndClaim {
+    /// The claim's token.
+    #[schemars(with = "shape::Token")]
+    pub token: FencingToken,
+    /// The outcome.
+    #[schemars(with = "shape::Report")]
+    pub report: Report,
+    /// The request for further jobs.
+    pub offer: Offer,
+}
+
+/// The job whose attempt has ended, and the worker's next jobs.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct FinishedAndClaimed<J = Value> {
+    /// The job's id.
+    #[schemars(with = "shape::Id")]
+    pub id: JobId,
+    /// The job's new state.
+    #[schemars(with = "shape::State")]
+    pub state: JobState,
+    /// Empty if no job is ready.
+    #[schemars(length(max = mvm_queue_core::SLOTS_MAX))]
+    pub claims: Vec<Claimed<J>>,
 }

@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{
     checkout::{self, Checkout, SOURCE},
-    output::print_status,
+    output::{print_status, until_read},
     sandbox::{self, CacheDisk, Sandbox, SandboxError, SandboxPlan},
     watchdog::with_watchdog,
 };
@@ -80,9 +80,11 @@ async fn run_attempt(
     fs::write(folder.join(STARTED_PIPE), "\n")
         .map_err(|error| SandboxError::Host(error.to_string()))?;
     let deadline = Instant::now() + attempt.time_limit + SAVING_GRACE;
+    until_read(std::io::stderr()).await;
     let status = with_watchdog(order, logs, sandbox.run(attempt.time_limit)).await?;
     // The result stands even if this process is killed while it saves files.
     record(folder, &ending(status, attempt, commit))?;
+    until_read(std::io::stdout()).await;
     let saving = timeout_at(deadline, save_files(&sandbox, order, attempt, status));
     let saving = saving.map_err(|_| SandboxError::Host("the job's time limit is over".into()));
     if let Err(error) = with_watchdog(order, logs, saving).await {

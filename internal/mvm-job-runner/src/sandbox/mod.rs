@@ -134,7 +134,8 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// Runs the command with this process's output streams. The host enforces the time limit.
+    /// Runs the command, and prints its output. Both of its streams are one pipe, because two would
+    /// lose their order. The host enforces the time limit.
     pub(crate) async fn run(&self, limit: Duration) -> Result<ExitStatus, SandboxError> {
         let stopped = |error| {
             host_error(format_args!(
@@ -144,8 +145,9 @@ impl Sandbox {
         };
         let agent = self.machine().agent().map_err(host_error)?;
         let mut running = agent
-            .command(AGENT)
-            .args([MODE, RUN])
+            .command(format!("{TOOLS}/env"))
+            .args(clean_bash(r#"exec "$@" 2>&1"#))
+            .args([AGENT, MODE, RUN])
             .spawn()
             .await
             .map_err(stopped)?
@@ -254,24 +256,12 @@ impl Sandbox {
 
     /// Calls a function of the guest's script, and returns its standard output.
     async fn step(&self, words: &[&str]) -> Result<String, SandboxError> {
-        // The job's variables, such as BASH_ENV and LANG, must not reach the static bash.
         let command = self
             .machine()
             .agent()
             .map_err(host_error)?
             .command(format!("{TOOLS}/env"));
-        let command = command.args([
-            "-i",
-            &format!("PATH={TOOLS}"),
-            "SHELL=sh",
-            "HOME=/",
-            BASH,
-            "--norc",
-            "-c",
-            SCRIPT,
-            "mvm-ci",
-            &self.plan.workspace,
-        ]);
+        let command = command.args(clean_bash(SCRIPT)).arg(&self.plan.workspace);
         let output = command
             .args(words.iter().copied())
             .cwd("/")
@@ -288,6 +278,16 @@ impl Sandbox {
             }
         }
     }
+}
+
+/// Returns the arguments for `env` that run a script. The job's variables, such as `BASH_ENV` and
+/// `LANG`, must not reach the static bash.
+fn clean_bash(script: &str) -> [String; 9] {
+    let path = format!("PATH={TOOLS}");
+    [
+        "-i", &path, "SHELL=sh", "HOME=/", BASH, "--norc", "-c", script, "mvm-ci",
+    ]
+    .map(str::to_owned)
 }
 
 fn machine(plan: &SandboxPlan) -> MachineConfig {

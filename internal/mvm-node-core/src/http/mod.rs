@@ -16,6 +16,7 @@ mod events;
 mod form;
 mod host;
 mod internal;
+mod invitations;
 mod labels;
 mod metrics;
 mod names;
@@ -64,7 +65,7 @@ pub use self::{
     server::{HEAD_TIMEOUT, Limits, serve},
     v1::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
 };
-use self::{events::Streams, problem::Problem, roster::Roster};
+use self::{events::Streams, invitations::Invitations, problem::Problem, roster::Roster};
 use crate::{
     artifacts::Artifacts,
     config::LEASE,
@@ -128,6 +129,7 @@ pub struct App<S> {
     secret: blake3::Hash,
     streams: Streams,
     roster: Roster,
+    invitations: Invitations,
     guard: Guard,
     host: Host,
 }
@@ -160,6 +162,7 @@ impl<S: Store> App<S> {
             secret: blake3::hash(secret.as_bytes()),
             streams: Streams::default(),
             roster: Roster::default(),
+            invitations: Invitations::default(),
             guard,
             host,
         })

@@ -274,6 +274,16 @@ fn work<S: Store>() -> Vec<Endpoint<S>> {
             .problem(503)
             .problem(507)
             .answers::<api::ArtifactsReceived>(200, "the pieces are on one node's disk"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/chunks", "add several chunks of output (JSON: token, first, chunks)", work::chunks::<S>)
+            .takes::<api::NewChunks>(json!({"token": 1, "first": 0, "chunks": [{"stream": "stdout", "base64": "aGVsbG8K"}]}))
+            .changes()
+            .problem(409)
+            .answers::<api::Logged>(200, "the log has the chunks before `next`"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/finish-and-claim", "finish an attempt and claim jobs (JSON: token, report, offer)", work::finish_and_claim::<S>)
+            .takes::<api::FinishAndClaim>(json!({"token": 1, "report": {"report": "lost"}, "offer": {"worker": "builder-1"}}))
+            .changes()
+            .problem(409)
+            .answers::<api::FinishedAndClaimed>(200, "the job's new state, and the claimed jobs"),
         Endpoint::get(READ, "/api/v1/stats", "count the jobs in each state", v1::stats::<S>)
             .reads()
             .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),

@@ -15,11 +15,14 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{
-    Contact, Finish, Held, Logged, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
-    generic::Claims,
+    CHUNKS_BODY_BYTES_MAX, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Logged,
+    NewChunk, NewChunks, Offer, Output, Prospect, RemoteWorker, Renewed, Workers, generic::Claims,
 };
-use mvm_queue_core::{Answer, Change, Effect, Query, RawClaim, RequestId, validate_offer};
-use tokio::time::timeout_at;
+use mvm_queue_core::{
+    Answer, CHUNK_BYTES_MAX, Change, Effect, OutputChunk, Query, RawClaim, RequestId,
+    validate_offer,
+};
+use tokio::time::{sleep, timeout_at};
 
 use super::{
     App, body, labels,
@@ -27,13 +30,21 @@ use super::{
     queue::check_kind,
     roster::Presence,
     sorted_json::Sorted,
-    store_calls::{NamedJob, mismatch, of_request, propose, read, request_id, transition},
+    store_calls::{NamedJob, mismatch, new_id, of_request, propose, read, request_id, transition},
     view,
 };
-use crate::{auth::Identity, consensus::Unavailable, store::Store, worker::until_ready};
+use crate::{
+    auth::Identity,
+    consensus::Unavailable,
+    store::Store,
+    worker::{POLL_INTERVAL, log_change, until_ready},
+};
 
 /// The time that a worker's contact waits for a job. Every request is answered within 3 s.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time after which a request with many chunks is answered with those that are stored.
+const CHUNKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered = Result<Response, Problem>;
@@ -65,7 +76,7 @@ pub(super) async fn contact<S: Store>(
     let wait_until = tokio::time::Instant::now() + CONTACT_TIMEOUT;
     app.roster.note(
         Presence {
-            worker,
+            worker: worker.clone(),
             slots,
             busy,
             labels,
@@ -75,17 +86,51 @@ pub(super) async fn contact<S: Store>(
     );
     // Linearizable: a node that is cut off would see no job for ever, and must send the worker to
     // another.
-    let ready = match read(&app, None, query.clone()).await?.0 {
-        Answer::Ready { count: 1.. } => true,
-        Answer::Ready { .. } => {
-            wait && timeout_at(wait_until, until_ready(&*app.store, query))
-                .await
-                .is_ok()
-        }
-        other => return Err(mismatch(&other)),
-    };
+    let count = count_ready(&app, &query).await?;
+    let mut ready = count > 0;
+    if wait {
+        let free = slots.saturating_sub(busy).max(1);
+        let invited = until_invited(&app, &worker, free, &query, count);
+        ready = match timeout_at(wait_until, invited).await {
+            Ok(invited) => invited.map(|()| true)?,
+            Err(_) => false,
+        };
+    }
     let lease_ms = millis(app.host.lease);
     Ok(Sorted(Prospect { ready, lease_ms }).into_response())
+}
+
+async fn count_ready<S: Store>(app: &App<S>, query: &Query) -> Result<u64, Problem> {
+    match read(app, None, query.clone()).await?.0 {
+        Answer::Ready { count } => Ok(count),
+        other => Err(mismatch(&other)),
+    }
+}
+
+/// Waits for a ready job that no other worker is about to claim. `count` jobs were just ready.
+async fn until_invited<S: Store>(
+    app: &App<S>,
+    worker: &str,
+    slots: u32,
+    query: &Query,
+    mut count: u64,
+) -> Result<(), Problem> {
+    let mut deferred = Duration::ZERO;
+    loop {
+        if count > 0 {
+            if app.invitations.invite(worker, slots, count, deferred) {
+                // The count may be older than the last claim.
+                if count_ready(app, query).await? > 0 {
+                    return Ok(());
+                }
+                app.invitations.remove(worker);
+            }
+            let began = tokio::time::Instant::now();
+            sleep(POLL_INTERVAL).await;
+            deferred += began.elapsed();
+        }
+        count = until_ready(&*app.store, query.clone()).await;
+    }
 }
 
 /// `GET /api/v1/workers`
@@ -129,6 +174,22 @@ pub(super) async fn take<S: Store>(
     headers: &HeaderMap,
     offer: Offer,
 ) -> Result<(Vec<RawClaim>, RequestId), Problem> {
+    let worker = offer.worker.clone();
+    let change = claim_change(app, identity, offer)?;
+    let request = request_id(app, headers)?;
+    let effect = propose(app, &request, change).await;
+    app.invitations.remove(&worker);
+    match effect? {
+        Effect::Claimed { claims } => Ok((claims, request)),
+        other => Err(mismatch(&other)),
+    }
+}
+
+fn claim_change<S>(
+    app: &App<S>,
+    identity: Option<&Identity>,
+    offer: Offer,
+) -> Result<Change, Problem> {
     let Offer {
         worker,
         slots,
@@ -138,19 +199,14 @@ pub(super) async fn take<S: Store>(
     } = offer;
     check_offer(&worker, slots, &labels, &kinds)?;
     labels::permit(identity, &labels)?;
-    let request = request_id(app, headers)?;
-    let change = Change::Claim {
+    Ok(Change::Claim {
         node: app.node,
         worker,
         slots,
         labels,
         kinds,
         start,
-    };
-    match propose(app, &request, change).await? {
-        Effect::Claimed { claims } => Ok((claims, request)),
-        other => Err(mismatch(&other)),
-    }
+    })
 }
 
 fn check_offer(
@@ -224,9 +280,7 @@ pub(super) async fn log<S: Store>(
         base64,
     } = body::json(&headers, body).await?;
     // The limit of a body keeps a chunk below the store's.
-    let bytes = STANDARD.decode(base64);
-    let bytes =
-        bytes.map_err(|error| Problem::bad_request(format!("base64 is invalid: {error}")))?;
+    let bytes = decode(&base64)?;
     let request = request_id(&app, &headers)?;
     let change = Change::Log {
         job,
@@ -235,17 +289,70 @@ pub(super) async fn log<S: Store>(
         stream,
         bytes,
     };
-    match propose(&app, &request, change).await? {
+    let logged = append(&app, &request, change).await?;
+    Ok(of_request(Sorted(logged), &request))
+}
+
+/// `POST /api/v1/jobs/{id}/chunks`
+pub(super) async fn chunks<S: Store>(
+    State(app): Shared<S>,
+    NamedJob(job): NamedJob,
+    headers: HeaderMap,
+    body: Body,
+) -> Answered {
+    let NewChunks {
+        token,
+        first,
+        chunks,
+    } = body::json_up_to(&headers, body, CHUNKS_BODY_BYTES_MAX).await?;
+    if chunks.is_empty() {
+        return Err(Problem::bad_request("chunks is empty"));
+    }
+    let chunks: Vec<_> = chunks.iter().map(decode_chunk).collect::<Result<_, _>>()?;
+    let request = request_id(&app, &headers)?;
+    let answer_at = tokio::time::Instant::now() + CHUNKS_TIMEOUT;
+    let mut logged = append(&app, &request, log_change(&job, token, first, &chunks)).await?;
+    while logged.next > first
+        && let Some(rest @ [_, ..]) = chunks.get((logged.next - first) as usize..)
+    {
+        let part = RequestId(new_id(&app));
+        let change = log_change(&job, token, logged.next, rest);
+        match timeout_at(answer_at, append(&app, &part, change)).await {
+            Ok(Ok(more)) => logged = more,
+            // If the failure lasts, the worker gets it when it sends the rest again.
+            Ok(Err(_)) | Err(_) => break,
+        }
+    }
+    Ok(of_request(Sorted(logged), &request))
+}
+
+fn decode_chunk(chunk: &NewChunk) -> Result<OutputChunk, Problem> {
+    let (stream, bytes) = (chunk.stream, decode(&chunk.base64)?);
+    if !(1..=CHUNK_BYTES_MAX).contains(&bytes.len()) {
+        let detail = format!("a chunk must have 1 to {CHUNK_BYTES_MAX} bytes");
+        return Err(Problem::bad_request(detail));
+    }
+    Ok(OutputChunk { stream, bytes })
+}
+
+fn decode(base64: &str) -> Result<Vec<u8>, Problem> {
+    let bytes = STANDARD.decode(base64);
+    bytes.map_err(|error| Problem::bad_request(format!("base64 is invalid: {error}")))
+}
+
+async fn append<S: Store>(
+    app: &App<S>,
+    request: &RequestId,
+    change: Change,
+) -> Result<Logged, Problem> {
+    match propose(app, request, change).await? {
         Effect::Logged {
             next,
             dropped_bytes,
-        } => {
-            let told = Logged {
-                next,
-                dropped_bytes,
-            };
-            Ok(of_request(Sorted(told), &request))
-        }
+        } => Ok(Logged {
+            next,
+            dropped_bytes,
+        }),
         other => Err(mismatch(&other)),
     }
 }
@@ -265,4 +372,42 @@ pub(super) async fn finish<S: Store>(
         report,
     };
     transition(&app, &headers, &job, change).await
+}
+
+/// `POST /api/v1/jobs/{id}/finish-and-claim`
+pub(super) async fn finish_and_claim<S: Store>(
+    State(app): Shared<S>,
+    NamedJob(id): NamedJob,
+    identity: Option<Extension<Identity>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answered {
+    let FinishAndClaim {
+        token,
+        report,
+        offer,
+    } = body::json(&headers, body).await?;
+    report.validate().map_err(Problem::invalid)?;
+    let job = id.clone();
+    let changes = vec![
+        Change::Finish { job, token, report },
+        claim_change(&app, identity.as_deref(), offer)?,
+    ];
+    let request = request_id(&app, &headers)?;
+    let mut outcomes = match propose(&app, &request, Change::All { changes }).await? {
+        Effect::All { outcomes } => outcomes,
+        other => return Err(mismatch(&other)),
+    };
+    match &mut *outcomes {
+        [
+            Ok(Effect::Ended { state, .. }),
+            Ok(Effect::Claimed { claims }),
+        ] => {
+            let (state, claims) = (*state, claims.drain(..).map(view::claim).collect());
+            let response = FinishedAndClaimed { id, state, claims };
+            Ok(of_request(Sorted(response), &request))
+        }
+        [.., Err(refusal)] => Err(Problem::refused(refusal).of_request(&request)),
+        other => Err(mismatch(&other)),
+    }
 }

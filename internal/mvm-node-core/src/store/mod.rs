@@ -53,6 +53,7 @@ pub(crate) use self::{
     cluster::{ClusterStore, Role},
     forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
     peers::{Exchange, Peers},
+    room::CUT_REMARKS,
     space::keep as keep_space,
 };
 use mvm_queue_core::{Command, Query, sql::Part};

@@ -82,6 +82,7 @@ pub(super) async fn lead_with_room(replica: Arc<Replica>, room: Arc<Room>) {
 /// Whether a change brings what was not there; others end, free or forget something, or keep a lease.
 pub(super) fn is_new(change: &Change) -> bool {
     match change {
+        Change::Log { bytes, .. } if is_cut_remark(bytes) => false,
         Change::Submit { .. }
         | Change::SetSchedule { .. }
         | Change::Log { .. }
@@ -110,6 +111,16 @@ pub(super) fn is_new(change: &Change) -> bool {
         | Change::SetRecord { .. }
         | Change::Park { .. } => false,
     }
+}
+
+/// The beginnings of the chunks with which a worker marks a log as incomplete. A disk that is too
+/// full for output still accepts them.
+pub(crate) const CUT_REMARKS: [&str; 2] = ["\n[the log is incomplete]\n", "[the rest could not be"];
+
+fn is_cut_remark(bytes: &[u8]) -> bool {
+    const BYTES_MAX: usize = 2 * 1024;
+    let begins_with = |remark: &&str| bytes.starts_with(remark.as_bytes());
+    bytes.len() <= BYTES_MAX && CUT_REMARKS.iter().any(begins_with)
 }
 
 #[cfg(test)]

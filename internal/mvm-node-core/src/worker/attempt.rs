@@ -1,7 +1,7 @@
 //! Runs one attempt at a job: keeps its lease, uploads its output and reports its result.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     future::pending,
     io,
     sync::{
@@ -16,18 +16,15 @@ use futures_util::{
     future::{BoxFuture, OptionFuture},
 };
 use mvm_queue_core::{RawClaim, Report, RequestId, Stream};
-use tokio::{
-    sync::watch,
-    time::{Instant, MissedTickBehavior, sleep_until, timeout},
-};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
 use super::{
-    Directive, Failure, Queue, Update,
-    control::Order,
+    Assignment, Directive, Failure, Queue, Update,
+    control::{Control, Order},
     host::Host,
     log::Log,
     outputs::{Output, Outputs},
-    under_way,
+    upload::{Progress, Upload},
     work::{Event, Work},
 };
 use crate::{
@@ -46,39 +43,47 @@ const RENEWALS_PER_CHUNK_MAX: u32 = 6;
 /// records a timeout.
 const UPLOAD_GRACE: Duration = Duration::from_secs(9);
 
-/// The state that all attempts of a worker share. Each attempt runs in a task of its own.
+/// The state that all attempts of a worker share. Each busy slot has a task of its own.
 pub(super) struct AttemptRunner {
     pub(super) queue: Arc<dyn Queue>,
     pub(super) host: Host,
     pub(super) outputs: Arc<Outputs>,
-    pub(super) orders: watch::Receiver<Order>,
+    pub(super) control: Arc<Control>,
     /// Set when a job is given back because this host could not start it.
     pub(super) lost: AtomicBool,
 }
 
-/// Output chunks in upload order.
-type Chunks = VecDeque<(RequestId, Update)>;
-
-/// The result of uploading a chunk.
-#[derive(PartialEq)]
-enum UploadOutcome {
-    Written,
-    NoRoom,
-    TooSlow,
-}
+/// A slot's next job, with the time at which its claim was first sent.
+type NextJob = Option<(Assignment, Instant)>;
 
 impl AttemptRunner {
-    /// Runs a job until it ends or its lease is lost. The claim was sent at `claimed_at`.
-    pub(super) async fn run_attempt(&self, claim: RawClaim, claimed_at: Instant) {
-        let mut attempt = JobAttempt::new(self, &claim, claimed_at);
-        if attempt.run().await.is_err() {
-            tracing::info!(
-                job = claim.job.0,
-                attempt = claim.token.0,
-                "the job's lease has ended; it is stopped here"
-            );
-            attempt.keep_output();
+    /// Runs a job, and those that are claimed as each one ends. The claim was sent at `claimed_at`.
+    pub(super) async fn run_slot(&self, claim: RawClaim, claimed_at: Instant) {
+        let is_started = false;
+        let mut next = Some((Assignment { claim, is_started }, claimed_at));
+        while let Some((Assignment { claim, is_started }, claimed_at)) = next.take() {
+            let mut attempt = JobAttempt::new(self, &claim, claimed_at);
+            attempt.is_started = is_started;
+            match attempt.run().await {
+                Ok(claimed) => next = claimed,
+                Err(LeaseLost) => {
+                    tracing::info!(
+                        job = claim.job.0,
+                        attempt = claim.token.0,
+                        "the job's lease has ended; it is stopped here"
+                    );
+                    attempt.keep_output();
+                }
+            }
         }
+    }
+
+    /// Whether a slot that becomes free may take another job.
+    fn takes_next_job(&self) -> bool {
+        !self.control.is_draining()
+            && self.control.busy() <= self.control.slots()
+            && self.control.host_error().is_none()
+            && !self.lost.load(Ordering::Relaxed)
     }
 }
 
@@ -91,11 +96,11 @@ struct JobAttempt<'a> {
     report_by: Option<Instant>,
     /// Whether the work has started on this host.
     began: bool,
+    /// Whether the claim has started the job in the store.
+    is_started: bool,
     /// Output that is not in the store yet.
     log: Log,
-    chunks: u32,
-    /// The chunks that the store has not acknowledged.
-    unwritten: Chunks,
+    upload: Upload<'a>,
     /// The output on disk; `None` after a disk error.
     output: Option<Output>,
     /// The number of bytes of each stream that are in neither the log nor the file.
@@ -113,15 +118,16 @@ impl<'a> JobAttempt<'a> {
             renewer: LeaseRenewer::new(lease, claimed_at, send),
             report_by: None,
             began: false,
-            log: Log::new(),
-            chunks: 0,
-            unwritten: Chunks::new(),
+            is_started: false,
+            log: Log::default(),
+            upload: Upload::new(queue, claim),
             output: None,
             lost: BTreeMap::new(),
         }
     }
 
-    async fn run(&mut self) -> Result<(), LeaseLost> {
+    async fn run(&mut self) -> Result<NextJob, LeaseLost> {
+        self.confirm_late_claim().await?;
         let work = Work::begin(&self.runner.host, &*self.runner.queue, self.claim);
         let report = match work {
             Ok(work) => self.supervise(work).await?,
@@ -138,9 +144,34 @@ impl<'a> JobAttempt<'a> {
         let left_out = self.end_log();
         self.upload_rest().await?;
         self.renewer.abandon_request();
-        self.end_output(left_out || !self.unwritten.is_empty());
-        self.update_until_decided("finish", Update::Finish(report))
-            .await
+        self.end_output(left_out || !self.upload.is_done());
+        self.finish(report).await
+    }
+
+    /// Renews a lease that may have ended while its claim was retried, before any work begins.
+    async fn confirm_late_claim(&mut self) -> Result<(), LeaseLost> {
+        let age = self.renewer.confirmed_at().elapsed();
+        if age > self.lease / 2 {
+            self.renewer
+                .set_confirmation_timeout(Some(age + self.lease));
+            self.renewer.next().await?;
+            self.renewer.set_confirmation_timeout(Some(self.lease));
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self, report: Report) -> Result<NextJob, LeaseLost> {
+        // A job that is given back would be the next one, and another host should get its chance.
+        if report == Report::Lost || !self.runner.takes_next_job() {
+            self.update_until_decided("finish", Update::Finish(report))
+                .await?;
+            return Ok(None);
+        }
+        let (queue, claim, sent_at) = (&*self.runner.queue, self.claim, Instant::now());
+        let request = request_id(claim, "finish");
+        let finishing = until_decided(|| queue.finish_and_claim(&request, claim, report.clone()));
+        let next = before(self.renewer.expiry(), finishing).await?;
+        Ok(next.map(|next| (next, sent_at)))
     }
 
     /// Renews the lease and uploads output until the work ends. Neither blocks the other, and a
@@ -152,11 +183,12 @@ impl<'a> JobAttempt<'a> {
         if !is_preparing {
             self.start().await?;
         }
-        self.renewer.renew_now();
+        if !self.is_started {
+            self.renewer.renew_now();
+        }
         let mut gather = tokio::time::interval(OUTPUT_BATCH_INTERVAL);
         gather.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut upload = None;
-        let mut orders = self.runner.orders.clone();
+        let mut orders = self.runner.control.orders();
         let mut given_back = false;
         loop {
             let give_back = async {
@@ -169,6 +201,7 @@ impl<'a> JobAttempt<'a> {
                     pending().await
                 }
             };
+            let is_uploaded = self.upload.is_done();
             tokio::select! {
                 event = work.next_event() => match event {
                     Event::Began => {
@@ -197,42 +230,34 @@ impl<'a> JobAttempt<'a> {
                         work.cancel();
                     }
                 }
-                sent = under_way(&mut upload) => {
-                    upload = None;
-                    if sent? == UploadOutcome::Written {
-                        self.unwritten.pop_front();
-                        upload = self.upload();
-                    }
+                progress = self.upload.advance() => {
+                    progress?;
                 }
-                _ = gather.tick(), if upload.is_none() => {
-                    self.gather();
-                    upload = self.upload();
-                }
+                _ = gather.tick(), if is_uploaded => self.upload.extend(self.log.take()),
             }
         }
     }
 
     /// Reports the start, from which the job's time limit counts.
     async fn start(&mut self) -> Result<(), LeaseLost> {
-        self.update_until_decided("start", Update::Start).await?;
+        if !self.is_started {
+            self.update_until_decided("start", Update::Start).await?;
+        }
         let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
         self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
         Ok(())
     }
 
     /// Waits for an upload after the work has ended, and renews the lease meanwhile. On a slow
-    /// link, the upload takes longer than a lease.
-    async fn await_upload(
-        &mut self,
-        mut upload: BoxFuture<'a, Result<UploadOutcome, LeaseLost>>,
-    ) -> Result<UploadOutcome, LeaseLost> {
+    /// link, the upload takes longer than a lease. Returns `None` if it takes too long.
+    async fn await_upload(&mut self) -> Result<Option<Progress>, LeaseLost> {
         let mut confirmations = 0;
         self.renewer.retry_unconfirmed();
         while confirmations < RENEWALS_PER_CHUNK_MAX {
             let report_due = OptionFuture::from(self.report_by.map(sleep_until));
             tokio::select! {
                 biased;
-                sent = &mut upload => return sent,
+                progress = self.upload.advance() => return progress.map(Some),
                 Some(()) = report_due => break,
                 directive = self.renewer.next() => {
                     // There is no work left to cancel.
@@ -241,7 +266,7 @@ impl<'a> JobAttempt<'a> {
                 }
             }
         }
-        Ok(UploadOutcome::TooSlow)
+        Ok(None)
     }
 
     fn record_output(&mut self, stream: mvm_exec::Stream, bytes: &[u8]) {
@@ -309,30 +334,6 @@ impl<'a> JobAttempt<'a> {
             .ok()
     }
 
-    /// Splits new output into chunks.
-    fn gather(&mut self) {
-        for chunk in self.log.take() {
-            let chunk = self.chunk(chunk);
-            self.unwritten.push_back(chunk);
-        }
-    }
-
-    /// Uploads the next chunk, if there is one. If the future is dropped, the chunk can be sent
-    /// again.
-    fn upload(&self) -> Option<BoxFuture<'a, Result<UploadOutcome, LeaseLost>>> {
-        let (name, update) = self.unwritten.front()?.clone();
-        let (queue, claim) = (&*self.runner.queue, self.claim);
-        let writing = async move {
-            Ok(
-                match update_until_decided(queue, claim, &name, &update).await? {
-                    Some(_) => UploadOutcome::Written,
-                    None => UploadOutcome::NoRoom,
-                },
-            )
-        };
-        Some(writing.boxed())
-    }
-
     /// Uploads the remaining output. If that fails, the job ends without it, because it would
     /// otherwise run again or time out.
     async fn upload_rest(&mut self) -> Result<(), LeaseLost> {
@@ -340,99 +341,95 @@ impl<'a> JobAttempt<'a> {
         // reserved for the report.
         let give_up_at = self.renewer.confirmed_at() + self.lease * 2 / 3;
         let job = &self.claim.job.0;
-        self.gather();
-        while let Some(upload) = self.upload() {
-            match self.await_upload(upload).await? {
-                UploadOutcome::Written => drop(self.unwritten.pop_front()),
-                UploadOutcome::NoRoom if Instant::now() < give_up_at => {
-                    tokio::time::sleep(OUTPUT_BATCH_INTERVAL).await
-                }
-                UploadOutcome::NoRoom => {
+        self.upload.extend(self.log.take());
+        while !self.upload.is_done() {
+            match self.await_upload().await? {
+                Some(Progress::NoRoom) if Instant::now() >= give_up_at => {
                     tracing::warn!(job, "the cluster has no room for the end of a job's output");
-                    break;
+                    return self
+                        .cut_log("stored, because the cluster's disk is full")
+                        .await;
                 }
-                UploadOutcome::TooSlow => {
+                Some(Progress::Written | Progress::NoRoom) => {}
+                None => {
                     tracing::warn!(
                         job,
                         "could not send the end of a job's output in time; the link is too slow, or a proxy refuses large requests"
                     );
-                    self.mark_truncation().await;
-                    break;
+                    return self.cut_log("sent in time").await;
                 }
             }
         }
         Ok(())
     }
 
-    /// Tries once to end the log with a remark in place of the next chunk.
-    async fn mark_truncation(&mut self) {
+    /// Marks the log as incomplete. If the lease ends first, the leader does that.
+    async fn cut_log(&mut self, reason: &str) -> Result<(), LeaseLost> {
         let (queue, RawClaim { job, token, .. }) = (&*self.runner.queue, self.claim);
-        let Some((_, Update::Log { number, stream, .. })) = self.unwritten.front() else {
-            return;
+        let place = |stream| match stream {
+            Stream::Stdout => queue.long_output(job, *token, "stdout"),
+            Stream::Stderr => queue.long_output(job, *token, "stderr"),
         };
-        let name = match stream {
-            Stream::Stdout => "stdout",
-            Stream::Stderr => "stderr",
+        let places: Vec<_> = self
+            .upload
+            .pending_streams()
+            .into_iter()
+            .map(place)
+            .collect();
+        let reason = match (&self.output, self.lost.is_empty()) {
+            (Some(_), true) => format!("{reason}; all of it: {}", places.join(" and ")),
+            (Some(_), false) => format!("{reason}; more of it: {}", places.join(" and ")),
+            (None, _) => reason.to_owned(),
         };
-        let place = match self.output {
-            Some(_) => format!("; all of it: {}", queue.long_output(job, *token, name)),
-            None => String::new(),
-        };
-        let remark = Update::Log {
-            number: *number,
-            stream: *stream,
-            bytes: format!("\n[the rest could not be sent in time{place}]\n").into_bytes(),
-        };
-        let name = request_id(self.claim, "cut");
-        let _ = timeout(UPLOAD_GRACE / 3, queue.update(&name, job, *token, remark)).await;
-    }
-
-    fn chunk(&mut self, (stream, bytes): (mvm_exec::Stream, Vec<u8>)) -> (RequestId, Update) {
-        let stream = match stream {
-            mvm_exec::Stream::Stdout => Stream::Stdout,
-            mvm_exec::Stream::Stderr => Stream::Stderr,
-        };
-        let number = self.chunks;
-        self.chunks += 1;
-        let update = Update::Log {
-            number,
-            stream,
-            bytes,
-        };
-        (request_id(self.claim, &format!("log-{number}")), update)
+        if before(self.renewer.expiry(), self.upload.cut(&reason)).await? == Progress::NoRoom {
+            // A leader with room for a renewal accepts the remark, unless it is of an older release.
+            self.renewer.renew_now();
+            self.renewer.next().await?;
+            before(self.renewer.expiry(), self.upload.cut(&reason)).await?;
+        }
+        Ok(())
     }
 
     async fn update_until_decided(&mut self, step: &str, update: Update) -> Result<(), LeaseLost> {
         let (queue, name) = (&*self.runner.queue, request_id(self.claim, step));
-        let expiry = self.renewer.expiry();
-        tokio::select! {
-            biased;
-            response = update_until_decided(queue, self.claim, &name, &update) => response.map(drop),
-            lost = expiry => Err(lost),
-        }
+        let updating = update_until_decided(queue, self.claim, &name, &update);
+        before(self.renewer.expiry(), updating).await.map(drop)
     }
 }
 
-/// Retries an update until it is applied or refused. Returns `None` for output that the leader has
-/// no disk space for.
+/// Awaits a request, unless the lease expires first.
+async fn before<T>(
+    expiry: impl Future<Output = LeaseLost>,
+    request: impl Future<Output = Result<T, LeaseLost>>,
+) -> Result<T, LeaseLost> {
+    tokio::select! {
+        biased;
+        response = request => response,
+        lost = expiry => Err(lost),
+    }
+}
+
+/// Retries an update until it is applied or refused. The result suits a [`LeaseRenewer`].
 pub(crate) async fn update_until_decided(
     queue: &dyn Queue,
     claim: &RawClaim,
     name: &RequestId,
     update: &Update,
 ) -> Result<Option<Directive>, LeaseLost> {
+    let send = || queue.update(name, &claim.job, claim.token, update.clone());
+    until_decided(send).await.map(Some)
+}
+
+async fn until_decided<'a, T>(
+    send: impl Fn() -> BoxFuture<'a, Result<T, Failure>>,
+) -> Result<T, LeaseLost> {
     loop {
-        match queue
-            .update(name, &claim.job, claim.token, update.clone())
-            .await
-        {
-            Ok(directive) => return Ok(Some(directive)),
-            Err(Failure::NoRoom) if matches!(update, Update::Log { .. }) => return Ok(None),
+        match send().await {
+            Ok(response) => return Ok(response),
             Err(Failure::Refused) => return Err(LeaseLost),
-            Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => {
-                tokio::time::sleep(OUTPUT_BATCH_INTERVAL).await;
-            }
+            Err(Failure::NoRoom | Failure::Unavailable | Failure::Unknown) => {}
         }
+        tokio::time::sleep(OUTPUT_BATCH_INTERVAL).await;
     }
 }
 
@@ -453,78 +450,9 @@ async fn renew(
     }
 }
 
-fn request_id(claim: &RawClaim, step: &str) -> RequestId {
+pub(super) fn request_id(claim: &RawClaim, step: &str) -> RequestId {
     id::own_request(&format!("{}-{}-{step}", claim.job, claim.token))
 }
 
 #[cfg(test)]
-mod tests {
-    use mvm_queue_core::{Answer, JobState, Query};
-    use serde_json::json;
-
-    use super::*;
-    use crate::{
-        store::{MemoryStore, Outage},
-        worker::{
-            Control, PROCESS_KIND,
-            tests::{job, queue, store},
-        },
-    };
-
-    /// Runs a job that ends at once with this output, during an outage. Returns the elapsed time.
-    async fn end_with(output: &[u8], outage: Outage, outputs: &Arc<Outputs>) -> Duration {
-        let store: Arc<MemoryStore> = store(PROCESS_KIND, json!({}));
-        let queue = queue(&store);
-        let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
-        let runner = AttemptRunner {
-            queue: Arc::clone(&queue),
-            host: mvm_exec::Isolation::untried("/no/such/program").into(),
-            outputs: Arc::clone(outputs),
-            orders: Control::new(1).orders(),
-            lost: AtomicBool::new(false),
-        };
-        let mut attempt = JobAttempt {
-            began: true,
-            output: Some(outputs.begin(&job(), claims[0].token).unwrap()),
-            ..JobAttempt::new(&runner, &claims[0], Instant::now())
-        };
-        assert!(
-            attempt
-                .update_until_decided("start", Update::Start)
-                .await
-                .is_ok()
-        );
-        attempt.record_output(mvm_exec::Stream::Stdout, output);
-        store.set_outage(Some(outage));
-        let began = Instant::now();
-        assert!(attempt.run().await.is_ok());
-        let Answer::Job { job: Some(ended) } = store.answer(&Query::Job { job: job() }) else {
-            panic!("the job is gone");
-        };
-        assert_eq!(ended.state, JobState::Failed);
-        began.elapsed()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_job_ends_though_there_is_no_room_for_its_output() {
-        let data_dir = tempfile::tempdir().unwrap();
-        let outputs = Arc::new(Outputs::new(data_dir.path()));
-        let took = end_with(b"output", Outage::DiskFull, &outputs).await;
-        assert!(took < Duration::from_secs(15));
-        let kept = outputs.open(
-            &job(),
-            mvm_queue_core::FencingToken(1),
-            mvm_exec::Stream::Stdout,
-        );
-        assert_eq!(io::read_to_string(kept.unwrap()).unwrap(), "output");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_lease_is_kept_while_the_last_output_takes_longer_than_two() {
-        let data_dir = tempfile::tempdir().unwrap();
-        let outputs = Arc::new(Outputs::new(data_dir.path()));
-        let slow = Outage::AnswersLate(Duration::from_millis(2_500));
-        let took = end_with(&vec![b'x'; 500 * 1024], slow, &outputs).await;
-        assert!(took > Duration::from_secs(30));
-    }
-}
+mod tests;

@@ -4,11 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use mvm_queue_core::{
-    Answer, Change, Command, Effect, FencingToken, JobId, JobSpec, Query, RawClaim, RequestId,
+    Answer, CHUNK_BYTES_MAX, Change, Command, Effect, FencingToken, JobId, JobSpec, LOG_CHUNKS_MAX,
+    OutputChunk, Query, RawClaim, Report, RequestId, node_worker_name,
 };
 use tokio::time::Instant;
 
-use super::{Directive, Failure, Offer, POLL_INTERVAL, Queue, Update};
+use super::{Assignment, Directive, Failure, Offer, POLL_INTERVAL, Queue, Update};
 use crate::{
     config::Member,
     consensus::{Barrier, Proposal, Reading, Unavailable},
@@ -41,7 +42,7 @@ impl<S: Store> Queue for LocalQueue<S> {
     fn ready(&self) -> BoxFuture<'_, ()> {
         let ready =
             |Offer { labels, kinds }| until_ready(&*self.store, Query::Ready { labels, kinds });
-        self.offer.follow(ready).boxed()
+        self.offer.follow(ready).map(drop).boxed()
     }
 
     fn offers(&self, job: &JobSpec) -> bool {
@@ -53,15 +54,7 @@ impl<S: Store> Queue for LocalQueue<S> {
         request: &'a RequestId,
         slots: u32,
     ) -> BoxFuture<'a, Result<Vec<RawClaim>, Failure>> {
-        let Offer { labels, kinds } = self.offer.get();
-        let change = Change::Claim {
-            node: self.node,
-            worker: format!("node{}", self.node),
-            slots,
-            labels,
-            kinds,
-            start: false,
-        };
+        let change = self.claim_change(slots, false);
         Box::pin(async move {
             match self.propose(request, change).await? {
                 Effect::Claimed { claims } => Ok(claims),
@@ -102,12 +95,62 @@ impl<S: Store> Queue for LocalQueue<S> {
         })
     }
 
+    fn append_log<'a>(
+        &'a self,
+        request: &'a RequestId,
+        claim: &'a RawClaim,
+        first: u32,
+        chunks: &'a [OutputChunk],
+    ) -> BoxFuture<'a, Result<u32, Failure>> {
+        let request = RequestId(format!("{}-{}", request.0, chunks.len()));
+        let change = log_change(&claim.job, claim.token, first, chunks);
+        Box::pin(async move {
+            match self.propose(&request, change).await? {
+                Effect::Logged { next, .. } => Ok(next),
+                _ => Err(Failure::Refused),
+            }
+        })
+    }
+
+    fn finish_and_claim<'a>(
+        &'a self,
+        request: &'a RequestId,
+        claim: &'a RawClaim,
+        report: Report,
+    ) -> BoxFuture<'a, Result<Option<Assignment>, Failure>> {
+        let (job, token) = (claim.job.clone(), claim.token);
+        let next = self.claim_change(1, true);
+        let is_started = matches!(next, Change::Claim { start: true, .. });
+        let changes = vec![Change::Finish { job, token, report }, next];
+        Box::pin(async move {
+            if let Effect::All { mut outcomes } =
+                self.propose(request, Change::All { changes }).await?
+                && let Some(Ok(Effect::Claimed { mut claims })) = outcomes.pop()
+            {
+                return Ok(claims.pop().map(|claim| Assignment { claim, is_started }));
+            }
+            Err(Failure::Refused)
+        })
+    }
+
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {
         format!("/api/v1/jobs/{job}/attempts/{token}/{stream}")
     }
 }
 
 impl<S: Store> LocalQueue<S> {
+    fn claim_change(&self, slots: u32, may_start: bool) -> Change {
+        let Offer { labels, kinds } = self.offer.get();
+        Change::Claim {
+            node: self.node,
+            worker: node_worker_name(self.node),
+            slots,
+            start: may_start && !kinds.contains(mvm_job_core::KIND),
+            labels,
+            kinds,
+        }
+    }
+
     async fn propose(&self, request: &RequestId, change: Change) -> Result<Effect, Failure> {
         let is_renewal = matches!(change, Change::Renew { .. });
         let command = Command {
@@ -137,16 +180,45 @@ impl<S: Store> LocalQueue<S> {
     }
 }
 
-/// Waits until this node's replica has a job for a [`Query::Ready`].
-pub(crate) async fn until_ready<S: Store>(store: &S, query: Query) {
+/// Returns the change that adds as many of `chunks` to a log as one write can hold.
+pub(crate) fn log_change(
+    job: &JobId,
+    token: FencingToken,
+    first: u32,
+    chunks: &[OutputChunk],
+) -> Change {
+    let (job, mut bytes) = (job.clone(), 0);
+    if let [chunk] = chunks {
+        return Change::Log {
+            job,
+            token,
+            number: first,
+            stream: chunk.stream,
+            bytes: chunk.bytes.clone(),
+        };
+    }
+    let fitting = chunks.iter().take(LOG_CHUNKS_MAX).take_while(|chunk| {
+        bytes += chunk.bytes.len();
+        bytes <= CHUNK_BYTES_MAX
+    });
+    Change::LogChunks {
+        job,
+        token,
+        first,
+        chunks: fitting.cloned().collect(),
+    }
+}
+
+/// Waits until this node's replica has jobs for a [`Query::Ready`], and returns their number.
+pub(crate) async fn until_ready<S: Store>(store: &S, query: Query) -> u64 {
     loop {
         let looked = Instant::now();
         let reading = store.read(Barrier::Local, query.clone(), Deadline::starting_now());
         let seen = match reading.await {
             Reading::Done {
-                answer: Answer::Ready { count: 1.. },
+                answer: Answer::Ready { count: count @ 1.. },
                 ..
-            } => return,
+            } => return count,
             Reading::Done { log_index, .. } => log_index,
             // A store that is not open yet has applied nothing.
             Reading::Unavailable { .. } | Reading::Broken { .. } => 0,

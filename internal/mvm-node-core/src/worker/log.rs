@@ -1,6 +1,9 @@
-//! What of a job's output goes to the store: the first bytes of each stream as they come, the last ones at the end.
+//! Selects the output that goes to the store, in the order in which it was read: the first bytes
+//! of each stream as they come, and the last ones at the end.
 
-use mvm_exec::{Capture, OutputLimits, Stream};
+use std::collections::VecDeque;
+
+use mvm_exec::Stream;
 use mvm_queue_core::{CHUNK_BYTES_MAX, LOG_BYTES_MAX};
 
 /// A chunk in the log; its text is replicated as it is.
@@ -12,37 +15,81 @@ const LAST_BYTES: usize = 32 * 1024;
 /// Room for what is said of bytes that are left out.
 const REMARKS_BYTES: usize = 4 * 1024;
 
+const FIRST_BYTES: usize = LOG_BYTES_MAX as usize / 2 - LAST_BYTES - REMARKS_BYTES;
+
 /// Output on its way to the store.
+#[derive(Default)]
 pub(super) struct Log {
-    streams: [(Stream, Capture); 2],
+    stdout: StreamLog,
+    stderr: StreamLog,
+    reads: u64,
+    /// First bytes of one stream that follow what may become the last bytes of the other.
+    waiting: VecDeque<Piece>,
     gathered: Vec<(Stream, Vec<u8>)>,
     /// Whether nothing comes any more.
     has_ended: bool,
 }
 
-impl Log {
-    pub(super) fn new() -> Self {
-        let store = usize::try_from(LOG_BYTES_MAX).unwrap_or(usize::MAX);
-        let limits = OutputLimits {
-            first_bytes: store / 2 - LAST_BYTES - REMARKS_BYTES,
-            last_bytes: LAST_BYTES,
-        };
-        Self {
-            streams: [Stream::Stdout, Stream::Stderr].map(|stream| (stream, Capture::new(limits))),
-            gathered: Vec::new(),
-            has_ended: false,
+#[derive(Default)]
+struct StreamLog {
+    first_bytes: usize,
+    omitted_bytes: u64,
+    last_bytes: usize,
+    last: VecDeque<Piece>,
+}
+
+struct Piece {
+    /// The number of the read, across both streams.
+    read: u64,
+    stream: Stream,
+    bytes: Vec<u8>,
+}
+
+impl StreamLog {
+    fn keep_last(&mut self, piece: Piece) {
+        self.last_bytes += piece.bytes.len();
+        self.last.push_back(piece);
+        while self.last_bytes > LAST_BYTES
+            && let Some(oldest) = self.last.front_mut()
+        {
+            let excess = oldest.bytes.len().min(self.last_bytes - LAST_BYTES);
+            oldest.bytes.drain(..excess);
+            self.last_bytes -= excess;
+            self.omitted_bytes += excess as u64;
+            if oldest.bytes.is_empty() {
+                self.last.pop_front();
+            }
         }
     }
+}
 
+impl Log {
     /// Takes output, all of it or what the store has room for.
     pub(super) fn push(&mut self, stream: Stream, bytes: &[u8]) {
-        let [stdout, stderr] = &mut self.streams;
-        let (_, capture) = match stream {
-            Stream::Stdout => stdout,
-            Stream::Stderr => stderr,
+        self.reads += 1;
+        let piece = |bytes: &[u8]| Piece {
+            read: self.reads,
+            stream,
+            bytes: bytes.to_vec(),
         };
-        let first = capture.push(bytes);
-        gather(&mut self.gathered, stream, first);
+        let log = match stream {
+            Stream::Stdout => &mut self.stdout,
+            Stream::Stderr => &mut self.stderr,
+        };
+        let (first, rest) = bytes.split_at(bytes.len().min(FIRST_BYTES - log.first_bytes));
+        log.first_bytes += first.len();
+        if !first.is_empty() {
+            self.waiting.push_back(piece(first));
+        }
+        if !rest.is_empty() {
+            log.keep_last(piece(rest));
+        }
+        let held = [self.stdout.last.front(), self.stderr.last.front()];
+        let is_due = |piece: &&Piece| held.iter().flatten().all(|held| piece.read <= held.read);
+        let due = self.waiting.iter().take_while(is_due).count();
+        for piece in self.waiting.drain(..due) {
+            gather(&mut self.gathered, piece.stream, &piece.bytes);
+        }
     }
 
     /// Takes what there is to be written now. Readers see chunk by chunk, so the first bytes of a character wait for the others.
@@ -51,7 +98,7 @@ impl Log {
         if self.has_ended {
             return taken;
         }
-        for (stream, _) in &self.streams {
+        for stream in &[Stream::Stdout, Stream::Stderr] {
             let last = taken.iter_mut().rev().find(|(of, _)| of == stream);
             if let Some((_, chunk)) = last {
                 let begun = chunk.split_off(whole(chunk));
@@ -66,25 +113,22 @@ impl Log {
 
     /// Whether the store has no room for some of it.
     pub(super) fn finish(&mut self, remark: impl Fn(Stream, u64) -> String) -> bool {
-        let none = OutputLimits {
-            first_bytes: 0,
-            last_bytes: 0,
-        };
         self.has_ended = true;
-        let mut left_out = false;
-        for (stream, capture) in &mut self.streams {
-            let (omitted, last) = std::mem::replace(capture, Capture::new(none)).finish();
-            if omitted > 0 {
-                left_out = true;
-                gather(
-                    &mut self.gathered,
-                    *stream,
-                    remark(*stream, omitted).as_bytes(),
-                );
+        let mut pieces: Vec<_> = self.waiting.drain(..).collect();
+        for log in [&mut self.stdout, &mut self.stderr] {
+            if log.omitted_bytes > 0
+                && let Some(after) = log.last.front()
+            {
+                let bytes = remark(after.stream, log.omitted_bytes).into_bytes();
+                pieces.push(Piece { bytes, ..*after });
             }
-            gather(&mut self.gathered, *stream, &last);
+            pieces.extend(log.last.drain(..));
         }
-        left_out
+        pieces.sort_by_key(|piece| piece.read);
+        for piece in pieces {
+            gather(&mut self.gathered, piece.stream, &piece.bytes);
+        }
+        self.stdout.omitted_bytes + self.stderr.omitted_bytes > 0
     }
 }
 
@@ -92,7 +136,8 @@ impl Log {
 fn gather(gathered: &mut Vec<(Stream, Vec<u8>)>, stream: Stream, mut bytes: &[u8]) {
     let begun = gathered
         .iter_mut()
-        .rfind(|(of, chunk)| *of == stream && whole(chunk) < chunk.len());
+        .rfind(|(of, _)| *of == stream)
+        .filter(|(_, chunk)| whole(chunk) < chunk.len());
     if let Some((_, chunk)) = begun {
         let rest = bytes.iter().take_while(|byte| is_continued(**byte));
         let (rest, next) = bytes.split_at(rest.count().min(CHARACTER_BYTES - 1));
@@ -146,7 +191,7 @@ mod tests {
 
     /// Writes so many bytes to both streams; returns what reached the store in all, and whether some was left out.
     fn written(bytes: usize) -> (usize, bool) {
-        let mut log = Log::new();
+        let mut log = Log::default();
         let piece = [b'x'; 1_000];
         for _ in 0..bytes / piece.len() {
             log.push(Stream::Stdout, &piece);
@@ -170,9 +215,31 @@ mod tests {
         );
     }
 
+    #[test]
+    fn the_end_of_a_long_log_keeps_its_order() {
+        let (long, longer) = (FIRST_BYTES + 1, 2 * FIRST_BYTES);
+        for (stdout, stderr, expected) in [
+            (long, 0, "1234"),
+            (longer, 0, "[]1234"),
+            (longer, longer, "[][]1234"),
+        ] {
+            let mut log = Log::default();
+            log.push(Stream::Stdout, &vec![0; stdout]);
+            log.push(Stream::Stderr, &vec![0; stderr]);
+            for [out, error] in [b"12", b"34"] {
+                log.push(Stream::Stdout, &[*out]);
+                log.push(Stream::Stderr, &[*error]);
+            }
+            log.finish(|_, _| "[]".into());
+            let bytes = log.take().into_iter().flat_map(|(_, bytes)| bytes);
+            let text: String = bytes.filter(|byte| *byte != 0).map(char::from).collect();
+            assert_eq!(text, expected);
+        }
+    }
+
     /// What readers see of a text that comes in pieces of so many bytes, each of which is written at once.
     fn seen(text: &str, bytes: usize) -> String {
-        let mut log = Log::new();
+        let mut log = Log::default();
         let mut seen = String::new();
         let mut see = |chunks: Vec<(Stream, Vec<u8>)>| {
             for (stream, chunk) in chunks {

@@ -6,6 +6,8 @@
 //!    └── a slot is free
 //! ```
 //!
+//! The write that finishes a job also claims the next one for its slot.
+//!
 //! A node runs one on its own store, and `mvm-ci worker` runs one on a client of the cluster.
 //!
 //! Each update's request id derives from the job and token, so it can be retried. Updates after the
@@ -24,6 +26,7 @@ mod queue;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod work;
 
 use std::{
@@ -45,12 +48,12 @@ use mvm_job_core::Machines;
 use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
-pub use self::queue::{Directive, Failure, Queue, Update};
+pub use self::queue::{Assignment, Directive, Failure, Queue, Update};
 use self::{attempt::AttemptRunner, control::Order, host::Host, machine::MachineHost};
 pub(crate) use self::{
     attempt::update_until_decided,
     control::Control,
-    local::{LocalQueue, until_ready},
+    local::{LocalQueue, log_change, until_ready},
     machine::prepare_machines,
     outputs::Outputs,
     process::{PROCESS_KIND, Process},
@@ -64,9 +67,9 @@ use crate::{
 
 /// The minimum interval between polls of the replica. A poll needs no write, but a busy cluster
 /// applies thousands of commands per second.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The pause after a failed claim.
+/// The pause after a failed claim or upload.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time limit for stopping and releasing jobs.
@@ -167,7 +170,7 @@ impl Worker {
             queue: Arc::clone(&queue),
             host: self.host.clone(),
             outputs: Arc::clone(&self.outputs),
-            orders: self.control.orders(),
+            control: Arc::clone(&self.control),
             lost: AtomicBool::new(false),
         });
         let mut orders = self.control.orders();
@@ -210,7 +213,7 @@ impl Worker {
                 let (runner, busy) = (Arc::clone(&runner), self.metrics.busy());
                 running.spawn(async move {
                     let _busy = busy;
-                    runner.run_attempt(claim, claimed_at).await;
+                    runner.run_slot(claim, claimed_at).await;
                 });
             }
         }

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mvm_queue_core::{FencingToken, JobId, JobSpec, RawClaim, Report, RequestId, Stream};
+use mvm_queue_core::{
+    FencingToken, JobId, JobSpec, OutputChunk, RawClaim, Report, RequestId, Stream,
+};
 
 /// The job queue, for one worker with its name and labels.
 ///
@@ -41,8 +43,48 @@ pub trait Queue: Send + Sync + 'static {
         update: Update,
     ) -> BoxFuture<'a, Result<Directive, Failure>>;
 
+    /// Adds the first of `chunks` to a job's log under the number `first`, and as many of the others
+    /// as it can. Returns the number that the log expects next.
+    ///
+    /// `chunks` is not empty. A repetition of `request` may have more or fewer of them.
+    fn append_log<'a>(
+        &'a self,
+        request: &'a RequestId,
+        claim: &'a RawClaim,
+        first: u32,
+        chunks: &'a [OutputChunk],
+    ) -> BoxFuture<'a, Result<u32, Failure>> {
+        let update = Update::Log {
+            number: first,
+            stream: chunks[0].stream,
+            bytes: chunks[0].bytes.clone(),
+        };
+        let updating = self.update(request, &claim.job, claim.token, update);
+        Box::pin(async move { updating.await.map(|_| first + 1) })
+    }
+
+    /// Finishes a job, and claims one for its slot if that is possible in the same write.
+    fn finish_and_claim<'a>(
+        &'a self,
+        request: &'a RequestId,
+        claim: &'a RawClaim,
+        report: Report,
+    ) -> BoxFuture<'a, Result<Option<Assignment>, Failure>> {
+        let updating = self.update(request, &claim.job, claim.token, Update::Finish(report));
+        Box::pin(async move { updating.await.map(|_| None) })
+    }
+
     /// Returns the location of the output that the worker keeps on disk, for readers of the log.
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String;
+}
+
+/// A job that a worker has claimed.
+#[derive(Debug)]
+pub struct Assignment {
+    /// The job and its token.
+    pub claim: RawClaim,
+    /// Whether the claim has started it. A machine job must start only after its preparation.
+    pub is_started: bool,
 }
 
 /// A worker's report on a job that it holds.

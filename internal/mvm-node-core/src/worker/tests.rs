@@ -15,7 +15,7 @@ use crate::{
     consensus::Unavailable,
     metrics::WorkerMetrics,
     reload::Live,
-    store::{MemoryStore, Outage},
+    store::{MemoryStore, Outage, Store as _},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -27,17 +27,21 @@ pub(super) fn job() -> JobId {
 /// A store with one job.
 pub(super) fn store(kind: &str, payload: Value) -> Arc<MemoryStore> {
     let store = MemoryStore::new();
+    submit(&store, job(), JobSpec::new(kind, payload));
+    Arc::new(store)
+}
+
+fn submit(store: &MemoryStore, job: JobId, spec: JobSpec) {
     store.apply(&Command {
-        request: RequestId("submit".into()),
+        request: RequestId(job.0.clone()),
         at: UnixMillis(0),
         change: Change::Submit {
-            job: job(),
+            job,
             submitted_on: 1,
-            spec: Box::new(JobSpec::new(kind, payload)),
+            spec: Box::new(spec),
             tick: None,
         },
     });
-    Arc::new(store)
 }
 
 pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
@@ -136,6 +140,64 @@ async fn what_was_claimed_before_an_outage_is_run_after_it() {
     tokio::select! {
         () = worker(&store, &control) => panic!("it stopped"),
         () = cut_off => {}
+    }
+    assert_failed_once(&store);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_report_of_a_job_claims_the_next() {
+    // Such jobs fail at once.
+    let (store, spec) = (
+        Arc::new(MemoryStore::new()),
+        JobSpec::new(FETCH_KIND, json!({})),
+    );
+    for job in [JobId("first".into()), JobId("second".into()), job()] {
+        submit(&store, job, spec.clone());
+    }
+    let control = Arc::new(Control::new(1));
+    assert!(
+        timeout(60 * SECOND, worker(&store, &control))
+            .await
+            .is_err()
+    );
+    assert_failed_once(&store);
+    assert_eq!(
+        store.applied(0).await,
+        7,
+        "3 submissions, 1 claim, 3 reports"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_a_late_report_claims_gets_a_whole_lease() {
+    let (store, spec) = (
+        Arc::new(MemoryStore::new()),
+        JobSpec::new(FETCH_KIND, json!({})),
+    );
+    submit(&store, JobId("first".into()), spec.clone());
+    submit(&store, job(), spec);
+    let control = Arc::new(Control::new(1));
+    let (late, down) = (
+        Outage::AnswersLate(SECOND),
+        Outage::Unavailable(Unavailable::NoLeader),
+    );
+    let outages = async {
+        // The first report gets through after 25 s, and nothing else before 33 s.
+        for (outage, ms) in [
+            (&late, 500),
+            (&down, 24_500),
+            (&late, 500),
+            (&down, 7_500),
+            (&late, 9_000),
+        ] {
+            store.set_outage(Some(outage.clone()));
+            sleep(Duration::from_millis(ms)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = outages => {}
+        () = worker(&store, &control) => panic!("it stopped"),
     }
     assert_failed_once(&store);
 }

@@ -218,6 +218,8 @@ fn each_route_asks_for_its_scope() {
         worker POST /api/v1/jobs/{id}/log
         worker POST /api/v1/jobs/{id}/finish
         worker POST /api/v1/jobs/{id}/artifacts
+        worker POST /api/v1/jobs/{id}/chunks
+        worker POST /api/v1/jobs/{id}/finish-and-claim
         read   GET  /api/v1/stats
         submit POST /new-job
         submit POST /queue/publish

@@ -220,13 +220,17 @@ fn body(
         return (bytes, header, malformed);
     }
     let mut bytes = value.to_string().into_bytes();
+    let bytes_max = match told["schema"]["$ref"] == "#/components/schemas/NewChunks" {
+        true => mvm_api_core::CHUNKS_BODY_BYTES_MAX,
+        false => BODY_BYTES_MAX,
+    };
     if draw.often(3) {
-        bytes.extend_from_slice(&b" ".repeat(BODY_BYTES_MAX));
+        bytes.extend_from_slice(&b" ".repeat(bytes_max));
     }
     if draw.often(25) {
         draw.damage(&mut bytes);
     }
-    if bytes.len() > BODY_BYTES_MAX {
+    if bytes.len() > bytes_max {
         return (bytes, header, true);
     }
     malformed |= match serde_json::from_slice::<Value>(&bytes) {

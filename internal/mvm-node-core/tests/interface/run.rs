@@ -326,6 +326,7 @@ async fn life(run: &mut Run) {
     let done = json!({"token": short["token"], "report": {"report": "succeeded", "result": {"ok": [true]}}});
     run.post(200, &format!("{job}/finish"), done).await;
     run.get(&job).await;
+    combined_reports(run, claims["claims"][2]["id"].as_str().unwrap()).await;
     let last = claims["claims"][1]["id"].as_str().unwrap();
     run.post(200, &format!("/api/v1/jobs/{last}/cancel"), json!(null))
         .await;
@@ -412,6 +413,28 @@ async fn copies(run: &mut Run) {
     assert_eq!(fetched.body.len(), made["bytes"], "{fetched:?}");
 }
 
+/// Sends more chunks than one write holds, then finishes the job and claims another; each twice.
+async fn combined_reports(run: &mut Run, job: &str) {
+    let chunks = vec![json!({"stream": "stderr", "base64": "b25lCg=="}); 1_100];
+    let chunks = json!({"token": 1, "first": 0, "chunks": chunks});
+    for _ in 0..2 {
+        let path = format!("/api/v1/jobs/{job}/chunks");
+        assert_eq!(run.post(200, &path, chunks.clone()).await["next"], 1_100);
+    }
+    let next = run
+        .post(201, "/queue/publish", json!({"kind": "next"}))
+        .await;
+    let offer = json!({"worker": "w", "kinds": ["next"]});
+    let body = json!({"token": 1, "report": {"report": "cancelled"}, "offer": offer}).to_string();
+    let path = format!("/api/v1/jobs/{job}/finish-and-claim");
+    // `refusals` uses this key again.
+    let headers = [("content-type", JSON), ("idempotency-key", "used")];
+    for _ in 0..2 {
+        let reply = run.send("POST", &path, &headers, body.as_bytes()).await;
+        assert_eq!(reply.json()["claims"][0]["id"], next["id"], "{reply:?}");
+    }
+}
+
 fn say(run: &Run, job: &str, number: u32, text: &str) {
     let change = Change::Log {
         job: JobId(job.into()),
@@ -475,7 +498,11 @@ async fn refusals(run: &mut Run) {
             );
         }
         if has("413") {
-            let factor = if path.ends_with("/artifacts") { 16 } else { 1 };
+            let factor = match path.rsplit('/').next() {
+                Some("artifacts") => 16,
+                Some("chunks") => 8,
+                _ => 1,
+            };
             let large = vec![b' '; factor * BODY_BYTES_MAX + 1];
             let method = &operation.method;
             assert_eq!(

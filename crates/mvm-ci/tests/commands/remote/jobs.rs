@@ -153,7 +153,24 @@ fn failing_server(status: u16, problem: &'static str) -> String {
     serve(Router::new().fallback(move || async move { (status, kind, problem) }))
 }
 
-fn serve(router: Router) -> String {
+/// Returns routes that forward all requests to the team's only node.
+pub(super) fn proxy(team: &Team) -> Router {
+    let (node, http) = (
+        team.server.clone(),
+        mvm_client::http_client(&mvm_client::Options::new(Vec::new())).unwrap(),
+    );
+    let forward = async move |request: Parts, body: Bytes| {
+        let sent = http
+            .request(request.method, format!("{node}{}", request.uri))
+            .headers(request.headers)
+            .body(body)
+            .send();
+        axum::http::Response::from(sent.await.unwrap()).map(Body::new)
+    };
+    Router::new().fallback(forward)
+}
+
+pub(super) fn serve(router: Router) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     listener.set_nonblocking(true).unwrap();
@@ -190,23 +207,7 @@ fn a_server_that_fails_keeps_no_worker_from_the_others() {
 #[test]
 fn a_job_ends_and_says_so_if_its_output_cannot_be_sent() {
     let team = Team::start(1, "lease_ms = 12000");
-    let (node, http) = (
-        team.server.clone(),
-        mvm_client::http_client(&mvm_client::Options::new(Vec::new())).unwrap(),
-    );
-    let forward = async move |request: Parts, body: Bytes| {
-        let sent = http
-            .request(request.method, format!("{node}{}", request.uri))
-            .headers(request.headers)
-            .body(body)
-            .send();
-        axum::http::Response::from(sent.await.unwrap()).map(Body::new)
-    };
-    let proxy = serve(
-        Router::new()
-            .fallback(forward)
-            .layer(DefaultBodyLimit::max(2_000)),
-    );
+    let proxy = serve(proxy(&team).layer(DefaultBodyLimit::max(2_000)));
     let worker = team.worker("garage", &["--server", &proxy, "--slots", "2"]);
     let jobs =
         [&[][..], &["--time-limit", "5s"]].map(|flags| team.submit("printf %9000s x", flags));

@@ -9,5 +9,6 @@ mod management;
 mod not_built;
 #[cfg(feature = "p2p")]
 mod p2p;
+mod requests;
 mod team;
 mod tokens;

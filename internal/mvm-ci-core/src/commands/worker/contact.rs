@@ -118,7 +118,7 @@ impl ClusterContact {
     }
 
     /// Returns whether a job may be claimed: the network of a machine job must exclude the members.
-    async fn learn_members(&self) -> bool {
+    pub(super) async fn learn_members(&self) -> bool {
         if !self.offer.kinds.contains(mvm_job_core::KIND) {
             return true;
         }
@@ -143,7 +143,8 @@ impl ClusterContact {
                 .announce(&self.offer, self.worker.busy())
                 .await
             {
-                Ok(_) => {
+                Ok(Prospect { lease_ms, .. }) => {
+                    self.lease_ms.store(lease_ms, Ordering::Relaxed);
                     let server = self.client().answered_last().to_string();
                     if logged != server {
                         tracing::info!(server, "connected; taking jobs");

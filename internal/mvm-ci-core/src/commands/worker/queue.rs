@@ -1,23 +1,57 @@
 //! The job queue as a remote worker sees it: the routes of any node.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::BoxFuture;
-use mvm_client::{Client, ClientError, Offer};
-use mvm_node_core::worker::{Directive, Failure, Queue, Update};
-use mvm_queue_core::{FencingToken, JobId, RawClaim, RequestId};
+use mvm_client::{Claimed, Client, ClientError, Offer};
+use mvm_node_core::worker::{Assignment, Directive, Failure, Queue, Update};
+use mvm_queue_core::{FencingToken, JobId, OutputChunk, RawClaim, Report, RequestId};
+use parking_lot::Mutex;
 
 use super::contact::ClusterContact;
+
+/// The time for which a worker keeps to the routes of older nodes after a newer one was refused.
+const FALLBACK_TIME: Duration = Duration::from_secs(30);
 
 /// A queue that forwards each operation to the cluster over HTTP.
 pub(super) struct RemoteQueue {
     contact: Arc<ClusterContact>,
     data_dir: PathBuf,
+    fell_back_at: Mutex<Option<Instant>>,
 }
 
 impl RemoteQueue {
     pub(super) const fn new(contact: Arc<ClusterContact>, data_dir: PathBuf) -> Self {
-        Self { contact, data_dir }
+        Self {
+            contact,
+            data_dir,
+            fell_back_at: Mutex::new(None),
+        }
+    }
+
+    /// Sends a request that an older node or a proxy may refuse. Returns `None` if the caller must
+    /// fall back to the routes that all nodes have.
+    async fn try_newer_route<T>(
+        &self,
+        request: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<Option<T>, Failure> {
+        let fell_back_at = *self.fell_back_at.lock();
+        if fell_back_at.is_some_and(|at| at.elapsed() < FALLBACK_TIME) {
+            return Ok(None);
+        }
+        match request.await {
+            Ok(response) => Ok(Some(response)),
+            Err(ClientError::Refused { problem, .. }) if !matches!(problem.status, 409 | 507) => {
+                tracing::debug!(%problem, "falling back to the routes of older nodes");
+                *self.fell_back_at.lock() = Some(Instant::now());
+                Ok(None)
+            }
+            Err(error) => Err(failure(&error)),
+        }
     }
 }
 
@@ -51,16 +85,7 @@ impl Queue for RemoteQueue {
                 .claim(&offer)
                 .await;
             let claims = claimed.map_err(|error| failure(&error))?.into_iter();
-            let claims = claims.map(|claimed| {
-                tracing::info!(job = claimed.id.0, attempt = claimed.token.0, "job claimed");
-                RawClaim {
-                    job: claimed.id,
-                    token: claimed.token,
-                    submitted_on: claimed.submitted_on,
-                    spec: claimed.spec.into(),
-                }
-            });
-            Ok(claims.collect())
+            Ok(claims.map(accept).collect())
         })
     }
 
@@ -77,9 +102,7 @@ impl Queue for RemoteQueue {
             let client = match update {
                 // A silent node must leave time to renew at the next one.
                 Update::Renew => client.giving_each(self.lease() / 3),
-                // The uplink may be slow.
-                Update::Log { .. } => client.giving_each(self.lease()),
-                Update::Start | Update::Finish(_) => client,
+                Update::Log { .. } | Update::Start | Update::Finish(_) => client,
             };
             send(&client, job, token, update)
                 .await
@@ -93,9 +116,78 @@ impl Queue for RemoteQueue {
         })
     }
 
+    fn append_log<'a>(
+        &'a self,
+        // The numbers of chunks make a repetition harmless.
+        _request: &'a RequestId,
+        RawClaim { job, token, .. }: &'a RawClaim,
+        first: u32,
+        chunks: &'a [OutputChunk],
+    ) -> BoxFuture<'a, Result<u32, Failure>> {
+        let chunks: Vec<_> = chunks.iter().map(|it| (it.stream, &*it.bytes)).collect();
+        // The uplink may be slow.
+        let client = self.contact.client().giving_each(self.lease());
+        Box::pin(async move {
+            let all = client.append_chunks(job, *token, first, &chunks);
+            if chunks.len() > 1
+                && let Some(next) = self.try_newer_route(all).await?
+            {
+                return Ok(next);
+            }
+            let one = client.append_chunks(job, *token, first, &chunks[..1]);
+            one.await.map_err(|error| failure(&error))
+        })
+    }
+
+    fn finish_and_claim<'a>(
+        &'a self,
+        request: &'a RequestId,
+        RawClaim { job, token, .. }: &'a RawClaim,
+        report: Report,
+    ) -> BoxFuture<'a, Result<Option<Assignment>, Failure>> {
+        let client = self.contact.client().repeating(&request.0);
+        let offer = Offer {
+            slots: 1,
+            ..self.contact.offer.clone()
+        };
+        let is_started = !offer.kinds.contains(mvm_job_core::KIND);
+        Box::pin(async move {
+            if !self.contact.learn_members().await {
+                return Err(Failure::Unavailable);
+            }
+            let both = async {
+                match is_started {
+                    true => {
+                        client
+                            .finish_and_start_next(job, *token, &report, &offer)
+                            .await
+                    }
+                    false => client.finish_and_claim(job, *token, &report, &offer).await,
+                }
+            };
+            let Some((ended, mut claims)) = self.try_newer_route(both).await? else {
+                let finishing = self.update(request, job, *token, Update::Finish(report));
+                return finishing.await.map(|_| None);
+            };
+            tracing::info!(job = job.0, attempt = token.0, state = %ended.state, "attempt ended");
+            let next = claims.pop().map(accept);
+            Ok(next.map(|claim| Assignment { claim, is_started }))
+        })
+    }
+
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {
         let (directory, worker) = (self.data_dir.display(), &self.contact.offer.worker);
         format!("{directory}/outputs/{job}/{token}/{stream} on the worker {worker}")
+    }
+}
+
+fn accept(claimed: Claimed) -> RawClaim {
+    tracing::info!(job = claimed.id.0, attempt = claimed.token.0, "job claimed");
+    RawClaim {
+        job: claimed.id,
+        token: claimed.token,
+        submitted_on: claimed.submitted_on,
+        spec: claimed.spec.into(),
     }
 }
 

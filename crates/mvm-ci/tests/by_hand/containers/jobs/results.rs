@@ -40,10 +40,13 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
     // The lab and `mvm-ci run` have this exit code for their own trouble.
     assert_has(
         &ci.ends(
-            &ci.submit(&[], "seq 50000 >lines; cat lines; (exit 125)\ntrue"),
+            &ci.submit(
+                &[],
+                "seq 50000 >lines; cat lines; echo a >&2; echo b; echo c >&2; (exit 125)\ntrue",
+            ),
             "failed",
         ),
-        &["\n50000\n", "exit code 125"],
+        &["\n50000\na\nb\nc\n", "exit code 125"],
     );
     assert_has(
         &ci.ends(&ci.submit(&["--time-limit", "1s"], "sleep 999"), "failed"),
