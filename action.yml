@@ -13,6 +13,8 @@ inputs:
     description: The path of an installed mvm-ci. Without it, a release is downloaded.
   version:
     description: The release to install, such as 0.1.0. The default is the release of this action.
+  repository:
+    description: The repository whose release to install, as OWNER/NAME. The default is that of this action.
   sha256:
     description: The checksum of the release's archive. Without it, the checksum is that of SHA256SUMS in the release.
 
@@ -31,9 +33,10 @@ runs:
       shell: bash
       run: exec python3 "$GITHUB_ACTION_PATH/packaging/action/run.py" install
       env:
+        # The first is empty where a workflow uses the action of its own repository.
+        CONTEXT_REPOSITORY: ${{ github.action_repository || github.repository }}
         INPUT_PROGRAM: ${{ inputs.program }}
-        # Empty where a workflow uses the action of its own repository.
-        INPUT_REPOSITORY: ${{ github.action_repository || github.repository }}
+        INPUT_REPOSITORY: ${{ inputs.repository }}
         INPUT_SHA256: ${{ inputs.sha256 }}
         INPUT_VERSION: ${{ inputs.version }}
 

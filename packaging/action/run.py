@@ -111,7 +111,7 @@ def given_program() -> Path | None:
 def released_program(folder: Path) -> Path:
     version = os.environ.get("INPUT_VERSION", "").removeprefix("v") or own_version()
     name = f"mvm-ci-{version}-{os.uname().machine}-linux.tar.gz"
-    release = f"{os.environ['GITHUB_SERVER_URL']}/{os.environ['INPUT_REPOSITORY']}/releases/download/v{version}"
+    release = f"{os.environ['GITHUB_SERVER_URL']}/{repository()}/releases/download/v{version}"
     archive = download(f"{release}/{name}")
     expected = os.environ.get("INPUT_SHA256") or listed_sha256(download(f"{release}/SHA256SUMS").decode(), name)
     found = hashlib.sha256(archive).hexdigest()
@@ -120,6 +120,16 @@ def released_program(folder: Path) -> Path:
     subprocess.run(["tar", "--extract", "--gzip", "--directory", folder], input=archive, check=True)
     # Its only folder has its name.
     return folder / name.removesuffix(".tar.gz") / "bin/mvm-ci"
+
+
+def repository() -> str:
+    """Returns the repository of the release, as OWNER/NAME."""
+    if named := os.environ.get("INPUT_REPOSITORY"):
+        return named
+    # Inside another composite action, the context names the outer one (actions/runner#2473). The
+    # runner unpacks each action to _actions/OWNER/NAME/REF.
+    below = os.environ.get("GITHUB_ACTION_PATH", "").partition("/_actions/")[2]
+    return "/".join(below.split("/")[:2]) or os.environ["CONTEXT_REPOSITORY"]
 
 
 def own_version() -> str:

@@ -352,6 +352,20 @@ fn a_release_is_installed_if_its_checksum_is_right() {
         assert!(text.contains(&expected), "no {expected:?} in\n{text}");
     }
 
+    for (input, path, context) in [
+        ("OWNER/mvm-ci", "/w/_actions/fork/mvm-ci/v0", "fork/mvm-ci"),
+        ("", "/w/_actions/OWNER/mvm-ci/fix/a", "outer/action"),
+        ("", "/w/mvm-ci/mvm-ci", "OWNER/mvm-ci"),
+    ] {
+        let more = [
+            ("INPUT_REPOSITORY", input),
+            ("GITHUB_ACTION_PATH", path),
+            ("CONTEXT_REPOSITORY", context),
+        ];
+        let text = runner.step("install", &[&inputs[..], &more].concat());
+        assert!(text.contains("exit status: 0\n"), "{path}: {text}");
+    }
+
     inputs.push(("INPUT_SHA256", "1234"));
     let text = runner.step("install", &inputs);
     let refused = format!("::error title=mvm-ci::{archive} has the SHA-256 checksum ");
