@@ -12,6 +12,7 @@
 //!
 //! Labels are of closed sets: no ids, nothing that a client chose. `docs/metrics.md` lists all; a test compares.
 
+mod config;
 mod host;
 mod http;
 mod process;
@@ -27,6 +28,7 @@ use prometheus_client::{
 };
 
 pub(crate) use self::{
+    config::ConfigMetrics,
     host::HostMetrics,
     http::HttpMetrics,
     queue::QueueMetrics,
@@ -66,6 +68,8 @@ pub struct Metrics {
     registry: Registry,
     /// Disk space, backups and certificates.
     pub(crate) host: HostMetrics,
+    /// Reloads of the configuration.
+    pub(crate) config: ConfigMetrics,
     /// The HTTP interface.
     pub(crate) http: HttpMetrics,
     /// The way into the log.
@@ -85,6 +89,7 @@ impl Default for Metrics {
             store: StoreMetrics::new(&mut registry),
             queue: QueueMetrics::new(&mut registry),
             worker: WorkerMetrics::new(&mut registry),
+            config: ConfigMetrics::new(&mut registry),
             registry,
         }
     }

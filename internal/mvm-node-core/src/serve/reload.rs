@@ -14,7 +14,7 @@ use crate::{
     config::{AccessConfig, Auth, Config, ConfigError, Origin, Repository, Sources},
     notify::Manager,
     reload::Live,
-    store::ClusterStore,
+    store::{ClusterStore, Store as _},
 };
 
 /// The trigger for reloading the configuration of a running node. The default never fires.
@@ -57,11 +57,13 @@ impl Reloadable {
                 origin = reload.wanted() => origin,
             };
             manager.reloading().await;
-            // It reads files, and may start a process.
-            match tokio::task::block_in_place(|| self.configure(origin)) {
+            let outcome = self.configure(origin).map_err(|error| error.to_string());
+            let metrics = &self.store.metrics().config;
+            metrics.reload_failed.set(outcome.is_err().into());
+            match outcome {
                 Ok(()) => tracing::info!("reloaded the configuration"),
                 Err(error) => tracing::error!(
-                    error = error.to_string(),
+                    error,
                     "could not use the new configuration; the previous one stays in use"
                 ),
             }
@@ -86,6 +88,8 @@ impl Reloadable {
         }
         self.store.config.set(Arc::new(config));
         changed.retain(|key| !applied.contains(key));
+        let metrics = &self.store.metrics().config;
+        metrics.restart_needed.set((!changed.is_empty()).into());
         if !changed.is_empty() {
             tracing::warn!(
                 settings = changed.join(", "),

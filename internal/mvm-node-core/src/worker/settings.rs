@@ -63,3 +63,47 @@ impl Worker {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use mvm_exec::Isolation;
+
+    use super::*;
+    use crate::config::Sources;
+
+    #[test]
+    fn sizes_and_kinds_change_and_only_new_requirements_cause_a_trial() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("node.toml");
+        let worker = Worker::new(0, Isolation::untried("/none"), folder.path()).unwrap();
+        let mut large = JobSpec::new(mvm_job_core::KIND, ().into());
+        large.labels.extend(mvm_job_core::size_label("large"));
+        for (machines, has_size, needs_trial) in [
+            ("", false, false),
+            ("[machines]", false, true),
+            ("[machines.sizes.large]", true, false),
+            ("machines.require_kvm = true", false, true),
+            ("", false, false),
+        ] {
+            std::fs::write(&file, format!("slots = 1\n{machines}")).unwrap();
+            let config = Config::load(Sources {
+                file: Some(file.clone()),
+                ..Sources::default()
+            })
+            .unwrap();
+            worker.configure(&config, folder.path());
+            let in_use = worker.host.machines.get().map(|host| host.settings.clone());
+            assert_eq!(in_use, config.machines);
+            assert_eq!(
+                worker.control.offer.get().covers(&large),
+                has_size,
+                "{machines}"
+            );
+            assert_eq!(
+                worker.control.take_trial_request(),
+                needs_trial,
+                "{machines}"
+            );
+        }
+    }
+}

@@ -137,6 +137,8 @@ fn a_reload_closes_a_node_and_never_opens_it() {
     node.reload(allowed);
     assert_eq!(node.anonymous(), [401, 401]);
     assert_eq!(ask(node.served.port, "GET", "/", &[], "").status, 401);
+    let hint = ask(node.served.port, "GET", "/api/v1/jobs", &[], "").text();
+    assert!(hint.contains("--token-file") && !hint.contains("localhost"));
     assert!(node.read("log").contains("local.token"));
     node.succeed(&["job", "list"]);
 

@@ -2,6 +2,7 @@
 //!
 //! The tests of tickets need the feature `p2p`, and run in the full tier. NAT and a working relay are in `scenarios/p2p`.
 
+mod credentials;
 mod fleet;
 mod jobs;
 mod management;
@@ -9,6 +10,7 @@ mod management;
 mod not_built;
 #[cfg(feature = "p2p")]
 mod p2p;
+mod reload;
 mod requests;
 mod team;
 mod tokens;

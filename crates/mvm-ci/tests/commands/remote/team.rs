@@ -236,8 +236,8 @@ impl Team {
 
 /// A node or a worker, which is killed when this is dropped.
 pub(super) struct Process {
-    child: Child,
-    log: PathBuf,
+    pub(super) child: Child,
+    pub(super) log: PathBuf,
 }
 
 impl Process {
