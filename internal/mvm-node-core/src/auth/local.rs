@@ -25,17 +25,17 @@ pub(crate) fn auth(data_dir: &Path) -> Auth {
 /// Writes the token unless the file has it. A damaged file is an error, and is not replaced.
 ///
 /// The members of a cluster derive one token from `secret_store`, which allows everything anyway.
-/// So a login holds on each node behind a load balancer.
+/// So a login holds on each node behind a load balancer. A single node that can grow derives it too.
 pub(super) fn provide(path: &Path, config: &Config) -> Result<(), TokenFileError> {
     let failed = |source: io::Error| TokenFileError::Write {
         path: path.to_owned(),
         source,
     };
     let stored = path.exists().then(|| read(path)).transpose()?;
-    let token = match config.members.len() {
-        1 if stored.is_some() => return Ok(()),
-        1 => Token::generate().map_err(failed)?,
-        _ => {
+    let token = match config.accepts_nodes() {
+        false if stored.is_some() => return Ok(()),
+        false => Token::generate().map_err(failed)?,
+        true => {
             let secret = config.secret_store.expose().as_bytes();
             Token::from_bytes(blake3::derive_key("mvm-ci local token 1", secret))
         }
@@ -55,4 +55,35 @@ pub(super) fn read(path: &Path) -> Result<Token, TokenFileError> {
         path: path.to_owned(),
         problem: "it is not a token; remove the file to get a new one".into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Settings, Sources};
+
+    #[test]
+    fn a_single_node_has_the_token_of_the_members_that_it_gains() {
+        let token = |members: &[&str]| {
+            let secret = Some("sixteen-characters".to_owned().into());
+            let flags = Settings {
+                members: members.iter().map(|member| member.parse().ok()).collect(),
+                secret_raft: secret.clone(),
+                secret_store: secret,
+                ..Settings::default()
+            };
+            let config = Config::load(Sources {
+                flags,
+                ..Sources::default()
+            });
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join(FILE);
+            provide(&path, &config.unwrap()).unwrap();
+            read(&path).unwrap().hash()
+        };
+        assert_eq!(
+            token(&["1=127.0.0.1"]),
+            token(&["1=127.0.0.1", "2=127.0.0.2"])
+        );
+    }
 }
