@@ -36,6 +36,7 @@ mod keys;
 mod leader;
 mod list;
 mod local;
+mod members;
 mod options;
 mod rotation;
 mod schedules;
@@ -52,7 +53,7 @@ pub use mvm_api_core::{
     ScheduleSet, Stats, WorkerView,
 };
 
-pub use mvm_api_core::Artifact;
+pub use mvm_api_core::{Artifact, MemberReport};
 
 pub use self::{
     calls::Client,

@@ -196,7 +196,9 @@ released_subcommands! {
     }
 
     /// Subcommands of `mvm-ci cluster`.
-    enum ClusterCommand without ["ticket", "drain-worker", "resume-worker"] {
+    enum ClusterCommand without [
+        "ticket", "drain-worker", "resume-worker", "add", "remove", "replace", "transfer-leadership"
+    ] {
         Status = "status",
         Drain(DrainArgs) = "drain",
         Resume(OneNodeArgs) = "resume",

@@ -16,6 +16,7 @@ mod drain;
 pub mod generic;
 mod jobs;
 pub mod local;
+mod members;
 mod node;
 mod parsed;
 mod schedules;
@@ -32,6 +33,7 @@ pub use self::{
     common::{Problem, Read},
     drain::{DrainedWorkers, WorkerDrain},
     jobs::{Attempts, Changed, Chunk, End, Log, Stats, Submitted},
+    members::{ChangeMembers, ChangeProgress, MemberReport},
     node::{
         BackupView, BackupsView, Cluster, Drain, Health, HostView, Member, NodeTicket, Ready,
         WorkerView,

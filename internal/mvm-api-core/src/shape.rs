@@ -96,6 +96,7 @@ shapes! {
     pub(crate) Labels = json!({"type": "array", "items": Word::schema(), "maxItems": LABELS_MAX});
     pub(crate) Slots = integer(1, SLOTS_MAX.into());
     pub(crate) Base64 = json!({"type": "string", "contentEncoding": "base64"});
+    pub(crate) MemberAction = words(&["add", "remove", "replace", "transfer_leadership"]);
     pub(crate) Missed = words(&["once", "all", "skip"]);
     pub(crate) WaitsFor = words(&["dependencies", "run_after", "message", "paused", "backoff", "concurrency", "worker"]);
     pub(crate) Outcome = words(&["succeeded", "failed", "timed_out", "lost", "cancelled"]);

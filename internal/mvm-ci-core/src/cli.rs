@@ -34,7 +34,9 @@ use tracing_subscriber::EnvFilter;
 
 pub use self::{
     check::CheckArgs,
-    cluster::{BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, OneNodeArgs},
+    cluster::{
+        BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, MemberArgs, OneNodeArgs,
+    },
     container::{ComposeArgs, OneShotArgs, PullArgs, RunCommandArgs},
     flow::{
         CancelFlowArgs, DeployArgs, EngineArgs, FlowArgs, FlowCommand, FlowUpArgs, ListFlowArgs,
@@ -85,7 +87,7 @@ pub enum Command {
     Job(JobArgs),
     /// Manages schedules, which submit jobs at set times
     Schedule(ScheduleArgs),
-    /// Shows the state of a cluster, drains nodes, and backs up the queue
+    /// Shows the state of a cluster, changes its members, and backs up the queue
     Cluster(ClusterArgs),
     /// Runs durable workflows, and shows their state
     Flow(FlowArgs),

@@ -13,6 +13,8 @@ pub(crate) const READ: &str = "/internal/v1/read";
 pub(crate) const LEAD: &str = "/internal/v1/lead";
 /// Takes nothing, and answers an [`Introduction`]. Served before the node has joined.
 pub(crate) const STANDING: &str = "/internal/v1/standing";
+/// Takes nothing, and answers a [`mvm_api_core::MemberReport`]. Release b3ee9370 lacks it.
+pub(crate) const REPORT: &str = "/internal/v1/report";
 /// Takes nothing, makes a backup, and answers the outcome.
 pub(crate) const BACK_UP: &str = "/internal/v1/back-up";
 /// Takes a [`Request`](crate::artifacts::Request), and answers a list or a piece of a file.

@@ -154,7 +154,6 @@ async fn run(
     node_worker.prepare(&config)?;
     node_worker.apply(&config);
     let repositories = Live::new(Arc::clone(&config.repositories));
-    let members = config.members.iter();
     let flow_limits = flow::limits(config.flow_limits.as_deref())?;
     let forges = Arc::default();
     let artifacts = Artifacts::new(&config, Arc::clone(&store.peers));
@@ -164,7 +163,6 @@ async fn run(
         artifacts: artifacts.clone(),
         repositories: repositories.clone(),
         forges: Arc::clone(&forges),
-        addresses: members.map(|member| (member.id, member.http())).collect(),
         speaks_tls: access.server.is_some(),
         flow_limits: flow_limits.clone(),
         lease: config.lease,

@@ -167,7 +167,7 @@ async fn form(run: &Run) -> Outcome {
 }
 
 /// Returns the service of a node. Authentication is off, since the lab's network is private.
-fn node_service(id: u64, members: &str) -> ServiceSpec {
+pub(super) fn node_service(id: u64, members: &str) -> ServiceSpec {
     let environment = BTreeMap::from([
         ("MVM_CI_NODE_ID".to_owned(), id.to_string()),
         ("MVM_CI_MEMBERS".to_owned(), members.to_owned()),

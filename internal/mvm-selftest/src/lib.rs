@@ -18,6 +18,7 @@ mod independent_engines;
 mod latency;
 mod ledger;
 mod lossy;
+mod membership;
 mod minority;
 mod one_way;
 mod pair;
@@ -68,6 +69,7 @@ pub fn all(program: &Path) -> Vec<Scenario> {
         steal::scenario(program),
         minority::scenario(program),
         elections::scenario(program),
+        membership::scenario(program),
         power::scenario(program),
         concurrent::scenario(program),
         workflow_failover::scenario(program),

@@ -14,6 +14,7 @@ use mvm_queue_check::{
     judge,
 };
 use mvm_text::counted;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::{
@@ -43,6 +44,8 @@ pub(super) struct ClusterRecorder<'a> {
 /// The nodes as clients on the host see them, through the agents.
 struct ClusterTarget<'a> {
     cluster: &'a Cluster<'a>,
+    /// The machines behind the clients' node numbers, repeated if there are more numbers.
+    backends: Mutex<Vec<&'a str>>,
     /// The start of the run, so that the report aligns operations with faults and logs.
     began: Instant,
 }
@@ -54,6 +57,7 @@ impl<'a> ClusterRecorder<'a> {
             cluster,
             machines: ClusterTarget {
                 cluster,
+                backends: Mutex::new(cluster.names()),
                 began: run.began(),
             },
             recorder: Recorder::new(run.lab.network().seed().0),
@@ -84,6 +88,22 @@ impl<'a> ClusterRecorder<'a> {
 
     pub(super) fn node(&self, name: &str) -> NodeId {
         NodeId(self.cluster.id_of(name))
+    }
+
+    /// Spreads the clients over these machines from now on, as a load balancer would.
+    pub(super) fn route_to(&self, names: &[&'a str]) {
+        *self.machines.backends.lock() = names.to_vec();
+    }
+
+    /// Returns the number of acknowledged submissions so far.
+    pub(super) fn submissions(&self) -> usize {
+        let operations = self.recorder.history().operations();
+        let responses = operations
+            .iter()
+            .filter_map(|operation| operation.returned.as_ref());
+        responses
+            .filter(|(_, response)| matches!(response, Told::Submitted { .. }))
+            .count()
     }
 
     /// Sends a request and records it in the history.
@@ -190,7 +210,11 @@ impl Wire for ClusterTarget<'_> {
         request: http::Request,
         id: Option<&str>,
     ) -> Result<(u16, Value), String> {
-        let machine = self.cluster.machine(&self.cluster.name_of(node.0));
+        let backends = self.backends.lock().clone();
+        let backend = (1..=node.0).zip(backends.into_iter().cycle()).last();
+        let machine = self
+            .cluster
+            .machine(backend.ok_or("there is no such node")?.1);
         let json = request.body.zip(id);
         let answer = api::call(machine, request.method, &request.path, json).await;
         answer

@@ -26,7 +26,9 @@ const NODES: usize = 3;
 pub(crate) struct Cluster {
     processes: Vec<Option<Child>>,
     addresses: Vec<SocketAddr>,
-    members: String,
+    /// The list and the program with which the next node starts.
+    pub(crate) members: String,
+    pub(crate) program: PathBuf,
     lease: Duration,
     began: Instant,
     folder: tempfile::TempDir,
@@ -48,23 +50,36 @@ impl Cluster {
 
     /// Reserves ports for three nodes, and starts none.
     pub(crate) fn new(lease: Duration) -> Cluster {
-        let ports = free_ports(3 * NODES);
-        let members: Vec<String> = ports
-            .chunks(3)
-            .zip(1..)
-            .map(|(ports, id)| format!("{id}=127.0.0.1:{}:{}:{}", ports[0], ports[1], ports[2]))
-            .collect();
-        let http = ports.iter().step_by(3);
-        Cluster {
+        let mut cluster = Cluster {
             processes: (0..NODES).map(|_| None).collect(),
-            addresses: http
-                .map(|port| (Ipv4Addr::LOCALHOST, *port).into())
-                .collect(),
-            members: members.join(","),
+            addresses: vec![(Ipv4Addr::LOCALHOST, 0).into(); NODES],
+            members: String::new(),
+            program: env!("CARGO_BIN_EXE_mvm-ci").into(),
             lease,
             began: Instant::now(),
             folder: tempfile::tempdir().unwrap(),
-        }
+        };
+        let members = cluster
+            .nodes()
+            .into_iter()
+            .map(|node| cluster.new_host(node));
+        cluster.members = Vec::from_iter(members).join(",");
+        cluster
+    }
+
+    /// Gives a node new ports and an empty data directory, and returns its entry for `members`.
+    pub(crate) fn new_host(&mut self, node: NodeId) -> String {
+        let ports = free_ports(3);
+        self.addresses[place(node)].set_port(ports[0]);
+        let _ = fs::remove_dir_all(self.folder.path().join(format!("node{}", node.0)));
+        format!(
+            "{}=127.0.0.1:{}:{}:{}",
+            node.0, ports[0], ports[1], ports[2]
+        )
+    }
+
+    pub(crate) fn url(&self, node: NodeId) -> String {
+        format!("http://{}", self.addresses[place(node)])
     }
 
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
@@ -108,7 +123,7 @@ impl Cluster {
             .open(self.log(node))
             .unwrap();
         let milliseconds = |duration: Duration| duration.as_millis().to_string();
-        let child = Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
+        let child = Command::new(&self.program)
             .args(["serve", "--node-id", &node.0.to_string()])
             .args(["--members", &self.members])
             .arg("--data-dir")
@@ -133,6 +148,13 @@ impl Cluster {
             process.kill().unwrap();
             process.wait().unwrap();
         }
+    }
+
+    /// Stops a node with SIGTERM.
+    pub(crate) fn stop(&mut self, node: NodeId) {
+        self.signal(node, "-TERM");
+        let status = self.processes[place(node)].take().unwrap().wait().unwrap();
+        assert!(status.success(), "{status}\n{}", self.logs());
     }
 
     /// The most memory that a node has had.
@@ -201,7 +223,11 @@ impl Cluster {
         send(self.addresses[place(node)], request, None).await
     }
 
-    async fn wait<T>(&self, what: &str, mut look: impl AsyncFnMut() -> Result<T, String>) -> T {
+    pub(crate) async fn wait<T>(
+        &self,
+        what: &str,
+        mut look: impl AsyncFnMut() -> Result<T, String>,
+    ) -> T {
         let began = Instant::now();
         loop {
             let seen = match look().await {

@@ -20,6 +20,7 @@ mod http;
 mod invariants;
 mod life;
 mod loopback;
+mod members;
 mod node;
 mod pages;
 #[path = "../../../../internal/mvm-node-core/tests/support/ports.rs"]
@@ -34,4 +35,5 @@ mod service;
 #[path = "../support/shell.rs"]
 mod shell;
 mod submit;
+mod upgrade;
 mod worker;

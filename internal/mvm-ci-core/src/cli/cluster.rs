@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use mvm_node_core::config::Member;
 
 use super::node::NodeArgs;
 use crate::exit_codes::NODE_EXIT_CODES;
@@ -41,11 +42,31 @@ pub enum ClusterCommand {
         /// Worker name, as in `cluster status`
         name: String,
     },
+    /// Adds a node, and waits until it votes
+    Add(MemberArgs),
+    /// Removes a node, whether it runs or not
+    Remove(OneNodeArgs),
+    /// Gives the ID of a stopped node to a new host, and waits until it votes
+    Replace(MemberArgs),
+    /// Makes another node the leader
+    TransferLeadership {
+        /// Node ID [default: a follower that is up to date]
+        #[arg(value_name = "NODE")]
+        node: Option<u64>,
+    },
     /// Backs up the queue
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Prints the ticket with which clients and workers reach the nodes peer to peer
     Ticket,
+}
+
+/// Names a node and its address.
+#[derive(Debug, Args)]
+pub struct MemberArgs {
+    /// Node ID and host, as in `serve --members`; with other ports, ID=HOST:HTTP:RAFT:STORE
+    #[arg(value_name = "ID=HOST")]
+    pub member: Member,
 }
 
 /// Names one node.

@@ -43,7 +43,9 @@ impl Settings {
         let given = self.clone();
         let public_url = self.public_url.as_deref();
         let node_id = self.node_id.unwrap_or(1);
-        let members = self.members.unwrap_or_else(|| vec![alone(node_id)]);
+        let members = self
+            .members
+            .unwrap_or_else(|| vec![alone(node_id, self.listen)]);
         check::members(node_id, &members, given.members.is_some())?;
         let single = members.len() == 1;
         let loopback = single || members.iter().all(Member::is_loopback);

@@ -99,6 +99,8 @@ impl Member {
     fn at(&self, port: u16) -> String {
         match self.host.parse::<IpAddr>() {
             Ok(address) => SocketAddr::new(address, port).to_string(),
+            // A voter whose address is not known.
+            Err(_) if self.host.is_empty() => String::new(),
             Err(_) => format!("{}:{port}", self.host),
         }
     }
@@ -158,11 +160,14 @@ impl FromStr for Member {
 }
 
 /// The only member of a cluster that nobody configured.
-pub(super) fn alone(id: u64) -> Member {
+pub(super) fn alone(id: u64, listen: Option<SocketAddr>) -> Member {
+    let host = listen
+        .map(|listen| listen.ip())
+        .filter(|host| !host.is_unspecified());
     Member {
         id,
-        host: Ipv4Addr::LOCALHOST.to_string(),
-        http_port: HTTP_PORT,
+        host: host.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
+        http_port: listen.map_or(HTTP_PORT, |listen| listen.port()),
         raft_port: RAFT_PORT,
         store_port: STORE_PORT,
     }

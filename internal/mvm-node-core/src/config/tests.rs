@@ -66,7 +66,7 @@ fn examples() -> Vec<&'static str> {
 #[test]
 fn the_first_example_starts_a_node_wherever_it_is_copied() {
     let config = load(examples()[0], &[], Settings::default()).unwrap();
-    assert_eq!(config.members, [alone(1)]);
+    assert_eq!(config.members, [alone(1, None)]);
     assert!(config.listen.ip().is_loopback());
     assert!(config.data_dir.is_relative());
     // Nothing that it names must be there before.
@@ -204,12 +204,21 @@ fn what_has_changed_since_the_start_is_named() {
 }
 
 #[test]
+fn a_single_node_reports_the_address_on_which_it_listens() {
+    for (listen, expected) in [("0.0.0.0:4000", "127.0.0.1:4000"), ("[::1]:5", "[::1]:5")] {
+        let file = format!("listen = '{listen}'\nauth = 'none'");
+        let config = load(&file, &[], Settings::default()).unwrap();
+        assert_eq!(config.this_member().http(), expected);
+    }
+}
+
+#[test]
 fn without_configuration_a_node_is_alone_on_loopback() {
     let config = load("", &[("HOME", "/home/ann")], Settings::default()).unwrap();
     assert_eq!(config.listen.to_string(), "127.0.0.1:3020");
     assert_eq!(config.cluster_listen.to_string(), "127.0.0.1");
     assert_eq!(config.data_dir, Path::new("/home/ann/.local/state/mvm-ci"));
-    assert_eq!(config.members, [alone(1)]);
+    assert_eq!(config.members, [alone(1, None)]);
     assert_ne!(config.secret_raft, config.secret_store);
 }
 

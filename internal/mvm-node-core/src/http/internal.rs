@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::{App, body, problem::Problem};
+use super::{App, body, members, problem::Problem};
 use futures_util::future::join_all;
 use mvm_queue_core::{Query, Versioned, WIRE_VERSION};
 
@@ -128,6 +128,15 @@ pub(super) async fn back_up<S: Store>(
 ) -> PeerResponse<BackupMade> {
     let () = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
     Ok(Json(Versioned::new(app.store.back_up_forwarded().await)))
+}
+
+pub(super) async fn report<S: Store>(
+    State(app): AppState<S>,
+    headers: HeaderMap,
+    body: Body,
+) -> PeerResponse<mvm_api_core::MemberReport> {
+    let () = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
+    Ok(Json(Versioned::new(members::own_report(&app).await)))
 }
 
 pub(super) async fn standing<S: Store>(

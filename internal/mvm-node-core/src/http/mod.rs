@@ -18,6 +18,7 @@ mod host;
 mod internal;
 mod invitations;
 mod labels;
+mod members;
 mod metrics;
 mod names;
 mod observe;
@@ -41,7 +42,6 @@ mod webhooks;
 mod work;
 
 use std::{
-    collections::BTreeMap,
     fmt::Write as _,
     sync::{Arc, LazyLock},
     time::Duration,
@@ -91,9 +91,7 @@ pub(crate) struct Host {
     pub(crate) repositories: Live<Arc<[Repository]>>,
     /// Their problems and rate limits.
     pub(crate) forges: Arc<Forges>,
-    /// The HTTP addresses of the nodes, by number.
-    pub(crate) addresses: BTreeMap<u64, String>,
-    /// Whether they speak TLS.
+    /// Whether the nodes speak TLS.
     pub(crate) speaks_tls: bool,
     /// The resource limits of workflows.
     pub(crate) flow_limits: mvm_flow_core::limits::Limits,
@@ -111,7 +109,6 @@ impl Default for Host {
             artifacts: Artifacts::default(),
             repositories: Live::default(),
             forges: Arc::default(),
-            addresses: BTreeMap::new(),
             speaks_tls: false,
             flow_limits: mvm_flow_core::limits::Limits::default(),
             lease: LEASE,
@@ -197,6 +194,7 @@ impl<S: Store> App<S> {
             .route(protocol::LEAD, post(internal::lead::<S>))
             .route(protocol::BACK_UP, post(internal::back_up::<S>))
             .route(protocol::ARTIFACTS, post(internal::artifacts::<S>))
+            .route(protocol::REPORT, post(internal::report::<S>))
             .route(protocol::STANDING, post(internal::standing::<S>))
             .layer(middleware::from_fn_with_state(
                 Arc::clone(&self),

@@ -70,7 +70,9 @@ async fn elsewhere<S: Store>(
     let node = attempt
         .map(|attempt| attempt.node)
         .filter(|node| *node != app.node);
-    Ok(node.and_then(|node| app.host.addresses.get(&node).cloned()))
+    let mut members = app.store.status().await.members.into_iter();
+    let member = members.find(|member| Some(member.id) == node && !member.http.is_empty());
+    Ok(member.map(|member| member.http))
 }
 
 #[cfg(test)]
@@ -90,10 +92,10 @@ mod tests {
         worker::Outputs,
     };
 
-    /// A store with job A, whose first attempt is on node 1, and job B, whose first is on node 2.
+    /// A store with job A, whose first attempt is on node 2, and job B, whose first is on node 1.
     fn store() -> MemoryStore {
         let store = MemoryStore::new();
-        for (node, job) in [(1, "A"), (2, "B")] {
+        for (node, job) in [(2, "A"), (1, "B")] {
             let submit = Change::Submit {
                 job: JobId(job.to_owned()),
                 submitted_on: node,
@@ -129,11 +131,10 @@ mod tests {
         file.write_all(whole.as_bytes()).unwrap();
         let host = Host {
             outputs: Arc::new(Outputs::new(data_dir.path())),
-            addresses: [(2, "other:3020".to_owned())].into(),
             ..Host::default()
         };
         let secret = "0123456789abcdef";
-        let app = App::on_host(Arc::new(store()), 1, secret, Guard::default(), host);
+        let app = App::on_host(Arc::new(store()), 2, secret, Guard::default(), host);
         let mut router = app.router();
         for (path, status, expected) in [
             ("A/attempts/1/stdout", 200, whole.as_str()),
@@ -153,7 +154,7 @@ mod tests {
             let there = location.map(|location| location.to_str().unwrap().to_owned());
             assert_eq!(
                 there,
-                (status == 307).then(|| format!("http://other:3020{path}"))
+                (status == 307).then(|| format!("http://127.0.0.1:3020{path}"))
             );
             let body = answer.into_body().collect().await.unwrap().to_bytes();
             assert!(expected.is_empty() || body == expected, "{path}");

@@ -344,6 +344,26 @@ impl Problem {
         self.r#type == KEY_REUSED
     }
 
+    /// A change of the members is unsafe or impossible.
+    pub(super) fn change_refused(detail: String) -> Self {
+        Self::new(
+            StatusCode::CONFLICT,
+            "urn:mvm-ci:change-refused",
+            "the cluster cannot make this change",
+            detail,
+        )
+    }
+
+    /// The request had no effect, and may succeed later or at another node.
+    pub(super) fn not_applied(detail: String) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "urn:mvm-ci:not-applied",
+            "the cluster is unavailable",
+            detail,
+        )
+    }
+
     /// Nothing was handed to the store.
     pub(super) fn unavailable(cause: &Unavailable) -> Self {
         if let Unavailable::NoRoom { .. } = cause {
@@ -358,13 +378,7 @@ impl Problem {
                  still finish",
             );
         }
-        let status = StatusCode::SERVICE_UNAVAILABLE;
-        let problem = Self::new(
-            status,
-            "urn:mvm-ci:not-applied",
-            "the cluster is unavailable",
-            cause.to_string(),
-        );
+        let problem = Self::not_applied(cause.to_string());
         match cause {
             Unavailable::Forming => problem.hint("GET /ready returns 200 once the node has joined"),
             Unavailable::Waiting { .. } => problem.hint(

@@ -13,8 +13,8 @@ use schemars::JsonSchema;
 use serde_json::{Value, json};
 
 use super::{
-    App, artifacts, backups, cluster, drain, events, host, metrics, openapi, output, pages, queue,
-    schedules, v1, webhooks, work,
+    App, artifacts, backups, cluster, drain, events, host, members, metrics, openapi, output,
+    pages, queue, schedules, v1, webhooks, work,
 };
 use crate::{auth::Scope, store::Store};
 
@@ -96,6 +96,7 @@ pub(super) fn endpoints<S: Store>() -> Vec<Endpoint<S>> {
     endpoints.extend(schedules());
     endpoints.extend(work());
     endpoints.extend(short_forms());
+    endpoints.extend(members());
     endpoints.extend(node());
     endpoints
 }
@@ -337,6 +338,25 @@ fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
         Endpoint::get(READ, "/queue/stats", "as /api/v1/stats", queue::stats::<S>)
             .reads()
             .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),
+    ]
+}
+
+fn members<S: Store>() -> Vec<Endpoint<S>> {
+    let change = "change the members or the leader (JSON: action, node, address)";
+    let report = "get a member's report through this node";
+    let number = shape::NodeNumber::schema();
+    vec![
+        Endpoint::post(ADMIN, "/api/v1/members", change, members::change::<S>)
+            .takes::<api::ChangeMembers>(json!({"action": "add", "node": 4, "address": "node4"}))
+            .problem(409)
+            .problem(503)
+            .answers::<api::ChangeProgress>(200, "the change is complete")
+            .answers::<api::ChangeProgress>(202, "the change is pending; repeat the request"),
+        Endpoint::get(READ, "/api/v1/members/{node}", report, members::report::<S>)
+            .parameter("path", "node", true, "the member's number", number)
+            .problem(404)
+            .problem(503)
+            .answers::<api::MemberReport>(200, "the report"),
     ]
 }
 

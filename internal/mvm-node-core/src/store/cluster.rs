@@ -25,7 +25,7 @@ use std::{
 
 use bytes::Bytes;
 use mvm_queue_core::{Command, Query, sql};
-use mvm_store_core::{Ended, Replica, View, Wire};
+use mvm_store_core::{ChangeOutcome, Ended, MemberChange, Replica, View, Wire};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -410,6 +410,10 @@ impl Store for ClusterStore {
             applied_index: view.as_ref().map_or(0, |view| view.applied_index),
             unavailable: self.check_quorum().await.err(),
         }
+    }
+
+    async fn change_members(&self, change: MemberChange) -> ChangeOutcome {
+        self.request_change(change).await
     }
 
     async fn glance(&self) -> Glance {

@@ -40,6 +40,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use mvm_store_core::{ChangeOutcome, MemberChange};
 use serde::{Deserialize, Serialize};
 
 use self::applied::above;
@@ -162,6 +163,11 @@ pub trait Store: Send + Sync + 'static {
         async { Err("this store has no replicas".into()) }
     }
 
+    /// Starts or continues a change of the members or the leader. Safe to drop and to repeat.
+    fn change_members(&self, _change: MemberChange) -> impl Future<Output = ChangeOutcome> + Send {
+        async { ChangeOutcome::Refused("this store has no replicas".into()) }
+    }
+
     /// Makes a backup on every node. Takes as long as copying the database twice; writes continue
     /// meanwhile.
     fn back_up(&self) -> impl Future<Output = BackupMade> + Send;
@@ -201,7 +207,7 @@ pub trait Store: Send + Sync + 'static {
     }
 }
 
-/// One node of the cluster, as configured.
+/// One node of the cluster. Its addresses are empty if they are not known.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MemberStatus {
     /// The node's number.
@@ -221,7 +227,7 @@ pub struct MemberStatus {
 pub struct Status {
     /// The reporting node.
     pub node: u64,
-    /// All nodes of the configuration.
+    /// All voters, and the nodes that are still to join.
     pub members: Vec<MemberStatus>,
     /// The leader, if this node knows one.
     pub leader: Option<u64>,

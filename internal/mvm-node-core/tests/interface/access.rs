@@ -228,6 +228,8 @@ fn each_route_asks_for_its_scope() {
         read   GET  /queue/status/{id}
         read   GET  /queue/list
         read   GET  /queue/stats
+        admin  POST /api/v1/members
+        read   GET  /api/v1/members/{node}
         read   GET  /api/v1/node
         read   GET  /api/v1/node/ticket
         admin  POST /api/v1/backups

@@ -25,6 +25,9 @@ const JSON: &str = "application/json";
 /// What no store in memory answers: `http/output.rs` and `mvm-ci/tests/commands/worker.rs` show output on a disk, and `tests/processes`
 /// artifacts and webhooks.
 const ELSEWHERE: &[(&str, &[u16])] = &[
+    // See `mvm-ci/tests/commands/members.rs`.
+    ("/api/v1/members", &[200, 202, 503]),
+    ("/api/v1/members/{node}", &[404, 503]),
     (
         "/api/v1/jobs/{id}/attempts/{attempt}/{stream}",
         &[200, 307, 503],
@@ -341,6 +344,7 @@ async fn life(run: &mut Run) {
         "/cluster",
         "/api/openapi.json",
         "/api/v1/node",
+        "/api/v1/members/7",
     ] {
         run.get(path).await;
     }

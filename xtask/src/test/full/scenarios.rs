@@ -43,5 +43,11 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
 ];
 
 /// The built-in scenarios that no test of `crates/mvm-ci/tests` runs. Each must pass.
-pub(super) const BUILT_IN: &[&str] =
-    &["elections", "full-disks", "long-log", "power", "slow-links"];
+pub(super) const BUILT_IN: &[&str] = &[
+    "elections",
+    "full-disks",
+    "long-log",
+    "membership",
+    "power",
+    "slow-links",
+];

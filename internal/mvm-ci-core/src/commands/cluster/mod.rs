@@ -2,12 +2,15 @@
 
 mod backup;
 mod drain;
+mod membership;
+mod reports;
 mod status;
 mod ticket;
 mod workers;
 
 use std::process::ExitCode;
 
+use self::membership::Change;
 use super::connect;
 use crate::{
     cli::{ClusterArgs, ClusterCommand},
@@ -25,6 +28,16 @@ pub(super) async fn cluster(arguments: ClusterArgs) -> CommandResult<ExitCode> {
             workers::drain(&client, &name, wait, json).await
         }
         ClusterCommand::ResumeWorker { name } => workers::resume(&client, &name, json).await,
+        ClusterCommand::Add(arguments) => Change::Add(arguments.member).run(&client, json).await,
+        ClusterCommand::Remove(arguments) => {
+            Change::Remove(arguments.node).run(&client, json).await
+        }
+        ClusterCommand::Replace(arguments) => {
+            Change::Replace(arguments.member).run(&client, json).await
+        }
+        ClusterCommand::TransferLeadership { node } => {
+            Change::Leader(node).run(&client, json).await
+        }
         ClusterCommand::Backup(command) => backup::backup(&client, command, json).await,
         ClusterCommand::Ticket => ticket::ticket(&client, json).await,
     }

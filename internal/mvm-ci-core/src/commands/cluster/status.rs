@@ -1,27 +1,30 @@
-//! `mvm-ci cluster status`: queries each node directly and summarizes the cluster's health.
+//! `mvm-ci cluster status`: summarizes the members' reports.
 
 use std::{
-    collections::BTreeMap,
+    collections::BTreeSet,
     io::{self, Write},
     process::ExitCode,
 };
 
-use futures_util::future::{join_all, join3};
-use mvm_client::{Client, ClientError, ClusterView, HostView, RemoteWorker, ServerUrl};
+use mvm_client::{Client, ClusterView, Member, RemoteWorker};
 use serde::Serialize;
 
-use super::workers;
+use super::{
+    reports::{self, MemberResponse},
+    workers,
+};
 use crate::{
     command_error::CommandResult,
     commands::{
-        members::{self, MEMBER_TIMEOUT},
+        members,
         output::{self, Cell, CellStyle},
     },
     exit_codes,
 };
 
 pub(super) async fn status(client: &Client, json: bool) -> CommandResult<ExitCode> {
-    let report = ClusterReport::of(query_members(client).await?);
+    let responses = reports::collect(client).await?;
+    let report = ClusterReport::of(responses.into_iter().map(MemberStatus::new).collect());
     let mut output = io::stdout().lock();
     let written = if json {
         output::json_line(&mut output, &report)
@@ -37,7 +40,7 @@ pub(super) async fn status(client: &Client, json: bool) -> CommandResult<ExitCod
 }
 
 /// The status of one member.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct MemberStatus {
     id: u64,
     address: String,
@@ -47,6 +50,9 @@ struct MemberStatus {
     /// The error that prevents the node from running jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     host_error: Option<String>,
+    /// Problems that leave the node ready, such as a forge that refuses its token.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<String>,
     /// The node's own view of the cluster.
     status: Option<ClusterView>,
     /// The reason that `status` is missing.
@@ -57,6 +63,29 @@ struct MemberStatus {
 }
 
 impl MemberStatus {
+    fn new((member, response): (Member, MemberResponse)) -> Self {
+        let listed = Self {
+            id: member.id,
+            address: member.http,
+            voter: member.voter,
+            ..Self::default()
+        };
+        match response {
+            Ok(response) => Self {
+                draining: response.host.as_ref().map(|host| host.worker.draining),
+                host_error: response.host.and_then(|host| host.host_error),
+                problems: response.problems,
+                status: Some(response.view),
+                workers: response.workers,
+                ..listed
+            },
+            Err(error) => Self {
+                error: Some(error),
+                ..listed
+            },
+        }
+    }
+
     /// Returns the ABOUT column: the node's problems, and whether it is draining.
     fn about(&self) -> String {
         let reason = self.status.as_ref().and_then(|view| view.reason.as_deref());
@@ -73,82 +102,6 @@ impl MemberStatus {
         ];
         remarks.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
-}
-
-/// The responses of one node.
-struct NodeResponse {
-    view: ClusterView,
-    host: Option<HostView>,
-    workers: Vec<RemoteWorker>,
-}
-
-/// Asks one server for the cluster and for its workers.
-async fn query_node(client: &Client, server: ServerUrl) -> Result<NodeResponse, ClientError> {
-    let node = client.only(server, MEMBER_TIMEOUT);
-    let (view, host, workers) = join3(node.cluster(), node.host(), node.remote_workers()).await;
-    let view = view?;
-    // Behind one address there may be several nodes.
-    let host = host.ok().filter(|host| host.worker.node == view.node);
-    Ok(NodeResponse {
-        view,
-        host,
-        workers: workers.unwrap_or_default(),
-    })
-}
-
-/// Queries the servers on the command line, then the remaining members.
-async fn query_members(client: &Client) -> Result<Vec<MemberStatus>, ClientError> {
-    // This fails over between the servers. At least one must respond to provide the member list.
-    let first = client.cluster().await?;
-    // The table reports unreachable nodes, so suppress the client's own notices.
-    let client = &client.quiet();
-    let named = client.servers().iter().cloned();
-    let named = join_all(named.map(|server| query_node(client, server))).await;
-    let answered = NodeResponse {
-        view: first.clone(),
-        host: None,
-        workers: Vec::new(),
-    };
-    let mut answers: BTreeMap<u64, NodeResponse> = BTreeMap::new();
-    for response in named.into_iter().flatten().chain([answered]) {
-        answers.entry(response.view.node).or_insert(response);
-    }
-    let nodes = first.members.into_iter().map(|member| {
-        let known = answers.remove(&member.id);
-        async move {
-            let (response, error) = match known {
-                Some(response) => (Some(response), None),
-                None => match client.server_of(&member) {
-                    Err(error) => (None, Some(error.to_string())),
-                    Ok(server) => match query_node(client, server).await {
-                        Ok(response) if response.view.node == member.id => (Some(response), None),
-                        Ok(response) => (
-                            None,
-                            Some(format!("node {} answers there", response.view.node)),
-                        ),
-                        Err(error) => (None, Some(error.to_string())),
-                    },
-                },
-            };
-            let host = response
-                .as_ref()
-                .and_then(|response| response.host.as_ref());
-            MemberStatus {
-                id: member.id,
-                address: member.http,
-                voter: member.voter,
-                draining: host.map(|host| host.worker.draining),
-                host_error: host.and_then(|host| host.host_error.clone()),
-                workers: response
-                    .iter()
-                    .flat_map(|response| response.workers.clone())
-                    .collect(),
-                status: response.map(|response| response.view),
-                error,
-            }
-        }
-    });
-    Ok(join_all(nodes).await)
 }
 
 /// The status of the whole cluster.
@@ -191,6 +144,11 @@ impl ClusterReport {
             writeln!(to)?;
             output::table(to, &workers::rows(&self.workers))?;
             writeln!(to)?;
+        }
+        // Several nodes usually have the same problem.
+        let problems = self.nodes.iter().flat_map(|node| &node.problems);
+        for problem in BTreeSet::from_iter(problems) {
+            writeln!(to, "problem: {}", output::printable(problem))?;
         }
         writeln!(to, "{}", self.summary())
     }
@@ -274,10 +232,9 @@ mod tests {
             address: format!("n{id}:3020"),
             voter: true,
             draining: status.is_some().then_some(false),
-            host_error: None,
             error: status.is_none().then(|| "was lost".into()),
             status,
-            workers: Vec::new(),
+            ..MemberStatus::default()
         }
     }
 
@@ -285,9 +242,9 @@ mod tests {
     fn check(nodes: Vec<MemberStatus>, healthy: bool, expected: &str) {
         let report = ClusterReport::of(nodes);
         let mut table = Vec::new();
-        output::table(&mut table, &report.rows()).unwrap();
+        report.write(&mut table).unwrap();
         let table = String::from_utf8(table).unwrap();
-        assert_eq!(format!("{table}{}\n", report.summary()), expected);
+        assert_eq!(table, expected);
         assert_eq!(report.healthy, healthy);
     }
 
@@ -353,6 +310,25 @@ NODE  ADDRESS  ROLE      READY  TERM  APPLIED  LAG  ABOUT
 1     n1:3020  follower  no     4     9        1    knows no leader
 2     n2:3020  follower  yes    3     9        1
 degraded: no node leads, 1 of 2 nodes are ready
+",
+        );
+    }
+
+    #[test]
+    fn a_problem_of_several_nodes_is_printed_once() {
+        let troubled = |id| MemberStatus {
+            problems: vec!["bad\ntoken".to_owned()],
+            ..node(id, Some(view(id, Some(1), 3, 9)))
+        };
+        check(
+            vec![troubled(1), troubled(2)],
+            true,
+            "\
+NODE  ADDRESS  ROLE      READY  TERM  APPLIED  LAG  ABOUT
+1     n1:3020  leader    yes    3     9        1
+2     n2:3020  follower  yes    3     9        1
+problem: bad token
+healthy: node 1 leads, 2 of 2 nodes are ready
 ",
         );
     }
