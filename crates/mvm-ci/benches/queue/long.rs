@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use crate::{
     http::Http,
     load::{Client, Sorted, Steps},
-    node_client::{NodeClient, payload},
+    node_client::{NodeClient, Protocol, payload},
     nodes::Nodes,
     print::{millis, print, print_at_most},
     processes::memory,
@@ -124,7 +124,7 @@ async fn fill(ports: &[u16], before: usize, count: usize) -> u64 {
 }
 
 async fn look(port: u16) -> Seen {
-    let mut client = NodeClient::connect(port, 0).await;
+    let mut client = NodeClient::connect(port, 0, Protocol::ClaimAndStart).await;
     let mut steps = Steps::default();
     for _ in 0..ROUNDS {
         client.live(&mut steps).await;

@@ -8,12 +8,15 @@
 //!
 //! - The nodes are `mvm-ci serve` in its default configuration, so an acknowledged write is synced to the disks of two
 //!   of them, here one disk: data is in `/var/tmp`, which is no memory file system. They talk over loopback.
-//! - A client is one connection that is kept, and a closed loop: submit a job, claim and start one (any), finish it, each
-//!   an HTTP request and a replicated write. Clients are spread over the nodes, the leader first, or all at one follower.
-//! - The peer is PostgreSQL with `fsync` and `synchronous_commit`, and else as Debian ships it, asked over a Unix socket in
-//!   its own protocol, not HTTP. Its jobs carry the same payload and take three writes as well:
-//!   `INSERT`, `UPDATE ... FOR UPDATE SKIP LOCKED`, `UPDATE`. It is measured alone, and then with two synchronous standbys,
-//!   one of which must have a commit on its disk: what a majority of three nodes promises.
+//! - A client is one TCP connection to the leader, and a closed loop of two replicated writes: it
+//!   submits a job, and then finishes the job that it holds and claims and starts the next (any).
+//! - The peer is PostgreSQL with `fsync` and `synchronous_commit`, and else as Debian ships it. Its
+//!   clients speak its own protocol over TCP to the primary. Its jobs carry the same payload and
+//!   take two prepared statements as well: an `INSERT`, and one for finish and claim, with
+//!   `FOR UPDATE SKIP LOCKED`. It is measured alone, and then with two synchronous standbys, one of
+//!   which must have a commit on its disk: what a majority of three nodes promises.
+//! - Neither side logs a line for each change.
+//! - `--rates` ends the program after the comparison with PostgreSQL.
 //! - Clients of both sides send JSON as text, and read only the job's id and token from the answers.
 //! - The nodes and the replicated peer take turns: one is idle while the other is measured.
 //! - `MVM_BENCH_RELEASED=PATH` names the program of the first release, which is then measured too.
@@ -50,7 +53,7 @@ use nodes::Nodes;
 use print::print_at_most;
 
 fn main() {
-    let large = std::env::args().any(|argument| argument == "--large");
+    let has_flag = |flag: &str| std::env::args().any(|argument| argument == flag);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -61,7 +64,10 @@ fn main() {
         let mut nodes = Nodes::form().await;
         print_at_most("three nodes form", "s", start.elapsed().as_secs_f64(), 1.5);
         rates::measure(&nodes).await;
-        long::measure(&nodes, large).await;
+        if has_flag("--rates") {
+            return;
+        }
+        long::measure(&nodes, has_flag("--large")).await;
         restart::measure(&mut nodes).await;
     });
 }

@@ -16,32 +16,37 @@ pub(crate) fn payload() -> Value {
     serde_json::from_str(PAYLOAD).unwrap()
 }
 
-/// How a worker starts a job.
+/// The requests of a worker for each job.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
-    WithClaim,
-    /// By a request of its own.
-    Apart,
+pub(crate) enum Protocol {
+    /// One request finishes a job, and claims and starts the next.
+    FinishAndClaim,
+    /// One request claims and starts a job, and another finishes it.
+    ClaimAndStart,
+    /// Claim, start and finish are three requests.
+    Separate,
 }
 
 /// A connection to a node that works as one worker.
 pub(crate) struct NodeClient {
     http: Http,
-    worker: String,
-    start: Start,
+    offer: String,
+    protocol: Protocol,
+    held: Option<Claim>,
 }
 
 impl NodeClient {
-    pub(crate) async fn connect(port: u16, number: usize) -> Self {
+    pub(crate) async fn connect(port: u16, number: usize, protocol: Protocol) -> Self {
+        let start = match protocol {
+            Protocol::FinishAndClaim | Protocol::ClaimAndStart => r#","start":true"#,
+            Protocol::Separate => "",
+        };
         Self {
             http: Http::connect(port).await.unwrap(),
-            worker: format!("worker-{number}"),
-            start: Start::WithClaim,
+            offer: format!(r#"{{"worker":"worker-{number}","kinds":["bench"]{start}}}"#),
+            protocol,
+            held: None,
         }
-    }
-
-    pub(crate) fn starting(self, start: Start) -> Self {
-        Self { start, ..self }
     }
 }
 
@@ -51,30 +56,39 @@ impl Client for NodeClient {
         steps
             .time("submit", self.http.post_text("/api/v1/jobs", submission))
             .await;
-        let start = match self.start {
-            Start::WithClaim => r#","start":true"#,
-            Start::Apart => "",
+        let (step, path, body) = match self.held.take() {
+            Some(Claim { id, token }) => (
+                "finish and claim",
+                format!("/api/v1/jobs/{id}/finish-and-claim"),
+                format!(r#"{{{},"offer":{}}}"#, finish_fields(token), self.offer),
+            ),
+            None => ("claim", "/api/v1/claims".to_owned(), self.offer.clone()),
         };
-        let offer = format!(r#"{{"worker":"{}","kinds":["bench"]{start}}}"#, self.worker);
-        let answer = steps
-            .time("claim", self.http.post_text("/api/v1/claims", offer))
-            .await;
+        let answer = steps.time(step, self.http.post_text(&path, body)).await;
         // Each client has submitted one job more than it claimed, so there is one for each.
-        let Claims {
-            claims: [Claim { id, token }],
-        } = serde_json::from_slice(&answer).unwrap();
-        if self.start == Start::Apart {
-            let path = format!("/api/v1/jobs/{id}/start");
-            let start = format!(r#"{{"token":{token}}}"#);
+        let Claims { claims: [claim] } = serde_json::from_slice(&answer).unwrap();
+        if self.protocol == Protocol::Separate {
+            let path = format!("/api/v1/jobs/{}/start", claim.id);
+            let start = format!(r#"{{"token":{}}}"#, claim.token);
             steps.time("start", self.http.post_text(&path, start)).await;
         }
-        let path = format!("/api/v1/jobs/{id}/finish");
-        let finish =
-            format!(r#"{{"token":{token},"report":{{"report":"succeeded","result":{RESULT}}}}}"#);
-        steps
-            .time("finish", self.http.post_text(&path, finish))
-            .await;
+        self.held = Some(claim);
+        if self.protocol != Protocol::FinishAndClaim {
+            steps.time("finish", self.wind_up()).await;
+        }
     }
+
+    async fn wind_up(&mut self) {
+        if let Some(Claim { id, token }) = self.held.take() {
+            let path = format!("/api/v1/jobs/{id}/finish");
+            let body = format!("{{{}}}", finish_fields(token));
+            self.http.post_text(&path, body).await;
+        }
+    }
+}
+
+fn finish_fields(token: u64) -> String {
+    format!(r#""token":{token},"report":{{"report":"succeeded","result":{RESULT}}}"#)
 }
 
 #[derive(Deserialize)]

@@ -1,7 +1,11 @@
 //! The peer: PostgreSQL, alone or with synchronous standbys, and the usual SQL for a queue in it.
 
 use std::{
-    os::unix::{fs::chown, process::CommandExt},
+    fs,
+    os::unix::{
+        fs::{PermissionsExt as _, chown},
+        process::CommandExt,
+    },
     path::{Path, PathBuf},
     process::Command,
     time::{Duration, Instant},
@@ -10,12 +14,12 @@ use std::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::{process::Child, task::JoinSet};
-use tokio_postgres::{NoTls, Statement};
+use tokio_postgres::{NoTls, Row, Statement};
 
 use crate::{
     load::{Client, Steps},
     node_client::{PAYLOAD, RESULT},
-    processes::{folder, stop},
+    processes::{folder, free_ports, stop},
 };
 
 const USER: &str = "bench";
@@ -41,7 +45,7 @@ const TABLES: &str = "
 const SUBMIT: &str =
     "INSERT INTO jobs (kind, payload) VALUES ('bench', $1::text::jsonb) RETURNING seq";
 const CLAIM: &str = "
-    UPDATE jobs SET state = 'in_progress', claimed_by = $1, token = token + 1, updated_at = now()
+    UPDATE jobs SET state = 'in_progress', claimed_by = 'worker', token = token + 1, updated_at = now()
     WHERE seq = (SELECT seq FROM jobs WHERE state = 'pending' AND kind = 'bench'
         ORDER BY priority DESC, seq LIMIT 1 FOR UPDATE SKIP LOCKED)
     RETURNING seq, token, payload::text";
@@ -49,8 +53,7 @@ const FINISH: &str = "
     UPDATE jobs SET state = 'completed', result = $3::text::jsonb, updated_at = now()
     WHERE seq = $1 AND token = $2 AND state = 'in_progress'";
 
-/// Names the socket of each server; the standbys have those after it.
-const PORT: u16 = 5432;
+const HOST: &str = "127.0.0.1";
 /// Acknowledged: on the disks of two of three, as in a cluster of our nodes.
 const QUORUM: &str = "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (standby1, standby2)'";
 const STANDBYS: u16 = 2;
@@ -60,6 +63,10 @@ pub(crate) struct Postgres {
     /// The primary first.
     processes: Vec<Child>,
     folder: TempDir,
+    /// The primary's port.
+    port: u16,
+    /// Other users of the host can reach the port.
+    password: String,
     connections: JoinSet<()>,
 }
 
@@ -70,10 +77,14 @@ impl Postgres {
             chown(folder.path(), Some(NOBODY), Some(NOBODY)).unwrap();
         }
         let data = folder.path().join("data");
+        let password = fs::read_to_string("/proc/sys/kernel/random/uuid").unwrap();
+        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o700)).unwrap();
+        fs::write(folder.path().join("password"), &password).unwrap();
         let mut initdb = program("initdb", folder.path());
         initdb
             .args([
-                "--auth=trust",
+                "--auth=password",
+                "--pwfile=password",
                 "--encoding=UTF8",
                 "--no-locale",
                 "--no-sync",
@@ -86,10 +97,13 @@ impl Postgres {
             "initdb: {}",
             String::from_utf8_lossy(&made.stderr)
         );
-        let process = serve(folder.path(), "data", PORT);
+        let port = free_ports(1)[0];
+        let process = serve(folder.path(), "data", port);
         let mut postgres = Self {
             processes: vec![process],
             folder,
+            port,
+            password: password.trim().to_owned(),
             connections: JoinSet::new(),
         };
         postgres
@@ -106,19 +120,22 @@ impl Postgres {
         for number in 1..=STANDBYS {
             let name = format!("standby{number}");
             let connection = format!(
-                "host={} port={PORT} user={USER} application_name={name}",
-                self.folder.path().display()
+                "host={HOST} port={} user={USER} application_name={name}",
+                self.port
             );
             let mut copy = program("pg_basebackup", self.folder.path());
             copy.args(["--checkpoint=fast", "--write-recovery-conf", "--no-sync"])
                 .args(["-d", &connection, "-D", &name]);
+            // Without a slot, the checkpoint for the next standby removes WAL that this one needs.
+            copy.args(["--create-slot", "--slot", &name]);
+            copy.env("PGPASSWORD", &self.password);
             let copied = copy.output().unwrap();
             assert!(
                 copied.status.success(),
                 "pg_basebackup: {}",
                 String::from_utf8_lossy(&copied.stderr)
             );
-            let standby = serve(self.folder.path(), &name, PORT + number);
+            let standby = serve(self.folder.path(), &name, free_ports(1)[0]);
             self.processes.push(standby);
         }
         let client = self.try_connect().await.unwrap();
@@ -128,7 +145,8 @@ impl Postgres {
             .await
             .unwrap();
         let start = Instant::now();
-        let look = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'";
+        let look = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'
+            AND state = 'streaming'";
         while client.query_one(look, &[]).await.unwrap().get::<_, i64>(0) < STANDBYS.into() {
             assert!(
                 start.elapsed() < START_TIMEOUT,
@@ -152,7 +170,9 @@ impl Postgres {
     async fn try_connect(&mut self) -> Result<tokio_postgres::Client, tokio_postgres::Error> {
         let mut config = tokio_postgres::Config::new();
         config
-            .host_path(self.folder.path())
+            .host(HOST)
+            .port(self.port)
+            .password(&self.password)
             .user(USER)
             .dbname("postgres");
         let (client, connection) = config.connect(NoTls).await?;
@@ -172,15 +192,21 @@ impl Postgres {
     /// A connection that works as one worker.
     pub(crate) async fn connect(&mut self) -> PostgresClient {
         let client = self.try_connect().await.unwrap();
+        let finish_and_claim = format!("WITH finished AS ({FINISH}) {CLAIM}");
         PostgresClient {
             submit: client.prepare(SUBMIT).await.unwrap(),
             claim: client.prepare(CLAIM).await.unwrap(),
             finish: client.prepare(FINISH).await.unwrap(),
+            finish_and_claim: client.prepare(&finish_and_claim).await.unwrap(),
+            held: None,
             client,
         }
     }
 
     pub(crate) async fn stop(mut self) {
+        let client = self.try_connect().await.unwrap();
+        let unfinished = client.query("SELECT seq FROM jobs WHERE state <> 'completed'", &[]);
+        assert!(unfinished.await.unwrap().is_empty(), "jobs were left");
         for process in self.processes.iter_mut().rev() {
             // "Fast": it does not wait for clients.
             stop(process, Signal::INT).await;
@@ -193,6 +219,9 @@ pub(crate) struct PostgresClient {
     submit: Statement,
     claim: Statement,
     finish: Statement,
+    finish_and_claim: Statement,
+    /// The number and the token of the claimed job.
+    held: Option<(i64, i64)>,
 }
 
 impl Client for PostgresClient {
@@ -201,39 +230,47 @@ impl Client for PostgresClient {
             .time("submit", self.client.query_one(&self.submit, &[&PAYLOAD]))
             .await
             .unwrap();
-        let claim = async {
-            // The only free row may have been taken, or not yet been seen.
-            loop {
-                let row = self
-                    .client
-                    .query_opt(&self.claim, &[&"worker"])
-                    .await
-                    .unwrap();
-                if let Some(row) = row {
-                    return row;
-                }
+        let row = steps.time("finish and claim", self.next_job()).await;
+        self.held = Some((row.get(0), row.get(1)));
+    }
+
+    async fn wind_up(&mut self) {
+        if let Some((job, token)) = self.held.take() {
+            self.client
+                .execute(&self.finish, &[&job, &token, &RESULT])
+                .await
+                .unwrap();
+        }
+    }
+}
+
+impl PostgresClient {
+    /// Finishes the held job and claims another, in one statement.
+    async fn next_job(&self) -> Row {
+        if let Some((job, token)) = self.held
+            && let Some(row) = self
+                .client
+                .query_opt(&self.finish_and_claim, &[&job, &token, &RESULT])
+                .await
+                .unwrap()
+        {
+            return row;
+        }
+        // The only free row may have been taken, or not yet been seen.
+        loop {
+            if let Some(row) = self.client.query_opt(&self.claim, &[]).await.unwrap() {
+                return row;
             }
-        };
-        let row = steps.time("claim", claim).await;
-        let (job, token): (i64, i64) = (row.get(0), row.get(1));
-        let finished = steps
-            .time(
-                "finish",
-                self.client.execute(&self.finish, &[&job, &token, &RESULT]),
-            )
-            .await
-            .unwrap();
-        assert_eq!(finished, 1, "a claim was not ours");
+        }
     }
 }
 
 /// Runs a server on the data in a folder.
 fn serve(folder: &Path, data: &str, port: u16) -> Child {
     let mut server = program("postgres", folder);
-    server.args(["-D", data, "-p", &port.to_string(), "-k"]);
-    server.arg(folder);
+    server.args(["-D", data, "-p", &port.to_string(), "-h", HOST]);
     for setting in [
-        "listen_addresses=",
+        "unix_socket_directories=",
         "fsync=on",
         "synchronous_commit=on",
         "log_min_messages=fatal",

@@ -6,7 +6,7 @@ use std::env;
 
 use crate::{
     load,
-    node_client::{NodeClient, Start},
+    node_client::{NodeClient, Protocol},
     nodes::Nodes,
     print::{print, print_at_least},
 };
@@ -20,9 +20,9 @@ pub(crate) async fn measure() {
     let Some(program) = env::var_os(VARIABLE) else {
         return;
     };
-    let before = rate(Nodes::form_of(program.into()).await, Start::Apart).await;
-    let today = rate(Nodes::form().await, Start::WithClaim).await;
-    let alike = rate(Nodes::form().await, Start::Apart).await;
+    let before = rate(Nodes::form_of(program.into()).await, Protocol::Separate).await;
+    let today = rate(Nodes::form().await, Protocol::FinishAndClaim).await;
+    let alike = rate(Nodes::form().await, Protocol::Separate).await;
     print("first release, 64 clients: jobs", "1/s", before);
     let what = "jobs, three nodes to the first release, 64 clients";
     print_at_least(what, "x", today / before, GOAL);
@@ -30,11 +30,11 @@ pub(crate) async fn measure() {
 }
 
 /// Jobs a second of new nodes, which end with it.
-async fn rate(nodes: Nodes, start: Start) -> f64 {
+async fn rate(nodes: Nodes, protocol: Protocol) -> f64 {
     let ports = nodes.nodes.iter().map(|node| node.port).cycle();
     let mut clients = Vec::new();
     for (number, port) in ports.take(CLIENTS).enumerate() {
-        clients.push(NodeClient::connect(port, number).await.starting(start));
+        clients.push(NodeClient::connect(port, number, protocol).await);
     }
     load::run(clients).await.rate()
 }

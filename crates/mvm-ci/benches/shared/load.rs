@@ -15,6 +15,11 @@ const WINDOW: Duration = Duration::from_secs(4);
 pub(crate) trait Client: Send + 'static {
     /// Takes one job from its submission to its end, and notes how long each step took.
     fn live(&mut self, steps: &mut Steps) -> impl Future<Output = ()> + Send;
+
+    /// Ends the work that [`Client::live`] has begun for its next call.
+    fn wind_up(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
 }
 
 /// How long each step of each job took.
@@ -104,6 +109,7 @@ pub(crate) async fn run<C: Client>(clients: Vec<C>) -> Load {
                     load.steps.0.append(&mut steps.0);
                 }
             }
+            client.wind_up().await;
             load
         });
     }
