@@ -24,6 +24,9 @@ use crate::{request, store::Store};
 /// Tells which node answered.
 const NODE_HEADER: HeaderName = HeaderName::from_static("x-mvm-node");
 
+/// Names the leader in a follower's response to a change, so that the client can go there.
+const LEADER_HEADER: HeaderName = HeaderName::from_static("x-mvm-leader");
+
 /// The route of what has none.
 const UNMATCHED: &str = "unmatched";
 
@@ -42,7 +45,15 @@ pub(super) async fn observe_client<S: Store>(
     request: Request,
     next: Next,
 ) -> Response {
-    around(&app, request, |request| admit(&app, request, next)).await
+    let is_change = !request.method().is_safe();
+    let mut response = around(&app, request, |request| admit(&app, request, next)).await;
+    if is_change
+        && response.status().is_success()
+        && let Some(leader) = app.store.other_leader()
+    {
+        response.headers_mut().insert(LEADER_HEADER, leader.into());
+    }
+    response
 }
 
 async fn around<S: Store, F: Future<Output = Response>>(

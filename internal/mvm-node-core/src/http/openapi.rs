@@ -164,6 +164,7 @@ fn problem(status: u16, schema: &Value) -> Value {
 
 fn headers() -> Value {
     json!({
+        "X-Mvm-Leader": header("the leader, if a follower has accepted a change"),
         "X-Mvm-Node": header("the node that responded"),
         REQUEST_ID_HEADER.as_str(): header("the request's id"),
     })

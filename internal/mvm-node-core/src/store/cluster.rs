@@ -11,6 +11,7 @@
 
 mod members;
 mod presence;
+mod proposals;
 mod reads;
 
 use std::{
@@ -170,7 +171,7 @@ impl ClusterStore {
         let timekeeper = Timekeeper::new(self.config.clone(), applied, Arc::clone(&self.metrics));
         let keeping = async {
             self.settle_schema(&local).await;
-            timekeeper.keep(&local).await;
+            tokio::join!(timekeeper.keep(&local), local.upgrade_schema());
             std::future::pending::<()>().await;
         };
         let expiring = async {
@@ -253,18 +254,10 @@ impl ClusterStore {
     }
 
     async fn settle_schema(&self, local: &LocalRaft) {
-        while !local.has_schema().await {
-            if let Some(Err(old)) = local.schema_version().await.map(sql::check_version) {
-                tracing::error!(node = self.node, "{old}");
-                self.wait_for(old.to_string());
-                std::future::pending::<()>().await;
-            }
-            local
-                .create_schema(Instant::now() + super::GIVE_UP_AFTER)
-                .await;
-            if !local.has_schema().await {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+        if let Err(old) = local.reach_schema(sql::SERVING_VERSION_MIN).await {
+            tracing::error!(node = self.node, "{old}");
+            self.wait_for(old.to_string());
+            std::future::pending::<()>().await;
         }
         self.has_schema.store(true, Ordering::Relaxed);
         tracing::info!(node = self.node, "the store is ready");
@@ -307,25 +300,6 @@ impl ClusterStore {
         }
         self.local()
     }
-
-    /// Hands a command to the leader, which is this node or another.
-    async fn propose_to(
-        &self,
-        local: &LocalRaft,
-        leader: u64,
-        command: &Command,
-        deadline: Deadline,
-    ) -> Proposal {
-        if leader == self.node {
-            return local.propose(command.clone(), deadline.give_up_at).await;
-        }
-        match self.forwarder.propose(leader, command, deadline).await {
-            Proposal::Unavailable { cause } => Proposal::Unavailable {
-                cause: cause.of_leader(leader),
-            },
-            proposal => proposal,
-        }
-    }
 }
 
 impl Store for ClusterStore {
@@ -337,45 +311,7 @@ impl Store for ClusterStore {
     }
 
     async fn propose(&self, command: Command, deadline: Deadline) -> Proposal {
-        // The leader and term that may have the command already.
-        let mut handed_to: Option<(u64, u64)> = None;
-        loop {
-            let refusal = match self.open() {
-                Err(cause) => cause,
-                Ok(local) => {
-                    let view = local.view();
-                    match view.leader {
-                        None => Unavailable::NoLeader,
-                        Some(leader) if handed_to == Some((leader, view.term)) => {
-                            Unavailable::NoLeader
-                        }
-                        Some(leader) => {
-                            let proposal = tokio::select! {
-                                proposal = self.propose_to(&local, leader, &command, deadline) => proposal,
-                                () = local.superseded(&view) => Proposal::Unknown,
-                            };
-                            match proposal {
-                                Proposal::Unavailable { cause } => cause,
-                                Proposal::Unknown => {
-                                    handed_to = Some((leader, view.term));
-                                    Unavailable::NoLeader
-                                }
-                                decided => return decided,
-                            }
-                        }
-                    }
-                }
-            };
-            let now = Instant::now();
-            if handed_to.is_some() {
-                if now + RETRY_PAUSE >= deadline.give_up_at {
-                    return Proposal::Unknown;
-                }
-            } else if self.gives_up(&refusal) || now + RETRY_PAUSE >= deadline.refuse_at {
-                return Proposal::Unavailable { cause: refusal };
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        self.propose_to_leader(command, deadline).await
     }
 
     async fn read(&self, barrier: Barrier, query: Query, deadline: Deadline) -> Reading {
@@ -440,6 +376,13 @@ impl Store for ClusterStore {
             },
             raft,
         }
+    }
+
+    fn other_leader(&self) -> Option<u64> {
+        self.part()?
+            .view()
+            .leader
+            .filter(|leader| *leader != self.node)
     }
 
     fn metrics(&self) -> &Arc<Metrics> {
@@ -555,21 +498,6 @@ impl Store for ClusterStore {
 }
 
 impl ClusterStore {
-    fn gives_up(&self, cause: &Unavailable) -> bool {
-        match cause {
-            Unavailable::Forming
-            | Unavailable::Waiting { .. }
-            | Unavailable::Recovering { .. }
-            | Unavailable::ShuttingDown
-            | Unavailable::NoRoom { .. } => true,
-            Unavailable::Behind { .. }
-            | Unavailable::NoLeader
-            | Unavailable::NoQuorum { .. }
-            | Unavailable::LeaderUnreachable { .. }
-            | Unavailable::NotLeader { .. } => self.is_hopeless(),
-        }
-    }
-
     /// Whether a linearizable request would be served now, asking the leader if that is another
     /// node.
     async fn check_quorum(&self) -> Result<(), Unavailable> {

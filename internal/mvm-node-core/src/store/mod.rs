@@ -23,6 +23,7 @@ mod memory;
 mod noted;
 mod peers;
 mod raft;
+mod retention;
 mod room;
 mod space;
 #[cfg(test)]
@@ -132,6 +133,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns this node's local state at once, without asking other nodes.
     fn glance(&self) -> impl Future<Output = Glance> + Send;
+
+    /// Returns the leader, if that is another node and known.
+    fn other_leader(&self) -> Option<u64> {
+        None
+    }
 
     /// Returns this node's metrics.
     fn metrics(&self) -> &Arc<Metrics>;

@@ -3,6 +3,9 @@
 //! A linearizable read waits until a majority has said that this node still leads; reads that come at the same time share
 //! one such question.
 
+mod claims;
+mod schema;
+
 use std::{
     path::PathBuf,
     sync::{
@@ -12,10 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_queue_core::{
-    Answer, Command, Query,
-    sql::{self, Statement},
-};
+use mvm_queue_core::{Answer, Command, Effect, Query, sql};
 use mvm_store_core::{Ended, Replica, View};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -25,6 +25,7 @@ use tokio::{
 use super::{
     BackupMade, backups,
     peers::until,
+    propose_compatibly,
     room::{Room, lead_with_room},
     writes::{Applied, Writer},
 };
@@ -44,12 +45,14 @@ const LAST_WRITES: Duration = Duration::from_millis(500);
 
 /// This node's part in the Raft group.
 pub(super) struct LocalRaft {
-    replica: Arc<Replica>,
+    pub(super) replica: Arc<Replica>,
     /// A leader that has not heard from a majority for so long proposes nothing.
     lease: Duration,
     barriers: mpsc::Sender<oneshot::Sender<()>>,
     writer: Writer,
     closing: AtomicBool,
+    /// Set once the current schema was seen. A schema never goes back.
+    is_schema_current: AtomicBool,
     backups: PathBuf,
     room: Arc<Room>,
     /// Drops, and so ends, the barrier task with this.
@@ -78,6 +81,7 @@ impl LocalRaft {
             barriers,
             writer,
             closing: AtomicBool::new(false),
+            is_schema_current: AtomicBool::new(false),
             backups,
             room,
             _tasks: tasks,
@@ -137,6 +141,18 @@ impl LocalRaft {
 
     /// Applies a command if this node leads.
     pub(super) async fn propose(&self, command: Command, give_up_at: Instant) -> Proposal {
+        if self.is_empty_claim(&command, give_up_at).await {
+            return Ok(Effect::Claimed { claims: Vec::new() }).into();
+        }
+        if command.change.needs_upgrade()
+            && until(give_up_at, self.has_old_schema()).await == Some(true)
+        {
+            return propose_compatibly(command, |command| self.write(command, give_up_at)).await;
+        }
+        self.write(command, give_up_at).await
+    }
+
+    async fn write(&self, command: Command, give_up_at: Instant) -> Proposal {
         if let Err(cause) = self.takes_writes() {
             return Proposal::Unavailable { cause };
         }
@@ -170,11 +186,17 @@ impl LocalRaft {
 
     /// Reads this replica; an error is a defect.
     pub(super) async fn query(&self, query: &Query) -> Result<Answer, String> {
+        if let Some(answer) = query.fallback()
+            && self.has_old_schema().await
+        {
+            return Ok(answer);
+        }
         let statement = sql::select(query);
         let rows = match query {
             Query::Job { .. }
             | Query::Stats
             | Query::Ready { .. }
+            | Query::Records { .. }
             | Query::Execution { .. }
             | Query::Inbox { .. } => self.replica.glance(&statement).await?,
             _ => self.replica.read(&statement).await?,
@@ -250,34 +272,6 @@ impl LocalRaft {
             other => tracing::error!(?other, "could not make the daily backup"),
         }
         self.compare().await;
-    }
-
-    /// Whether this replica has the present tables.
-    pub(super) async fn has_schema(&self) -> bool {
-        self.schema_version()
-            .await
-            .is_some_and(|version| version >= sql::VERSION)
-    }
-
-    /// The version of the tables, if it can be read.
-    pub(super) async fn schema_version(&self) -> Option<i64> {
-        let query = Statement {
-            sql: sql::VERSION_QUERY.into(),
-            parameters: Vec::new(),
-        };
-        let rows = self.replica.read(&query).await.ok()?;
-        rows.first()?.parse().ok()
-    }
-
-    /// Asks the log to bring the tables up to date. Harmless if they are.
-    pub(super) async fn create_schema(&self, give_up_at: Instant) {
-        let (Ok(()), Some(version)) = (self.lead(), self.schema_version().await) else {
-            return;
-        };
-        let written = self.replica.write(sql::upgrade(version), None);
-        if let Some(Err(error)) = until(give_up_at, written).await {
-            tracing::warn!(%error, "could not create the tables; trying again");
-        }
     }
 
     /// Waits until the disk has given no answer for too long. What is read then may have none for as long.

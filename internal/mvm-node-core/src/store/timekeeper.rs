@@ -12,7 +12,9 @@ use mvm_queue_core::{
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::{GIVE_UP_AFTER, noted, raft::LocalRaft, ticks::Ticks, writes::Applied};
+use super::{
+    GIVE_UP_AFTER, noted, raft::LocalRaft, retention::ByteRetention, ticks::Ticks, writes::Applied,
+};
 use crate::{
     config::Config,
     id::{self, IdMaker},
@@ -36,6 +38,7 @@ pub(super) struct Timekeeper {
     node: u64,
     ids: Arc<IdMaker>,
     ticks: Arc<Ticks>,
+    byte_retention: Arc<ByteRetention>,
     /// The term in which this node leads and its keeper knows what there is.
     led: Option<u64>,
     applied: mpsc::UnboundedReceiver<Vec<Applied>>,
@@ -67,6 +70,7 @@ impl Timekeeper {
             node,
             ids: Arc::new(IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX))),
             ticks: Arc::new(Ticks::new()),
+            byte_retention: Arc::default(),
             led: None,
             applied,
             began: Instant::now(),
@@ -93,10 +97,7 @@ impl Timekeeper {
                     at: wall,
                     change,
                 };
-                let local = Arc::clone(local);
-                let (ticks, ids) = (Arc::clone(&self.ticks), Arc::clone(&self.ids));
-                self.proposals
-                    .spawn(async move { ticks.propose(&local, &ids, command).await });
+                self.propose(local, command);
             }
             let wait = self
                 .keeper
@@ -112,6 +113,23 @@ impl Timekeeper {
             }
             self.hear_all();
         }
+    }
+
+    fn propose(&mut self, local: &Arc<LocalRaft>, mut command: Command) {
+        let (local, retention) = (Arc::clone(local), Arc::clone(&self.byte_retention));
+        let (ticks, ids) = (Arc::clone(&self.ticks), Arc::clone(&self.ids));
+        let retain_bytes = self.config.get().retain_bytes;
+        self.proposals.spawn(async move {
+            if let Change::Prune { before_ms, .. } = &mut command.change
+                && let Some(bytes) = retain_bytes
+            {
+                *before_ms = retention
+                    .cutoff(&local.replica, bytes)
+                    .await
+                    .max(*before_ms);
+            }
+            ticks.propose(&local, &ids, command).await;
+        });
     }
 
     /// Learns what there is when this node becomes the leader, and again when something was or may have been missed.

@@ -18,6 +18,7 @@ mod pair;
 #[path = "../support/ports.rs"]
 mod ports;
 mod pushes;
+mod queue;
 mod recovery;
 mod released;
 mod replaced;

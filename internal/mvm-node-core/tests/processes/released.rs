@@ -1,4 +1,4 @@
-//! Data directories of the releases (commits e2947e4 and a8cd51e): everything that was acknowledged is there afterwards.
+//! Data directories of the releases (commits e2947e4, a8cd51e and b3ee9370) open whole.
 
 use std::{collections::BTreeMap, fs, io::Read as _, net::TcpListener, path::Path};
 
@@ -274,20 +274,52 @@ fn a_half_received_snapshot_and_an_unproven_store_of_a8cd51e_prevent_no_start() 
 
 #[test]
 fn three_killed_nodes_of_a8cd51e_lose_nothing_acknowledged() {
+    check_killed_nodes("a8cd51e");
+}
+
+#[test]
+fn three_killed_nodes_of_b3ee9370_lose_nothing_acknowledged_and_get_the_new_schema() {
+    let cluster = check_killed_nodes("b3ee9370");
+    (1..=3).for_each(|node| wait_upgraded(&cluster, node));
+}
+
+/// Waits until a record can be written.
+fn wait_upgraded(cluster: &Cluster, node: usize) {
+    wait("the schema is upgraded", || {
+        let drain = json!({ "worker": "none", "draining": true });
+        let response = post_json(cluster.address(node), "/api/v1/workers/drain", &drain).unwrap();
+        (response.status < 300).then_some(()).ok_or(response.text())
+    });
+}
+
+fn check_killed_nodes(release: &str) -> Cluster {
     let mut cluster = Cluster::new(3);
-    lay_over(&cluster, "a8cd51e/three-nodes.tar.zst");
+    lay_over(&cluster, &format!("{release}/three-nodes.tar.zst"));
     (1..=3).for_each(|node| cluster.start(node));
     let list = fs::read_to_string(cluster.directory().join("acknowledged.json"));
     check_acknowledged(&cluster, &list.unwrap());
+    cluster
 }
 
 #[test]
 fn a_node_of_a8cd51e_has_all_that_it_had_and_passes_the_check_of_a_backup() {
+    check_stopped_node("a8cd51e");
+}
+
+#[test]
+fn a_node_of_b3ee9370_has_all_that_it_had_and_passes_the_check_of_a_backup() {
+    check_stopped_node("b3ee9370");
+}
+
+fn check_stopped_node(release: &str) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    let read = |name| fs::read_to_string(folder.join(release).join(name)).unwrap();
     let mut cluster = Cluster::new(1);
-    unpack("a8cd51e/node.tar.zst", cluster.directory());
+    unpack(&format!("{release}/node.tar.zst"), cluster.directory());
     fs::rename(cluster.directory().join("node"), cluster.data_dir(1)).unwrap();
     cluster.start(1);
     cluster.wait_ready(1);
+    wait_upgraded(&cluster, 1);
     let check = |lines: &str, listed: &Value, names: &[&str]| {
         assert_eq!(listed.as_array().unwrap().len(), lines.lines().count());
         for line in lines.lines() {
@@ -306,16 +338,12 @@ fn a_node_of_a8cd51e_has_all_that_it_had_and_passes_the_check_of_a_backup() {
         "created_at_ms",
         "finished_at_ms",
     ];
-    check(
-        include_str!("../released/a8cd51e/jobs.jsonl"),
-        &jobs["jobs"],
-        &names,
-    );
+    check(&read("jobs.jsonl"), &jobs["jobs"], &names);
     let schedules = list(cluster.address(1), "/api/v1/schedules");
-    let then = include_str!("../released/a8cd51e/schedules.jsonl");
+    let then = &read("schedules.jsonl");
     check(then, &schedules["schedules"], &["name", "cron", "job"]);
     let workflows = list(cluster.workflows(1), "/api/v1/workflows");
-    let then = include_str!("../released/a8cd51e/workflows.jsonl");
+    let then = &read("workflows.jsonl");
     check(then, &workflows, &["id", "state", "reason"]);
     let made = post_json(cluster.address(1), "/api/v1/backups", &json!({})).unwrap();
     assert_eq!(made.status, 201, "{}", made.text());

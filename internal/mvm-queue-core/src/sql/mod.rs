@@ -41,7 +41,7 @@ pub use self::{
     outcome::{interpret, outcomes, returning},
     part::Part,
     read::{answer, select},
-    retention::newest_beyond,
+    retention::RetentionScan,
     schema::{SERVING_VERSION_MIN, VERSION},
     upgrade::{TooOld, VERSION_QUERY, check_version, upgrade},
 };

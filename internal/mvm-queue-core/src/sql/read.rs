@@ -347,7 +347,7 @@ fn jobs(mut rows: Vec<PageRow>, order: Order) -> Answer {
     }
 }
 
-fn parse<T: DeserializeOwned>(rows: Vec<String>) -> Result<Vec<T>, Corrupt> {
+pub(super) fn parse<T: DeserializeOwned>(rows: Vec<String>) -> Result<Vec<T>, Corrupt> {
     rows.iter()
         .map(|row| serde_json::from_str(row).map_err(|error| Corrupt::row(&error, row)))
         .collect()

@@ -54,7 +54,16 @@ fn the_newest_finished_jobs_fill_the_limit_in_bytes() {
         .execute_batch("UPDATE jobs SET finished_at_ms = 10 - seq")
         .unwrap();
     run(&mut both, "unfinished");
-    let found = [5_000, 15_000, 25_000, 35_000, u64::MAX]
-        .map(|bytes| both.database.rows(&sql::newest_beyond(bytes)).concat());
-    assert_eq!(found, ["9", "8", "7", "", ""]);
+    let cutoff = |bytes| {
+        let mut scan = sql::RetentionScan::new(bytes);
+        loop {
+            let mut page = both.database.rows(&scan.select());
+            page.truncate(2);
+            if let Some(cutoff) = scan.advance(page).unwrap().break_value() {
+                return cutoff.map(|time| time.0);
+            }
+        }
+    };
+    let found = [5_000, 15_000, 25_000, 35_000, u64::MAX].map(cutoff);
+    assert_eq!(found, [Some(10), Some(9), Some(8), None, None]);
 }

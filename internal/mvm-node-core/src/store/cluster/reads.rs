@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use mvm_queue_core::{Answer, Query};
 
-use super::{ClusterStore, LAG_MAX, RETRY_PAUSE};
+use super::{ClusterStore, LAG_MAX, RETRY_PAUSE, keeps_up};
 use crate::{
     consensus::{Reading, Unavailable},
     protocol,
@@ -31,14 +31,23 @@ impl ClusterStore {
         let unreachable = |detail| Reading::Unavailable {
             cause: Unavailable::LeaderUnreachable { leader, detail },
         };
+        // An older leader cannot answer this query, but can say how far this replica must be.
+        let reads_here = query.fallback().is_some() && !local.replica.is_upgraded();
+        let forwarded = if reads_here { &Query::Stats } else { query };
         match self
             .peers
-            .call(leader, protocol::READ, query, give_up_at)
+            .call(leader, protocol::READ, forwarded, give_up_at)
             .await
         {
             Exchange::Answered(Reading::Unavailable { cause }) => Reading::Unavailable {
                 cause: cause.of_leader(leader),
             },
+            Exchange::Answered(Reading::Done { log_index, .. }) if reads_here => {
+                match keeps_up(local, log_index).await {
+                    Ok(()) => read_replica(local, query).await,
+                    Err(cause) => Reading::Unavailable { cause },
+                }
+            }
             Exchange::Answered(reading) => reading,
             Exchange::NotSent { detail } => unreachable(detail),
             Exchange::Lost => unreachable("no answer".into()),
