@@ -25,7 +25,9 @@ use mvm_queue_core::{
 use tokio::time::{sleep, timeout_at};
 
 use super::{
-    App, body, labels,
+    App, body,
+    drain::is_drained,
+    labels,
     problem::Problem,
     queue::check_kind,
     roster::Presence,
@@ -87,7 +89,7 @@ pub(super) async fn contact<S: Store>(
     // Linearizable: a node that is cut off would see no job for ever, and must send the worker to
     // another.
     let count = count_ready(&app, &query).await?;
-    let mut ready = count > 0;
+    let mut ready = count > 0 && !is_drained(&app, &worker).await;
     if wait {
         let free = slots.saturating_sub(busy).max(1);
         let invited = until_invited(&app, &worker, free, &query, count);
@@ -118,6 +120,10 @@ async fn until_invited<S: Store>(
     let mut deferred = Duration::ZERO;
     loop {
         if count > 0 {
+            if is_drained(app, worker).await {
+                // The contact's time limit ends the wait.
+                return std::future::pending().await;
+            }
             if app.invitations.invite(worker, slots, count, deferred) {
                 // The count may be older than the last claim.
                 if count_ready(app, query).await? > 0 {

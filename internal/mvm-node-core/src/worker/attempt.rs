@@ -1,5 +1,7 @@
 //! Runs one attempt at a job: keeps its lease, uploads its output and reports its result.
 
+mod artifacts;
+
 use std::{
     collections::BTreeMap,
     future::pending,
@@ -143,6 +145,7 @@ impl<'a> JobAttempt<'a> {
         self.renewer.abandon_request();
         let left_out = self.end_log();
         self.upload_rest().await?;
+        self.send_artifacts().await?;
         self.renewer.abandon_request();
         self.end_output(left_out || !self.upload.is_done());
         self.finish(report).await

@@ -48,7 +48,7 @@ use mvm_job_core::Machines;
 use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
 use tokio::{task::JoinSet, time::Instant};
 
-pub use self::queue::{Assignment, Directive, Failure, Queue, Update};
+pub use self::queue::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update};
 use self::{attempt::AttemptRunner, control::Order, host::Host, machine::MachineHost};
 pub(crate) use self::{
     attempt::update_until_decided,

@@ -1,7 +1,7 @@
 //! A worker's interface to the job queue. It is implemented for a node's own store
 //! ([`super::local`]) and for a client of a cluster.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use futures_util::future::BoxFuture;
 use mvm_queue_core::{
@@ -74,6 +74,11 @@ pub trait Queue: Send + Sync + 'static {
         Box::pin(async move { updating.await.map(|_| None) })
     }
 
+    /// Returns the upload of an attempt's artifacts, if it has any that are not on a node yet.
+    fn artifacts<'a>(&'a self, _claim: &'a RawClaim) -> Option<ArtifactTransfer<'a>> {
+        None
+    }
+
     /// Returns the location of the output that the worker keeps on disk, for readers of the log.
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String;
 }
@@ -85,6 +90,14 @@ pub struct Assignment {
     pub claim: RawClaim,
     /// Whether the claim has started it. A machine job must start only after its preparation.
     pub is_started: bool,
+}
+
+/// Artifacts that must be sent to a node.
+pub struct ArtifactTransfer<'a> {
+    /// Their location until then, for readers of the log.
+    pub location: String,
+    /// Sends them.
+    pub upload: BoxFuture<'a, io::Result<()>>,
 }
 
 /// A worker's report on a job that it holds.

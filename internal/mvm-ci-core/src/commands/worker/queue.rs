@@ -1,6 +1,7 @@
 //! The job queue as a remote worker sees it: the routes of any node.
 
 use std::{
+    fs,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
@@ -8,7 +9,8 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use mvm_client::{Claimed, Client, ClientError, Offer};
-use mvm_node_core::worker::{Assignment, Directive, Failure, Queue, Update};
+use mvm_job_core::order::artifacts_folder;
+use mvm_node_core::worker::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update};
 use mvm_queue_core::{FencingToken, JobId, OutputChunk, RawClaim, Report, RequestId};
 use parking_lot::Mutex;
 
@@ -16,6 +18,9 @@ use super::contact::ClusterContact;
 
 /// The time for which a worker keeps to the routes of older nodes after a newer one was refused.
 const FALLBACK_TIME: Duration = Duration::from_secs(30);
+
+/// A node waits 10 s for a body, and may then forward it.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A queue that forwards each operation to the cluster over HTTP.
 pub(super) struct RemoteQueue {
@@ -173,6 +178,25 @@ impl Queue for RemoteQueue {
             let next = claims.pop().map(accept);
             Ok(next.map(|claim| Assignment { claim, is_started }))
         })
+    }
+
+    fn artifacts<'a>(&'a self, claim: &'a RawClaim) -> Option<ArtifactTransfer<'a>> {
+        let RawClaim { job, token, .. } = claim;
+        let folder = artifacts_folder(&self.data_dir, job, *token).filter(|it| it.exists())?;
+        let worker = &self.contact.offer.worker;
+        let location = format!("{} on the worker {worker}", folder.display());
+        let upload = Box::pin(async move {
+            let client = self.contact.client().giving_each(UPLOAD_TIMEOUT);
+            client.upload_artifacts(job, *token, &folder).await?;
+            // Deleting the job would not reach this copy. After an error, retention removes it.
+            let remove = move || {
+                fs::remove_dir_all(&folder)?;
+                fs::remove_dir(folder.with_file_name(""))
+            };
+            let _ = tokio::task::spawn_blocking(remove).await;
+            Ok(())
+        });
+        Some(ArtifactTransfer { location, upload })
     }
 
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {
