@@ -24,7 +24,10 @@ use crate::{
 
 pub(super) async fn status(client: &Client, json: bool) -> CommandResult<ExitCode> {
     let responses = reports::collect(client).await?;
-    let report = ClusterReport::of(responses.into_iter().map(MemberStatus::new).collect());
+    let mut report = ClusterReport::of(responses.into_iter().map(MemberStatus::new).collect());
+    if report.leader.is_some() {
+        report.drained_workers = workers::drained(client).await;
+    }
     let mut output = io::stdout().lock();
     let written = if json {
         output::json_line(&mut output, &report)
@@ -114,6 +117,9 @@ struct ClusterReport {
     last_log_index: u64,
     nodes: Vec<MemberStatus>,
     workers: Vec<RemoteWorker>,
+    /// The names that get no jobs, whether or not such a worker is connected.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    drained_workers: BTreeSet<String>,
 }
 
 impl ClusterReport {
@@ -133,6 +139,7 @@ impl ClusterReport {
             leader,
             term,
             last_log_index,
+            drained_workers: BTreeSet::new(),
             workers: members::latest(nodes.iter().flat_map(|node| node.workers.clone())),
             nodes,
         }
@@ -144,6 +151,10 @@ impl ClusterReport {
             writeln!(to)?;
             output::table(to, &workers::rows(&self.workers))?;
             writeln!(to)?;
+        }
+        if !self.drained_workers.is_empty() {
+            let names = mvm_text::listed(&self.drained_workers).to_string();
+            writeln!(to, "drained workers: {}", output::printable(&names))?;
         }
         // Several nodes usually have the same problem.
         let problems = self.nodes.iter().flat_map(|node| &node.problems);

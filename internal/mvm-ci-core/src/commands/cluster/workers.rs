@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::TryStreamExt as _;
-use mvm_client::{Client, ClientError, JobsQuery, RemoteWorker};
+use mvm_client::{Client, ClientError, Consistency, JobsQuery, RemoteWorker};
 use mvm_queue_core::{Filter, JobState};
 use mvm_text::{counted, quoted};
 use serde_json::json;
@@ -93,6 +93,16 @@ fn print_state(name: &str, draining: bool, busy: usize, json: bool) -> CommandRe
         )?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the drained names that the last responding node knows; none if it has no replica.
+pub(super) async fn drained(client: &Client) -> BTreeSet<String> {
+    let node = client
+        .quiet()
+        .only(client.answered_last().clone(), members::MEMBER_TIMEOUT);
+    node.drained_workers(Consistency::Local)
+        .await
+        .unwrap_or_default()
 }
 
 pub(super) fn rows(workers: &[RemoteWorker]) -> Vec<Vec<Cell>> {

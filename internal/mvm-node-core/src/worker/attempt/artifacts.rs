@@ -38,7 +38,7 @@ impl JobAttempt<'_> {
     }
 
     /// Renews the lease during the upload.
-    async fn await_artifacts(
+    pub(super) async fn await_artifacts(
         &mut self,
         mut upload: BoxFuture<'_, io::Result<()>>,
     ) -> Result<io::Result<()>, LeaseLost> {

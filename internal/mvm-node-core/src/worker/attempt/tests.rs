@@ -105,3 +105,24 @@ async fn the_lease_is_kept_while_the_last_output_takes_longer_than_two() {
     assert!(ended.took > 30 * SECOND);
     assert_eq!(ended.log.len(), 500 * 1024);
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_artifacts_keep_the_lease_until_the_time_limit_or_a_stop() {
+    let queue = queue(&store(PROCESS_KIND, json!({})));
+    let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
+    let runner = AttemptRunner {
+        queue,
+        host: mvm_exec::Isolation::untried("/no/such/program").into(),
+        outputs: Arc::default(),
+        control: Arc::new(Control::new(1)),
+        lost: AtomicBool::new(false),
+    };
+    let mut attempt = JobAttempt::new(&runner, &claims[0], Instant::now());
+    for reason in ["the job's time limit is over", "the worker is stopping"] {
+        attempt.report_by = Some(Instant::now() + 100 * SECOND);
+        let sent = attempt.await_artifacts(pending().boxed()).await.unwrap();
+        assert_eq!(sent.unwrap_err().to_string(), reason);
+        assert!(attempt.renewer.confirmed_at().elapsed() < attempt.lease);
+        runner.control.stop(Duration::ZERO).await;
+    }
+}
