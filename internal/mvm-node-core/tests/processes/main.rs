@@ -13,6 +13,7 @@ mod counting;
 mod damage;
 #[path = "../support/exposition.rs"]
 mod exposition;
+mod grown;
 mod largest;
 mod pair;
 #[path = "../support/ports.rs"]

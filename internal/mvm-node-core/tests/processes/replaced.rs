@@ -175,13 +175,13 @@ fn a_node_with_another_secret_is_told_from_one_that_is_down() {
 
 /// What was acknowledged.
 #[derive(Default)]
-struct Jobs {
+pub(crate) struct Jobs {
     ids: HashSet<String>,
 }
 
 impl Jobs {
     #[track_caller]
-    fn submit(&mut self, cluster: &Cluster, node: usize) {
+    pub(crate) fn submit(&mut self, cluster: &Cluster, node: usize) {
         let key = format!("key{}", self.ids.len());
         let id = wait("a job is accepted", || {
             let answer = new_job(cluster.address(node), &format!("http://x/{key}"), &key).unwrap();
@@ -195,7 +195,7 @@ impl Jobs {
 
     /// Every node lists exactly these, linearizably and from its own replica.
     #[track_caller]
-    fn check(&self, cluster: &Cluster) {
+    pub(crate) fn check(&self, cluster: &Cluster) {
         for node in cluster.up() {
             let listed = |consistency| -> HashSet<String> {
                 let ids = cluster.ids(node, consistency).unwrap();
@@ -214,7 +214,7 @@ impl Jobs {
 
 /// Waits until a node says that it waits for this.
 #[track_caller]
-fn wait_waiting(cluster: &Cluster, node: usize, reason: &str) {
+pub(crate) fn wait_waiting(cluster: &Cluster, node: usize, reason: &str) {
     wait("the node says whom it waits for", || {
         let answer = get(cluster.address(node), "/ready").map_err(|error| error.to_string())?;
         assert_eq!(answer.status, 503, "{answer:?}");

@@ -47,7 +47,9 @@ impl Replica {
         };
         match ask(&self.links().wire, leader, envelope, FORWARD_TIMEOUT).await {
             Ok(Response::Change(outcome)) => outcome,
-            Ok(_) => Unavailable("unexpected response".into()),
+            Ok(_) | Err(NoAnswer::Lost) => {
+                Pending(format!("no answer from the leader, node {leader}"))
+            }
             Err(NoAnswer::NotSent(_))
                 if !self.is_upgraded() && self.version_of(leader, directory).await == Ok(0) =>
             {

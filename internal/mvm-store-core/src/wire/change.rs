@@ -29,7 +29,7 @@ pub enum ChangeOutcome {
     Pending(String),
     /// The request has changed nothing, and needs the administrator to act.
     Refused(String),
-    /// No leader with a majority has answered. The change may have begun.
+    /// No leader with a majority was reached, so the request has changed nothing.
     Unavailable(String),
 }
 

@@ -7,7 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
-use super::{checks::CALM, nodes::Cluster};
+use super::{
+    checks::CALM,
+    nodes::{Cluster, Phase},
+};
 use crate::{ChangeOutcome, MemberChange, Stage, tests::network::address};
 
 impl Cluster {
@@ -16,8 +19,8 @@ impl Cluster {
         loop {
             let node = self.victim();
             let change = match self.below(8) {
-                0..=3 => MemberChange::Remove(node),
-                4 | 5 => MemberChange::Add(node, address(node)),
+                0..=3 if node > self.permanent => MemberChange::Remove(node),
+                0..=5 => MemberChange::Add(node, address(node)),
                 6 => MemberChange::Replace(node, address(node)),
                 _ => MemberChange::TransferLeadership(self.chance(2).then_some(node)),
             };
@@ -39,6 +42,15 @@ impl Cluster {
     async fn request(&self, change: MemberChange) -> Option<ChangeOutcome> {
         let replica = self.network.replica(self.victim())?;
         self.network.interrupt(replica.request_change(change)).await
+    }
+
+    /// Takes the disk of one permanent member, which every possible membership survives.
+    pub(super) fn lose_permanent_disk(self: &Arc<Self>, node: u64) {
+        if node <= self.permanent && (1..=self.permanent).all(|node| self.has_log(node)) {
+            self.kill(node);
+            self.replace_directory(node, Phase::New);
+            self.start(node);
+        }
     }
 
     /// Checks that accepted changes finish without a further request, and then adds all nodes.

@@ -133,8 +133,9 @@ impl Cluster {
 
     async fn inject(self: &Arc<Self>, node: u64, fault: Fault, earlier: Option<Earlier>) {
         match fault {
-            // Any node may become the only member, and no cluster survives the loss of all copies.
-            Fault::Damage | Fault::Episode if self.is_administered => {}
+            Fault::Damage | Fault::Episode if self.is_administered => {
+                self.lose_permanent_disk(node)
+            }
             Fault::Kill | Fault::PowerLoss => {
                 self.kill(node);
                 if fault == Fault::PowerLoss {

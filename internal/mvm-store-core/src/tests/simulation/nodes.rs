@@ -61,6 +61,8 @@ pub(super) struct Cluster {
     pub(super) size: u64,
     /// Whether an administrator changes the members in this run.
     pub(super) is_administered: bool,
+    /// The administrator removes no number up to this one.
+    pub(super) permanent: u64,
     pub(super) network: Network,
     pub(super) folder: PathBuf,
     pub(super) began: Instant,
@@ -83,6 +85,7 @@ impl Cluster {
             // Nodes beyond the founders are in no configuration.
             size: if is_administered { 5 } else { founders },
             is_administered,
+            permanent: if seed % 8 == 7 { 3 } else { 0 },
             network: Network::new(seed),
             folder: folder.join(seed.to_string()),
             began: Instant::now(),
@@ -95,15 +98,15 @@ impl Cluster {
             incarnations: AtomicU64::new(1),
         };
         cluster.network.configure(founders);
-        for node in founders + 1..=cluster.size {
-            cluster.replace_directory(node, Phase::Joining);
-        }
         for node in 1..=founders {
             cluster.replace_directory(node, Phase::Member);
             let first = first_path(&cluster.store(node));
             fs::copy(database::template(folder, founders), first).unwrap();
             let mut log = Log::open(Arc::new(cluster.disk(node))).unwrap();
             log.purge(first_entry()).unwrap();
+        }
+        for node in founders + 1..=cluster.size {
+            cluster.replace_directory(node, Phase::Joining);
         }
         Arc::new(cluster)
     }

@@ -1,0 +1,85 @@
+//! Nodes whose setting `members` no longer matches their cluster.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{Cluster, wait},
+    replaced::{Jobs, wait_waiting},
+    step,
+    support::{exchange, request},
+};
+
+#[test]
+fn the_founder_of_a_grown_cluster_follows_the_record_and_founds_no_second_one() {
+    let mut cluster = Cluster::new(3);
+    let members = cluster.members();
+    let members: Vec<&str> = members.split(',').collect();
+    let start = |cluster: &mut Cluster, node: usize, listed: &[usize]| {
+        let listed: Vec<&str> = listed.iter().map(|id| members[id - 1]).collect();
+        cluster.start_with(node, &[("MVM_CI_MEMBERS", &listed.join(","))]);
+    };
+    let mut jobs = Jobs::default();
+
+    step("each new node lists one other member, and node 3 lists neither node 1 nor the leader");
+    start(&mut cluster, 1, &[1]);
+    cluster.wait_ready(1);
+    jobs.submit(&cluster, 1);
+    for node in [2, 3] {
+        start(&mut cluster, node, &[node - 1, node]);
+        add(&cluster, 1, node);
+        cluster.wait_ready(node);
+    }
+
+    step("node 1 loses its store, and finds the others by node.json");
+    wait("node.json has the record", || {
+        let text = fs::read_to_string(cluster.data_dir(1).join("node.json")).unwrap();
+        let note: Value = serde_json::from_str(&text).unwrap();
+        let is_saved = note["version"] == 2 && note["record"]["listings"]["3"]["stage"] == "member";
+        is_saved.then_some(()).ok_or(text)
+    });
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.data_dir(1).join("store")).unwrap();
+    start(&mut cluster, 1, &[1]);
+    cluster.wait_ready(1);
+
+    step("it loses its whole disk");
+    cluster.kill(1);
+    cluster.wipe(1);
+    start(&mut cluster, 1, &[1]);
+    wait_waiting(&cluster, 1, "a cluster contacts this node");
+    cluster.kill(1);
+
+    step("it is removed, and returns only when it is added");
+    change(&cluster, 2, "DELETE", 1, "");
+    cluster.start(1);
+    wait_waiting(&cluster, 1, "node 1 was removed");
+    add(&cluster, 3, 1);
+    cluster.wait_ready(1);
+    jobs.submit(&cluster, 1);
+    jobs.check(&cluster);
+}
+
+fn add(cluster: &Cluster, at: usize, node: usize) {
+    let address = json!({
+        "host": "127.0.0.1",
+        "http_port": cluster.address(node).port(),
+        "raft_port": cluster.raft(node).port(),
+    });
+    change(cluster, at, "PUT", node, &address.to_string());
+}
+
+fn change(cluster: &Cluster, at: usize, method: &str, node: usize, body: &str) {
+    let (path, headers) = (
+        format!("/api/v1/members/{node}"),
+        [("content-type", "application/json")],
+    );
+    let request = request(method, &path, &headers, body.as_bytes());
+    wait("the change is done", || {
+        match exchange(cluster.address(at), &request) {
+            Ok(answer) if answer.status == 200 => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
