@@ -157,7 +157,13 @@ impl LocalRaft {
             return Proposal::Unavailable { cause };
         }
         match self.room.has_for(&command.change) {
-            Ok(()) => self.writer.propose(command, give_up_at).await,
+            Ok(()) => {
+                let statements = match self.is_schema_current.load(Ordering::Relaxed) {
+                    true => sql::current_statements(&command),
+                    false => sql::statements(std::slice::from_ref(&command)),
+                };
+                self.writer.propose(command, statements, give_up_at).await
+            }
             Err(free_bytes) => {
                 let node = self.replica.node();
                 let cause = Unavailable::NoRoom { node, free_bytes };

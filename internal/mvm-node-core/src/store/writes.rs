@@ -91,11 +91,16 @@ impl Writer {
     }
 
     /// Hands a command to the log, with others that come at the same time.
-    pub(super) async fn propose(&self, command: Command, give_up_at: Instant) -> Proposal {
+    pub(super) async fn propose(
+        &self,
+        command: Command,
+        statements: Vec<Statement>,
+        give_up_at: Instant,
+    ) -> Proposal {
         let (handing, waiting) = handing();
         let (answer, answered) = oneshot::channel();
         let write = Write {
-            statements: sql::statements(std::slice::from_ref(&command)),
+            statements,
             command,
             waiting,
             answer,

@@ -48,6 +48,25 @@ pub fn statements(commands: &[Command]) -> Vec<Statement> {
     merged(statements)
 }
 
+/// Returns statements that do the same as [`statements`], but need the current schema. A finish
+/// with a claim is then one call, which [`merged`] can join with others.
+pub fn current_statements(command: &Command) -> Vec<Statement> {
+    if let Change::All { changes } = &command.change
+        && let [Change::Finish { .. }, Change::Claim { slots: 1, .. }] = changes[..]
+    {
+        let calls = command
+            .parts()
+            .into_iter()
+            .filter_map(|part| statement(&part));
+        let parameters = calls.flat_map(|call| call.parameters).collect();
+        return vec![Statement::new(
+            &CALLS["call_finish_and_claim"].once,
+            parameters,
+        )];
+    }
+    statements(std::slice::from_ref(command))
+}
+
 /// Makes one statement of calls of the same procedure that follow each other. They do what they do one by one, in a third less
 /// time: to be able to undo a statement, SQLite copies each page that it changes, and such calls change the same pages.
 pub fn merged(statements: Vec<Statement>) -> Vec<Statement> {
@@ -81,17 +100,12 @@ fn unless_refused(statement: Statement, before: RequestId) -> Statement {
         None => sql.into_owned(),
     };
     let place = parameters.len();
-    // With `IN`, SQLite would fill a temporary table with the verdicts each time.
     let text = format!(
-        "{sql} WHERE (SELECT instr('{EFFECTIVE}', ' ' || verdict || ' ') FROM requests WHERE id = ?{place})"
+        "{sql} WHERE {}",
+        procedures::took_effect(&format!("?{place}"))
     );
     Statement::new(text, parameters)
 }
-
-/// Verdicts after which a change goes on to the next one of [`Change::All`].
-const EFFECTIVE: &str = " submitted existing claimed started renewed logged log_repeated ended cancelled retried ready \
-    due settled schedule_set tick_skipped schedule_removed pruned paused resumed appended sent parked chunk_put deployed \
-    deployed_before deleted record_set ";
 
 /// An upper bound of what the statements take in a log entry.
 ///

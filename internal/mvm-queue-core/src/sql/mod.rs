@@ -37,7 +37,7 @@ mod upgrade;
 use std::borrow::Cow;
 
 pub use self::{
-    call::{encoded_bytes, merged, statements},
+    call::{current_statements, encoded_bytes, merged, statements},
     outcome::{interpret, outcomes, returning},
     part::Part,
     read::{answer, select},

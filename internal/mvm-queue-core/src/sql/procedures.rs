@@ -61,6 +61,7 @@ pub(super) fn list() -> Vec<Procedure> {
         log::log(),
         log::log_chunks(),
         finish(),
+        claim::finish_and_claim(),
         cancel(),
         retry(),
         ready(),
@@ -80,6 +81,19 @@ pub(super) fn list() -> Vec<Procedure> {
         flow::put_chunk(),
         flow::deploy(),
     ]
+}
+
+/// Verdicts after which a change goes on to the next one of [`crate::Change::All`].
+const EFFECTIVE: &str = " submitted existing claimed started renewed logged log_repeated ended cancelled retried ready \
+    due settled schedule_set tick_skipped schedule_removed pruned paused resumed appended sent parked chunk_put deployed \
+    deployed_before deleted record_set ";
+
+/// Whether a request was applied and not refused.
+pub(super) fn took_effect(request: &str) -> String {
+    // With `IN`, SQLite would fill a temporary table with the verdicts each time.
+    format!(
+        "(SELECT instr('{EFFECTIVE}', ' ' || verdict || ' ') FROM requests WHERE id = {request})"
+    )
 }
 
 /// Leaves if the last statement changed no row.

@@ -13,7 +13,7 @@ pub const SERVING_VERSION_MIN: i64 = 4;
 
 /// The tables and indexes.
 ///
-/// `waits_for` decides about the ready queue: a job is in the partial indexes of its lane, which is the pair of its
+/// `waits_for` decides about the ready queue: a job is in the partial index of its lane, which is the pair of its
 /// kind and its label set, while it waits for a worker and for nothing else.
 pub(super) const TABLES: &[&str] = &[
     "CREATE TABLE jobs (
@@ -54,9 +54,8 @@ pub(super) const TABLES: &[&str] = &[
         result TEXT
     ) STRICT",
     "CREATE INDEX jobs_by_state ON jobs (state, seq)",
-    // The ready queue, and the same of each node that took jobs.
+    // The ready queue.
     "CREATE INDEX jobs_ready ON jobs (lane, priority DESC, seq) WHERE waits_for = 'worker'",
-    "CREATE INDEX jobs_ready_own ON jobs (lane, submitted_on, priority DESC, seq) WHERE waits_for = 'worker'",
     // Of each concurrency key: those that may go as far as all else is concerned, and those that may go.
     "CREATE INDEX jobs_of_key ON jobs (concurrency_key, lane, priority DESC, seq)
         WHERE concurrency_key IS NOT NULL AND waits_for IN ('concurrency', 'worker')",

@@ -16,8 +16,9 @@ pub const VERSION_QUERY: &str = "SELECT CAST(coalesce(
 /// The oldest version that can be upgraded: that of the first release.
 const VERSION_MIN: i64 = 3;
 
-/// Triggers and views that only earlier versions had. A procedure's trigger goes with its view.
-const RETIRED: [&str; 8] = [
+/// Objects that only earlier versions had. A procedure's trigger goes with its view.
+const RETIRED: [&str; 9] = [
+    "INDEX jobs_ready_own",
     "TRIGGER requests_forget",
     "TRIGGER jobs_counted",
     "TRIGGER jobs_lane",

@@ -2,8 +2,8 @@
 
 use super::both::Both;
 use crate::{
-    Change, DRAINED_WORKERS, Effect, JobId, JobSpec, Outcome, RECORD_SET_BYTES_MAX, Refusal,
-    node_worker_name,
+    Change, Command, DRAINED_WORKERS, Effect, FencingToken, JobId, JobSpec, Outcome,
+    RECORD_SET_BYTES_MAX, Refusal, Report, RequestId, UnixMillis, node_worker_name, sql,
 };
 
 /// Queues one job of node 2 with this kind, and then twenty of node 1.
@@ -23,16 +23,19 @@ fn backlog(kind: &str) -> Both {
     both
 }
 
-fn place_of_oldest(both: &mut Both, worker: &str) -> Option<usize> {
-    let claim = Change::Claim {
+fn claim(worker: &str, slots: u32) -> Change {
+    Change::Claim {
         node: 1,
         worker: worker.into(),
-        slots: 64,
+        slots,
         labels: [].into(),
         kinds: [].into(),
         start: false,
-    };
-    match both.apply(claim) {
+    }
+}
+
+fn place_of_oldest(both: &mut Both, worker: &str) -> Option<usize> {
+    match both.apply(claim(worker, 64)) {
         Ok(Effect::Claimed { claims }) => claims.iter().position(|claim| claim.job.0 == "oldest"),
         other => panic!("{other:?}"),
     }
@@ -80,4 +83,37 @@ fn a_full_set_of_records_can_be_changed_but_cannot_grow() {
     assert_eq!(set(&mut both, "b", Some("")), Err(Refusal::RecordsFull));
     set(&mut both, "a", None).unwrap();
     set(&mut both, "b", Some("")).unwrap();
+}
+
+#[test]
+fn finishes_with_claims_share_a_statement_and_a_refused_one_claims_nothing() {
+    let mut both = backlog("same");
+    place_of_oldest(&mut both, "remote");
+    both.submit("spare", JobSpec::new("same", 0.into()))
+        .unwrap();
+    let commands = [
+        ("a", "1"),
+        ("b", "unknown"),
+        ("a", "1"),
+        ("c", "2"),
+        ("d", "2"),
+    ]
+    .map(|(request, job)| {
+        let finish = Change::Finish {
+            job: JobId(job.into()),
+            token: FencingToken(1),
+            report: Report::Lost,
+        };
+        let changes = vec![finish, claim("remote", 1)];
+        Command {
+            request: RequestId(request.into()),
+            at: UnixMillis(1),
+            change: Change::All { changes },
+        }
+    });
+    let statements = commands.iter().flat_map(sql::current_statements);
+    assert_eq!(sql::merged(statements.collect()).len(), 1);
+    let expected = commands.each_ref().map(|command| both.queue.apply(command));
+    assert_eq!(both.database.apply(&commands), expected);
+    assert_eq!(both.claim(), 1);
 }

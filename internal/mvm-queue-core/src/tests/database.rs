@@ -69,7 +69,8 @@ impl Database {
         let mut rows = match alone {
             Some(returning) => self.try_rows(&returning)?,
             None => {
-                self.transact(&sql::statements(commands))?;
+                let statements = commands.iter().flat_map(sql::current_statements);
+                self.transact(&sql::merged(statements.collect()))?;
                 Vec::new()
             }
         };

@@ -56,6 +56,11 @@ impl Drawer {
                 key: format!("node{}", b % 3),
                 value: (c % 3 > 0).then(|| "\u{1F600}'\"\u{0}".repeat(usize::from(d % 3))),
             },
+            17 | 18 if draw[7] % 8 >= 6 => Change::All {
+                changes: [19, 8]
+                    .map(|what| self.change([what, a, b, c, d, e, 0, 0], queue))
+                    .into(),
+            },
             0..=7 => self.submit(draw, queue),
             8..=12 | 46 => Change::Claim {
                 node: u64::from(a % 3),

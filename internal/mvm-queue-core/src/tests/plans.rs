@@ -209,9 +209,8 @@ fn a_walk_is_noticed() {
 
 /// Searches which are as short as they should be only with these columns of these indexes: SQLite does not say in the
 /// plan of a trigger when it sorts what it found.
-const SEARCHES: [&str; 7] = [
+const SEARCHES: [&str; 6] = [
     "SEARCH first USING COVERING INDEX jobs_ready (lane=?)",
-    "SEARCH own USING COVERING INDEX jobs_ready_own (lane=? AND submitted_on=? AND priority=? AND seq<?)",
     "SEARCH first USING INDEX jobs_of_key (concurrency_key=? AND lane=?)",
     "SEARCH jobs USING COVERING INDEX jobs_admitted (concurrency_key=?)",
     "SEARCH jobs USING INDEX jobs_run_after (run_after_ms<?)",

@@ -1,6 +1,6 @@
 //! The procedure that chooses a job for a worker.
 
-use super::{IF_CHANGED, PICKED, Procedure, step};
+use super::{IF_CHANGED, PICKED, Procedure, step, took_effect};
 use crate::{command::DRAINED_WORKERS, limits::OWN_JOB_HEAD_START};
 
 /// Whether the worker has the name of [`crate::node_worker_name`].
@@ -18,7 +18,7 @@ pub(super) fn claim() -> Procedure {
         "(SELECT coalesce(iif({IS_NODE}, (SELECT own.seq FROM jobs AS own
                 WHERE own.lane = lane.id AND own.submitted_on = NEW.node
                     AND own.waits_for = 'worker' AND own.priority = first.priority
-                    AND own.seq <= first.seq + {OWN_JOB_HEAD_START}
+                    AND own.seq BETWEEN first.seq AND first.seq + {OWN_JOB_HEAD_START}
                 ORDER BY own.seq LIMIT 1), NULL), first.seq)
             FROM jobs AS first WHERE first.lane = lane.id AND first.waits_for = 'worker'
             ORDER BY first.priority DESC, first.seq LIMIT 1)"
@@ -51,6 +51,39 @@ pub(super) fn claim() -> Procedure {
                     json_array(picked, (SELECT token FROM jobs WHERE seq = picked)))
                 WHERE id = NEW.request;",
             step = step("claimed", &picked, "picked IS NOT NULL"),
+        ),
+    }
+}
+
+/// Calls both procedures, as [`crate::Change::All`] does. It takes their parameters in a row.
+pub(super) fn finish_and_claim() -> Procedure {
+    Procedure {
+        name: "call_finish_and_claim",
+        arguments: &[
+            "job",
+            "token",
+            "outcome",
+            "permanent",
+            "error",
+            "result",
+            "cause",
+            "renewals",
+            "claim_request",
+            "claim_digest",
+            "claim_at",
+            "node",
+            "worker",
+            "labels",
+            "kinds",
+            "start",
+        ],
+        body: format!(
+            "INSERT INTO call_finish VALUES (NEW.request, NEW.digest, NEW.at, NEW.job, NEW.token,
+                NEW.outcome, NEW.permanent, NEW.error, NEW.result, NEW.cause, NEW.renewals);
+            SELECT RAISE(IGNORE) WHERE NOT {finished};
+            INSERT INTO call_claim_4 VALUES (NEW.claim_request, NEW.claim_digest, NEW.claim_at, 0,
+                NEW.node, NEW.worker, NEW.labels, NEW.kinds, NEW.start);",
+            finished = took_effect("NEW.request"),
         ),
     }
 }
