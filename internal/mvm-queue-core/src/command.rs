@@ -184,8 +184,8 @@ pub enum Change {
         /// The job's id.
         job: JobId,
     },
-    /// Ends an attempt, by the leader. If it had started, its log gets a last line that says that
-    /// output may be missing.
+    /// Ends an attempt, by the leader. If it had started or has output, its log gets a last line
+    /// that says that output may be missing.
     Expire {
         /// The job's id.
         job: JobId,

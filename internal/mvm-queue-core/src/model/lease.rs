@@ -226,7 +226,7 @@ impl Queue {
             Expiry::Cancel if !job.cancel_requested => return Err(Refusal::NotDue { state }),
             Expiry::Lease { .. } | Expiry::Timeout | Expiry::Cancel => {}
         }
-        if state == JobState::InProgress && job.spec.kind != FLOW_KIND {
+        if job.spec.kind != FLOW_KIND {
             self.log_expiry(seq, token, at);
         }
         let error = Some(cause.error().to_owned());
@@ -238,6 +238,9 @@ impl Queue {
         let Some(attempt) = entry.attempts.get_mut(&token) else {
             return;
         };
+        if attempt.started_at_ms.is_none() && attempt.log_next == 0 {
+            return;
+        }
         let chunks = entry.logs.entry(token).or_default();
         chunks.push(LogChunk {
             number: chunks.last().map_or(0, |last| last.number + 1),

@@ -75,14 +75,15 @@ pub(super) fn log_chunks() -> Procedure {
     }
 }
 
-/// Ends the log of a started attempt with [`EXPIRY_NOTICE`]. Workflows keep output in the journal.
+/// Adds [`EXPIRY_NOTICE`] to the log of an attempt that has started or has output. Workflows keep
+/// their output in the journal.
 ///
 /// The notice follows the last stored chunk, since readers accept no gap after dropped ones.
 pub(super) fn expiry_notice() -> String {
     let attempt = format!("job_seq = {JOB} AND token = NEW.token");
     format!(
         "UPDATE attempts SET log_next = log_next + 1, log_bytes = log_bytes + {length}
-            WHERE {attempt} AND started_at_ms IS NOT NULL
+            WHERE {attempt} AND (started_at_ms IS NOT NULL OR log_next > 0)
                 AND (SELECT kind FROM jobs WHERE id = NEW.job) <> '{FLOW_KIND}';
         {IF_CHANGED}
         INSERT INTO logs (job_seq, token, number, stream, at_ms, bytes)
