@@ -31,6 +31,11 @@ impl Invitations {
         left > 0 || deferred >= DEFERRAL_MAX
     }
 
+    pub(super) fn is_invited(&self, worker: &str) -> bool {
+        let invitation = self.0.lock().get(worker).copied();
+        invitation.is_some_and(|(_, at)| at.elapsed() < VALID_FOR)
+    }
+
     pub(super) fn remove(&self, worker: &str) {
         self.0.lock().remove(worker);
     }
@@ -51,7 +56,9 @@ mod tests {
         invitations.remove("a");
         assert!(!invite("c", 1));
         assert!(invitations.invite("c", 2, 1, DEFERRAL_MAX));
+        assert!(invitations.is_invited("b"));
         tokio::time::advance(VALID_FOR).await;
+        assert!(!invitations.is_invited("b"));
         assert_eq!(["c", "d"].map(|name| invite(name, 1)), [true, false]);
     }
 }

@@ -95,7 +95,8 @@ pub(super) async fn contact<S: Store>(
         let invited = until_invited(&app, &worker, free, &query, count);
         ready = match timeout_at(wait_until, invited).await {
             Ok(invited) => invited.map(|()| true)?,
-            Err(_) => false,
+            // A slow read may have left no time to confirm an invitation.
+            Err(_) => app.invitations.is_invited(&worker),
         };
     }
     let lease_ms = millis(app.host.lease);
