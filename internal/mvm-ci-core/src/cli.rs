@@ -216,7 +216,7 @@ pub struct NewTokenArgs {
     /// Permissions: read, submit (and read), worker (and read) or admin (everything)
     #[arg(long, required = true, value_name = "SCOPE,...", value_delimiter = ',')]
     pub scope: Vec<Scope>,
-    /// Lifetime, such as 90d, 12h or 30m [default: until it is revoked]
+    /// Lifetime, such as 90d, 12h or 30m [default: until it is taken out of the file]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     pub expires: Option<Duration>,
     /// Appends the token's hash to this token file, which nodes reload; if omitted, the entry is
