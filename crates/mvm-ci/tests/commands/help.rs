@@ -140,17 +140,24 @@ fn help_tells_every_flag() {
     check(
         &["cluster", "-h"],
         expect![[r#"
-            Shows the state of a cluster, drains nodes, and backs up the queue
+            Shows the state of a cluster, changes its members, and backs up the queue
 
             Usage: mvm-ci cluster [OPTIONS] <COMMAND>
 
             Commands:
-              status  Shows each node's readiness and replication lag, the leader, and the workers
-              drain   Stops a node from taking jobs; its running jobs finish
-              resume  Lets a node take jobs again
-              backup  Backs up the queue
-              ticket  Prints the ticket with which clients and workers reach the nodes peer to peer
-              help    Print this message or the help of the given subcommand(s)
+              status               Shows each node's readiness and replication lag, the leader, and the workers
+              drain                Stops a node from taking jobs; its running jobs finish
+              resume               Lets a node take jobs again
+              drain-worker         Stops giving jobs to a remote worker, even after restarts; its running jobs
+                                   finish
+              resume-worker        Gives jobs to a drained worker again
+              add                  Adds a node, and waits until it votes
+              remove               Removes a node, whether it runs or not
+              replace              Gives the ID of a stopped node to a new host, and waits until it votes
+              transfer-leadership  Makes another node the leader
+              backup               Backs up the queue
+              ticket               Prints the ticket with which clients and workers reach the nodes peer to peer
+              help                 Print this message or the help of the given subcommand(s)
 
             Options:
               -h, --help  Print help
