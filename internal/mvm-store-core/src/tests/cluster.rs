@@ -205,7 +205,8 @@ async fn a_copy_goes_on_where_it_broke_off_also_from_another_leader() {
     const LACKS: u64 = 110_000_000;
     let cluster = Cluster::formed(3).await;
     let away = cluster.leave_behind(LACKS as usize).await;
-    sleep(Duration::from_secs(10)).await;
+    // The leader keeps the node's entries for the first 10 s of its silence.
+    sleep(Duration::from_secs(20)).await;
     for replica in cluster.network.replicas() {
         assert!(replica.raft().metrics().borrow().purged.is_some());
     }

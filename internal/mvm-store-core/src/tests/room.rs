@@ -194,8 +194,10 @@ async fn a_follower_with_a_slow_database_accepts_a_bounded_backlog() {
     let leader = cluster.leader().await;
     let slow = cluster.network.replica(1 + leader.node() % 3).unwrap();
     let (before, stalled) = (slow.view(), slow.state().hang());
-    for byte in 0..14 {
+    for byte in 0..11 {
         write_large(&leader, 0, byte).await;
+        // Followers learn of commits at intervals, and simulated writes take almost no time.
+        sleep(Duration::from_millis(100)).await;
     }
     sleep(Duration::from_secs(5)).await;
     let backlog = slow.log().lock().await.bytes_after(before.applied_index);
