@@ -196,9 +196,13 @@ impl Segment {
     fn last_trace_after(&self, offset: u64) -> Option<LogId> {
         let mut rest = vec![0; usize::try_from(self.bytes.checked_sub(offset)?).ok()?];
         self.file.read_at(&mut rest, offset).ok()?;
+        // No record begins in the zeros at the end, which are most of a new segment.
+        const BLANK: &[u8] = &[0; 4096];
+        let blocks = rest.rchunks(BLANK.len());
+        let unused = blocks.take_while(|block| *block == BLANK).count() * BLANK.len();
         let mut rest = Bytes::from(rest);
         let mut last = None;
-        while rest.len() > RECORD_HEAD {
+        while rest.len() > RECORD_HEAD.max(unused) {
             let mut head = &rest[..RECORD_HEAD];
             let (length, sum) = (head.get_u32_le() as usize, head.get_u32_le());
             let end = RECORD_HEAD + length;
