@@ -39,7 +39,8 @@ async fn a_single_node_grows_and_then_leaves() {
     let mut cluster = Cluster::new(LEASE);
     let members = [1, 2, 3].map(|node| cluster.new_host(NodeId(node)));
     cluster.members = members[0].clone();
-    cluster.start(NodeId(1));
+    // With the default times, a busy host is unlikely to cause an election.
+    cluster.start_with(NodeId(1), &[], &[]);
     cluster.ready(NodeId(1)).await;
     check(&cluster, 1, "cluster remove 1", 5, "(409)");
     let add = |index: usize| format!("cluster add {}", members[index]);
@@ -48,7 +49,7 @@ async fn a_single_node_grows_and_then_leaves() {
     check(&cluster, 1, "job submit --kind kept", 0, "");
     for (index, node) in [(1, 2), (2, 3)] {
         cluster.members = members[..=index].join(",");
-        cluster.start(NodeId(node));
+        cluster.start_with(NodeId(node), &[], &[]);
         check(&cluster, 1, &add(index), 0, "is a voter");
     }
     check(&cluster, 2, &add(2), 0, "node 3 is a voter");
@@ -57,7 +58,7 @@ async fn a_single_node_grows_and_then_leaves() {
     for _ in 0..2 {
         check(&cluster, 2, "cluster transfer-leadership 1", 0, "1 leads");
     }
-    check(&cluster, 1, "cluster status", 0, "node 1 leads");
+    assert_eq!(cluster.leader().await, NodeId(1));
     check(&cluster, 1, "cluster remove 1", 0, "node 1 is removed");
     check(&cluster, 2, "cluster remove 1 --json", 0, "\"removed\"");
     check(&cluster, 2, "cluster remove 9", 5, "(409)");
