@@ -84,6 +84,7 @@ impl AttemptRunner {
     fn takes_next_job(&self) -> bool {
         !self.control.is_draining()
             && self.control.busy() <= self.control.slots()
+            && !self.control.needs_trial()
             && self.control.host_error().is_none()
             && !self.lost.load(Ordering::Relaxed)
     }

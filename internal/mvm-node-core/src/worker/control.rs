@@ -72,8 +72,12 @@ impl Control {
         self.wants_trial.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn take_trial_request(&self) -> bool {
-        self.slots() > 0 && self.wants_trial.swap(false, Ordering::Relaxed)
+    pub(super) fn needs_trial(&self) -> bool {
+        self.slots() > 0 && self.wants_trial.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn pass_trial(&self) {
+        self.wants_trial.store(false, Ordering::Relaxed);
     }
 
     /// Waits until [`Control::stop`] has ended the grace period.

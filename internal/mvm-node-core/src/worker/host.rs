@@ -41,6 +41,7 @@ impl Host {
     pub(super) async fn try_machines(self, control: Arc<Control>) {
         // A reload may correct the settings meanwhile.
         self.machines.follow(|_| self.fit(&control)).await;
+        control.pass_trial();
         if self.machines.get().is_some() {
             tracing::info!("this node runs jobs in machines");
         }

@@ -194,7 +194,7 @@ impl Worker {
             if recovering.is_empty() && runner.lost.swap(false, Ordering::Relaxed) {
                 recovering.spawn(self.host.clone().recovered(Arc::clone(&self.control)));
             }
-            if recovering.is_empty() && self.control.take_trial_request() {
+            if recovering.is_empty() && self.control.needs_trial() {
                 recovering.spawn(self.host.clone().try_machines(Arc::clone(&self.control)));
             }
             let looks = order == Order::Work && free > 0 && recovering.is_empty();

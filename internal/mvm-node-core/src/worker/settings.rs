@@ -99,11 +99,8 @@ mod tests {
                 has_size,
                 "{machines}"
             );
-            assert_eq!(
-                worker.control.take_trial_request(),
-                needs_trial,
-                "{machines}"
-            );
+            assert_eq!(worker.control.needs_trial(), needs_trial, "{machines}");
+            worker.control.pass_trial();
         }
     }
 }
