@@ -141,7 +141,7 @@ async fn check_replica(cluster: &Cluster, node: NodeId, jobs: &[(String, String)
     let read = async |path: String| -> Value { cluster.get(node, &path).await.unwrap().1 };
     for (id, expected) in jobs {
         let job = &read(format!("/api/v1/jobs/{id}?consistency=local")).await["job"];
-        assert!(job["state"] == "completed" && job["token"] == 1, "{job}");
+        assert!(job["state"] == "completed" && job["attempts"] == 1, "{job}");
         let log = read(format!("/api/v1/jobs/{id}/log?attempt=1&consistency=local")).await;
         let chunks = log["chunks"].as_array().unwrap().iter();
         let text: String = chunks
