@@ -8,7 +8,7 @@ use crate::{
     cluster::{Cluster, wait},
     replaced::{Jobs, wait_waiting},
     step,
-    support::{exchange, request},
+    support::post_json,
 };
 
 #[test]
@@ -52,7 +52,7 @@ fn the_founder_of_a_grown_cluster_follows_the_record_and_founds_no_second_one() 
     cluster.kill(1);
 
     step("it is removed, and returns only when it is added");
-    change(&cluster, 2, "DELETE", 1, "");
+    change(&cluster, 2, &json!({"action": "remove", "node": 1}));
     cluster.start(1);
     wait_waiting(&cluster, 1, "node 1 was removed");
     add(&cluster, 3, 1);
@@ -62,22 +62,18 @@ fn the_founder_of_a_grown_cluster_follows_the_record_and_founds_no_second_one() 
 }
 
 fn add(cluster: &Cluster, at: usize, node: usize) {
-    let address = json!({
-        "host": "127.0.0.1",
-        "http_port": cluster.address(node).port(),
-        "raft_port": cluster.raft(node).port(),
-    });
-    change(cluster, at, "PUT", node, &address.to_string());
+    let (http, raft) = (cluster.address(node), cluster.raft(node).port());
+    let address = format!("{http}:{raft}:9001");
+    change(
+        cluster,
+        at,
+        &json!({"action": "add", "node": node, "address": address}),
+    );
 }
 
-fn change(cluster: &Cluster, at: usize, method: &str, node: usize, body: &str) {
-    let (path, headers) = (
-        format!("/api/v1/members/{node}"),
-        [("content-type", "application/json")],
-    );
-    let request = request(method, &path, &headers, body.as_bytes());
+fn change(cluster: &Cluster, at: usize, request: &Value) {
     wait("the change is done", || {
-        match exchange(cluster.address(at), &request) {
+        match post_json(cluster.address(at), "/api/v1/members", request) {
             Ok(answer) if answer.status == 200 => Ok(()),
             other => Err(format!("{other:?}")),
         }
