@@ -45,6 +45,9 @@ use crate::{
 /// The time that a worker's contact waits for a job. Every request is answered within 3 s.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Without a write, a contact that waits for other workers' claims checks again after this time.
+const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The time after which a request with many chunks is answered with those that are stored.
 const CHUNKS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -133,6 +136,8 @@ async fn until_invited<S: Store>(
                 app.invitations.remove(worker);
             }
             let began = tokio::time::Instant::now();
+            let write = async { app.store.applied(app.store.applied(0).await).await };
+            let _ = timeout_at(began + DEFERRED_POLL_INTERVAL, write).await;
             sleep(POLL_INTERVAL).await;
             deferred += began.elapsed();
         }
