@@ -51,6 +51,9 @@ fn check(
             let items = value.as_array().map(Vec::as_slice).unwrap_or_default();
             return items.iter().try_for_each(|item| validate(root, told, item));
         }
+        "minItems" => value
+            .as_array()
+            .is_none_or(|items| items.len() as u64 >= told.as_u64().expect("a number")),
         "maxItems" => value
             .as_array()
             .is_none_or(|items| items.len() as u64 <= told.as_u64().expect("a number")),
