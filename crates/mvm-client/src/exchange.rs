@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use reqwest::{
     Method, Response, StatusCode,
-    header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER},
+    header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER},
 };
 
 use crate::{
     error::{Cause, Problem},
-    leader::Roles,
     options::Token,
     server::ServerUrl,
     transport::Transport,
@@ -103,6 +102,23 @@ pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) roles: Roles,
     pub(crate) body: Vec<u8>,
+}
+
+/// The node numbers in a response's headers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Roles {
+    pub(crate) responder: Option<u64>,
+    pub(crate) leader: Option<u64>,
+}
+
+impl Roles {
+    fn of(headers: &HeaderMap) -> Self {
+        let number = |name: &str| headers.get(name)?.to_str().ok()?.parse().ok();
+        Self {
+            responder: number("x-mvm-node"),
+            leader: number("x-mvm-leader"),
+        }
+    }
 }
 
 /// Sends a request and reads the whole answer, for at most `allowed`.

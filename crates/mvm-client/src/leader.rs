@@ -8,34 +8,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use reqwest::header::HeaderMap;
 use tokio::task::JoinSet;
 
 use crate::{
-    exchange::{Call, Tried, exchange},
+    exchange::{Call, Roles, Tried, exchange},
     options::Options,
     transport::Transport,
 };
 
 /// The shortest time between two searches.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The node numbers in a response's headers.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Roles {
-    responder: Option<u64>,
-    leader: Option<u64>,
-}
-
-impl Roles {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let number = |name: &str| headers.get(name)?.to_str().ok()?.parse().ok();
-        Self {
-            responder: number("x-mvm-node"),
-            leader: number("x-mvm-leader"),
-        }
-    }
-}
 
 /// Tracks which of a client's servers is the leader.
 #[derive(Debug, Default)]

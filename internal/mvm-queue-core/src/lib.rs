@@ -94,7 +94,7 @@ pub use self::{
     bytes::{Hex, as_base64, list_as_base64},
     command::{
         Change, Command, DRAINED_WORKERS, Expiry, OutputChunk, Report, Stream, Tick, Versioned,
-        WIRE_VERSION, node_worker_name,
+        WIRE_VERSION, node_worker_name, validate_log_chunks,
     },
     cron::{Missed, Schedule, slip as cron_slip, validate_schedule},
     effect::{Effect, Outcome},
@@ -115,8 +115,8 @@ pub use self::{
         LOG_BYTES_MAX, LOG_CHUNKS_MAX, MESSAGE_BYTES_MAX, MODULE_BYTES_MAX, MODULE_CHUNKS_MAX,
         MODULES_MAX, OWN_JOB_HEAD_START, PAUSE_MS_MAX, PAYLOAD_BYTES_MAX, RECORD_SET_BYTES_MAX,
         REQUESTS_KEPT, RESULT_BYTES_MAX, SCHEDULES_MAX, SLOTS_MAX, STEPS_MAX, WORD_BYTES_MAX,
-        validate_append, validate_chunk, validate_log_chunks, validate_message, validate_module,
-        validate_module_chunk, validate_offer, validate_reason, validate_record,
+        validate_append, validate_chunk, validate_message, validate_module, validate_module_chunk,
+        validate_offer, validate_reason, validate_record,
     },
     model::Queue,
     query::{

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{command::OutputChunk, id::JobId, job::JobSpec};
+use crate::{id::JobId, job::JobSpec};
 
 /// A job's payload, as JSON text.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
@@ -326,18 +326,6 @@ pub fn validate_chunk(bytes: &[u8]) -> Result<(), Invalid> {
     at_most("the log chunk in bytes", bytes.len(), CHUNK_BYTES_MAX)
 }
 
-/// Validates the log chunks of one command.
-pub fn validate_log_chunks(chunks: &[OutputChunk]) -> Result<(), Invalid> {
-    range(
-        "the number of log chunks",
-        chunks.len() as u64,
-        1,
-        LOG_CHUNKS_MAX as u64,
-    )?;
-    let bytes = chunks.iter().map(|chunk| chunk.bytes.len()).sum();
-    at_most("the output in bytes", bytes, CHUNK_BYTES_MAX)
-}
-
 /// Validates a record.
 pub fn validate_record(set: &str, key: &str, value: Option<&str>) -> Result<(), Invalid> {
     key_within("the record's set", set, RECORD_KEY_BYTES_MAX)?;
@@ -415,7 +403,12 @@ pub(crate) const fn at_most(
     Ok(())
 }
 
-const fn range(what: &'static str, found: u64, lowest: u64, highest: u64) -> Result<(), Invalid> {
+pub(crate) const fn range(
+    what: &'static str,
+    found: u64,
+    lowest: u64,
+    highest: u64,
+) -> Result<(), Invalid> {
     if found < lowest || found > highest {
         return Err(Invalid::OutOfRange {
             what,
