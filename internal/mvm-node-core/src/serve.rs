@@ -249,7 +249,7 @@ async fn run(
     }
     let (tokens, flow_tls) = (access.tokens.clone(), access.server.clone());
     let client_tls = access.client.clone();
-    keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens)));
+    keeper.spawn(Arc::clone(&announcer).run(Arc::clone(&tokens), Arc::clone(&store)));
     keeper.spawn(forge::run(
         Arc::clone(&store),
         config.node_id,

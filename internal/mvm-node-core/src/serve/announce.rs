@@ -11,7 +11,11 @@ use futures_util::future::join_all;
 use mvm_api_core::local::{self, Announcement};
 use tokio::{io::AsyncWriteExt as _, net::UnixListener};
 
-use crate::{auth::Tokens, config::Config};
+use crate::{
+    auth::Tokens,
+    config::{Config, Member},
+    store::ClusterStore,
+};
 
 /// After a failed `accept`, which means that the process has no file descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -19,7 +23,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The sockets of a node. It has them also without a local token, which a reload may add.
 pub(super) struct Announcer {
     sockets: Vec<io::Result<UnixListener>>,
-    json: Vec<u8>,
 }
 
 impl Announcer {
@@ -30,17 +33,16 @@ impl Announcer {
         let sockets = ports.flat_map(addresses).map(local::socket);
         Self {
             sockets: sockets.map(UnixListener::bind).collect(),
-            json: serde_json::to_vec(&announcement(config)).unwrap_or_default(),
         }
     }
 
     /// Responds until it is dropped. The node must have its TCP ports, or commands would send the
     /// token to the server that has them.
-    pub(super) async fn run(self: Arc<Self>, tokens: Arc<Tokens>) {
+    pub(super) async fn run(self: Arc<Self>, tokens: Arc<Tokens>, store: Arc<ClusterStore>) {
         let mut responding = Vec::new();
         for socket in &self.sockets {
             match socket {
-                Ok(socket) => responding.push(self.respond(socket, &tokens)),
+                Ok(socket) => responding.push(Self::respond(socket, &tokens, &store)),
                 Err(error) if tokens.are_local() => tracing::warn!(
                     %error,
                     "could not open the socket by which commands find the local token; they need --token-file"
@@ -51,12 +53,15 @@ impl Announcer {
         join_all(responding).await;
     }
 
-    async fn respond(&self, socket: &UnixListener, tokens: &Tokens) {
+    async fn respond(socket: &UnixListener, tokens: &Tokens, store: &ClusterStore) {
         loop {
             match socket.accept().await {
                 // It fits into the socket's buffer, so no client can delay the next one.
                 Ok((mut client, _)) if tokens.are_local() => {
-                    drop(client.write_all(&self.json).await)
+                    let (mut members, others) = (store.members(), store.others());
+                    members.retain(|member| others.contains(&member.id));
+                    let json = serde_json::to_vec(&announcement(&store.config.get(), &members));
+                    drop(client.write_all(&json.unwrap_or_default()).await);
                 }
                 Ok(_) => {}
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
@@ -65,15 +70,15 @@ impl Announcer {
     }
 }
 
-fn announcement(config: &Config) -> Announcement {
+fn announcement(config: &Config, others: &[Member]) -> Announcement {
     let scheme = match config.access.tls {
         Some(_) => "https",
         None => "http",
     };
     // A member on this host has its own socket. If the nodes listen on loopback, the port of a
     // member on another host is not that member's.
-    let members = config.members.iter().filter(|member| {
-        member.id != config.node_id && !member.is_loopback() && !config.listen.ip().is_loopback()
+    let members = others.iter().filter(|member| {
+        !member.host.is_empty() && !member.is_loopback() && !config.listen.ip().is_loopback()
     });
     let members = members.map(|member| format!("{scheme}://{}", member.http()));
     let data_dir = std::path::absolute(&config.data_dir);
