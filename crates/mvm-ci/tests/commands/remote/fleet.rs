@@ -40,10 +40,11 @@ fn every_acknowledged_job_ends_with_its_exact_log() {
     let checked = jobs.iter().enumerate();
     let attempts = Vec::from_iter(checked.flat_map(|(number, job)| fleet.check(number, job)));
     let workers = BTreeSet::from_iter(attempts.iter().map(|attempt| &attempt.worker)).len();
-    let lost = attempts.len() - jobs.len();
+    let starts = attempts.iter().filter_map(|attempt| attempt.started_at_ms);
+    let lost = starts.count() - jobs.len();
     println!(
         "{} jobs on {workers} workers in {elapsed:.0?}; {rounds} nodes and {} workers killed; \
-         {lost} attempts lost",
+         {lost} running attempts lost",
         jobs.len(),
         rounds * ROUND_VICTIMS
     );
@@ -188,6 +189,10 @@ impl Fleet {
         for attempt in earlier {
             assert_eq!(attempt.outcome, Some(AttemptOutcome::Lost), "{job}");
             let [stdout, stderr] = self.log(number % NODES, job, attempt);
+            if attempt.started_at_ms.is_none() {
+                assert_eq!([stdout, stderr], ["", ""], "{job}, {attempt:?}");
+                continue;
+            }
             let (stderr, remark) = stderr.split_once("\n[").unwrap_or((&stderr, ""));
             assert!(
                 expected[0].starts_with(&stdout)
