@@ -8,7 +8,8 @@ use axum::{
 };
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
 
 use super::problem::Problem;
 
@@ -114,7 +115,7 @@ fn too_large(bytes_max: usize) -> Problem {
 }
 
 /// Reads a JSON body that must be of type `T`.
-pub(super) async fn json<T: DeserializeOwned>(
+pub(super) async fn json<T: DeserializeOwned + Serialize>(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<T, Problem> {
@@ -122,7 +123,7 @@ pub(super) async fn json<T: DeserializeOwned>(
 }
 
 /// Reads a JSON body that has a limit of its own.
-pub(super) async fn json_up_to<T: DeserializeOwned>(
+pub(super) async fn json_up_to<T: DeserializeOwned + Serialize>(
     headers: &HeaderMap,
     body: Body,
     bytes_max: usize,
@@ -131,7 +132,36 @@ pub(super) async fn json_up_to<T: DeserializeOwned>(
         return Err(Problem::media_type("this route accepts application/json")
             .hint("with curl: -H 'content-type: application/json'"));
     }
-    parse_json(&read(headers, body, bytes_max).await?)
+    parse_request(&read(headers, body, bytes_max).await?)
+}
+
+/// Reads a client's JSON. Serde also takes an array for a struct, which would make the order of
+/// our fields a part of the interface, so this refuses it.
+pub(super) fn parse_request<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Result<T, Problem> {
+    let request = parse_json(bytes)?;
+    if bytes.contains(&b'[')
+        && let Ok(understood) = serde_json::to_value(&request)
+        && has_array_for_object(&parse_json(bytes)?, &understood)
+    {
+        return Err(Problem::bad_request(
+            "the body's JSON has an array where an object is expected",
+        ));
+    }
+    Ok(request)
+}
+
+fn has_array_for_object(sent: &Value, understood: &Value) -> bool {
+    match (sent, understood) {
+        (Value::Array(_), Value::Object(_)) => true,
+        (Value::Array(sent), Value::Array(understood)) => sent
+            .iter()
+            .zip(understood)
+            .any(|(sent, understood)| has_array_for_object(sent, understood)),
+        (Value::Object(sent), _) => sent
+            .iter()
+            .any(|(key, sent)| has_array_for_object(sent, &understood[key])),
+        _ => false,
+    }
 }
 
 /// Reads JSON, and says where it is wrong.
@@ -149,8 +179,29 @@ pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem
 #[cfg(test)]
 mod tests {
     use axum::http::HeaderValue;
+    use mvm_api_core::{FinishAndClaim, Held, NewChunks};
 
     use super::*;
+
+    #[test]
+    fn an_array_is_no_object_at_any_depth() {
+        for (report, offer, is_taken) in [
+            (
+                r#"{"report":"succeeded","result":[{},[]]}"#,
+                r#"{"worker":"w","labels":["b","a"]}"#,
+                true,
+            ),
+            (r#"{"report":"lost"}"#, r#"["w"]"#, false),
+            (r#"["lost"]"#, r#"{"worker":"w"}"#, false),
+        ] {
+            let body = format!(r#"{{"token":1,"report":{report},"offer":{offer}}}"#);
+            let parsed = parse_request::<FinishAndClaim>(body.as_bytes());
+            assert_eq!(parsed.is_ok(), is_taken, "{body}");
+        }
+        assert!(parse_request::<Held>(b"[1]").is_err());
+        let chunks = br#"{"token":1,"first":0,"chunks":[["stdout","aGkK"]]}"#;
+        assert!(parse_request::<NewChunks>(chunks).is_err());
+    }
 
     #[test]
     fn compressed_bodies_are_refused_as_such() {

@@ -41,7 +41,7 @@ pub(super) async fn new_job<S: Store>(
     let encoding = body::encoding(&headers)?;
     let bytes = body::read(&headers, body, BODY_BYTES_MAX).await?;
     let new = match encoding {
-        Encoding::Json => body::parse_json::<NewJob>(&bytes)?,
+        Encoding::Json => body::parse_request::<NewJob>(&bytes)?,
         Encoding::Form => {
             let [url, kind, module, workflow] =
                 form::fields(&bytes, ["url", "kind", "module", "workflow"])?;
