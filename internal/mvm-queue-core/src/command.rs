@@ -14,10 +14,7 @@ use crate::{
     effect::{Effect, Outcome},
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{AttemptOutcome, JobSpec},
-    limits::{
-        CHUNK_BYTES_MAX, ERROR_BYTES_MAX, Invalid, LOG_CHUNKS_MAX, RESULT_BYTES_MAX, at_most,
-        nesting, range, text,
-    },
+    limits::{ERROR_BYTES_MAX, Invalid, RESULT_BYTES_MAX, at_most, nesting, text},
 };
 
 /// The version of the format that nodes speak among themselves. 1 knew submit, claim and move, 2
@@ -367,18 +364,6 @@ pub struct OutputChunk {
     /// The output.
     #[serde(with = "as_base64")]
     pub bytes: Vec<u8>,
-}
-
-/// Validates the log chunks of one command.
-pub fn validate_log_chunks(chunks: &[OutputChunk]) -> Result<(), Invalid> {
-    range(
-        "the number of log chunks",
-        chunks.len() as u64,
-        1,
-        LOG_CHUNKS_MAX as u64,
-    )?;
-    let bytes = chunks.iter().map(|chunk| chunk.bytes.len()).sum();
-    at_most("the output in bytes", bytes, CHUNK_BYTES_MAX)
 }
 
 /// One tick of a schedule.

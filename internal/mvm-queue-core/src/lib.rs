@@ -94,7 +94,7 @@ pub use self::{
     bytes::{Hex, as_base64, list_as_base64},
     command::{
         Change, Command, DRAINED_WORKERS, Expiry, OutputChunk, Report, Stream, Tick, Versioned,
-        WIRE_VERSION, node_worker_name, validate_log_chunks,
+        WIRE_VERSION, node_worker_name,
     },
     cron::{Missed, Schedule, slip as cron_slip, validate_schedule},
     effect::{Effect, Outcome},

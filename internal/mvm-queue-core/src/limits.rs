@@ -403,12 +403,7 @@ pub(crate) const fn at_most(
     Ok(())
 }
 
-pub(crate) const fn range(
-    what: &'static str,
-    found: u64,
-    lowest: u64,
-    highest: u64,
-) -> Result<(), Invalid> {
+const fn range(what: &'static str, found: u64, lowest: u64, highest: u64) -> Result<(), Invalid> {
     if found < lowest || found > highest {
         return Err(Invalid::OutOfRange {
             what,
