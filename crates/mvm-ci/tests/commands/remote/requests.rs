@@ -12,9 +12,11 @@ use super::{
     team::Team,
 };
 
-/// Serves `router`. Returns its URL, and the last segment of each request's path with its
-/// idempotency key, which a retry shares.
-fn observe(router: Router) -> (String, Receiver<(String, Option<Vec<u8>>)>) {
+/// The last segment of a request's path, and its idempotency key, which a retry shares.
+type Seen = (String, Option<Vec<u8>>);
+
+/// Serves `router`. Returns its URL, and the requests that it gets.
+fn observe(router: Router) -> (String, Receiver<Seen>) {
     let (sender, paths) = channel();
     let note = move |request: Request| {
         let name = request.uri().path().rsplit('/').next().unwrap().to_owned();
