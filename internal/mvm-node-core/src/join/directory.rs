@@ -445,7 +445,7 @@ mod tests {
         assert!(matches!(
             directory_error(&[(
                 FILE,
-                r#"{"version":2,"node":1,"phase":"member","cluster":null}"#
+                r#"{"version":3,"node":1,"phase":"member","cluster":null}"#
             )]),
             DirectoryError::Unreadable { .. }
         ));

@@ -324,7 +324,7 @@ fn a_directory_that_returns_rejoins_its_own_cluster_and_no_other() {
     let note = cluster.data_dir(node).join("node.json");
     let joining = fs::read_to_string(&note)
         .unwrap()
-        .replace("member", "joining");
+        .replace(r#""phase":"member""#, r#""phase":"joining""#);
     fs::write(note, joining).unwrap();
     others().for_each(|other| cluster.kill(other));
     cluster.start(node);
