@@ -26,7 +26,15 @@ pub(super) async fn follow(
         }
         pending::<()>().await;
     });
-    tokio::join!(store.follow_members(), accepting, saving);
+    // A node that has lost its record refuses the members that were added, before it sees any of
+    // their messages. It still must not found a second cluster.
+    let noticing = async {
+        if let Some(tls) = &tls {
+            tls.wait_for_unlisted_host().await;
+            store.note_contact();
+        }
+    };
+    tokio::join!(store.follow_members(), accepting, saving, noticing);
 }
 
 /// Saves the committed record, and returns whether that succeeded.

@@ -75,7 +75,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ClusterStore {
     node: u64,
     pub(crate) members: members::KnownMembers,
-    /// When a message last arrived for a replica that this node did not have.
+    /// When another node last tried in vain to reach this node's replica.
     contacted: Mutex<Option<Instant>>,
     pub(crate) peers: Arc<Peers>,
     forwarder: Forwarder,
@@ -428,7 +428,7 @@ impl Store for ClusterStore {
     async fn answer(&self, message: Bytes) -> Result<Bytes, String> {
         let replica = self.replica.lock().clone();
         let Some(replica) = replica else {
-            *self.contacted.lock() = Some(Instant::now());
+            self.note_contact();
             return Err("this node has not joined yet".into());
         };
         let answered = replica.answer(message).await;

@@ -5,7 +5,9 @@
 use std::{path::Path, sync::Arc};
 
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 use tokio_rustls::rustls::{
+    CertificateError::{NotValidForName, NotValidForNameContext},
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::{
         WebPkiServerVerifier,
@@ -17,14 +19,20 @@ use tokio_rustls::rustls::{
 
 use super::files::{TlsError, authorities, provider};
 
-/// The hosts in the cluster's own record of its members, which changes while the node runs.
-pub(super) type RecordedHosts = Arc<RwLock<Vec<ServerName<'static>>>>;
+/// The part of a verifier that changes while the node runs.
+#[derive(Debug, Default)]
+pub(super) struct RecordedHosts {
+    /// The hosts in the cluster's own record of its members.
+    pub(super) hosts: RwLock<Vec<ServerName<'static>>>,
+    /// Notified when a certificate is refused only because its host is no known member.
+    pub(super) unlisted: Notify,
+}
 
 /// Knows the nodes of a cluster.
 #[derive(Debug)]
 pub(super) struct Members {
     hosts: Vec<ServerName<'static>>,
-    recorded: RecordedHosts,
+    recorded: Arc<RecordedHosts>,
     verifier: Arc<WebPkiServerVerifier>,
 }
 
@@ -33,7 +41,7 @@ impl Members {
     pub(super) fn new(
         ca: &Path,
         hosts: &[String],
-        recorded: RecordedHosts,
+        recorded: Arc<RecordedHosts>,
     ) -> Result<Self, TlsError> {
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(authorities(ca)?), provider());
@@ -60,7 +68,7 @@ impl ClientCertVerifier for Members {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let mut refused = Error::General("no member has this certificate".into());
-        for host in self.hosts.iter().chain(&*self.recorded.read()) {
+        for host in self.hosts.iter().chain(&*self.recorded.hosts.read()) {
             let verified =
                 self.verifier
                     .verify_server_cert(end_entity, intermediates, host, &[], now);
@@ -68,6 +76,11 @@ impl ClientCertVerifier for Members {
                 Ok(_) => return Ok(ClientCertVerified::assertion()),
                 Err(error) => refused = error,
             }
+        }
+        // rustls checks the name only after the chain.
+        if let Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) = refused
+        {
+            self.recorded.unlisted.notify_one();
         }
         Err(refused)
     }

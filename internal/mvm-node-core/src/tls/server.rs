@@ -27,7 +27,7 @@ struct ActiveCertificate {
     files: Option<Files>,
     config: Arc<ServerConfig>,
     expiry: Expiry,
-    recorded: RecordedHosts,
+    recorded: Arc<RecordedHosts>,
 }
 
 #[derive(Clone, Debug)]
@@ -74,12 +74,12 @@ impl ServerTls {
             files: None,
             config: Arc::new(config),
             expiry: Expiry::default(),
-            recorded: RecordedHosts::default(),
+            recorded: Arc::default(),
         })))
     }
 
     fn of(files: Files) -> Result<Self, TlsError> {
-        Ok(Self(RwLock::new(files.load(RecordedHosts::default())?)))
+        Ok(Self(RwLock::new(files.load(Arc::default())?)))
     }
 
     /// Reads the files again, for connections to come. With an error the certificate stays as it
@@ -100,7 +100,13 @@ impl ServerTls {
     /// Accepts these hosts as members, besides the configured ones. Reloads do not change them.
     pub(crate) fn set_member_hosts(&self, hosts: Vec<String>) {
         let names = hosts.into_iter().filter_map(|host| host.try_into().ok());
-        *self.0.read().recorded.write() = names.collect();
+        *self.0.read().recorded.hosts.write() = names.collect();
+    }
+
+    /// Waits until a certified host has been refused because it is no known member. Refusals after
+    /// a [`Self::take_over`] do not end a wait that began before it.
+    pub(crate) async fn wait_for_unlisted_host(&self) {
+        self.shown().recorded.unlisted.notified().await;
     }
 
     pub(crate) fn expiry(&self) -> Expiry {
@@ -118,14 +124,14 @@ impl ServerTls {
 
     fn show(&self, shown: ActiveCertificate) {
         let mut active = self.0.write();
-        let recorded = active.recorded.read().clone();
-        *shown.recorded.write() = recorded;
+        let recorded = active.recorded.hosts.read().clone();
+        *shown.recorded.hosts.write() = recorded;
         *active = shown;
     }
 }
 
 impl Files {
-    fn load(self, recorded: RecordedHosts) -> Result<ActiveCertificate, TlsError> {
+    fn load(self, recorded: Arc<RecordedHosts>) -> Result<ActiveCertificate, TlsError> {
         let (chain, private) = identity(&self.cert, &self.key)?;
         let mut expiry = Expiry {
             chain: earliest_expiry(&chain),

@@ -55,6 +55,13 @@ fn the_founder_of_a_grown_cluster_follows_the_record_and_founds_no_second_one() 
     change(&cluster, 2, &json!({"action": "remove", "node": 1}));
     cluster.start(1);
     wait_waiting(&cluster, 1, "node 1 was removed");
+    let remove = json!({"action": "remove", "node": 1});
+    change(&cluster, 1, &remove);
+    // Without a leader, it cannot know whether it was added again.
+    (2..=3).for_each(|node| cluster.pause(node));
+    let answer = post_json(cluster.address(1), "/api/v1/members", &remove).unwrap();
+    assert_eq!(answer.status, 503, "{answer:?}");
+    (2..=3).for_each(|node| cluster.resume(node));
     add(&cluster, 3, 1);
     cluster.wait_ready(1);
     jobs.submit(&cluster, 1);

@@ -1,6 +1,9 @@
 //! Three nodes in processes of their own that speak TLS and ask for tokens.
 
+use std::{fs, net::SocketAddr};
+
 use mvm_node_core::auth::{NewGrant, Scope, Token, append_entry};
+use serde_json::{Value, json};
 
 use crate::{
     cluster::{Cluster, wait},
@@ -80,6 +83,122 @@ fn a_cluster_with_tls_and_tokens_forms_forwards_and_refuses() {
     );
     append_entry(&tokens, &grant("late", &late).entry()).unwrap();
     expect(1, "GET", "/queue/stats", Some(&late), 200);
+}
+
+#[test]
+fn members_change_although_each_has_a_certificate_for_another_host() {
+    let mut secured = Secured::new();
+    let add =
+        |secured: &Secured, id| json!({"action": "add", "node": id, "address": secured.entry(id)});
+    let remove = |id: usize| json!({"action": "remove", "node": id});
+    secured.start(1, 1);
+    secured.wait_ready_status(1, 200, "");
+    for id in [2, 3] {
+        secured.start(id, id);
+        secured.change(id - 1, &add(&secured, id));
+        secured.wait_ready_status(id, 200, "");
+    }
+
+    // No other configuration lists the host of this leader.
+    secured.change(2, &json!({"action": "transfer_leadership", "node": 3}));
+    secured.change(1, &remove(3));
+    secured.wait_ready_status(3, 503, "");
+    secured.change(1, &add(&secured, 3));
+
+    secured.cluster.kill(1);
+    secured.change(2, &json!({"action": "transfer_leadership", "node": 2}));
+    secured.cluster.wipe(1);
+    secured.start(1, 1);
+    secured.wait_ready_status(1, 503, "a cluster contacts this node");
+    secured.cluster.kill(1);
+    secured.start(1, 2);
+    secured.wait_ready_status(1, 200, "");
+}
+
+/// Three nodes with tokens, of which node N has the address 127.0.0.N and a certificate for it.
+struct Secured {
+    cluster: Cluster,
+    authority: Authority,
+    admin: Token,
+}
+
+impl Secured {
+    fn new() -> Self {
+        let (mut cluster, authority) = (Cluster::new(3), Authority::new());
+        let [ca, tokens] = ["ca.pem", "tokens.toml"].map(|name| cluster.directory().join(name));
+        let admin = Token::generate().unwrap();
+        let grant = NewGrant {
+            scopes: vec![Scope::Admin],
+            ..grant("admin", &admin)
+        };
+        append_entry(&tokens, &grant.entry()).unwrap();
+        cluster.set("MVM_CI_TOKENS", tokens);
+        cluster.set("MVM_CI_TLS_CA", authority.write(ca));
+        Self {
+            cluster,
+            authority,
+            admin,
+        }
+    }
+
+    fn address(&self, id: usize) -> SocketAddr {
+        (
+            [127, 0, 0, id.try_into().unwrap()],
+            self.cluster.address(id).port(),
+        )
+            .into()
+    }
+
+    fn entry(&self, id: usize) -> String {
+        format!("{}:{}:9001", self.address(id), self.cluster.raft(id).port())
+    }
+
+    /// Starts a node that lists the members up to `last`.
+    fn start(&mut self, id: usize, last: usize) {
+        let (listen, host) = (
+            self.address(id).to_string(),
+            self.address(id).ip().to_string(),
+        );
+        let (cert, key) = self.authority.issue(&host);
+        let pem = self.cluster.directory().join(format!("{id}.pem"));
+        fs::write(&pem, cert.pem() + &key.serialize_pem()).unwrap();
+        let members = Vec::from_iter((1..=last).map(|id| format!("{id}={}", self.entry(id))));
+        let settings = [
+            ("MVM_CI_TLS_CERT", pem.to_str().unwrap()),
+            ("MVM_CI_TLS_KEY", pem.to_str().unwrap()),
+            ("MVM_CI_MEMBERS", &members.join(",")),
+            ("MVM_CI_LISTEN", &listen),
+            ("MVM_CI_CLUSTER_LISTEN", &host),
+        ];
+        self.cluster.start_with(id, &settings);
+    }
+
+    fn change(&self, id: usize, change: &Value) {
+        let bearer = format!("Bearer {}", self.admin.expose());
+        let headers = [
+            ("content-type", "application/json"),
+            ("authorization", &bearer),
+        ];
+        let body = change.to_string();
+        let request = request("POST", "/api/v1/members", &headers, body.as_bytes());
+        self.wait_answer(id, &request, 200, "");
+    }
+
+    fn wait_ready_status(&self, id: usize, status: u16, part: &str) {
+        let bearer = format!("Bearer {}", self.admin.expose());
+        let request = request("GET", "/ready", &[("authorization", &bearer)], b"");
+        self.wait_answer(id, &request, status, part);
+    }
+
+    fn wait_answer(&self, id: usize, request: &[u8], status: u16, part: &str) {
+        wait(&format!("node {id} answers {status} {part}"), || match self
+            .authority
+            .exchange(self.address(id), request)
+        {
+            Ok(answer) if answer.status == status && answer.text().contains(part) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
 }
 
 fn grant(name: &str, token: &Token) -> NewGrant {

@@ -5,7 +5,10 @@
 //! may not know its leader from there, so it also takes committed records from other nodes and from
 //! its `node.json`. Those serve only to find nodes; who votes is always decided by the log.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
 use mvm_store_core::{Addresses, ChangeOutcome, MemberChange, Record, Stage, removal_notice};
@@ -85,7 +88,12 @@ impl ClusterStore {
         self.members.committed.get().record.stage(self.node) == Some(Stage::Removed)
     }
 
-    /// The time since another replica last sent this node a message while it had no replica itself.
+    /// Records that another node has tried in vain to reach this node's replica.
+    pub(crate) fn note_contact(&self) {
+        *self.contacted.lock() = Some(Instant::now());
+    }
+
+    /// The time since the last [`Self::note_contact`].
     pub(crate) fn contact_age(&self) -> Option<Duration> {
         self.contacted.lock().map(|at| at.elapsed())
     }
@@ -102,7 +110,9 @@ impl ClusterStore {
         }
         if self.is_removed() {
             return match change {
-                MemberChange::Remove(node) if node == self.node => ChangeOutcome::Done,
+                MemberChange::Remove(node) if node == self.node && self.confirm_removal().await => {
+                    ChangeOutcome::Done
+                }
                 _ => ChangeOutcome::Unavailable(removal_notice(self.node)),
             };
         }
@@ -112,6 +122,16 @@ impl ClusterStore {
             (Ok(_), None) => ChangeOutcome::Unavailable("this node's store has stopped".into()),
             (Err(cause), _) => ChangeOutcome::Unavailable(cause.to_string()),
         }
+    }
+
+    /// Asks whether the leader still has this node as removed: it may have been added again.
+    async fn confirm_removal(&self) -> bool {
+        let asking = self.others().into_iter().map(|it| self.introduction_of(it));
+        join_all(asking).await.into_iter().flatten().any(|other| {
+            let condition = other.condition();
+            condition.leader == Some(other.standing.node)
+                && condition.record.stage(self.node) == Some(Stage::Removed)
+        })
     }
 
     /// Follows the records of the replica and of the other nodes. Runs until dropped.
