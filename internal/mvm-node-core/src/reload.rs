@@ -52,7 +52,7 @@ impl<T: Clone> Live<T> {
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// What changes when a file is written, replaced or removed.
-type Stamp = Option<(u64, u64, i64, i64)>;
+pub(crate) type Stamp = Option<(u64, u64, i64, i64)>;
 
 /// The files as they were when somebody last looked.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
     files.iter().map(|file| stamp(file)).collect()
 }
 
-fn stamp(file: &Path) -> Stamp {
+pub(crate) fn stamp(file: &Path) -> Stamp {
     let metadata = file.metadata().ok()?;
     Some((
         metadata.ino(),

@@ -8,14 +8,17 @@ use std::{
 };
 
 use mvm_queue_core::UnixMillis;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Scope, Token, TokenFileError,
+    Scope, Token, TokenFileError, TokenHash,
     file::{self, Grant},
     local,
 };
-use crate::config::{Auth, Config};
+use crate::{
+    config::{Auth, Config},
+    reload::{Stamp, stamp},
+};
 
 /// Who sent a request, and what that one may do.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -50,7 +53,12 @@ pub enum Denied {
 
 /// The tokens of a file, as they were when it was last read.
 #[derive(Debug)]
-pub struct Tokens(RwLock<Arc<Known>>);
+pub struct Tokens {
+    known: RwLock<Arc<Known>>,
+    /// The file's state at the last unknown token. Each update holds this lock, so that an older
+    /// read cannot bring a revoked token back.
+    checked: Mutex<Stamp>,
+}
 
 #[derive(Debug)]
 struct Known {
@@ -73,7 +81,7 @@ impl RefUnwindSafe for Tokens {}
 impl Tokens {
     /// Reads a file of tokens, which must exist.
     pub fn open(path: &Path) -> Result<Self, TokenFileError> {
-        Ok(Self(RwLock::new(Known::read(Source::File(path.into()))?)))
+        Self::read(Source::File(path.into()))
     }
 
     /// Reads the tokens of a node, and creates its local token if it needs one.
@@ -86,7 +94,14 @@ impl Tokens {
             }
             Auth::Tokens(path) => Source::File(path.clone()),
         };
-        Ok(Self(RwLock::new(Known::read(source)?)))
+        Self::read(source)
+    }
+
+    fn read(source: Source) -> Result<Self, TokenFileError> {
+        Ok(Self {
+            known: RwLock::new(Known::read(source)?),
+            checked: Mutex::default(),
+        })
     }
 
     /// Whether requests need a token.
@@ -106,6 +121,7 @@ impl Tokens {
 
     /// Reads the file again. With an error the tokens stay as they were.
     pub fn reload(&self) -> Result<usize, TokenFileError> {
+        let _updating = self.checked.lock();
         let known = Known::read(self.known().source.clone())?;
         let count = known.grants.len();
         self.set(known);
@@ -114,20 +130,44 @@ impl Tokens {
 
     /// Knows from now on what `next` knows, by the same file.
     pub(crate) fn take_over(&self, next: &Self) {
+        let _updating = self.checked.lock();
         self.set(next.known());
     }
 
+    /// Reads the file if it has changed. The periodic reload reports errors.
+    fn refresh(&self) {
+        let mut checked = self.checked.lock();
+        let source = self.known().source.clone();
+        let Source::File(path) = &source else { return };
+        let current = stamp(path);
+        if std::mem::replace(&mut *checked, current) != current
+            && let Ok(known) = Known::read(source)
+        {
+            self.set(known);
+        }
+    }
+
     fn known(&self) -> Arc<Known> {
-        Arc::clone(&self.0.read())
+        Arc::clone(&self.known.read())
     }
 
     fn set(&self, known: Arc<Known>) {
-        *self.0.write() = known;
+        *self.known.write() = known;
     }
 
-    /// Tells whose token this is.
+    /// Tells whose token this is. A token that was just added to the file is found too.
     pub fn identify(&self, presented: &str, now: UnixMillis) -> Result<Identity, Denied> {
         let hash = Token::parse(presented).ok_or(Denied::Malformed)?.hash();
+        match self.look_up(hash, now) {
+            Err(Denied::Unknown) => {
+                self.refresh();
+                self.look_up(hash, now)
+            }
+            found => found,
+        }
+    }
+
+    fn look_up(&self, hash: TokenHash, now: UnixMillis) -> Result<Identity, Denied> {
         let known = self.known();
         // All are compared, so that the time does not tell which one it was.
         let found = known.grants.iter().fold(None, |found, grant| {
@@ -211,5 +251,7 @@ mod tests {
         assert!(ask(token.expose(), 0).is_ok());
         std::fs::write(&moved, "").unwrap();
         assert_eq!(tokens.reload().unwrap(), 0, "the file that counts now");
+        append_entry(&moved, &grant.entry()).unwrap();
+        assert!(ask(token.expose(), 0).is_ok(), "it needs no reload");
     }
 }

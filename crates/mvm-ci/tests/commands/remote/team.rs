@@ -87,20 +87,8 @@ impl Team {
         self.folder.path().join(name)
     }
 
-    /// Makes a token, and waits until the nodes know it.
     pub(super) fn token(&self, name: &str, flags: &[&str]) -> String {
-        let token =
-            self.succeed(&[&["token", "new", name, "--file", "tokens.toml"], flags].concat());
-        for [port, ..] in &self.ports[..self.nodes.len()] {
-            let server = format!("http://127.0.0.1:{port}");
-            wait("the token is known", || {
-                match self.run_as(&token, &["job", "--server", &server, "list"]) {
-                    (code, _, error) if code == 0 || error.contains("expired") => Ok(()),
-                    (.., error) => Err(error),
-                }
-            });
-        }
-        token
+        self.succeed(&[&["token", "new", name, "--file", "tokens.toml"], flags].concat())
     }
 
     /// Starts a worker with a token of its own.
