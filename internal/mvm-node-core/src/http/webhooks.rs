@@ -4,14 +4,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use axum::{
     Json,
-    body::{Body, HttpBody as _},
+    body::Body,
     extract::State,
     http::{HeaderMap, StatusCode},
 };
+use futures_util::TryStreamExt as _;
 use mvm_api_core::Delivered;
 use mvm_queue_core::JobId;
 use tokio::{
-    sync::Semaphore,
+    sync::{OnceCell, Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout},
 };
 
@@ -28,7 +29,7 @@ use crate::{
 /// GitHub sends no larger one.
 const BODY_BYTES_MAX: usize = 25 << 20;
 /// A body is held in memory before it can be verified, so few above this size are read at once.
-const LARGE_BODY_BYTES: u64 = 5 << 20;
+const LARGE_BODY_BYTES: usize = 5 << 20;
 static LARGE_BODIES: Semaphore = Semaphore::const_new(4);
 const ANSWER_WITHIN: Duration = Duration::from_millis(800);
 /// Forges do not send a webhook again by themselves, so a node keeps one through an election.
@@ -46,10 +47,8 @@ pub(super) async fn receive<S: Store>(
             "this node's configuration has no [[repository]]",
         ));
     }
-    let permit = match body.size_hint().upper() {
-        Some(..=LARGE_BODY_BYTES) => None,
-        _ => LARGE_BODIES.acquire().await.ok(),
-    };
+    let permit = Arc::default();
+    let body = throttle(body, Arc::clone(&permit));
     let body = body::read(&headers, body, BODY_BYTES_MAX)
         .await
         .map_err(|problem| problem.hint("nothing was started; a poll finds a push to a branch"))?;
@@ -100,6 +99,24 @@ pub(super) async fn receive<S: Store>(
         Ok(Ok(None) | Err(_)) | Err(_) => Err(Problem::unknown()
             .hint("this node keeps trying for 5 minutes; delivering the webhook again is safe")),
     }
+}
+
+/// Makes a body wait for its permit once it has grown large. Its announced length does not count,
+/// so a stalled sender holds up no ordinary webhook.
+fn throttle(body: Body, permit: Arc<OnceCell<Option<SemaphorePermit<'static>>>>) -> Body {
+    let mut received = 0;
+    Body::from_stream(body.into_data_stream().and_then(move |chunk| {
+        received += chunk.len();
+        let needed = (received > LARGE_BODY_BYTES).then(|| Arc::clone(&permit));
+        async move {
+            if let Some(permit) = needed {
+                permit
+                    .get_or_init(|| async { LARGE_BODIES.acquire().await.ok() })
+                    .await;
+            }
+            Ok(chunk)
+        }
+    }))
 }
 
 enum Stored {
