@@ -1,7 +1,7 @@
 //! Notices the jobs of pushes that have started, or that no host can run. The queue wakes a task
 //! only at the end of a job, so the leader looks for these.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mvm_queue_core::{FencingToken, Filter, Job, JobId, JobState, UnixMillis};
 use serde_json::json;
@@ -18,7 +18,7 @@ use crate::{
 
 /// For each node, the label sets of configured jobs that it or one of its workers can run.
 const RECORDS: &str = "forge/hosts";
-/// The time for workers to make contact after a start, and for nodes to publish that.
+/// The time for workers to make contact after a restart, and for nodes to publish that.
 const HOST_GRACE_MS: i64 = 10_000;
 
 pub(super) type LabelSets = BTreeSet<BTreeSet<String>>;
@@ -35,7 +35,8 @@ pub(super) struct Progress<'a> {
     /// The labels of the configured jobs that have any.
     wanted: LabelSets,
     published: Option<LabelSets>,
-    began: UnixMillis,
+    /// The time since which each update has found no host for these labels.
+    unserved_since: BTreeMap<BTreeSet<String>, UnixMillis>,
     /// The events of the last update that need nothing more.
     handled: BTreeSet<Event>,
 }
@@ -47,7 +48,7 @@ impl<'a> Progress<'a> {
             repositories,
             wanted: wanted.filter(|labels| !labels.is_empty()).collect(),
             published: None,
-            began: id::now(),
+            unserved_since: BTreeMap::new(),
             handled: BTreeSet::new(),
         }
     }
@@ -62,6 +63,8 @@ impl<'a> Progress<'a> {
         if self.wanted.is_empty() && !has_gitlab {
             return Ok(());
         }
+        // The grace starts over after an error, or a time as a follower.
+        let earlier = std::mem::take(&mut self.unserved_since);
         let (served, unserved): (LabelSets, LabelSets) = self
             .wanted
             .iter()
@@ -80,7 +83,11 @@ impl<'a> Progress<'a> {
         if !jobs.leads().await {
             return Ok(());
         }
-        let mut changed = self.without_host(jobs, unserved).await?;
+        for labels in unserved_by_all(jobs, unserved).await? {
+            let since = earlier.get(&labels).copied().unwrap_or_else(id::now);
+            self.unserved_since.insert(labels, since);
+        }
+        let mut changed = self.without_host(jobs).await?;
         for state in [JobState::Claimed, JobState::InProgress] {
             let filter = Filter {
                 state: Some(state),
@@ -119,24 +126,14 @@ impl<'a> Progress<'a> {
         Ok(true)
     }
 
-    /// Finds the waiting jobs with labels that are `unserved` on the other members too.
-    async fn without_host<S: Store>(
-        &self,
-        jobs: &Jobs<'_, S>,
-        mut unserved: LabelSets,
-    ) -> Result<Vec<Event>, String> {
+    /// Finds the jobs that have had no host for the whole grace.
+    async fn without_host<S: Store>(&self, jobs: &Jobs<'_, S>) -> Result<Vec<Event>, String> {
         let overdue = UnixMillis(id::now().0 - HOST_GRACE_MS);
-        if unserved.is_empty() || self.began > overdue {
-            return Ok(Vec::new());
-        }
-        let records = jobs.records(RECORDS).await?;
-        for member in jobs.store.status().await.members {
-            let record = records.get(&member.id.to_string());
-            let served: Option<LabelSets> = record.and_then(|text| serde_json::from_str(text).ok());
-            unserved = &unserved - &served.unwrap_or_default();
-        }
         let mut found = Vec::new();
-        for labels in unserved {
+        for (labels, since) in &self.unserved_since {
+            if *since > overdue {
+                continue;
+            }
             let filter = Filter {
                 state: Some(JobState::Pending),
                 label: labels.first().cloned(),
@@ -144,12 +141,29 @@ impl<'a> Progress<'a> {
                 ..Filter::default()
             };
             let waiting = |job: Job| {
-                (is_of_push(&job) && job.spec.labels == labels).then_some(Event::NoHost(job.id))
+                (is_of_push(&job) && job.spec.labels == *labels).then_some(Event::NoHost(job.id))
             };
             found.extend(jobs.recent(filter, waiting).await?);
         }
         Ok(found)
     }
+}
+
+/// Returns the label sets that are `unserved` on the other members too.
+async fn unserved_by_all<S: Store>(
+    jobs: &Jobs<'_, S>,
+    mut unserved: LabelSets,
+) -> Result<LabelSets, String> {
+    if unserved.is_empty() {
+        return Ok(unserved);
+    }
+    let records = jobs.records(RECORDS).await?;
+    for member in jobs.store.status().await.members {
+        let record = records.get(&member.id.to_string());
+        let served: Option<LabelSets> = record.and_then(|text| serde_json::from_str(text).ok());
+        unserved = &unserved - &served.unwrap_or_default();
+    }
+    Ok(unserved)
 }
 
 fn is_of_push(job: &Job) -> bool {
