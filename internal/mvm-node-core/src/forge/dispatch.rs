@@ -18,6 +18,7 @@ use crate::{
 
 /// Longer than a task is retried.
 const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
+const SUPERSEDED: &str = "superseded by a newer push";
 
 /// Performs a [`Task::Dispatch`] or [`Task::Reconcile`], and returns the push's jobs.
 pub(super) async fn dispatch<S: Store>(
@@ -38,7 +39,7 @@ pub(super) async fn dispatch<S: Store>(
     };
     let is_head = |commit: &str| head.as_deref() == Some(commit);
     if is_reconcile && !is_head(&push.revision) {
-        return Ok(Vec::new());
+        return abandon(jobs, repository, id, push).await;
     }
     let recorded = match push.fork {
         true => None,
@@ -61,22 +62,44 @@ pub(super) async fn dispatch<S: Store>(
             jobs.apply(vec![heads::change(repository, &push.branch, None)])
                 .await?;
         }
-        // An earlier attempt may have submitted them.
-        let checks = submitted(jobs, repository, id, push).await?;
-        return submit_reports(jobs, id, checks).await;
+        return abandon(jobs, repository, id, push).await;
     }
-    let checks = match assign(jobs, repository, id, task, recorded).await? {
-        None => Vec::new(),
-        Some(owner) if owner != *id => submitted(jobs, repository, &owner, push).await?,
-        Some(_) => {
-            let mut checks = Vec::new();
-            for job in Vec::from_iter(repository.jobs_for(push)) {
-                checks.push(check(push, job, submit_job(jobs, id, push, job).await?));
-            }
-            checks
-        }
-    };
+    match assign(jobs, repository, id, task, recorded).await? {
+        None => return Ok(Vec::new()),
+        Some(owner) if owner != *id => return submitted(jobs, repository, &owner, push).await,
+        Some(_) => {}
+    }
+    let mut checks = Vec::new();
+    for job in Vec::from_iter(repository.jobs_for(push)) {
+        checks.push(check(push, job, submit_job(jobs, id, push, job).await?));
+    }
     submit_reports(jobs, id, checks).await
+}
+
+/// Ends a task whose commit is not the head. Jobs of an interrupted attempt still get statuses, and
+/// the others are shown as cancelled, so that the commit does not look green.
+async fn abandon<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    task: &JobId,
+    push: &Push,
+) -> Result<Vec<JobId>, String> {
+    if submitted(jobs, repository, task, push).await?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut checks = Vec::new();
+    for job in Vec::from_iter(repository.jobs_for(push)) {
+        let spec = JobSpec {
+            idempotency_key: Some(job_key(task, push, job)),
+            ..job.spec_with(push, BTreeMap::new())?
+        };
+        let id = match jobs.of_key(job_key(task, push, job)).await? {
+            Some(known) => known.id,
+            None => jobs.submit_cancelled(spec, SUPERSEDED.into()).await?,
+        };
+        checks.push(check(push, job, id));
+    }
+    submit_reports(jobs, task, checks).await
 }
 
 /// Returns the task that submits the commit's jobs, and records it. Returns nothing for a commit
@@ -156,21 +179,19 @@ async fn submit_job<S: Store>(
     }
 }
 
-/// Returns the checks of a task's jobs, if it has submitted all of them.
+/// Returns the jobs that a task has submitted so far.
 async fn submitted<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     task: &JobId,
     push: &Push,
-) -> Result<Vec<Check>, String> {
-    let mut checks = Vec::new();
+) -> Result<Vec<JobId>, String> {
+    let mut found = Vec::new();
     for job in Vec::from_iter(repository.jobs_for(push)) {
-        match jobs.of_key(job_key(task, push, job)).await? {
-            Some(known) => checks.push(check(push, job, known.id)),
-            None => return Ok(Vec::new()),
-        }
+        let known = jobs.of_key(job_key(task, push, job)).await?;
+        found.extend(known.map(|known| known.id));
     }
-    Ok(checks)
+    Ok(found)
 }
 
 /// Submits the first report of each job, to run after this task. Returns the jobs.
@@ -274,7 +295,7 @@ async fn cancel_replaced<S: Store>(
     let reason = match (push.revision == NO_COMMIT, push.fork) {
         (true, true) => "the pull request was closed",
         (true, false) => "the branch was deleted",
-        (false, _) => "superseded by a newer push",
+        (false, _) => SUPERSEDED,
     };
     // In the order in which a job passes through them.
     for state in [JobState::Pending, JobState::Claimed, JobState::InProgress] {
