@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use mvm_queue_core::UnixMillis;
-use reqwest::{Client, RequestBuilder, Response, StatusCode, redirect::Policy};
+use reqwest::{
+    Client, RequestBuilder, Response, StatusCode, header::RETRY_AFTER, redirect::Policy,
+};
 
 use super::{
     Jobs,
@@ -64,10 +66,10 @@ pub(super) async fn send<S: Store>(
     traffic: Traffic,
     request: impl FnOnce(&Client) -> RequestBuilder,
 ) -> Result<Response, RequestError> {
-    if let Some(until) = rate_limit::paused_until(jobs, repository, traffic).await? {
+    let token = secret("token_file", &repository.token_file)?;
+    if let Some(until) = rate_limit::paused_until(jobs, repository, traffic, &token).await? {
         return Err(RequestError::Paused { until });
     }
-    let token = secret("token_file", &repository.token_file)?;
     let (request, token) = (request(&client()?), token.trim());
     let request = match traffic {
         Traffic::Git => request.basic_auth("x-access-token", Some(token)),
@@ -81,8 +83,10 @@ pub(super) async fn send<S: Store>(
         message =
             excerpt(&String::from_utf8_lossy(&body.unwrap_or_default()).replace(token, "***"));
     }
+    // A used-up quota says nothing about other tokens, or about this one's replacement.
+    let limited = (!response.headers().contains_key(RETRY_AFTER)).then_some(token);
     let until = match rate_limit::requested_pause(status, response.headers(), &message, id::now()) {
-        Some(seconds) => Some(rate_limit::pause(jobs, repository, traffic, seconds).await),
+        Some(seconds) => Some(rate_limit::pause(jobs, repository, traffic, limited, seconds).await),
         None => None,
     };
     match until {

@@ -68,7 +68,8 @@ async fn watch<S: Store>(jobs: &Jobs<'_, S>, repository: &Repository) {
 #[derive(Default)]
 struct LastRun {
     check: Option<Instant>,
-    checked_token: Option<String>,
+    checked_token: String,
+    is_token_refused: bool,
     poll: Option<Instant>,
 }
 
@@ -95,16 +96,17 @@ async fn run_due<S: Store>(
     let is_due = |last: Option<Instant>, interval: Duration| {
         last.is_none_or(|last| last.elapsed() >= interval)
     };
-    let token = secret("token_file", &repository.token_file).ok();
+    let token = secret("token_file", &repository.token_file).unwrap_or_default();
     let interval = if health.has_problem(repository) {
         RECHECK_INTERVAL
     } else {
         CHECK_INTERVAL
     };
     let must_check = is_due(last.check, interval) || token != last.checked_token;
-    let must_poll = polls && is_due(last.poll, repository.poll_interval);
+    // GitLab can ban an address whose Git requests keep failing to authenticate.
+    let must_poll = polls && !last.is_token_refused && is_due(last.poll, repository.poll_interval);
     if !(must_check || must_poll)
-        || paused_until(jobs, repository, Traffic::Write)
+        || paused_until(jobs, repository, Traffic::Write, &token)
             .await?
             .is_some()
     {
@@ -129,6 +131,8 @@ async fn run_due<S: Store>(
     if must_check {
         let access = check_access(jobs, repository).await;
         (last.check, last.checked_token) = (Some(Instant::now()), token);
+        last.is_token_refused =
+            matches!(access, Err(RequestError::Refused { status, .. }) if status == 401);
         let has_access = access.is_ok();
         record(Subject::Access, "read the repository", access);
         if has_access && leads {

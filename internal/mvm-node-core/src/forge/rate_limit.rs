@@ -6,8 +6,10 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use mvm_queue_core::UnixMillis;
 use parking_lot::Mutex;
 use reqwest::{StatusCode, header::HeaderMap};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::Jobs;
+use super::{Jobs, task::key};
 use crate::{id, repository::Repository, store::Store};
 
 const RECORDS: &str = "forge/pauses";
@@ -24,11 +26,18 @@ pub(super) enum Traffic {
     Write,
 }
 
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Pause {
+    /// The requests that wait, from [`scope`].
+    scope: String,
+    until: UnixMillis,
+}
+
 /// This node's part of the rate limits.
 #[derive(Debug, Default)]
 pub(super) struct RateLimits {
     /// The pauses that this node was asked for. They hold even if they could not be replicated.
-    pauses: Mutex<BTreeMap<String, UnixMillis>>,
+    pauses: Mutex<BTreeMap<String, Pause>>,
     writers: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
@@ -49,50 +58,63 @@ pub(super) async fn paused_until<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     traffic: Traffic,
+    token: &str,
 ) -> Result<Option<UnixMillis>, String> {
-    let key = record_key(repository, traffic);
+    let scopes = [None, Some(token)].map(|token| scope(repository, traffic, token));
     let records = jobs.records(RECORDS).await?;
-    let shared = records
-        .get(&key)
-        .and_then(|time| time.parse().ok())
-        .map(UnixMillis);
-    let own = jobs.forges.limits.pauses.lock().get(&key).copied();
-    Ok(shared.max(own).filter(|until| *until > id::now()))
+    let own = jobs.forges.limits.pauses.lock().clone();
+    Ok(records
+        .values()
+        .filter_map(|text| serde_json::from_str::<Pause>(text).ok())
+        .chain(own.into_values())
+        .filter(|pause| scopes.contains(&pause.scope) && pause.until > id::now())
+        .map(|pause| pause.until)
+        .max())
 }
 
-/// Begins a pause, and returns its end.
+/// Begins a pause for one token, or else for the whole forge. Returns its end.
 pub(super) async fn pause<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     traffic: Traffic,
+    token: Option<&str>,
     seconds: i64,
 ) -> UnixMillis {
-    let (key, until) = (
-        record_key(repository, traffic),
-        UnixMillis(id::now().0 + seconds * 1_000),
-    );
-    tracing::warn!(
-        requests = key,
-        seconds,
-        "pausing for the forge's rate limit"
-    );
-    jobs.forges.limits.pauses.lock().insert(key.clone(), until);
-    if let Err(problem) = jobs
-        .set_record(RECORDS, key, Some(until.0.to_string()))
-        .await
-    {
+    tracing::warn!(repository = %repository.url, ?traffic, seconds, "pausing for the forge's rate limit");
+    let until = UnixMillis(id::now().0 + seconds * 1_000);
+    let pause = Pause {
+        scope: scope(repository, traffic, token),
+        until,
+    };
+    // Each sender has its own record, so that its pause does not replace another's longer one.
+    let sender = key(&[
+        &scope(repository, traffic, None),
+        &repository.path,
+        &jobs.node.to_string(),
+    ]);
+    let record = json!(pause).to_string();
+    jobs.forges
+        .limits
+        .pauses
+        .lock()
+        .insert(sender.clone(), pause);
+    if let Err(problem) = jobs.set_record(RECORDS, sender, Some(record)).await {
         tracing::debug!(problem, "could not tell the other nodes of a rate limit");
     }
     until
 }
 
-fn record_key(repository: &Repository, traffic: Traffic) -> String {
+fn scope(repository: &Repository, traffic: Traffic, token: Option<&str>) -> String {
     let class = match traffic {
         Traffic::Git => "git",
         Traffic::Read => "read",
         Traffic::Write => "write",
     };
-    format!("{class} {}", repository.forge_url)
+    key(&[
+        class,
+        &repository.forge_url,
+        token.unwrap_or_default().trim(),
+    ])
 }
 
 /// Returns the seconds that a response asks to wait. A success may use up the limit too.
@@ -102,6 +124,10 @@ pub(super) fn requested_pause(
     message: &str,
     now: UnixMillis,
 ) -> Option<i64> {
+    // GitHub counts a bad token against the anonymous limit. Waiting would only hide the cause.
+    if status == StatusCode::UNAUTHORIZED {
+        return None;
+    }
     let text = |name: &str| headers.get(name)?.to_str().ok();
     let number = |name: &str| text(name)?.parse::<i64>().ok();
     let date = |name: &str| {
@@ -178,6 +204,12 @@ mod tests {
             (429, "retry-after=soon", "", Some(60)),
             (429, "retry-after=-1", "", Some(1)),
             (429, "retry-after=9223372036854775807", "", Some(3_600)),
+            (
+                401,
+                "x-ratelimit-remaining=0;x-ratelimit-reset=130",
+                "",
+                None,
+            ),
             (502, "", "", None),
         ] {
             let pairs = headers.split(';').filter_map(|pair| pair.split_once('='));

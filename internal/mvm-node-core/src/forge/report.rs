@@ -64,7 +64,10 @@ pub(super) async fn report<S: Store>(
             run_after_ms: Some(until),
             ..task.spec(&successor_cause(id))
         };
-        return Ok(json!({ "postponed_to": jobs.submit(successor).await?.0 }));
+        let successor = jobs.submit(successor).await?.0;
+        let problem = "will post its status after the pause that the forge asked for";
+        health.set_failed_post(repository, Some((&successor, problem)));
+        return Ok(json!({ "postponed_to": successor }));
     }
     if !has_ended && !is_progress {
         jobs.submit(task.spec_after(&id.0, vec![check.job.clone()]))
