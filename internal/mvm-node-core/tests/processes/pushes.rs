@@ -71,6 +71,13 @@ impl Team {
                     forge.refused += 1;
                     return (StatusCode::FORBIDDEN, [("retry-after", seconds)]).into_response();
                 }
+                if headers["authorization"] == "Bearer used-up" {
+                    let quota = [
+                        ("x-ratelimit-remaining", "0"),
+                        ("x-ratelimit-reset", "99999999999"),
+                    ];
+                    return (StatusCode::FORBIDDEN, quota).into_response();
+                }
                 if forge.is_down
                     || forge.refused_name == body["context"].as_str()
                     || headers["authorization"] != "Bearer the-token"

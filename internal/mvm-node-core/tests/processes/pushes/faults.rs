@@ -1,5 +1,7 @@
 //! Lost webhooks, refused posts, rate limits, and jobs that cannot start.
 
+use std::{io::Write as _, net::TcpStream};
+
 use super::*;
 
 const POLLED: &str = "forge = 'github'\npoll_interval = '1s'";
@@ -241,7 +243,70 @@ fn gitlab_shows_that_a_job_runs() {
 }
 
 #[test]
-fn a_large_push_starts_its_jobs() {
+fn a_large_push_starts_its_jobs_while_other_uploads_stall() {
+    let team = Team::start(1);
     let body = push("main", "0", "a") + &" ".repeat(6 << 20);
-    assert_eq!(Team::start(1).deliver(&body).len(), 1);
+    let upload = request("POST", "/api/v1/webhooks", &[], body.as_bytes());
+    // If each waited for its turn and its timeout, they would outlast the test's timeout.
+    let _stalled = [(); 20].map(|()| {
+        let mut stream = TcpStream::connect(team.cluster.address(1)).unwrap();
+        stream.write_all(&upload[..1_000]).unwrap();
+        stream
+    });
+    assert_eq!(team.deliver(&body).len(), 1);
+}
+
+#[test]
+fn a_used_up_quota_is_a_problem_and_does_not_pause_another_token() {
+    let team = Team::start(1);
+    let token = team.cluster.directory().join("token");
+    fs::write(&token, "used-up").unwrap();
+    team.push("main", "0", "a");
+    team.until_problem("after the pause");
+    fs::write(&token, "the-token").unwrap();
+    team.push("other", "0", "b");
+    team.status("b", "pending");
+}
+
+#[test]
+fn an_interrupted_push_gets_all_its_statuses_although_it_is_superseded() {
+    let team = Team::start(1);
+    let model = team.job(&team.push("release", "0", "a"));
+    team.forge.lock().unwrap().is_down = true;
+    let task = wait("the event is stored", || {
+        let answer = team.send("hush", &request_of_branch("release", "b"));
+        answer.json()["task"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or(answer.text())
+    });
+    // This stands for the first of two jobs, which an attempt submitted before its node died.
+    let branch_key = model["idempotency_key"]
+        .as_str()
+        .unwrap()
+        .rsplit_once(':')
+        .unwrap()
+        .0;
+    let hash = blake3::hash(format!("{task}\0test").as_bytes()).to_hex();
+    let token = fs::read_to_string(team.cluster.data_dir(1).join("local.token")).unwrap();
+    let headers = [
+        ("authorization", &*format!("Bearer {}", token.trim())),
+        ("content-type", "application/json"),
+        ("idempotency-key", &format!("{branch_key}:{}", &hash[..32])),
+    ];
+    let job = r#"{ "kind": "test", "payload": {} }"#;
+    let submission = request("POST", "/api/v1/jobs", &headers, job.as_bytes());
+    wait("the job is submitted", || {
+        let answer = exchange(team.cluster.address(1), &submission).unwrap();
+        (answer.status < 300).then_some(()).ok_or(answer.text())
+    });
+    team.forge.lock().unwrap().is_down = false;
+    team.until("both jobs have a status", |forge| {
+        let ours = forge
+            .statuses
+            .iter()
+            .filter(|(commit, _)| commit.starts_with('b'));
+        let states = Vec::from_iter(ours.filter_map(|(_, it)| it["state"].as_str()));
+        states.contains(&"pending") && states.contains(&"error")
+    });
 }
