@@ -20,6 +20,7 @@ use tokio::{
 use super::Artifacts;
 use crate::{
     consensus::{Barrier, Reading},
+    id,
     store::{Deadline, Store},
     worker::Outputs,
 };
@@ -64,7 +65,7 @@ impl Artifacts {
 
 /// Removes all files of a job. Blocks.
 pub(super) fn remove(data_dir: &Path, job: &JobId) -> io::Result<()> {
-    if !is_file_name(job) {
+    if !is_node_made(job) {
         return Ok(());
     }
     let results = FOLDERS.map(|folder| fs::remove_dir_all(data_dir.join(folder).join(&job.0)));
@@ -73,9 +74,9 @@ pub(super) fn remove(data_dir: &Path, job: &JobId) -> io::Result<()> {
     error.map_or(Ok(()), Err)
 }
 
-/// Jobs with other ids have no files.
-fn is_file_name(job: &JobId) -> bool {
-    !job.0.is_empty() && job.0.bytes().all(|byte| byte.is_ascii_alphanumeric())
+/// A folder with another name is not ours, and jobs with other ids have no files.
+fn is_node_made(job: &JobId) -> bool {
+    id::made_at(job).is_some()
 }
 
 /// Returns `None` if the store is unavailable.
@@ -98,7 +99,7 @@ fn jobs_with_files(data_dir: &Path) -> Vec<JobId> {
     let names = folders
         .flatten()
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    names.map(JobId).filter(is_file_name).collect()
+    names.map(JobId).filter(is_node_made).collect()
 }
 
 async fn exists<S: Store>(store: &S, barrier: Barrier, job: &JobId) -> Option<bool> {

@@ -102,8 +102,10 @@ fn an_upload_is_fenced_and_a_node_catches_up_with_a_deletion() {
         ("artifacts", &other),
     ]
     .map(|(folder, job)| team.path(&format!("node3/{folder}/{job}")));
-    fs::create_dir_all(&output).unwrap();
-    fs::create_dir_all(&kept).unwrap();
+    let foreign = team.path("node3/artifacts/saved");
+    for folder in [&output, &kept, &foreign] {
+        fs::create_dir_all(folder).unwrap();
+    }
     team.nodes.truncate(2);
     // A refusal is final, so the command has not retried until its deadline.
     check_failure(
@@ -119,7 +121,7 @@ fn an_upload_is_fenced_and_a_node_catches_up_with_a_deletion() {
             .then_some(())
             .ok_or_else(|| node.log())
     });
-    assert!(kept.exists());
+    assert!(kept.exists() && foreign.exists());
 }
 
 #[test]
