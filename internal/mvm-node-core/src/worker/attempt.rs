@@ -380,11 +380,14 @@ impl<'a> JobAttempt<'a> {
             .into_iter()
             .map(place)
             .collect();
-        let reason = match (&self.output, self.lost.is_empty()) {
+        let mut reason = match (&self.output, self.lost.is_empty()) {
             (Some(_), true) => format!("{reason}; all of it: {}", places.join(" and ")),
             (Some(_), false) => format!("{reason}; more of it: {}", places.join(" and ")),
             (None, _) => reason.to_owned(),
         };
+        if let Some(transfer) = queue.artifacts(self.claim) {
+            reason = format!("{reason}; the artifacts stay in {}", transfer.location);
+        }
         if before(self.renewer.expiry(), self.upload.cut(&reason)).await? == Progress::NoRoom {
             // A leader with room for a renewal accepts the remark, unless it is of an older release.
             self.renewer.renew_now();

@@ -208,14 +208,18 @@ fn a_server_that_fails_keeps_no_worker_from_the_others() {
 fn a_job_ends_and_says_so_if_its_output_cannot_be_sent() {
     let team = Team::start(1, "lease_ms = 12000");
     let proxy = serve(proxy(&team).layer(DefaultBodyLimit::max(2_000)));
-    let worker = team.worker("garage", &["--server", &proxy, "--slots", "2"]);
     let jobs =
         [&[][..], &["--time-limit", "5s"]].map(|flags| team.submit("printf %9000s x", flags));
+    for job in &jobs {
+        std::fs::create_dir_all(team.path(&format!("garage/artifacts/{job}/1"))).unwrap();
+    }
+    let worker = team.worker("garage", &["--server", &proxy, "--slots", "2"]);
     for job in jobs {
         assert_eq!(team.wait_for(&job, "completed"), ["garage succeeded"]);
         let output = team.succeed(&["job", "logs", &job]);
         assert!(
-            output.contains("[the rest could not be sent in time; all of it: "),
+            output.contains("[the rest could not be sent in time; all of it: ")
+                && output.contains("; the artifacts stay in "),
             "{output}"
         );
     }

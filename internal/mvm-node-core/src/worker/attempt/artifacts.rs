@@ -17,7 +17,7 @@ const REASON_CHARS_MAX: usize = 500;
 
 impl JobAttempt<'_> {
     pub(super) async fn send_artifacts(&mut self) -> Result<(), LeaseLost> {
-        // After a log was cut, the time or the space for more is lacking too.
+        // After a log was cut, the time or the space for more is lacking too. Its remark says so.
         let transfer = self.runner.queue.artifacts(self.claim);
         let Some(transfer) = transfer.filter(|_| self.upload.is_done()) else {
             return Ok(());
