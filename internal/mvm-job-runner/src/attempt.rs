@@ -160,6 +160,8 @@ async fn prepare(
         disk_mib: size.disk_mib,
         image: job.image.clone(),
         command: job.command.clone(),
+        // People read the log of a push. The stdout of another job may be a program's input.
+        merges_streams: job.branch.is_some(),
         environment: environment(attempt, checkout.as_ref()),
         workspace: WORKSPACE.to_owned(),
         source: checkout.as_ref().map(|_| SOURCE.into()),

@@ -76,6 +76,8 @@ pub(crate) struct SandboxPlan {
     pub(crate) image: String,
     /// The program and its arguments.
     pub(crate) command: Vec<String>,
+    /// Whether the command's stderr goes to its stdout. Two pipes lose the order between them.
+    pub(crate) merges_streams: bool,
     /// The command's environment variables.
     pub(crate) environment: BTreeMap<String, String>,
     /// The command's working directory.
@@ -134,8 +136,7 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// Runs the command, and prints its output. Both of its streams are one pipe, because two would
-    /// lose their order. The host enforces the time limit.
+    /// Runs the command, and prints its output. The host enforces the time limit.
     pub(crate) async fn run(&self, limit: Duration) -> Result<ExitStatus, SandboxError> {
         let stopped = |error| {
             host_error(format_args!(
@@ -144,10 +145,15 @@ impl Sandbox {
             ))
         };
         let agent = self.machine().agent().map_err(host_error)?;
-        let mut running = agent
-            .command(format!("{TOOLS}/env"))
-            .args(clean_bash(r#"exec "$@" 2>&1"#))
-            .args([AGENT, MODE, RUN])
+        let command = match self.plan.merges_streams {
+            true => agent
+                .command(format!("{TOOLS}/env"))
+                .args(clean_bash(r#"exec "$@" 2>&1"#))
+                .arg(AGENT),
+            false => agent.command(AGENT),
+        };
+        let mut running = command
+            .args([MODE, RUN])
             .spawn()
             .await
             .map_err(stopped)?

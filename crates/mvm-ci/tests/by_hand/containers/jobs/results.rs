@@ -38,16 +38,26 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
     );
     assert!(!ci.show(&id).to_string().contains("horse"));
     // The lab and `mvm-ci run` have this exit code for their own trouble.
+    let script = "seq 50000 >lines; cat lines; echo a >&2; echo b; echo c >&2; (exit 125)\ntrue";
     assert_has(
-        &ci.ends(
-            &ci.submit(
-                &[],
-                "seq 50000 >lines; cat lines; echo a >&2; echo b; echo c >&2; (exit 125)\ntrue",
-            ),
-            "failed",
-        ),
-        &["\n50000\na\nb\nc\n", "exit code 125"],
+        &ci.ends(&ci.submit(&[], script), "failed"),
+        &["\n50000\nb\n", "a\nc\n", "exit code 125"],
     );
+    let push = json!({
+        "image": ci.path("image.tar"), "command": ["sh", "-c", script],
+        "repository": ci.path("repo"), "revision": commit.trim(), "branch": "main",
+    });
+    let id = ci.job(
+        &[
+            "submit",
+            "--kind",
+            "machine",
+            "--payload",
+            &push.to_string(),
+        ],
+        0,
+    );
+    assert_has(&ci.ends(id.trim(), "completed"), &["\n50000\na\nb\nc\n"]);
     assert_has(
         &ci.ends(&ci.submit(&["--time-limit", "1s"], "sleep 999"), "failed"),
         &["timeout"],
