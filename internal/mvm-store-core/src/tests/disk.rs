@@ -374,6 +374,7 @@ impl DiskFile for Handle {
             for sector in file.dirty.drain().filter(|_| !fails) {
                 file.before.remove(&sector);
             }
+            file.before.shrink_to_fit();
         })?;
         match fails {
             true => Err(rustix::io::Errno::IO.into()),

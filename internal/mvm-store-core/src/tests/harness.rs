@@ -202,6 +202,15 @@ impl Cluster {
     }
 }
 
+impl Drop for Cluster {
+    /// The network and the replicas refer to each other, and would keep all disks in memory.
+    fn drop(&mut self) {
+        for node in self.disks.keys() {
+            self.network.leave(*node);
+        }
+    }
+}
+
 /// Waits until a condition holds, for a minute of simulated time at most.
 pub(super) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
