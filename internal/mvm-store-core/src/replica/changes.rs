@@ -122,8 +122,11 @@ impl Replica {
         let record = self.upgraded_record(members, Some(node)).await;
         let mut record = record.map_err(Refused)?;
         self.pin_address(members, &mut record, node, &address, listing.stage)?;
+        // A leader may have moved with its data directory, and may be the only member.
+        let has_moved =
+            node == self.node() && self.links().wire.configured().get(&node) == Some(&address);
         // Otherwise a mistyped number or address would cut off a healthy member.
-        if listing.address != address && self.member_answers(members, node).await {
+        if listing.address != address && !has_moved && self.member_answers(members, node).await {
             let advice = if members.voter_ids().count() > 2 {
                 "stop it first"
             } else {
@@ -209,6 +212,7 @@ impl Replica {
     async fn transfer_leadership(&self, next: Option<u64>) -> Step {
         let stored = self.members();
         let members = stored.membership();
+        let term = self.view().term;
         let has_handed_over = match next {
             Some(next) if next == self.node() => return Ok(()),
             Some(next) if !votes_in(members, next) => {
@@ -223,9 +227,13 @@ impl Replica {
             }
             None => self.hand_over().await,
         };
+        // Also if the successor has not confirmed: a repeated request would move the lead again.
+        if has_handed_over || !self.leads() {
+            self.wait_for_leader(|leader, now| leader.is_some() && now > term)
+                .await;
+        }
         let is_wanted = |leader| next.map_or(leader != self.node(), |next| leader == next);
-        let elected = self.wait_for_leader(|leader, _term| leader.is_some_and(is_wanted));
-        if has_handed_over && timeout(ADMIT_TIMEOUT, elected).await.is_ok() {
+        if self.view().leader.is_some_and(is_wanted) {
             return Ok(());
         }
         Err(Pending("the next leader has not taken over yet".into()))

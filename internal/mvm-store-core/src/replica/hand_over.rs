@@ -56,7 +56,7 @@ impl Replica {
     /// Like [`Self::hand_over`], but only to `next`. This node stays the leader if `next` is no
     /// voter, does not answer, or does not catch up in time.
     #[boxed]
-    pub async fn hand_over_to(&self, next: u64) -> bool {
+    pub(crate) async fn hand_over_to(&self, next: u64) -> bool {
         let successors = self.successors().await;
         successors.iter().any(|it| it.node == next) && self.hand_over_to_any(&[next]).await
     }
@@ -84,7 +84,8 @@ impl Replica {
         // Every release answers the second request, which has no effect.
         let free_bytes = match tokio::join!(ask(Request::Room), ask(Request::Digest { index: 0 })) {
             (Some(Response::Room(free_bytes)), _) => Some(free_bytes),
-            (_, Some(_)) => None,
+            // In an upgraded cluster, the likely cause is a disk that does not respond.
+            (_, Some(_)) => self.is_upgraded().then_some(0),
             (_, None) => return None,
         };
         Some(Successor { node, free_bytes })

@@ -140,7 +140,8 @@ impl Replica {
         send(Request::Digest { index: 0 }).await?;
         match send(Request::Version).await {
             Ok(Response::Version(version)) => Ok(version),
-            Err(NoAnswer::NotSent(_)) => Ok(0),
+            // A node that has just stopped fails in the same way.
+            Err(NoAnswer::NotSent(_)) => send(Request::Digest { index: 0 }).await.map(|_| 0),
             Ok(_) | Err(NoAnswer::Lost) => Err(NoAnswer::Lost),
         }
     }

@@ -169,3 +169,36 @@ async fn voters_that_an_older_release_could_not_remove_are_removed() {
     cluster.kill(3).await;
     cluster.insert(1).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_only_member_takes_the_address_in_its_own_configuration() {
+    let cluster = Cluster::formed(1).await;
+    assert_eq!(cluster.change(1, Add(1, address(1))).await, Done);
+    let replace = || Replace(1, address(11));
+    cluster.check_refused(1, replace(), "still runs").await;
+    cluster.network.set_configured([(1, address(11))].into());
+    assert_eq!(cluster.change(1, replace()).await, Done);
+    assert_eq!(
+        cluster.leader().await.record().listings[&1].address,
+        address(11)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_needs_no_repetition_if_the_successor_does_not_confirm_it() {
+    let cluster = Cluster::formed(3).await;
+    sleep(WHILE).await;
+    let leader = cluster.leader().await;
+    let cutting = async {
+        leader
+            .wait_for_leader(|leader, _term| leader.is_none())
+            .await;
+        for other in cluster.others(leader.node()) {
+            cluster.network.cut(other, leader.node());
+        }
+        sleep(Duration::from_secs(1)).await;
+        cluster.network.heal();
+    };
+    let (outcome, ()) = tokio::join!(leader.request_change(TransferLeadership(None)), cutting);
+    assert_eq!(outcome, Done);
+}

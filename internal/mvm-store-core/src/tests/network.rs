@@ -78,7 +78,11 @@ impl Network {
 
     /// Sets the number of members in the configuration of all nodes.
     pub(super) fn configure(&self, size: u64) {
-        self.inner().configured = Arc::new((1..=size).map(|node| (node, address(node))).collect());
+        self.set_configured((1..=size).map(|node| (node, address(node))).collect());
+    }
+
+    pub(super) fn set_configured(&self, members: Addresses) {
+        self.inner().configured = Arc::new(members);
     }
 
     pub(super) fn set_older(&self, nodes: &[u64]) {
@@ -225,7 +229,7 @@ impl Wire for End {
                 let gone = || NoAnswer::NotSent("connection refused".into());
                 let replica = network.replica(node).ok_or_else(gone)?;
                 if network.inner().older.contains(&node)
-                    && let Request::Version | Request::Change(_) =
+                    && let Request::Version | Request::Change(_) | Request::Room =
                         Envelope::decode(message.clone()).unwrap().asked
                 {
                     return Err(NoAnswer::NotSent("unknown request".into()));
