@@ -21,6 +21,34 @@ use crate::metrics::Metrics;
 /// The interval between warnings about a lasting shortage.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3_600);
 
+/// A job or a copy may take space only briefly, and btrfs and ZFS report freed space late.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Decides when a shortage justifies removing backups.
+#[derive(Debug, Default)]
+struct Shortage {
+    /// The start of the shortage, or the last removal during it.
+    since: Option<Instant>,
+    /// Whether a removal has not shown its effect yet.
+    awaits_space: bool,
+}
+
+impl Shortage {
+    fn is_due(&mut self, usage: Usage, now: Instant) -> bool {
+        if usage.free_bytes >= usage.needed_bytes() {
+            *self = Self::default();
+            return false;
+        }
+        let is_urgent = usage.free_bytes < SHORT_BYTES;
+        self.awaits_space &= is_urgent;
+        now - *self.since.get_or_insert(now) >= PATIENCE || is_urgent && !self.awaits_space
+    }
+
+    const fn note_removal(&mut self, now: Instant) {
+        (self.since, self.awaits_space) = (Some(now), true);
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Usage {
     free_bytes: u64,
@@ -33,6 +61,7 @@ struct Usage {
 pub(crate) async fn keep(data_dir: PathBuf, store: PathBuf, metrics: Arc<Metrics>) {
     let folder = data_dir.join(backups::FOLDER);
     let mut warned: Option<Instant> = None;
+    let mut shortage = Shortage::default();
     loop {
         let (data_dir, store) = (data_dir.clone(), store.clone());
         let measuring = tokio::task::spawn_blocking(move || Usage::measure(&data_dir, &store));
@@ -40,15 +69,17 @@ pub(crate) async fn keep(data_dir: PathBuf, store: PathBuf, metrics: Arc<Metrics
         let made = backups::list(&folder).await.unwrap_or_default();
         usage.publish(&made, &metrics);
         let (free_bytes, needed_bytes) = (usage.free_bytes, usage.needed_bytes());
+        let is_short = shortage.is_due(usage, Instant::now());
         let mut has_freed = false;
-        for Backup { name, .. } in usage.surplus(&made) {
+        for Backup { name, .. } in usage.surplus(&made).iter().filter(|_| is_short) {
             if tokio::fs::remove_file(folder.join(name)).await.is_ok() {
                 tracing::warn!(name, free_bytes, "removed an old backup to free disk space");
+                shortage.note_removal(Instant::now());
                 has_freed = true;
             }
         }
         let is_due = warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
-        if free_bytes < needed_bytes && !has_freed && is_due {
+        if is_short && !has_freed && is_due {
             warned = Some(Instant::now());
             tracing::warn!(
                 free_bytes,
@@ -113,6 +144,32 @@ mod tests {
     use mvm_queue_core::UnixMillis;
 
     use super::*;
+
+    #[test]
+    fn only_an_urgent_or_lasting_shortage_removes_backups() {
+        let (mut shortage, began) = (Shortage::default(), Instant::now());
+        for (second, free_mib, is_due) in [
+            (0, 100, false),
+            (59, 200, false),
+            (61, 100, false),
+            (121, 100, true),
+            (122, 100, false),
+            (123, 40, true),
+            (124, 40, false),
+            (183, 40, true),
+        ] {
+            let now = began + Duration::from_secs(second);
+            let usage = Usage {
+                free_bytes: free_mib << 20,
+                database_bytes: 100 << 20,
+                holds_backups: true,
+            };
+            assert_eq!(shortage.is_due(usage, now), is_due, "{second}");
+            if is_due {
+                shortage.note_removal(now);
+            }
+        }
+    }
 
     #[test]
     fn backups_are_removed_only_as_far_as_that_helps() {
