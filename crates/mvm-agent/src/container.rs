@@ -9,6 +9,7 @@
 //! | [`SET_UP`] | reads the plan from standard input and mounts its volumes; or prints the keys of the copies that the disk lacks |
 //! | [`COPY`] `KEY` | stores a copy, which standard input has as a tar archive with the one top entry [`CONTENT`] |
 //! | [`RUN`] | runs the entrypoint as PID 1 of new namespaces, and restarts it as the plan says |
+//! | [`INTERLEAVE`] | does [`RUN`], and prints its output as frames: the byte 1 for stdout or 2 for stderr, the length as a little-endian `u32`, the content |
 //! | [`EXEC`] `[PROCESS]` | becomes the entrypoint, or another [`Process`], in the current namespaces |
 
 mod volume_link;
@@ -49,6 +50,7 @@ pub const JOIN: &str = "join";
 pub const SET_UP: &str = "set-up";
 pub const COPY: &str = "copy";
 pub const RUN: &str = "run";
+pub const INTERLEAVE: &str = "interleave";
 pub const EXEC: &str = "exec";
 pub const CONTENT: &str = "content";
 

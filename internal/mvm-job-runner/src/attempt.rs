@@ -80,11 +80,10 @@ async fn run_attempt(
     fs::write(folder.join(STARTED_PIPE), "\n")
         .map_err(|error| SandboxError::Host(error.to_string()))?;
     let deadline = Instant::now() + attempt.time_limit + SAVING_GRACE;
-    until_read(std::io::stderr()).await;
     let status = with_watchdog(order, logs, sandbox.run(attempt.time_limit)).await?;
     // The result stands even if this process is killed while it saves files.
     record(folder, &ending(status, attempt, commit))?;
-    until_read(std::io::stdout()).await;
+    until_read(std::io::stdout());
     let saving = timeout_at(deadline, save_files(&sandbox, order, attempt, status));
     let saving = saving.map_err(|_| SandboxError::Host("the job's time limit is over".into()));
     if let Err(error) = with_watchdog(order, logs, saving).await {

@@ -3,8 +3,9 @@
 use std::{
     io::{self, Write as _},
     os::fd::AsFd,
-    time::Duration,
 };
+
+use rustix::thread::{Timespec, nanosleep};
 
 /// Adds a line to the job's output.
 pub(crate) fn print_status(text: &str) {
@@ -13,11 +14,16 @@ pub(crate) fn print_status(text: &str) {
 }
 
 /// Waits briefly until the worker has read all of a stream, so that the other cannot overtake it.
-pub(crate) async fn until_read(stream: impl AsFd) {
-    let read = async {
-        while rustix::io::ioctl_fionread(&stream).is_ok_and(|bytes| bytes > 0) {
-            mvm_clock::sleep(Duration::from_millis(1)).await;
-        }
+/// It blocks, like the writes, because a timer's millisecond for each line would slow the job down.
+pub(crate) fn until_read(stream: impl AsFd) {
+    const PAUSE: Timespec = Timespec {
+        tv_sec: 0,
+        tv_nsec: 20_000,
     };
-    let _ = mvm_clock::timeout(Duration::from_secs(1), read).await;
+    for _ in 0..10_000 {
+        if !rustix::io::ioctl_fionread(&stream).is_ok_and(|bytes| bytes > 0) {
+            return;
+        }
+        let _ = nanosleep(&PAUSE);
+    }
 }

@@ -55,6 +55,18 @@ pub(super) fn signal_fd(signals: &[i32]) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
+/// Has each write to a pipe queue `signal` for this process, with the number of `reader`.
+pub(super) fn signal_writes(reader: &OwnedFd, signal: i32) -> io::Result<()> {
+    const F_SETSIG: libc::c_int = 10;
+    let number = reader.as_raw_fd();
+    // SAFETY: these commands take only numbers.
+    unsafe {
+        check(libc::fcntl(number, libc::F_SETOWN, libc::getpid()))?;
+        check(libc::fcntl(number, F_SETSIG, signal))?;
+        check(libc::fcntl(number, libc::F_SETFL, libc::O_ASYNC))
+    }
+}
+
 /// What [`spawn`] starts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Order<'a> {

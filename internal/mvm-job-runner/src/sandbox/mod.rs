@@ -7,6 +7,7 @@
 mod artifacts;
 mod caches;
 mod memory;
+mod relay;
 
 use std::{
     collections::BTreeMap,
@@ -19,8 +20,8 @@ use std::{
 };
 
 use mvm_agent::{
-    client::{AgentError, Event as CommandEvent, ExitStatus, Running},
-    container::{AGENT, BASH, MODE, RUN, TOOLS},
+    client::ExitStatus,
+    container::{AGENT, BASH, INTERLEAVE, MODE, RUN, TOOLS},
 };
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_disk::{Chain, Layer};
@@ -41,6 +42,7 @@ use mvm_topology::{Container, Content, Hook, MachineConfig, Mount, ServiceStart,
 use rustix::process::Signal;
 
 pub(crate) use self::caches::CacheDisk;
+use self::relay::Relay;
 
 const SCRIPT: &str = include_str!("guest.sh");
 /// Long enough to pack or unpack a whole disk under emulation.
@@ -76,7 +78,7 @@ pub(crate) struct SandboxPlan {
     pub(crate) image: String,
     /// The program and its arguments.
     pub(crate) command: Vec<String>,
-    /// Whether the command's stderr goes to its stdout. Two pipes lose the order between them.
+    /// Whether the command's stderr goes to its stdout. Only that keeps every order exactly.
     pub(crate) merges_streams: bool,
     /// The command's environment variables.
     pub(crate) environment: BTreeMap<String, String>,
@@ -149,29 +151,25 @@ impl Sandbox {
             true => agent
                 .command(format!("{TOOLS}/env"))
                 .args(clean_bash(r#"exec "$@" 2>&1"#))
-                .arg(AGENT),
-            false => agent.command(AGENT),
+                .args([AGENT, MODE, RUN]),
+            false => agent.command(AGENT).args([MODE, INTERLEAVE]),
         };
-        let mut running = command
-            .args([MODE, RUN])
-            .spawn()
-            .await
-            .map_err(stopped)?
-            .unlimited();
-        let mut status = None;
+        let mut running = command.spawn().await.map_err(stopped)?.unlimited();
+        let mut relay = Relay::new(!self.plan.merges_streams);
         let cut_short = tokio::select! {
             biased;
             () = sleep(limit) => ExitStatus::TimedOut,
             () = memory::wait_for_exhaustion(&agent) => ExitStatus::Signal(Signal::KILL.as_raw()),
-            relayed = relay(&mut running, &mut status) => {
+            relayed = relay.run(&mut running) => {
                 relayed.map_err(stopped)?;
-                return status.ok_or_else(|| host_error("the machine reported no exit status"));
+                return relay.status.ok_or_else(|| host_error("the machine reported no exit status"));
             }
         };
+        let status = relay.status;
         // At this signal, the container's supervisor kills all its processes. The guest may not
         // respond any more.
         let _ = running.signal(Signal::USR1.as_raw());
-        let _ = timeout(KILL_TIMEOUT, relay(&mut running, &mut None)).await;
+        let _ = timeout(KILL_TIMEOUT, relay.run(&mut running)).await;
         Ok(status.unwrap_or(cut_short))
     }
 
@@ -400,22 +398,4 @@ fn classify_unfit(error: UnfitError) -> SandboxError {
         return SandboxError::Invalid(image.to_string());
     }
     host_error(error)
-}
-
-/// Forwards a command's output until it is closed, which may be after the command exits.
-async fn relay(running: &mut Running, status: &mut Option<ExitStatus>) -> Result<(), AgentError> {
-    while let Some(event) = running.next_event().await? {
-        match event {
-            CommandEvent::Stdout(bytes) => write_output(io::stdout(), &bytes),
-            CommandEvent::Stderr(bytes) => write_output(io::stderr(), &bytes),
-            CommandEvent::StdoutClosed => {}
-            CommandEvent::Exit(exit) => *status = Some(exit),
-        }
-    }
-    Ok(())
-}
-
-fn write_output(mut stream: impl io::Write, bytes: &[u8]) {
-    // A write fails only if the reader is gone.
-    let _ = stream.write_all(bytes).and_then(|()| stream.flush());
 }

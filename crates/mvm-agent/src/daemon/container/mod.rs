@@ -2,6 +2,7 @@
 
 mod cgroup;
 mod entrypoint;
+mod interleave;
 mod process;
 mod renewal;
 mod resolver;
@@ -19,7 +20,9 @@ use std::path::Path;
 
 pub(super) use self::entrypoint::{KILL, SUPERVISOR};
 pub(super) use self::root::{enter, is_entered};
-use crate::container::{AGENT, BASH, COPY, EXEC, JOIN, MODE, PID_FILE, Plan, RUN, SET_UP, TOOLS};
+use crate::container::{
+    AGENT, BASH, COPY, EXEC, INTERLEAVE, JOIN, MODE, PID_FILE, Plan, RUN, SET_UP, TOOLS,
+};
 use crate::protocol::Program;
 
 const PLAN_FILE: &str = "/.mvm/run/container.json";
@@ -37,6 +40,11 @@ pub fn container(words: &[&str]) -> u8 {
             .and_then(|plan| volumes::store_copy(&plan, key))
             .map(|()| 0),
         [RUN] => plan().and_then(|plan| entrypoint::supervise(&plan)),
+        [INTERLEAVE] => {
+            let mut command = std::process::Command::new(AGENT);
+            command.args([MODE, RUN]);
+            interleave::run(command)
+        }
         [INIT] => plan().and_then(|plan| entrypoint::init(&plan)),
         [EXEC] => plan().and_then(|plan| process::exec(&plan, &plan.entrypoint)),
         [EXEC, other] => {

@@ -43,6 +43,18 @@ fn a_job_has_its_commit_and_variables_and_nothing_of_the_host() {
         &ci.ends(&ci.submit(&[], script), "failed"),
         &["\n50000\nb\n", "a\nc\n", "exit code 125"],
     );
+    let alternating = "for i in $(seq 100); do echo out$i; echo err$i >&2; done";
+    let id = ci.submit(&[], alternating);
+    assert_has(&ci.ends(&id, "completed"), &["out1\nout2\n"]);
+    let both = std::fs::File::create(ci.path("both")).unwrap();
+    let mut logs = ci
+        .project
+        .command(&["job", "--server", &ci.server, "logs", &id]);
+    logs.stdout(both.try_clone().unwrap()).stderr(both);
+    assert!(logs.status().unwrap().success());
+    let ordered = (1..=100).flat_map(|i| [format!("out{i}\n"), format!("err{i}\n")]);
+    let both = std::fs::read_to_string(ci.path("both")).unwrap();
+    assert_has(&both, &[&String::from_iter(ordered)]);
     let push = json!({
         "image": ci.path("image.tar"), "command": ["sh", "-c", script],
         "repository": ci.path("repo"), "revision": commit.trim(), "branch": "main",
