@@ -154,6 +154,7 @@ impl Replica {
     /// reasons after each round in vain.
     #[boxed]
     pub async fn join(&self, others: &[u64], waiting: &(dyn Fn(String) + Sync)) {
+        let began = tokio::time::Instant::now();
         while !self.is_voter() {
             if !self.has_vote() || self.misses_leader() {
                 let mut reasons = Vec::new();
@@ -168,7 +169,8 @@ impl Replica {
                 }
             }
             if !self.is_voter() {
-                sleep(JOINING_PAUSE).await;
+                // A host that was replaced may be left running, and asks for ever.
+                sleep((began.elapsed() / 50).clamp(JOINING_PAUSE, MEMBER_LOOK)).await;
             }
         }
     }
