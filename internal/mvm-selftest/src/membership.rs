@@ -85,6 +85,9 @@ async fn steps(run: &Run) -> Outcome {
     };
     let plan = Plan {
         nodes: 5,
+        // Up to seven machines share the host.
+        submitters: 1,
+        workers: 4,
         ..recorder.plan()
     };
     recorder.during(&plan, ALL_COMPLETE, changes).await?;
@@ -171,6 +174,11 @@ impl Administrator<'_> {
         self.start("node4").await?;
         self.start("node1").await?;
         self.power_cycle(&rest).await?;
+        self.serves(&rest).await?;
+        self.recorder
+            .run
+            .power_loss(&["node1", "node2", "node4"])
+            .await?;
         self.serves(&rest).await
     }
 

@@ -20,6 +20,7 @@ use serde_json::Value;
 use super::{
     api,
     cluster_nodes::{Cluster, LEASE},
+    deadline::timed,
 };
 
 /// Exceeded only if the cluster hangs or the nemesis did not heal it.
@@ -153,7 +154,7 @@ impl<'a> ClusterRecorder<'a> {
     ) -> Outcome<(T, History)> {
         let running =
             mvm_queue_check::run(&self.machines, &self.recorder, plan, nemesis, DRAIN_TIMEOUT);
-        let (done, drained) = running.await;
+        let ((done, drained), timing) = timed(&self.run.lab, running).await;
         let history = self.recorder.history();
         self.save_history(&history)?;
         self.run.note(summarize_writes(&history));
@@ -175,7 +176,13 @@ impl<'a> ClusterRecorder<'a> {
                 "jobs did not end, or nodes did not list them, in time"
             }
         };
-        Err(violation_failure(&violations, ending))
+        let failure = violation_failure(&violations, ending);
+        let is_only_late = matches!(drained, mvm_queue_check::Drained::TimeIsOver)
+            && judge(&without_final_states(&history), rules).is_empty();
+        if is_only_late {
+            return Err(timing.missed(failure.message));
+        }
+        Err(failure)
     }
 
     fn save_history(&self, history: &History) -> Outcome {
