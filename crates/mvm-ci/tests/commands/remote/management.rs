@@ -154,6 +154,9 @@ fn a_drained_worker_finishes_its_job_and_gets_no_other_at_any_node() {
         &["cluster", "drain-worker", "node2"],
         "cluster drain 2",
     );
+    for command in ["resume-worker", "drain-worker"] {
+        check_failure(&team, &["cluster", command, "garag"], "check the name");
+    }
 
     team.open("drained");
     assert!(

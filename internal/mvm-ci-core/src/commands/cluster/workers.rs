@@ -14,7 +14,7 @@ use mvm_text::{counted, quoted};
 use serde_json::json;
 
 use crate::{
-    command_error::CommandResult,
+    command_error::{CommandError, CommandResult},
     commands::{
         members,
         output::{self, Cell, CellStyle},
@@ -32,11 +32,9 @@ pub(super) async fn drain(
 ) -> CommandResult<ExitCode> {
     client.drain_worker(name, true).await?;
     let mut busy = held_jobs(client, name).await?;
+    // After a typing error, a script must not go on to stop a host that still has jobs.
     if busy == 0 && !is_listed(client, name).await? {
-        output::print_notice(&format!(
-            "no node lists a worker {}; check the name in `mvm-ci cluster status`",
-            quoted(name)
-        ))?;
+        return Err(unlisted(name, "it gets no jobs if it connects later"));
     }
     while wait && busy > 0 {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -46,8 +44,19 @@ pub(super) async fn drain(
 }
 
 pub(super) async fn resume(client: &Client, name: &str, json: bool) -> CommandResult<ExitCode> {
+    let drained = client.drained_workers(Consistency::Linearizable).await?;
+    if !drained.contains(name) && !is_listed(client, name).await? {
+        return Err(unlisted(name, "it is not drained"));
+    }
     client.drain_worker(name, false).await?;
     print_state(name, false, held_jobs(client, name).await?, json)
+}
+
+fn unlisted(name: &str, state: &str) -> CommandError {
+    CommandError::failed(format!(
+        "no node lists a worker {}, and {state}; check the name in `mvm-ci cluster status`",
+        quoted(name)
+    ))
 }
 
 /// Counts in the queue, because the number that a worker announces is some seconds old.
