@@ -44,16 +44,19 @@ pub struct MemberReport {
     pub workers: Vec<RemoteWorker>,
     /// Problems that need an administrator, although the node may be ready.
     pub problems: Vec<String>,
+    /// The URLs of the repositories in its configuration.
+    pub repositories: Vec<String>,
 }
 
 impl MemberReport {
-    /// Creates a report without remote workers and problems.
+    /// Creates a report without remote workers, problems and repositories.
     pub const fn new(cluster: Cluster, host: HostView) -> Self {
         Self {
             cluster,
             host,
             workers: Vec::new(),
             problems: Vec::new(),
+            repositories: Vec::new(),
         }
     }
 }

@@ -101,5 +101,16 @@ pub(super) async fn own_report<S: Store>(app: &Arc<App<S>>) -> MemberReport {
     );
     report.workers = work::workers(state()).await.0.workers;
     report.problems = app.host.forges.health.problems();
+    if app.store.metrics().config.reload_failed.get() != 0 {
+        report.problems.push(format!(
+            "node {} could not reload its configuration, tokens or certificates; see its log",
+            report.host.worker.node
+        ));
+    }
+    for repository in app.host.repositories.get().iter() {
+        report
+            .repositories
+            .push(repository.url.identity().to_owned());
+    }
     report
 }

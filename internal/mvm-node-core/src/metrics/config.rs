@@ -14,7 +14,7 @@ impl ConfigMetrics {
         let metrics = Self::default();
         registry.register(
             "config_reload_failed",
-            "1 if the last reload of the configuration failed",
+            "1 if the last reload of the configuration, tokens or certificates failed",
             metrics.reload_failed.clone(),
         );
         registry.register(

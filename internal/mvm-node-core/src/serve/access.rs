@@ -73,18 +73,17 @@ impl AccessControl {
         }
     }
 
-    /// Waits until a file changes, and reads all of them again. Cancel safe.
-    pub(super) async fn follow_files(&mut self) {
+    /// Waits until a file changes, and reads all of them again. Returns whether all were valid.
+    /// Cancel safe.
+    pub(super) async fn follow_files(&mut self) -> bool {
         self.watch.change().await;
-        self.read_files();
-    }
-
-    fn read_files(&self) {
+        let mut are_valid = true;
         if self.tokens.are_required() {
             match self.tokens.reload() {
                 Ok(count) => tracing::info!(count, "reloaded the tokens"),
                 Err(error) => {
-                    tracing::error!(%error, "could not reload the tokens; the previous ones stay in use")
+                    tracing::error!(%error, "could not reload the tokens; the previous ones stay in use");
+                    are_valid = false;
                 }
             }
         }
@@ -96,9 +95,11 @@ impl AccessControl {
             Ok(()) if self.server.is_some() => tracing::info!("reloaded the certificates"),
             Ok(()) => {}
             Err(error) => {
-                tracing::error!(%error, "could not reload the certificates; the previous ones stay in use")
+                tracing::error!(%error, "could not reload the certificates; the previous ones stay in use");
+                are_valid = false;
             }
         }
+        are_valid
     }
 
     /// Applies a reloaded configuration. An error changes nothing.

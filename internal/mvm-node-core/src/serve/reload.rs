@@ -51,15 +51,20 @@ impl Reloadable {
     /// Reloads tokens and certificates when they change, and the whole configuration on request.
     /// Runs until dropped.
     pub(super) async fn keep(mut self, mut reload: Reload, manager: Manager) {
+        let failed = self.store.metrics().config.reload_failed.clone();
+        let mut was_refused = false;
         loop {
             let origin = tokio::select! {
-                () = self.access.follow_files() => continue,
+                are_valid = self.access.follow_files() => {
+                    failed.set((was_refused || !are_valid).into());
+                    continue;
+                }
                 origin = reload.wanted() => origin,
             };
             manager.reloading().await;
             let outcome = self.configure(origin).map_err(|error| error.to_string());
-            let metrics = &self.store.metrics().config;
-            metrics.reload_failed.set(outcome.is_err().into());
+            was_refused = outcome.is_err();
+            failed.set(was_refused.into());
             match outcome {
                 Ok(()) => tracing::info!("reloaded the configuration"),
                 Err(error) => tracing::error!(

@@ -84,6 +84,41 @@ fn slots_and_labels_change_while_a_job_runs() {
 }
 
 #[test]
+fn the_status_shows_invalid_files_and_repositories_that_differ() {
+    let team = Team::start(3, "");
+    let shows = |text: &str, is_expected: bool| {
+        wait(text, || {
+            let status = team.run(&["cluster", "status"]).1;
+            let holds = status.contains("leads") && status.contains(text) == is_expected;
+            holds.then_some(()).ok_or(status)
+        });
+    };
+    let append = |name: &str, text: &str| {
+        let before = fs::read_to_string(team.path(name)).unwrap();
+        fs::write(team.path("next"), format!("{before}{text}")).unwrap();
+        fs::rename(team.path("next"), team.path(name)).unwrap();
+        before
+    };
+    let tokens = append("tokens.toml", "a stray line\n");
+    shows("problem: node 2 could not reload", true);
+    fs::write(team.path("tokens.toml"), tokens).unwrap();
+    shows("problem:", false);
+
+    let forge = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    fs::write(team.path("secret"), "a secret").unwrap();
+    let settings = format!(
+        "public_url = 'http://localhost'\n\
+         [[repository]]\nurl = 'http://{}/team/app'\nforge = 'gitea'\n\
+         webhook_secret_file = 'secret'\ntoken_file = 'secret'\n\
+         [[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'true'\n",
+        forge.local_addr().unwrap()
+    );
+    append("node1.toml", &settings);
+    team.nodes[0].signal(Signal::HUP);
+    shows("problem: node 2 has no [[repository]]", true);
+}
+
+#[test]
 fn repositories_jobs_and_secrets_change() {
     let (node, runtime) = (Node::start(), Runtime::new().unwrap());
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();

@@ -3,7 +3,10 @@
 //! The members' addresses need not work for a client, so each member is also asked through a node
 //! that has responded.
 
-use std::{collections::BTreeMap, pin::pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+};
 
 use futures_util::future::{Either, join, join_all, select};
 use mvm_client::{
@@ -18,6 +21,7 @@ pub(super) struct NodeResponse {
     pub(super) host: Option<HostView>,
     pub(super) workers: Vec<RemoteWorker>,
     pub(super) problems: Vec<String>,
+    repositories: Option<Vec<String>>,
 }
 
 impl From<MemberReport> for NodeResponse {
@@ -27,6 +31,7 @@ impl From<MemberReport> for NodeResponse {
             host: Some(report.host),
             workers: report.workers,
             problems: report.problems,
+            repositories: Some(report.repositories),
         }
     }
 }
@@ -38,6 +43,7 @@ impl From<ClusterView> for NodeResponse {
             host: None,
             workers: Vec::new(),
             problems: Vec::new(),
+            repositories: None,
         }
     }
 }
@@ -87,7 +93,26 @@ pub(super) async fn collect(client: &Client) -> Result<Vec<(Member, MemberRespon
             .remove(&member.id)
             .map(|response| (member, response))
     };
-    Ok(members.into_iter().filter_map(with_response).collect())
+    let mut all = Vec::from_iter(members.into_iter().filter_map(with_response));
+    compare_repositories(all.iter_mut().flat_map(|(_, response)| response).collect());
+    Ok(all)
+}
+
+/// A node cannot know that it lacks a repository. While it leads, no push to that one is handled.
+fn compare_repositories(nodes: Vec<&mut NodeResponse>) {
+    let lists = nodes.iter().filter_map(|node| node.repositories.clone());
+    let urls = BTreeSet::from_iter(lists.flatten());
+    for node in nodes {
+        let Some(own) = &node.repositories else {
+            continue;
+        };
+        for url in urls.iter().filter(|url| !own.contains(url)) {
+            node.problems.push(format!(
+                "node {} has no [[repository]] for {url}; all nodes need the same ones",
+                node.view.node
+            ));
+        }
+    }
 }
 
 /// Orders views so that the leader's is the greatest.

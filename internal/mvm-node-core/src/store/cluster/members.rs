@@ -236,7 +236,7 @@ impl ClusterStore {
         if all.len() != configured.len() || !all.iter().all(|it| configured.contains(it)) {
             let list: Vec<_> = all
                 .iter()
-                .map(|it| format!("{}={}", it.id, it.host))
+                .map(|it| format!("{}={}:{}:{}", it.id, it.http(), it.raft_port, it.store_port))
                 .collect();
             tracing::warn!(
                 node = self.node,
