@@ -154,7 +154,7 @@ impl Replica {
     /// reasons after each round in vain.
     #[boxed]
     pub async fn join(&self, others: &[u64], waiting: &(dyn Fn(String) + Sync)) {
-        let began = tokio::time::Instant::now();
+        let began = Instant::now();
         while !self.is_voter() {
             if !self.has_vote() || self.misses_leader() {
                 let mut reasons = Vec::new();

@@ -32,7 +32,7 @@ pub(super) async fn drain(
 ) -> CommandResult<ExitCode> {
     client.drain_worker(name, true).await?;
     let mut busy = held_jobs(client, name).await?;
-    // After a typing error, a script must not go on to stop a host that still has jobs.
+    // After a typing error, a script must not stop a host that still has jobs.
     if busy == 0 && !is_listed(client, name).await? {
         return Err(unlisted(name, "it gets no jobs if it connects later"));
     }
