@@ -12,6 +12,7 @@ mod body;
 mod cluster;
 mod download;
 mod drain;
+mod endpoint;
 mod events;
 mod form;
 mod host;
@@ -58,10 +59,10 @@ pub(crate) use self::server::serve_peers;
 pub use self::{
     access::Guard,
     body::BODY_BYTES_MAX,
+    endpoint::Route,
     events::STREAMS_MAX,
     names::Names,
     rate::RateLimiter,
-    routes::Route,
     server::{HEAD_TIMEOUT, Limits, serve},
     v1::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX},
 };

@@ -5,8 +5,9 @@ use mvm_api_core::{BodyType, Problem, Schemas};
 use serde_json::{Map, Value, json};
 
 use super::{
+    endpoint::{Content, Endpoint, Operation, Parameter, Reply, Route},
     problem::REQUEST_ID_HEADER,
-    routes::{Content, Endpoint, Operation, Parameter, Reply, Route, endpoints},
+    routes::endpoints,
 };
 use crate::{auth::Scope, store::Store};
 
