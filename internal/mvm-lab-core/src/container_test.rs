@@ -111,7 +111,28 @@ fn remark_shared_data(run: &Run, reached: &ReadinessByMachine) {
     }
 }
 
+/// A failure is unknown if any machine lacked memory: a client often fails before its server does,
+/// and need not declare that it depends on it.
 async fn start_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<ReadinessByMachine> {
+    let mut failure = match start_and_wait(run, earlier).await {
+        Err(failure) if failure.verdict == Verdict::Failed => failure,
+        outcome => return outcome,
+    };
+    for machine in Vec::from_iter(run.machines()) {
+        let denied = mvm_clock::timeout(AGENT_TIMEOUT, machine.has_denied_memory()).await;
+        if matches!(denied, Ok(Ok(true))) {
+            failure.verdict = Verdict::Unknown;
+            failure.message += &format!(
+                "\n  a possible cause: {} {}",
+                machine.name(),
+                machine.describe_lack_of_memory()
+            );
+        }
+    }
+    Err(failure)
+}
+
+async fn start_and_wait(run: &Run, earlier: &ReadinessByMachine) -> Outcome<ReadinessByMachine> {
     // Start all machines before any time limit begins: members of a cluster may need each other to
     // become healthy.
     try_join_all(

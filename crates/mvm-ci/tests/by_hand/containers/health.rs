@@ -136,6 +136,25 @@ fn a_refused_allocation_is_unknown_even_without_a_message() {
 }
 
 #[test]
+fn a_service_that_fails_because_another_lacked_memory_is_unknown() {
+    let project = project(
+        "services:
+  db:
+    image: archive:image.tar
+    command: sh -c 'busybox dd bs=1G count=1 && httpd; touch /tried; exec sleep 3600'
+    healthcheck: { test: test -e /tried, interval: 200ms }
+  migrate:
+    image: archive:image.tar
+    command: wget -O - db/store/seed
+    depends_on: { db: { condition: service_healthy } }",
+    );
+    assert_has(
+        &project.check(&["test", "."], 3),
+        &["db ran out of memory", "--memory-mib"],
+    );
+}
+
+#[test]
 fn a_workload_needs_healthy_services_after_its_faults() {
     let project = project("");
     // The check is slow, so that the checkpoint meets it. It fails after a restart, and after a

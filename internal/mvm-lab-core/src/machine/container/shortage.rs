@@ -35,19 +35,9 @@ impl Machine {
         let is_reported = output.lines().map(str::trim).any(is_out_of_memory);
         let why = match self.has_denied_memory().await {
             Err(lost) => return lost,
-            Ok(has_denied) if has_denied || is_reported => match self
-                .container()
-                .and_then(|container| container.config.options.memory_bytes)
-            {
-                Some(limit) => format!(
-                    "it ran out of memory at its limit of {} MiB; raise mem_limit, or use --memory-mib",
-                    limit >> 20
-                ),
-                None => format!(
-                    "it ran out of memory on a machine of {} MiB; raise memory_mib, or use --memory-mib",
-                    self.member.config.memory_mib
-                ),
-            },
+            Ok(has_denied) if has_denied || is_reported => {
+                format!("it {}", self.describe_lack_of_memory())
+            }
             Ok(_) if output.to_lowercase().contains(DISK_FULL) => format!(
                 "it ran out of space; raise data_disk_mib, which is {}, or the size of its tmpfs or shm_size",
                 self.member.data_disk_bytes().unwrap_or_default() >> 20
@@ -57,8 +47,26 @@ impl Machine {
         self.impossible(WAIT, format!("{why}\n  {error}"))
     }
 
-    /// Returns whether the guest's kernel has killed a process for memory, or refused it some.
-    async fn has_denied_memory(&self) -> Result<bool, MachineError> {
+    /// Returns the limit and the remedy, to follow the machine's name.
+    pub(crate) fn describe_lack_of_memory(&self) -> String {
+        match self
+            .container()
+            .and_then(|container| container.config.options.memory_bytes)
+        {
+            Some(limit) => format!(
+                "ran out of memory at its limit of {} MiB; raise mem_limit, or use --memory-mib",
+                limit >> 20
+            ),
+            None => format!(
+                "ran out of memory on a machine of {} MiB; raise memory_mib, or use --memory-mib",
+                self.member.config.memory_mib
+            ),
+        }
+    }
+
+    /// Returns whether the guest's kernel has killed a process for memory, or refused it some. All
+    /// of its boot counts, because the loss of a worker or of a set-up step may show much later.
+    pub(crate) async fn has_denied_memory(&self) -> Result<bool, MachineError> {
         let counts = self.read_file("/proc/vmstat").await?.unwrap_or_default();
         let is_kill = |line: &str| line.starts_with("oom_kill ") && line != "oom_kill 0";
         if counts.lines().any(is_kill) {
