@@ -103,6 +103,9 @@ pub struct Condition {
     /// The newest committed record of the members that the node knows.
     #[serde(default)]
     pub(crate) record: Record,
+    /// The node's HTTP port by its own `members` and by `listen`, which differ behind a proxy.
+    #[serde(default)]
+    pub(crate) http_ports: Option<[u16; 2]>,
 }
 
 impl Condition {
@@ -114,6 +117,7 @@ impl Condition {
             electorates: Vec::new(),
             leader: None,
             record: Record::default(),
+            http_ports: None,
         }
     }
 }

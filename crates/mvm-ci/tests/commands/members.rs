@@ -69,6 +69,30 @@ async fn a_single_node_grows_and_then_leaves() {
 }
 
 #[tokio::test]
+async fn a_wrong_http_port_is_reported_and_corrected() {
+    let mut cluster = Cluster::new(LEASE);
+    let members = [1, 2].map(|node| cluster.new_host(NodeId(node)));
+    cluster.members = members[0].clone();
+    cluster.start(NodeId(1));
+    cluster.ready(NodeId(1)).await;
+    cluster.members = members.join(",");
+    cluster.start(NodeId(2));
+    // The unused store port takes the place of the HTTP port.
+    let mut parts = Vec::from_iter(members[1].split(':'));
+    parts.swap(1, 3);
+    let add = format!("cluster add {} --timeout 1s", parts.join(":"));
+    let reason = format!("its HTTP port is {}, not {}", parts[3], parts[1]);
+    let probe = async || {
+        let text = run(&cluster, 1, &add);
+        let is_reported = text.contains(&reason) && text.ends_with("exit 3\n");
+        is_reported.then_some(()).ok_or(text)
+    };
+    cluster.wait("the report of the wrong port", probe).await;
+    let replace = format!("cluster replace {}", members[1]);
+    check(&cluster, 1, &replace, 0, "node 2 is a voter");
+}
+
+#[tokio::test]
 async fn a_voter_that_is_gone_is_shown_and_replaced() {
     let mut cluster = Cluster::formed(LEASE).await;
     check(&cluster, 1, "job submit --kind kept", 0, "");

@@ -125,8 +125,11 @@ impl Replica {
         // A leader may have moved with its data directory, and may be the only member.
         let has_moved =
             node == self.node() && self.links().wire.configured().get(&node) == Some(&address);
+        // Nodes do not use the HTTP port, so it can change while the member runs.
+        let is_elsewhere =
+            listing.address.host != address.host || listing.address.raft_port != address.raft_port;
         // Otherwise a mistyped number or address would cut off a healthy member.
-        if listing.address != address && !has_moved && self.member_answers(members, node).await {
+        if is_elsewhere && !has_moved && self.member_answers(members, node).await {
             let advice = if members.voter_ids().count() > 2 {
                 "stop it first"
             } else {

@@ -11,7 +11,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use mvm_store_core::{Addresses, ChangeOutcome, MemberChange, Record, Stage, removal_notice};
+use mvm_store_core::{
+    Address, Addresses, ChangeOutcome, MemberChange, Record, Stage, removal_notice,
+};
 use parking_lot::Mutex;
 
 use super::{ClusterStore, POLL_INTERVAL};
@@ -117,11 +119,44 @@ impl ClusterStore {
             };
         }
         let replica = self.replica.lock().clone();
-        match (self.open(), replica) {
-            (Ok(_), Some(replica)) => replica.request_change(change).await,
+        let outcome = match (self.open(), replica) {
+            (Ok(_), Some(replica)) => replica.request_change(change.clone()).await,
             (Ok(_), None) => ChangeOutcome::Unavailable("this node's store has stopped".into()),
             (Err(cause), _) => ChangeOutcome::Unavailable(cause.to_string()),
+        };
+        if outcome == ChangeOutcome::Done
+            && let MemberChange::Add(node, address) | MemberChange::Replace(node, address) = change
+            && let Some(reason) = self.http_port_mismatch(node, address).await
+        {
+            return ChangeOutcome::Pending(reason);
         }
+        outcome
+    }
+
+    /// Compares an address with the node's own configuration. Only clients use the HTTP port, so a
+    /// node also joins with a wrong one.
+    async fn http_port_mismatch(&self, node: u64, address: Address) -> Option<String> {
+        let condition = if node == self.node {
+            self.own_condition()
+        } else {
+            self.introduction_of(node).await.ok()?.condition?
+        };
+        let given = address.http_port;
+        let [http_port, _] = condition.http_ports.filter(|own| !own.contains(&given))?;
+        let member = Member::at_address(
+            node,
+            Address {
+                http_port,
+                ..address
+            },
+        );
+        Some(format!(
+            "node {node} votes, but its HTTP port is {http_port}, not {given}; \
+             run `mvm-ci cluster replace {node}={}:{}:{}`",
+            member.http(),
+            member.raft_port,
+            member.store_port
+        ))
     }
 
     /// Asks whether the leader still has this node as removed: it may have been added again.

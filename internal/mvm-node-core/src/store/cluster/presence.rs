@@ -117,6 +117,9 @@ impl ClusterStore {
         let mut condition = damage.unwrap_or_else(|| Condition::new(data, None));
         self.refresh_members();
         condition.record = Record::clone(&self.members.committed.get().record);
+        let config = self.config.get();
+        let own = config.members.iter().find(|it| it.id == self.node);
+        condition.http_ports = own.map(|own| [own.http_port, config.listen.port()]);
         if let Some(replica) = &*self.replica.lock() {
             condition.reach = condition.reach.max(replica.reach());
             condition.electorates = replica.electorates();
