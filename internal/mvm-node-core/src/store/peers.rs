@@ -194,7 +194,7 @@ impl Peers {
             },
             // Internal routes answer 200 whenever they looked at the request.
             _ => Exchange::NotSent {
-                detail: format!("it returned HTTP {status} for {path}"),
+                detail: rejection(&response, path),
             },
         }
     }
@@ -294,6 +294,14 @@ impl Peers {
     }
 }
 
+/// Returns a peer's own reason for rejecting a request, or else the status.
+fn rejection(response: &Response<Bytes>, path: &str) -> String {
+    match serde_json::from_slice::<mvm_api_core::Problem>(response.body()) {
+        Ok(problem) => format!("it reports: {}", problem.detail),
+        Err(_) => format!("it returned HTTP {} for {path}", response.status()),
+    }
+}
+
 /// The addresses of one node, and the connections to it.
 #[derive(Debug)]
 struct Peer {
@@ -382,6 +390,19 @@ mod tests {
     use tokio::{io::AsyncReadExt as _, net::TcpListener};
 
     use super::*;
+
+    #[test]
+    fn a_rejection_has_the_reason_of_the_peer() {
+        let problem = r#"{"type": "t", "title": "t", "status": 400, "detail": "not joined"}"#;
+        for (body, expected) in [
+            (problem, "it reports: not joined"),
+            ("", "it returned HTTP 400 Bad Request for /path"),
+        ] {
+            let mut response = Response::new(Bytes::from(body));
+            *response.status_mut() = StatusCode::BAD_REQUEST;
+            assert_eq!(rejection(&response, "/path"), expected);
+        }
+    }
 
     #[test]
     fn another_node_hears_the_name_of_the_request() {
