@@ -5,6 +5,7 @@ use std::time::Duration;
 use mvm_queue_check::NodeId;
 
 use crate::{
+    http::insist,
     loopback::Cluster,
     node::Node,
     shell::{program, said},
@@ -144,6 +145,24 @@ async fn status_needs_only_one_address_that_works_for_the_client() {
         cluster.start_with(node, &["--listen", &listen], &[]);
     }
     healthy(&cluster, 2, 3).await;
+    // Only node 3 knows this worker.
+    let third = cluster.url(NodeId(3)).replace("http://", "");
+    let offer = r#"{"worker": "garage"}"#;
+    insist(
+        third.parse().unwrap(),
+        "POST",
+        "/api/v1/workers",
+        &[],
+        offer,
+    )
+    .unwrap();
+    check(
+        &cluster,
+        2,
+        "cluster drain-worker garage",
+        0,
+        "no more jobs",
+    );
     cluster.kill(NodeId(3));
     for (path, status) in [("/api/v1/members/3", 503), ("/api/v1/members/4", 404)] {
         assert_eq!(cluster.get(NodeId(2), path).await.unwrap().0, status);

@@ -13,6 +13,7 @@ use mvm_queue_core::{Filter, JobState};
 use mvm_text::{counted, quoted};
 use serde_json::json;
 
+use super::reports;
 use crate::{
     command_error::{CommandError, CommandResult},
     commands::{
@@ -78,11 +79,9 @@ async fn held_jobs(client: &Client, name: &str) -> Result<usize, ClientError> {
 }
 
 async fn is_listed(client: &Client, name: &str) -> Result<bool, ClientError> {
-    let lists =
-        members::query_each(client, async |node: &Client| node.remote_workers().await).await?;
-    let mut workers = lists
-        .into_iter()
-        .flat_map(|(_, list)| list.unwrap_or_default());
+    let responses = reports::collect(client).await?;
+    let nodes = responses.into_iter().filter_map(|(_, node)| node.ok());
+    let mut workers = nodes.flat_map(|node| node.workers);
     Ok(workers.any(|worker| worker.worker == name))
 }
 
