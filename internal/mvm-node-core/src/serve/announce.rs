@@ -101,3 +101,49 @@ fn addresses(listen: SocketAddr) -> Vec<SocketAddr> {
     let with_port = |host| SocketAddr::new(host, listen.port());
     hosts.into_iter().map(with_port).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+    use tokio::{io::AsyncReadExt as _, net::UnixStream};
+
+    use super::*;
+    use crate::config::Sources;
+
+    /// The addresses are only listed: this opens no TCP socket.
+    #[tokio::test]
+    async fn the_announcement_follows_the_record_of_the_members() {
+        let folder = tempfile::tempdir().unwrap();
+        let [file, path] = ["node.toml", "socket"].map(|name| folder.path().join(name));
+        let settings = format!(
+            "node_id = 1\ndata_dir = '{}'\nallowed_hosts = ['ci.example.org']\n\
+             members = [{{ id = 1, host = '192.0.2.1' }}, {{ id = 2, host = '192.0.2.2' }}]\n\
+             secret_raft = 'raft-secret-for-tests'\nsecret_store = 'store-secret-for-tests'",
+            folder.path().display()
+        );
+        fs::write(&file, settings).unwrap();
+        let sources = Sources {
+            file: Some(file),
+            ..Sources::default()
+        };
+        let config = Config::load(sources).unwrap();
+        let standing = from_value(json!({"node": 1, "phase": "member"})).unwrap();
+        let store = ClusterStore::new(&config, standing, None);
+        let mut record = json!({"revision": 1, "version": 1, "listings": {}});
+        for (id, stage) in [("2", "removed"), ("3", "member"), ("4", "joining")] {
+            let address = json!({"host": format!("192.0.2.{id}"), "http_port": 1, "raft_port": 2});
+            record["listings"][id] = json!({"address": address, "stage": stage, "is_pinned": true});
+        }
+        store.reset_record(from_value(record).unwrap());
+        let announcer = Arc::new(Announcer {
+            sockets: vec![UnixListener::bind(&path)],
+        });
+        tokio::spawn(announcer.run(Arc::new(Tokens::of(&config).unwrap()), store));
+
+        let mut client = UnixStream::connect(path).await.unwrap();
+        let mut text = String::new();
+        client.read_to_string(&mut text).await.unwrap();
+        let received: Announcement = serde_json::from_str(&text).unwrap();
+        assert_eq!(received.members, ["http://192.0.2.3:1"]);
+    }
+}

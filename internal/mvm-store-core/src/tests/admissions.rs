@@ -173,3 +173,16 @@ async fn a_node_that_grows_into_three_acknowledges_nothing_alone() {
     assert_eq!(leader.lacks_majority(LEASE), None);
     assert!(is_acknowledged(&leader, 2).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_never_admitted_asks_less_often() {
+    let mut cluster = Cluster::formed(1).await;
+    cluster.disks.insert(2, SimulatedDisk::default());
+    cluster.incarnations.insert(2, Incarnation(102));
+    let stranger = cluster.start(2).await.unwrap();
+    let reasons = Mutex::new(Vec::new());
+    let note = |reason| reasons.lock().unwrap().push(reason);
+    assert!(timeout(MINUTE, stranger.join(&[1], &note)).await.is_err());
+    let rounds = reasons.lock().unwrap().len();
+    assert!((60..300).contains(&rounds), "{rounds}");
+}
