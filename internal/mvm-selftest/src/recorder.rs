@@ -8,8 +8,8 @@ use std::{
 
 use mvm_lab_core::scenario::{Failure, Outcome, Run};
 use mvm_queue_check::{
-    Ask, At, Class, Ends, Event, Fault, History, NodeId, Plan, Recorder, Rules, Target, Told,
-    Violation,
+    Ask, At, Class, Ends, Event, Fault, History, Invariant, NodeId, Plan, Recorder, Rules, Target,
+    Told, Violation,
     http::{self, Wire},
     judge,
 };
@@ -178,7 +178,7 @@ impl<'a> ClusterRecorder<'a> {
         };
         let failure = violation_failure(&violations, ending);
         let is_only_late = matches!(drained, mvm_queue_check::Drained::TimeIsOver)
-            && judge(&without_final_states(&history), rules).is_empty();
+            && may_only_lag(&history, rules);
         if is_only_late {
             return Err(timing.missed(failure.message));
         }
@@ -256,6 +256,18 @@ fn without_final_states(history: &History) -> History {
     responses
 }
 
+/// Whether lagging nodes could explain all violations. They list too little, but never too much.
+fn may_only_lag(history: &History, rules: Rules) -> bool {
+    let surplus = [
+        Invariant::NothingInvented,
+        Invariant::OneJobPerKey,
+        Invariant::RefusedNeverApplied,
+    ];
+    let is_surplus = |violation: &Violation| surplus.contains(&violation.invariant);
+    judge(&without_final_states(history), rules).is_empty()
+        && !judge(history, rules).iter().any(is_surplus)
+}
+
 fn violation_failure(violations: &[Violation], ending: &str) -> Failure {
     let shown = violations.iter().take(VIOLATIONS_SHOWN);
     let shown: Vec<String> = shown.map(ToString::to_string).collect();
@@ -268,7 +280,7 @@ fn violation_failure(violations: &[Violation], ending: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use mvm_queue_check::{Action, FinalState, Invariant, JobId};
+    use mvm_queue_check::{Action, FinalState, JobId, JobSeen, Token};
     use mvm_report::{Inputs, render};
 
     use super::*;
@@ -312,6 +324,38 @@ mod tests {
             found(&without_final_states(&history)),
             [Invariant::OneJobPerKey]
         );
+    }
+
+    #[test]
+    fn lag_explains_a_missing_job_but_no_invented_one() {
+        let ask = Ask {
+            node: NodeId(1),
+            request: "a".to_owned(),
+            action: Action::Submit {
+                key: "key".to_owned(),
+                spec: Value::Null,
+            },
+        };
+        let invented = JobSeen {
+            id: JobId("job-2".to_owned()),
+            key: "other".to_owned(),
+            state: "pending".to_owned(),
+            token: Token(0),
+            claimed_by: None,
+        };
+        let rules = Rules {
+            lease: None,
+            ends: Ends::Kept,
+        };
+        for (jobs, expected) in [(Vec::new(), true), (vec![invented], false)] {
+            let recorder = Recorder::new(7);
+            let operation = recorder.invoke(|| At(1000), "submitter 0", &ask);
+            let job = JobId("job-1".to_owned());
+            recorder.told(|| At(3000), operation, Told::Submitted { job });
+            let attempts = [].into();
+            recorder.finally(NodeId(2), FinalState { jobs, attempts });
+            assert_eq!(may_only_lag(&recorder.history(), rules), expected);
+        }
     }
 
     #[test]
