@@ -25,6 +25,9 @@ const SIGNAL_TIMEOUT: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 10_000_000,
 };
+/// The same while the other pipe's signals keep coming. A write shows before its signal does, so
+/// the signal can miss two rounds.
+const UNSIGNALLED_ROUNDS_MAX: u8 = 2;
 const RECORD_BYTES: usize = size_of::<libc::signalfd_siginfo>();
 
 /// Runs the command until both outputs are closed, and returns its exit code.
@@ -51,25 +54,42 @@ fn relay(signals: &OwnedFd, mut pipes: Vec<Pipe>) -> io::Result<()> {
         let sources = pipes.iter().map(|pipe| &pipe.reader).chain([signals]);
         let mut sources = Vec::from_iter(sources.map(|fd| PollFd::new(fd, PollFlags::IN)));
         poll(&mut sources, None)?;
-        if let Some(ended) = sources.iter().position(|fd| fd.revents() == PollFlags::HUP) {
+        if let Some(ended) = sources.iter().position(has_ended) {
             pipes.remove(ended);
             continue;
         }
         poll(&mut sources[pipes.len()..], Some(&SIGNAL_TIMEOUT))?;
         let writes = signalled_writes(signals, &mut records)?;
-        for pipe in &mut pipes {
-            pipe.measure()?;
-            if writes.is_empty() {
-                pipe.relay(usize::MAX, &mut frames)?;
-            }
-        }
-        for run in writes.chunk_by(RawFd::eq) {
-            let is_named = |pipe: &&mut Pipe| pipe.reader.as_raw_fd() == run[0];
-            if let Some(pipe) = pipes.iter_mut().find(is_named) {
-                pipe.relay(run.len(), &mut frames)?;
-            }
-        }
+        relay_round(&mut pipes, &writes, &mut frames)?;
         frames.flush()?;
+    }
+    Ok(())
+}
+
+/// `IN` does not tell whether bytes are left: `poll` can miss a write just before the close, and
+/// it counts the empty packet that a failed write can leave.
+fn has_ended(source: &PollFd<'_>) -> bool {
+    source.revents().contains(PollFlags::HUP) && ioctl_fionread(source) == Ok(0)
+}
+
+/// Relays output for which no signal will come, and then the signalled `writes`.
+fn relay_round(pipes: &mut [Pipe], writes: &[RawFd], frames: &mut impl Write) -> io::Result<()> {
+    for pipe in &mut *pipes {
+        pipe.measure()?;
+        if pipe.unread == 0 || writes.contains(&pipe.reader.as_raw_fd()) {
+            pipe.unsignalled_rounds = 0;
+        } else if writes.is_empty() || pipe.unsignalled_rounds == UNSIGNALLED_ROUNDS_MAX {
+            pipe.unsignalled_rounds = 0;
+            pipe.relay(usize::MAX, frames)?;
+        } else {
+            pipe.unsignalled_rounds += 1;
+        }
+    }
+    for run in writes.chunk_by(RawFd::eq) {
+        let is_named = |pipe: &&mut Pipe| pipe.reader.as_raw_fd() == run[0];
+        if let Some(pipe) = pipes.iter_mut().find(is_named) {
+            pipe.relay(run.len(), frames)?;
+        }
     }
     Ok(())
 }
@@ -91,6 +111,7 @@ struct Pipe {
     reader: OwnedFd,
     /// Reads ask for exactly this much, because one that ends within a packet discards its rest.
     unread: usize,
+    unsignalled_rounds: u8,
     buffer: Vec<u8>,
 }
 
@@ -106,6 +127,7 @@ impl Pipe {
             stream,
             reader,
             unread: 0,
+            unsignalled_rounds: 0,
             buffer: Vec::new(),
         };
         Ok((pipe, writer))
@@ -135,5 +157,39 @@ impl Pipe {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::write;
+
+    use super::*;
+
+    /// A real signal would end the test's process.
+    fn pipe_without_signals(stream: u8) -> (Pipe, OwnedFd) {
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::DIRECT).unwrap();
+        let pipe = Pipe {
+            stream,
+            reader,
+            unread: 0,
+            unsignalled_rounds: 0,
+            buffer: Vec::new(),
+        };
+        (pipe, writer)
+    }
+
+    #[test]
+    fn a_busy_stream_does_not_hold_back_output_without_a_signal() {
+        let [(quiet, their_quiet), (busy, their_busy)] = [1, 2].map(pipe_without_signals);
+        let writes = [busy.reader.as_raw_fd()];
+        let (mut pipes, mut frames) = ([quiet, busy], Vec::new());
+        write(&their_quiet, b"q").unwrap();
+        for _ in 0..4 {
+            write(&their_busy, b"b").unwrap();
+            relay_round(&mut pipes, &writes, &mut frames).unwrap();
+        }
+        frames.retain(u8::is_ascii_alphabetic);
+        assert_eq!(frames, b"bbqbb");
     }
 }
