@@ -256,7 +256,8 @@ fn the_page_lists_what_is_served() {
     let server = Server::start();
     live(&server);
     let mut table = "\n| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
-    for (name, family) in &server.scrape().families {
+    let families = server.scrape().families;
+    for (name, family) in &families {
         let labels = family.samples.keys().next().map(|(_, labels)| labels);
         let labels: Vec<&str> = labels
             .into_iter()
@@ -276,6 +277,18 @@ fn the_page_lists_what_is_served() {
     let (_, after) = rest.split_once(END).unwrap();
     let page = format!("{before}{BEGIN}{table}\n{END}{after}");
     expect_file!["../../../../docs/metrics.md"].assert_eq(&page);
+
+    // Prometheus accepts an alert on an unknown metric, and never fires it.
+    let words = after.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let named = Vec::from_iter(words.filter(|word| word.starts_with("mvm_")));
+    assert!(named.contains(&"mvm_ci_forge_problems"), "{named:?}");
+    for name in named {
+        let mut samples = families.values().flat_map(|family| family.samples.keys());
+        assert!(
+            samples.any(|(served, _)| served == name),
+            "a query or an alert uses {name}, which is not served"
+        );
+    }
 }
 
 #[test]

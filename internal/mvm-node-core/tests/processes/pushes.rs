@@ -222,12 +222,16 @@ impl Team {
     }
 
     fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+        self.call(method, &format!("/api/v1/{path}"), body)
+    }
+
+    fn call(&self, method: &str, path: &str, body: &str) -> Answer {
         // `public_url` makes a single node require it.
         let token = fs::read_to_string(self.cluster.data_dir(self.node).join("local.token"));
         insist(
             self.cluster.address(self.node),
             method,
-            &format!("/api/v1/{path}"),
+            path,
             &[(
                 "authorization",
                 &format!("Bearer {}", token.unwrap_or_default().trim()),

@@ -127,7 +127,9 @@ fn repositories_jobs_and_secrets_change() {
     let refs = format!(
         "001e# service=git-upload-pack\n0000003a{commit} refs/heads/a\n003a{commit} refs/heads/b\n0000"
     );
+    let renamed = r#"{ "path_with_namespace": "team/new" }"#;
     let forge = Router::new()
+        .route("/api/v4/projects/team%2Fapp", get(renamed))
         .route("/team/app.git/info/refs", get(refs))
         .fallback((StatusCode::CREATED, "{}"));
     runtime.spawn(axum::serve(listener, forge).into_future());
@@ -168,6 +170,12 @@ fn repositories_jobs_and_secrets_change() {
         assert_eq!(job["name"], name);
         assert_eq!(job["secret_environment"]["KEY"], format!("secret-{name}"));
     }
+    // No webhook has the new name, so the node has asked the forge.
+    node.team.nodes[0].wait_for_log("it was renamed to");
+    wait("the status shows the rename", || {
+        let status = node.team.run(&["cluster", "status"]).1;
+        status.contains("team/new").then_some(()).ok_or(status)
+    });
     assert_eq!(push("a"), 403);
     node.reload("", APPLIED);
     assert_eq!(push("b"), 404);

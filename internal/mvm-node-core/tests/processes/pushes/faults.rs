@@ -223,13 +223,20 @@ fn deleting_a_branch_or_closing_a_pull_request_cancels_its_jobs() {
 fn a_bad_token_and_a_rename_are_problems_until_they_are_repaired() {
     let team = Team::start(1);
     let token = team.cluster.directory().join("token");
+    let check_metric = |count: usize| {
+        let metrics = team.call("GET", "/metrics", "").text();
+        let sample = format!("\nmvm_ci_forge_problems {count}\n");
+        assert!(metrics.contains(&sample), "{metrics}");
+    };
     fs::write(&token, "expired").unwrap();
     team.until_problem("401 Unauthorized");
     let renamed = push("main", "0", "a").replace("team/app", "team/new");
     assert_eq!(team.send("hush", &renamed).status, 200);
     team.until_problem("team/new");
+    check_metric(2);
     fs::write(&token, "the-token").unwrap();
     team.until_problem("[]");
+    check_metric(0);
 }
 
 #[test]
