@@ -10,6 +10,8 @@ use mvm_lab_core::{
 use mvm_text::listed;
 use mvm_topology::{MachineConfig, Topology};
 
+use super::deadline::in_time;
+
 const MACHINES: usize = 100;
 const MEMORY_MIB: u32 = 128;
 /// Allows for about 10,000 greetings and as many ARP broadcasts between emulated guests.
@@ -43,7 +45,7 @@ async fn steps(run: &Run) -> Outcome {
         memory(lab).await?
     ));
     run.step("each greets each other once", async {
-        let greetings = lab.greet(GREETING_TIMEOUT).await?;
+        let greetings = in_time(lab, lab.greet(GREETING_TIMEOUT)).await?;
         let wrong = greetings.not_once();
         ensure!(
             wrong.is_empty(),
