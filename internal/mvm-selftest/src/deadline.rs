@@ -29,18 +29,25 @@ impl Timing {
 }
 
 /// Runs `work` and measures the host's load. After a node has crashed, the load excuses nothing.
-pub(super) async fn timed<T>(lab: &Lab, work: impl Future<Output = T>) -> (T, Timing) {
-    let mut meter = LoadMeter::start(lab).await;
-    let result = tokio::select! {
-        biased;
-        result = work => result,
-        never = meter.watch() => match never {},
-    };
-    let mut starvation = meter.load(|_| true).await.starvation();
-    if has_crashed(lab).await {
-        starvation = None;
+pub(super) fn timed<T>(
+    lab: &Lab,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = (T, Timing)> {
+    // An async function would hold `work` twice, so nested calls would overflow the stack.
+    let work = Box::pin(work);
+    async move {
+        let mut meter = LoadMeter::start(lab).await;
+        let result = tokio::select! {
+            biased;
+            result = work => result,
+            never = meter.watch() => match never {},
+        };
+        let mut starvation = meter.load(|_| true).await.starvation();
+        if has_crashed(lab).await {
+            starvation = None;
+        }
+        (result, Timing { starvation })
     }
-    (result, Timing { starvation })
 }
 
 /// Runs work whose only way to fail is a missed deadline.
