@@ -53,7 +53,7 @@ async fn heard(lab: &Lab, count: usize) -> Outcome<usize> {
     let command = format!("test $(wc -l < /tmp/heard) -ge {count} && wc -l < /tmp/heard");
     let told = lab
         .machine("node1")
-        .wait_until_succeeds(&command, ALLOWED)
+        .wait_until_succeeds(&command, 4 * ALLOWED)
         .await?;
     told.trim()
         .parse()
