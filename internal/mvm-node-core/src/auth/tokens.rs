@@ -53,7 +53,10 @@ pub enum Denied {
 
 /// The tokens of a file, as they were when it was last read.
 #[derive(Debug)]
-pub struct Tokens {
+pub struct Tokens(State);
+
+#[derive(Debug)]
+struct State {
     known: RwLock<Arc<Known>>,
     /// The file's state at the last unknown token. Each update holds this lock, so that an older
     /// read cannot bring a revoked token back.
@@ -98,10 +101,10 @@ impl Tokens {
     }
 
     fn read(source: Source) -> Result<Self, TokenFileError> {
-        Ok(Self {
+        Ok(Self(State {
             known: RwLock::new(Known::read(source)?),
             checked: Mutex::default(),
-        })
+        }))
     }
 
     /// Whether requests need a token.
@@ -121,7 +124,7 @@ impl Tokens {
 
     /// Reads the file again. With an error the tokens stay as they were.
     pub fn reload(&self) -> Result<usize, TokenFileError> {
-        let _updating = self.checked.lock();
+        let _updating = self.0.checked.lock();
         let known = Known::read(self.known().source.clone())?;
         let count = known.grants.len();
         self.set(known);
@@ -130,13 +133,13 @@ impl Tokens {
 
     /// Knows from now on what `next` knows, by the same file.
     pub(crate) fn take_over(&self, next: &Self) {
-        let _updating = self.checked.lock();
+        let _updating = self.0.checked.lock();
         self.set(next.known());
     }
 
     /// Reads the file if it has changed. The periodic reload reports errors.
     fn refresh(&self) {
-        let mut checked = self.checked.lock();
+        let mut checked = self.0.checked.lock();
         let source = self.known().source.clone();
         let Source::File(path) = &source else { return };
         let current = stamp(path);
@@ -148,11 +151,11 @@ impl Tokens {
     }
 
     fn known(&self) -> Arc<Known> {
-        Arc::clone(&self.known.read())
+        Arc::clone(&self.0.known.read())
     }
 
     fn set(&self, known: Arc<Known>) {
-        *self.known.write() = known;
+        *self.0.known.write() = known;
     }
 
     /// Tells whose token this is. A token that was just added to the file is found too.
