@@ -24,25 +24,25 @@ pub struct Route {
     pub path: &'static str,
     /// What it does, in a few words.
     pub summary: &'static str,
-    /// What a client's token must allow, where the node asks for tokens; nothing where everybody may come in.
+    /// The scope that a token needs, if the node requires tokens; `None` for an open route.
     pub scope: Option<Scope>,
 }
 
-/// A route with all that is known of it.
+/// A route with its handler and description.
 pub(super) struct Endpoint<S> {
     pub(super) route: Route,
     pub(super) handler: MethodRouter<Arc<App<S>>>,
     pub(super) operation: Operation,
 }
 
-/// What a route takes and answers, as the document tells it.
+/// A route's requests and responses, for the OpenAPI document.
 #[derive(Default)]
 pub(super) struct Operation {
     pub(super) parameters: Vec<Parameter>,
     /// By content type: the body's type, and an example.
     pub(super) takes: Vec<(&'static str, BodyType, Value)>,
     pub(super) answers: Vec<Reply>,
-    /// The answers that are problems.
+    /// The status codes of errors.
     pub(super) problems: Vec<u16>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Parameter {
     pub(super) schema: Value,
 }
 
-/// An answer that is success.
+/// A successful response.
 pub(super) struct Reply {
     pub(super) status: u16,
     pub(super) about: &'static str,
@@ -144,7 +144,7 @@ impl<S: Store> Endpoint<S> {
             handler,
             operation: Operation::default(),
         };
-        // Whoever sends too much is told so, everywhere. A token of any scope may read.
+        // The rate limit applies to every route. A token of any scope may read.
         let guarded = match scope {
             None => endpoint.problem(429),
             Some(Scope::Read) => endpoint.problem(429).problem(401),
@@ -279,7 +279,7 @@ impl<S: Store> Endpoint<S> {
             .location("URL of the job")
     }
 
-    /// It moves one job on.
+    /// It changes the state of one job.
     pub(super) fn moves(self) -> Self {
         self.changes()
             .problem(409)
