@@ -43,7 +43,7 @@ const axis = (view, top) => {
   return top + 24;
 };
 
-const layout = view => [axis, drawFaults, drawSteps, drawLeader, drawMachines, drawOperations, drawMarks, drawLatency, drawRate, axis]
+const layout = view => [axis, drawFaults, drawSteps, drawLeader, drawMachines, drawVersions, drawOperations, drawMarks, drawLatency, drawRate, axis]
   .reduce((top, draw) => draw(view, top), 0);
 
 let height = 0, view = null;

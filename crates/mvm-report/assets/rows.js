@@ -1,4 +1,4 @@
-// The upper part of the canvas: steps, the leader, machines and operations, each in rows.
+// The upper part of the canvas: steps, the leader, machines, versions and operations, each in rows.
 
 const STATE_COLOURS = {
   up: "up", booting: "booting", waiting: "booting", paused: "still", hanging: "still", crashed: "down", off: "off",
@@ -54,20 +54,36 @@ const drawSteps = (view, top) => {
   return top + 29;
 };
 
-const drawLeader = (view, top) => {
+// A row of labels, each of which lasts until the next one. A null leaves a gap.
+const drawLane = (view, changes, top) => {
   const { pen, colours } = view;
-  if (!run.leaders.length) return top;
-  heading(view, "Leader", top);
-  run.leaders.forEach(([from, machine], i) => {
-    const span = spanInView(view, from, run.leaders[i + 1]?.[0] ?? run.end);
-    if (!span || machine === null) return;
+  changes.forEach(([from, text], i) => {
+    const span = spanInView(view, from, changes[i + 1]?.[0] ?? run.end);
+    if (!span || text === null) return;
     pen.fillStyle = colours.booting;
     pen.fillRect(span[0], top, span[1], 17);
     pen.fillStyle = colours.text;
     if (from >= view.from) pen.fillRect(span[0], top, 2, 17);
-    label(view, machine, span[0] + 6, top + 9, span[1] - 9);
+    label(view, text, span[0] + 6, top + 9, span[1] - 9);
   });
+};
+
+const drawLeader = (view, top) => {
+  if (!run.leaders.length) return top;
+  heading(view, "Leader", top);
+  drawLane(view, run.leaders, top);
   return top + 29;
+};
+
+const drawVersions = (view, top) => {
+  if (!run.versions.length) return top;
+  top = heading(view, "Versions", top);
+  for (const [machine, versions] of run.versions) {
+    name(view, machine, top + 9);
+    drawLane(view, versions, top);
+    top += 20;
+  }
+  return top + 12;
 };
 
 // A cross in a machine's row for each of its processes that ended by itself.

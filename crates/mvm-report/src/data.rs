@@ -25,6 +25,8 @@ struct Data<'a> {
     /// The last moment, in milliseconds.
     end: f64,
     machines: Vec<(String, Vec<(f64, String)>)>,
+    /// Only the machines that have upgrades.
+    versions: Vec<(String, Vec<(f64, String)>)>,
     leaders: Vec<(f64, Option<String>)>,
     exits: &'a [Exit],
     bands: Vec<PackedBand>,
@@ -96,6 +98,15 @@ pub(crate) fn json(
         let states = states.map(|(at_ms, state)| (*at_ms, short(state_words(state))));
         (short(&machine.name), states.collect())
     });
+    let upgraded = story
+        .machines
+        .iter()
+        .filter(|machine| !machine.versions.is_empty());
+    let versions = upgraded.map(|machine| {
+        let versions = machine.versions.iter();
+        let versions = versions.map(|(at_ms, version)| (*at_ms, short(version)));
+        (short(&machine.name), versions.collect())
+    });
     let steps = story.steps.iter();
     let steps = steps.map(|step| {
         (
@@ -112,6 +123,7 @@ pub(crate) fn json(
     let data = Data {
         end: ends.fold(story.last_ms, f64::max),
         machines: machines.collect(),
+        versions: versions.collect(),
         leaders: leaders.collect(),
         exits,
         bands: story.bands.iter().map(band).collect(),

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    bands::{Band, Bands, Change, version1},
+    bands::{Band, Bands, Change, OperationChange, version1},
     text::duration,
 };
 
@@ -20,6 +20,8 @@ struct Line {
     id: Option<FaultId>,
     fault: Value,
     ends: Vec<FaultId>,
+    operation: Option<OperationChange>,
+    machine_version: Option<String>,
     scenario: Option<String>,
     lab_version: Option<String>,
     command: Value,
@@ -70,6 +72,8 @@ pub(crate) struct Story {
 pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) states: Vec<(f64, String)>,
+    /// Each change of its version, if it has upgrades.
+    pub(crate) versions: Vec<(f64, String)>,
 }
 
 /// A step; without an end if the run ended first.
@@ -119,6 +123,9 @@ impl Story {
                     words: line.change.as_deref().unwrap_or_default(),
                 }),
             }
+            if let (Some(machine), Some(change)) = (&line.machine, &line.operation) {
+                bands.take_operation(line.at_ms, machine, change);
+            }
             story.take(line);
         }
         story.bands = [bands.end(), old_bands.end()].concat();
@@ -160,6 +167,14 @@ impl Story {
             "machine" => {
                 if let (Some(name), Some(state)) = (line.machine, line.state.as_str()) {
                     self.machine(name).states.push((at_ms, state.to_owned()));
+                }
+            }
+            "came_up" => {
+                if let (Some(name), Some(version)) = (line.machine, line.machine_version) {
+                    let versions = &mut self.machine(name).versions;
+                    if versions.last().is_none_or(|(_, last)| *last != version) {
+                        versions.push((at_ms, version));
+                    }
                 }
             }
             "role" => {
@@ -204,8 +219,11 @@ impl Story {
             .iter()
             .position(|machine| machine.name == name);
         let index = known.unwrap_or_else(|| {
-            let states = Vec::new();
-            self.machines.push(Machine { name, states });
+            self.machines.push(Machine {
+                name,
+                states: Vec::new(),
+                versions: Vec::new(),
+            });
             self.machines.len() - 1
         });
         &mut self.machines[index]

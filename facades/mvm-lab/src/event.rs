@@ -122,6 +122,7 @@ pub(crate) fn internal_listener(mut listener: Listener) -> internal::Listener {
             ends,
             seed,
             remarks,
+            ..
         } = details;
         let begins = begins.map(Injected::from_internal);
         let outer = CURRENT.replace(Details {
@@ -152,6 +153,7 @@ pub(crate) fn released_listener(mut listener: internal::Listener) -> Listener {
                 ends,
                 seed,
                 remarks,
+                ..internal::EventDetails::default()
             },
         });
     })

@@ -284,9 +284,32 @@ pub struct InjectedFault {
     pub fault: Fault,
 }
 
+/// A change of a named operation, such as a compaction, on the machine of its event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct OperationChange {
+    /// Identifies this execution. No fault has the same id.
+    pub id: FaultId,
+    /// The operation's name.
+    pub name: String,
+    /// The change.
+    pub state: OperationState,
+}
+
+/// The state of a named operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationState {
+    /// Its first step is about to run.
+    Began,
+    /// One of its steps has failed. It has not ended yet.
+    Failed,
+    /// No further step will run.
+    Ended,
+}
+
 /// Values that events of several kinds carry.
 ///
-/// In JSON, they are additional keys of the event: `id`, `fault`, `ends`, `seed` and `remarks`.
+/// In JSON, they are additional keys of the event, and `begins` is `id` and `fault`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct EventDetails {
     /// The fault that comes into force with this event.
@@ -302,6 +325,12 @@ pub struct EventDetails {
     /// The remarks on the verdict, in the run's last event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// The named operation that begins, fails or ends with this event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<OperationChange>,
+    /// The version with which a machine came up, if it has upgrades.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine_version: Option<String>,
 }
 
 /// Called with each event, in order, from whichever thread records it.

@@ -29,6 +29,7 @@ pub mod cluster_cache;
 pub mod durations;
 pub mod event;
 pub mod interrupts;
+pub mod operation;
 pub mod report;
 pub mod run_folder;
 pub mod runner;

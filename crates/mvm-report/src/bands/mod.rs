@@ -92,6 +92,14 @@ pub(crate) struct Change<'a> {
     pub(crate) words: &'a str,
 }
 
+/// The field of an event with which a named operation begins, fails or ends.
+#[derive(Debug, Deserialize)]
+pub(crate) struct OperationChange {
+    id: FaultId,
+    name: String,
+    state: String,
+}
+
 /// The bands so far.
 #[derive(Debug, Default)]
 pub(crate) struct Bands {
@@ -134,6 +142,30 @@ impl Bands {
         });
     }
 
+    pub(crate) fn take_operation(&mut self, at_ms: f64, machine: &str, change: &OperationChange) {
+        let key = (change.id, Some(machine.to_owned()));
+        let name = format!("{machine}: {}", change.name);
+        match (change.state.as_str(), self.open.get(&key).copied()) {
+            ("began", None) => {
+                self.open.insert(key, self.all.len());
+                self.all.push(Band {
+                    name,
+                    kind: Kind::Inside,
+                    row: change.name.clone(),
+                    from_ms: at_ms,
+                    to_ms: None,
+                });
+            }
+            ("failed", Some(place)) => self.all[place].name = name + " (failed)",
+            ("ended", Some(place)) => {
+                self.open.remove(&key);
+                let band = &mut self.all[place];
+                band.to_ms = Some(at_ms.max(band.from_ms));
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the bands in the order in which they began.
     pub(crate) fn end(mut self) -> Vec<Band> {
         self.all
@@ -161,7 +193,11 @@ mod tests {
 {"at_ms":5,"event":"machine","machine":"n1","state":"crashed","ends":[1]}
 {"at_ms":6,"event":"machine","machine":"n2","state":"agent_up","ends":[4]}
 {"at_ms":7,"event":"network","change":"cut n1 - n2","effect_ms":7,"ends":[3,99]}
-{"at_ms":8,"event":"fault","machine":"n2","change":"flood","id":5,"fault":{"from_a_later_release":{}}}"#,
+{"at_ms":8,"event":"fault","machine":"n2","change":"flood","id":5,"fault":{"from_a_later_release":{}}}
+{"at_ms":9,"event":"fault","machine":"n1","change":"","operation":{"id":6,"name":"compact","state":"began"}}
+{"at_ms":9,"event":"fault","machine":"n2","change":"","operation":{"id":6,"name":"compact","state":"began"}}
+{"at_ms":10,"event":"fault","machine":"n2","change":"","operation":{"id":6,"name":"compact","state":"failed"}}
+{"at_ms":11,"event":"fault","machine":"n2","change":"","operation":{"id":6,"name":"compact","state":"ended"}}"#,
         );
         assert_eq!(story.seed.as_deref(), Some("18446744073709551615"));
         let bands = story.bands.iter().map(|band| {
@@ -175,6 +211,8 @@ mod tests {
             4 None Machine [power loss] n1: power loss
             4 Some(6.0) Machine [power loss] n2: power loss
             8 None Inside [from a later release] n2: flood
+            9 None Inside [compact] n1: compact
+            9 Some(11.0) Inside [compact] n2: compact (failed)
         "]]
         .assert_eq(&bands.collect::<String>());
     }

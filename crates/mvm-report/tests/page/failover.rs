@@ -14,8 +14,11 @@ fn page(verdict: &Value) -> String {
     let cut = json!({"network": {"fault": {"isolate": {"machines": ["n1"]}}}});
     let events = vec![
         json!({"at_ms": 0, "event": "machine", "machine": "n1", "state": "agent_up"}),
+        json!({"at_ms": 0, "event": "came_up", "machine": "n1", "machine_version": "3.4"}),
         json!({"at_ms": 1000, "event": "role", "machine": "n1", "role": "leader"}),
         json!({"at_ms": 20_000, "event": "network", "id": 1, "fault": cut}),
+        json!({"at_ms": 30_000, "event": "came_up", "machine": "n1", "machine_version": "3.5"}),
+        json!({"at_ms": 40_000, "event": "came_up", "machine": "n1", "machine_version": "3.5"}),
         json!({"at_ms": 47_000, "event": "role", "machine": "n2", "role": "leader"}),
         json!({"at_ms": 47_001, "event": "role", "machine": "n1", "role": "follower"}),
         json!({"at_ms": 51_000, "event": "network", "ends": [1]}),
@@ -35,7 +38,7 @@ fn crash() -> Value {
 }
 
 #[test]
-fn a_browser_opens_on_the_whole_cut_with_its_leaders_and_crashes() {
+fn a_browser_opens_on_the_whole_cut_with_its_leaders_versions_and_crashes() {
     let script = format!(
         "<script>{{{}}}</script></body>",
         include_str!("failover.js")
@@ -50,12 +53,12 @@ fn a_browser_opens_on_the_whole_cut_with_its_leaders_and_crashes() {
     }
     expect![[r#"
         18 s to 53 s of 70 s
-        Leader n1 n2 Machines n1 up
+        Leader n1 n2 Machines n1 up Versions n1 3.4 3.5
         Impossible result: process 4 (n2): read k93 1: ok (150 ms)
         Leader: n2
         Likely cause, at 20.0 s: isolate n1
         17 s to 56 s of 70 s
-        Leader n1 n2 Machines n1 up ✗
+        Leader n1 n2 Machines n1 up ✗ Versions n1 3.4 3.5
         db on n1: crash (signal 6)
         Leader: n2
         Likely cause, at 20.0 s: isolate n1

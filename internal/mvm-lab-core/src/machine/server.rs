@@ -1,4 +1,4 @@
-//! The servers of a machine: finding them, and starting them again after a fault.
+//! The servers of a machine: finding them, stopping them, and starting them again.
 //!
 //! The guest looks at its own processes (`mvm-agent fault`). systemd is asked only if that does not
 //! settle the matter, since each run of `systemctl` is expensive under an emulator.
@@ -8,14 +8,17 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
     client::{ANY_ADDRESS, AgentError, ExitStatus, ServiceState},
-    fault::{Life, Order, Owner},
+    fault::{Life, Order, Owner, Signal},
 };
 
-use super::{Machine, MachineError, UnitState};
-use crate::{run_folder::shell_line, wait::ProbeResult};
+use super::{Machine, MachineError, UnitState, is_refused_fault};
+use crate::{activity::Activity, run_folder::shell_line, wait::ProbeResult};
 
 const FIND: &str = "find the server on";
 const START: &str = "start the server on";
+const STOP: &str = "stop the server on";
+/// Twice Docker's time between `SIGTERM` and `SIGKILL`, since machines may be emulated.
+pub(super) const STOP_GRACE: Duration = Duration::from_secs(20);
 /// Killed processes end, and systemd notices it, within seconds even on a busy host.
 const SETTLING_TIMEOUT: Duration = Duration::from_secs(120);
 /// systemd's own restart is awaited if its delay is shorter. Cutting it short might stop a server
@@ -205,6 +208,73 @@ impl Machine {
             .await?
     }
 
+    /// Stops a server gracefully, kills the processes that remain, and waits for their end. It stays
+    /// stopped, whatever its restart policy, until [`Machine::start_server`] or the machine's next
+    /// start. It may have stopped already.
+    ///
+    /// # Errors
+    ///
+    /// If it has no service; if a disk stalls; if the machine is off, starting, paused or hanging.
+    #[boxed]
+    pub async fn stop_server(&self, server: &Server) -> Result<(), MachineError> {
+        self.awake_agent()?;
+        self.check_can_stop(STOP)?;
+        let Some(name) = &server.service else {
+            let why = "it is no service or unit, so nothing would start it again";
+            return Err(self.impossible(STOP, why.to_owned()));
+        };
+        self.publish(Activity::Killing(&server.process));
+        if !self.has_service(name) {
+            let units = Vec::from_iter(server.socket.iter().chain([name]).cloned());
+            let stop = format!("systemctl stop {}", shell_line(&units));
+            // The job continues after a timeout, and keeps systemd from restarting the unit.
+            let is_stopped = self.execute_within(&stop, STOP_GRACE).await?.success();
+            self.kill_remaining(server, Owner::Unit(name.clone()))
+                .await?;
+            if !is_stopped {
+                self.wait_until_succeeds(&stop, SETTLING_TIMEOUT).await?;
+            }
+            return Ok(());
+        }
+        if self.services.contains(name).await {
+            self.stop_service(name, STOP_GRACE).await?;
+        }
+        let group = self.service_groups().await?.remove(name);
+        match group {
+            Some(group) => self.kill_remaining(server, Owner::Group(group)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses to stop services that are yet to start, or that a disk keeps from ending.
+    pub(super) fn check_can_stop(&self, what: &'static str) -> Result<(), MachineError> {
+        if self.is_starting() {
+            Err(self.impossible(what, "it is starting".to_owned()))
+        } else if self.has_stalled_disk() {
+            Err(self.impossible(what, "a disk stalls; clear it first".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn kill_remaining(&self, server: &Server, owner: Owner) -> Result<(), MachineError> {
+        // The guest refuses if no process is left.
+        if let Err(error) = self.signal(STOP, &server.process, Signal::Kill).await
+            && !is_refused_fault(&error)
+        {
+            return Err(error);
+        }
+        let probe = || async {
+            match self.life(owner.clone(), server.port).await {
+                Ok(Life::Gone) => ProbeResult::Done(Ok(())),
+                Ok(_) => ProbeResult::NotYet("it still has processes".to_owned()),
+                Err(error) => ProbeResult::Done(Err(error)),
+            }
+        };
+        let condition = format!("{} stop", server.process);
+        self.wait_for(&condition, SETTLING_TIMEOUT, probe).await?
+    }
+
     /// Returns, after one attempt, whether a TCP port accepts connections at any address of the
     /// machine.
     ///
@@ -245,6 +315,7 @@ impl Machine {
         let services = services.map_err(|source| self.agent_error(source))?;
         if let Some(service) = services.iter().find(|service| service.name == name) {
             let life = self.life(Owner::Group(service.pid), port).await?;
+            let was_stopped = !self.services.contains(name).await;
             match (service.state, life) {
                 // A service that ended well may have left its server in the background.
                 (
@@ -252,7 +323,7 @@ impl Machine {
                     Life::Running | Life::Listening,
                 ) => return Ok(ProbeResult::Done(false)),
                 // It has done its job.
-                (ServiceState::Ended(ExitStatus::Code(0)), _) if port.is_none() => {
+                (ServiceState::Ended(ExitStatus::Code(0)), _) if port.is_none() && !was_stopped => {
                     return Ok(ProbeResult::Done(false));
                 }
                 (ServiceState::Running, _) | (_, Life::Ending) => {

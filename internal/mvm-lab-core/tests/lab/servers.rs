@@ -48,6 +48,16 @@ async fn a_service_is_killed_and_started(machine: &Machine) -> Outcome {
     machine.kill(&server.process).await?;
     machine.succeed("rm /tmp/recovering").await?;
     ensure!(machine.start_server(&server).await?, "it was not started");
+    machine.wait_for_open_port(70, ALLOWED).await?;
+    for _ in 0..2 {
+        machine.stop_server(&server).await?;
+        ensure!(!machine.is_listening(70).await?, "it was not stopped");
+    }
+    ensure!(
+        machine.is_listening(71).await?,
+        "another server was stopped"
+    );
+    ensure!(machine.start_server(&server).await?, "it was not started");
     Ok(machine.wait_for_open_port(70, ALLOWED).await?)
 }
 

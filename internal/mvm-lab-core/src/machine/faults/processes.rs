@@ -175,7 +175,7 @@ impl Machine {
         Ok(())
     }
 
-    async fn signal(
+    pub(in crate::machine) async fn signal(
         &self,
         what: &'static str,
         name: &str,
