@@ -156,9 +156,7 @@ impl Topology {
         }
         let topology = &mut test.topology;
         let client = topology.workload.as_ref().map(|workload| &workload.client);
-        if matches!(client, Some(ClientPlan::BuiltIn(_)))
-            || topology.image.programs.iter().any(|name| name == MVM_CI)
-        {
+        if matches!(client, Some(ClientPlan::BuiltIn(_))) || topology.lists_program(MVM_CI) {
             request.program = self.find_mvm_ci()?;
             topology.bring(MVM_CI, &request.program, MVM_CI_IN_GUEST);
         }

@@ -13,6 +13,7 @@ mod programs;
 mod template;
 #[cfg(test)]
 mod tests;
+pub(crate) mod upgrade;
 pub(crate) mod workload;
 
 use std::{
@@ -38,7 +39,6 @@ use crate::{
     file::workload::{FaultTable, WorkloadTable},
     image::ImageContents,
     links::{LinkPlan, Region, Regions},
-    machine::MachineConfig,
     suggestion::nearest,
     topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
 };
@@ -395,9 +395,10 @@ impl From<TopologyFile> for Topology {
         let machines = file.machines.into_iter().flat_map(|(name, table)| {
             let names = TableMachines::new(&name, &table).machines;
             let machine = table.named(name);
-            names.into_iter().map(move |name| MachineConfig {
-                name,
-                ..machine.clone()
+            names.into_iter().map(move |name| {
+                let mut machine = machine.clone();
+                machine.change_versions(|version| version.name.clone_from(&name));
+                machine
             })
         });
         let mut topology = Topology::new(machines.collect());

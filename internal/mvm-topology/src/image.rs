@@ -1,6 +1,9 @@
 //! The kinds of machine images, and the modules, programs and packages added to them.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use crate::container::{Container, ContainerImage};
 
@@ -80,6 +83,16 @@ impl Default for ImageContents {
     }
 }
 
+/// The differences between the image of an upgrade and that of the machine's first version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ImageChanges {
+    pub(crate) suite: Option<String>,
+    /// Replaces the packages of both the machine and the topology's image.
+    pub(crate) packages: Option<Vec<String>>,
+    /// Names or paths of host programs, by their file name in the guest.
+    pub(crate) programs: BTreeMap<String, PathBuf>,
+}
+
 /// The guest folder for programs given by a relative host path. It is in `PATH`.
 const GUEST_PROGRAMS: &str = "/usr/local/bin";
 
@@ -150,7 +163,7 @@ impl ImageContents {
     pub(crate) fn find_programs(&mut self, folder: &Path) {
         let is_relative = |program: &mut String| is_relative_path(program);
         let found = self.programs.extract_if(.., is_relative).map(|program| {
-            let name = program.rsplit('/').next().unwrap_or_default();
+            let name = file_name(&program);
             (folder.join(&program), format!("{GUEST_PROGRAMS}/{name}"))
         });
         self.renamed_programs.extend(found);
@@ -192,6 +205,38 @@ impl ImageContents {
         contents
     }
 
+    /// Returns a machine's image after an upgrade.
+    pub(crate) fn with_changes(&self, changes: &ImageChanges) -> ImageContents {
+        let mut contents = self.clone();
+        if let Some(suite) = &changes.suite {
+            contents.suite.clone_from(suite);
+        }
+        if let Some(packages) = &changes.packages {
+            contents.packages.clear();
+            contents.packages = contents.of_machine(None, packages).packages;
+        }
+        for (name, host) in &changes.programs {
+            contents.replace_program(name, host);
+        }
+        contents
+    }
+
+    /// Puts `host` in the place of each program with the file name `name`, or else into `PATH`.
+    /// No path leads to the old program any more.
+    fn replace_program(&mut self, name: &str, host: &Path) {
+        let plain = self.programs.extract_if(.., |old| file_name(old) == name);
+        let mut places = Vec::from_iter(plain.filter(|old| old.starts_with('/')));
+        let renamed = self
+            .renamed_programs
+            .extract_if(.., |(_, old)| file_name(old) == name);
+        places.extend(renamed.map(|(_, guest)| guest));
+        if places.is_empty() {
+            places.push(format!("{GUEST_PROGRAMS}/{name}"));
+        }
+        let programs = places.into_iter().map(|guest| (host.to_owned(), guest));
+        self.renamed_programs.extend(programs);
+    }
+
     /// Returns the image that the machine of a container boots.
     pub(crate) fn of_container(&self, container: &Container) -> ImageContents {
         ImageContents {
@@ -222,6 +267,10 @@ impl ImageContents {
 /// Returns whether a program is named by a relative path, and not by a name or an absolute path.
 pub(crate) fn is_relative_path(program: &str) -> bool {
     program.contains('/') && !program.starts_with('/')
+}
+
+pub(crate) fn file_name(program: &str) -> &str {
+    program.rsplit('/').next().unwrap_or_default()
 }
 
 #[cfg(test)]

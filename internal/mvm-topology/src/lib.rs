@@ -52,7 +52,7 @@ pub use self::{
     links::{LinkPlan, PlanError, Region, Regions, ResolvedLinks, resolve_links},
     load::IntoTopology,
     log_pattern::LogPattern,
-    machine::MachineConfig,
+    machine::{MachineConfig, Upgrade},
     member::Member,
     nat::{NatError, NatKind, router_commands},
     provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},

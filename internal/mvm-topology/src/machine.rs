@@ -1,6 +1,6 @@
 //! The configuration of one machine.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter::once};
 
 use mvm_agent::container::{AGENT, MODE, RUN};
 use mvm_gateway::Policy;
@@ -8,7 +8,7 @@ use mvm_gateway::Policy;
 use crate::{
     card::CardAddress,
     container::Container,
-    image::ImageKind,
+    image::{ImageChanges, ImageKind},
     limits::{MEMORY_MIB_DEFAULT, SEGMENT_DEFAULT},
     provision::{FileOwner, Provision},
     route::Route,
@@ -65,6 +65,20 @@ pub struct MachineConfig {
     pub owners: BTreeMap<String, FileOwner>,
     /// Files, units, users and variables that are installed at every start.
     pub provision: Provision,
+    /// The name of its first version, if it is not the default.
+    pub version: Option<String>,
+    /// Its later versions, in order.
+    pub upgrades: Vec<Upgrade>,
+}
+
+/// A later version of a machine, which includes the changes of all earlier ones.
+#[derive(Clone, Debug)]
+pub struct Upgrade {
+    /// The version's name.
+    pub version: String,
+    /// The machine at this version. Only its services, container, provision and owners apply.
+    pub config: MachineConfig,
+    pub(crate) image: ImageChanges,
 }
 
 impl MachineConfig {
@@ -93,6 +107,8 @@ impl MachineConfig {
             disabled_units: Vec::new(),
             owners: BTreeMap::new(),
             provision: Provision::default(),
+            version: None,
+            upgrades: Vec::new(),
         }
     }
 
@@ -103,6 +119,29 @@ impl MachineConfig {
         self.services
             .push(ServiceSpec::new(Container::SERVICE, [AGENT, MODE, RUN]));
         self
+    }
+
+    /// Returns the names of its versions in order, or none if it has no upgrades.
+    pub fn version_names(&self) -> Vec<&str> {
+        if self.upgrades.is_empty() {
+            return Vec::new();
+        }
+        let later = self.upgrades.iter().map(|upgrade| upgrade.version.as_str());
+        once(self.version.as_deref().unwrap_or("initial"))
+            .chain(later)
+            .collect()
+    }
+
+    /// Returns this configuration, and then that of each upgrade.
+    pub fn versions(&self) -> impl Iterator<Item = &MachineConfig> {
+        once(self).chain(self.upgrades.iter().map(|upgrade| &upgrade.config))
+    }
+
+    pub(crate) fn change_versions(&mut self, mut change: impl FnMut(&mut MachineConfig)) {
+        change(self);
+        for upgrade in &mut self.upgrades {
+            change(&mut upgrade.config);
+        }
     }
 
     /// Returns the name of its group, or else its own.

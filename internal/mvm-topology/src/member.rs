@@ -5,7 +5,7 @@ use mvm_machine_core::{cache::ContentKey, machine::Mtu};
 use crate::{
     card::{Card, card_name},
     image::ImageContents,
-    machine::MachineConfig,
+    machine::{MachineConfig, Upgrade},
 };
 
 /// Disks are sparse, so they occupy only as much space as the guest writes.
@@ -26,6 +26,8 @@ pub struct Member {
     pub cards: Vec<Card>,
     /// The image to boot.
     pub image: ImageContents,
+    /// The machine at each later version. These have none of their own.
+    pub upgrades: Vec<Member>,
 }
 
 impl Member {
@@ -50,10 +52,42 @@ impl Member {
                     Card::new(segment, mtu(segment), number, place, configured(place))
                 })
                 .collect(),
+            upgrades: Vec::new(),
             image: match &config.container {
                 Some(container) => image.of_container(container),
                 None => image.of_machine(config.image, &config.packages),
             },
+        }
+    }
+
+    /// Returns the machine at each of its versions, beginning with this one.
+    pub fn versions(&self) -> impl Iterator<Item = &Member> {
+        std::iter::once(self).chain(&self.upgrades)
+    }
+
+    /// Returns the same hardware with the software of `upgrade`.
+    pub(crate) fn upgraded(&self, upgrade: &Upgrade) -> Member {
+        let mut new = upgrade.config.clone();
+        if let (Some(later), Some(first)) = (&mut new.container, &self.config.container) {
+            // These depend on the rest of the test.
+            later.shared_mounts.clone_from(&first.shared_mounts);
+            later.lacks_shared_folder = first.lacks_shared_folder;
+        }
+        Member {
+            image: match &new.container {
+                Some(container) => self.image.of_container(container),
+                None => self.image.with_changes(&upgrade.image),
+            },
+            config: MachineConfig {
+                services: new.services,
+                container: new.container,
+                provision: new.provision,
+                owners: new.owners,
+                ..self.config.clone()
+            },
+            number: self.number,
+            cards: self.cards.clone(),
+            upgrades: Vec::new(),
         }
     }
 

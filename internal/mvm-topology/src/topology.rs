@@ -11,7 +11,7 @@ use mvm_machine_core::machine::Mtu;
 use crate::{
     container::Container,
     faults::FaultSection,
-    image::ImageContents,
+    image::{ImageContents, is_relative_path},
     limits::{DEFAULT_SCRIPT_TIMEOUT, SEGMENT_DEFAULT},
     links::LinkPlan,
     machine::MachineConfig,
@@ -97,8 +97,16 @@ impl Topology {
         }
     }
 
+    /// Returns whether the image or an upgrade lists the program `name`.
+    pub fn lists_program(&self, name: &str) -> bool {
+        let upgrades = self.machines.iter().flat_map(|machine| &machine.upgrades);
+        let mut later = upgrades.flat_map(|upgrade| upgrade.image.programs.values());
+        self.image.programs.iter().any(|program| program == name)
+            || later.any(|program| program.as_os_str() == name)
+    }
+
     /// If the image lists the program `name`, replaces it with the file `host`, installed at
-    /// `guest`.
+    /// `guest`. Upgrades that list it get `host` too.
     pub fn bring(&mut self, name: &str, host: &Path, guest: &str) {
         let count_before = self.image.programs.len();
         self.image.programs.retain(|program| program != name);
@@ -106,6 +114,19 @@ impl Topology {
             let renamed = (host.to_owned(), guest.to_owned());
             self.image.renamed_programs.push(renamed);
         }
+        for program in self.programs_of_upgrades() {
+            if program.as_os_str() == name {
+                host.clone_into(program);
+            }
+        }
+    }
+
+    fn programs_of_upgrades(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let upgrades = self
+            .machines
+            .iter_mut()
+            .flat_map(|machine| &mut machine.upgrades);
+        upgrades.flat_map(|upgrade| upgrade.image.programs.values_mut())
     }
 
     /// Sets the link plan of segment 1.
@@ -118,7 +139,12 @@ impl Topology {
     pub(crate) fn find_host_files(&mut self, folder: &Path) {
         self.image.find_programs(folder);
         for machine in &mut self.machines {
-            machine.provision.find_host_files(folder);
+            machine.change_versions(|version| version.provision.find_host_files(folder));
+        }
+        for program in self.programs_of_upgrades() {
+            if is_relative_path(&program.to_string_lossy()) {
+                *program = folder.join(program.as_path());
+            }
         }
         self.change_containers(|container| {
             if let Ok(source) = container.image.parse::<mvm_oci::Source>() {
@@ -129,7 +155,8 @@ impl Topology {
 
     /// Returns the host files to copy, as `(machine, guest path, host path)`.
     pub(crate) fn host_files(&self) -> impl Iterator<Item = (&str, &str, &Path)> {
-        self.machines.iter().flat_map(|machine| {
+        let versions = self.machines.iter().flat_map(MachineConfig::versions);
+        versions.flat_map(|machine| {
             let files = machine.provision.files.iter();
             files.filter_map(|(guest, file)| match &file.content {
                 GuestContent::Host(host) => {
@@ -149,9 +176,7 @@ impl Topology {
 
     pub(crate) fn change_containers(&mut self, change: impl Fn(&mut Container)) {
         for machine in &mut self.machines {
-            if let Some(container) = &mut machine.container {
-                change(container);
-            }
+            machine.change_versions(|version| version.container.iter_mut().for_each(&change));
         }
     }
 }

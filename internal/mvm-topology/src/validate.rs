@@ -1,6 +1,7 @@
 //! Validates a topology and numbers its machines.
 
 pub(crate) mod container;
+mod upgrades;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,8 +58,17 @@ impl Topology {
             });
         let mut members: BTreeMap<_, _> = numbered.collect();
         nat::connect(self, &mut members)?;
+        for member in members.values_mut() {
+            let later = member.config.upgrades.iter();
+            member.upgrades = later.map(|upgrade| member.upgraded(upgrade)).collect();
+        }
         for member in members.values() {
             check_provision(member, &members)?;
+            upgrades::check(member)?;
+            for later in &member.upgrades {
+                check_machine(&later.config)?;
+                check_provision(later, &members)?;
+            }
         }
         check_addresses(&members)?;
         self.check_segments(&members)?;

@@ -136,6 +136,9 @@ impl From<MachineConfig> for internal::MachineConfig {
             is_router: extras.is_router,
             group: extras.group,
             first_start: extras.first_start,
+            // The released interface has only a machine's first version.
+            version: None,
+            upgrades: Vec::new(),
         }
     }
 }
@@ -217,6 +220,7 @@ impl From<Member> for internal::Member {
             number: member.number,
             cards: member.cards,
             image: member.image.into(),
+            upgrades: Vec::new(),
         }
     }
 }

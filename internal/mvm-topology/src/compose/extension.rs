@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::file::{
     ScriptTable, duration_or_none, suggestion,
+    upgrade::UpgradeTable,
     workload::{FaultTable, WorkloadTable},
 };
 
@@ -42,6 +43,8 @@ pub(super) struct ServiceExtension {
     pub(super) data_disk_mib: Option<u32>,
     pub(super) one_shot: bool,
     pub(super) once: bool,
+    pub(super) version: Option<String>,
+    pub(super) upgrades: Vec<UpgradeTable>,
 }
 
 pub(super) fn read<T: DeserializeOwned + Default>(

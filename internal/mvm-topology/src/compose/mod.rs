@@ -94,7 +94,13 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
         size.memory_mib = selection.memory_mib.or(size.memory_mib);
         let of_service =
             service::machines(project, service, &size, &settings, &machines, &networks);
-        topology.machines.extend(of_service);
+        for mut machine in of_service {
+            machine.version.clone_from(&size.version);
+            for upgrade in &size.upgrades {
+                upgrade.clone().add_to(&mut machine);
+            }
+            topology.machines.push(machine);
+        }
     }
     share_mounts(&mut topology.machines);
     topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);

@@ -333,3 +333,34 @@ fn a_refusal_names_unset_variables() {
     let refused = read("services: { db: { image: 'db:${MVM_CI_UNSET}' } }").err();
     assert!(refused.unwrap().contains("MVM_CI_UNSET is not set"));
 }
+
+#[test]
+fn an_upgrade_replaces_the_image_and_variables_of_each_replica() {
+    let test = read(
+        "services:
+  db:
+    image: db:1
+    scale: 2
+    environment: { MODE: old }
+    x-mvm-ci: { upgrades: [{ version: two, image: 'db:2', environment: { MODE: new } }] }",
+    );
+    let members = test.unwrap().topology.members().unwrap();
+    let new = &members["db-2"].upgrades[0];
+    assert!(
+        new.image
+            .container
+            .as_ref()
+            .unwrap()
+            .image
+            .ends_with("db:2")
+    );
+    assert_eq!(new.config.provision.environment["MODE"], "new");
+    assert!(
+        !new.config
+            .container
+            .as_ref()
+            .unwrap()
+            .environment
+            .contains_key("MODE")
+    );
+}

@@ -18,7 +18,23 @@ pub(super) fn check(topology: &Topology, text: &str, path: &Path) -> Result<(), 
         let keys = ["image", "programs", &relative_path(host, folder)];
         (keys.map(str::to_owned).to_vec(), host.as_path())
     });
-    for (keys, host) in files.chain(programs) {
+    let upgrades = topology
+        .machines
+        .iter()
+        .flat_map(|machine| &machine.upgrades);
+    let later = upgrades.flat_map(|upgrade| {
+        let keys = [
+            "machines",
+            &upgrade.config.name,
+            "upgrades",
+            &upgrade.version,
+            "programs",
+        ];
+        let programs = upgrade.image.programs.values();
+        let paths = programs.filter(|host| host.components().count() > 1);
+        paths.map(move |host| (keys.map(str::to_owned).to_vec(), host.as_path()))
+    });
+    for (keys, host) in files.chain(programs).chain(later) {
         check_readable(host).map_err(|source| FileError::HostFile {
             place: FilePlace::of(text, path, &[keys]),
             path: host.to_owned(),

@@ -7,7 +7,10 @@ use mvm_text::quoted;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, de::Error as _};
 
-use super::container::{ContainerTable, ImageWord};
+use super::{
+    container::{ContainerTable, ImageWord},
+    upgrade::UpgradeTable,
+};
 use crate::{
     card::CardAddress,
     container::Container,
@@ -81,6 +84,10 @@ pub(super) struct MachineTable {
     aliases: BTreeMap<String, String>,
     /// Shell commands that run only at the machine's first start, before its services and units.
     first_start: String,
+    /// The name of the version with which the machine begins. Default: "initial".
+    version: Option<String>,
+    /// Later versions, in order. Each replaces the keys that it has.
+    upgrades: Vec<UpgradeTable>,
     /// Whether its files, units, commands and environment are templates. Default: true with `count`.
     pub(super) templates: Option<bool>,
 }
@@ -111,6 +118,8 @@ impl Default for MachineTable {
             environment: BTreeMap::new(),
             aliases: BTreeMap::new(),
             first_start: String::new(),
+            version: None,
+            upgrades: Vec::new(),
             templates: None,
         }
     }
@@ -184,18 +193,18 @@ impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for FromString<T> {
 }
 
 /// A [`FileTable`] that has exactly one of `text` and `host`.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(try_from = "FileTable")]
-struct ValidFile {
-    file: GuestFile,
-    owner: Option<FileOwner>,
+pub(super) struct ValidFile {
+    pub(super) file: GuestFile,
+    pub(super) owner: Option<FileOwner>,
 }
 
 /// A file's content: a string, or a file on the host.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[serde(expecting = "a table such as { text = \"CONTENT\" } or { host = \"FILE\" }")]
-struct FileTable {
+pub(super) struct FileTable {
     /// The content.
     text: Option<String>,
     /// A file on the host, relative to the topology's folder.
@@ -213,21 +222,21 @@ struct FileTable {
 }
 
 /// A unit file as a string, or as sections of settings.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[serde(
     expecting = "a unit is a string, or sections of settings such as { Service = { ExecStart = \"/bin/a\" } }, each \
                  set to a string, an integer, a boolean or a list of strings"
 )]
-enum UnitTable {
+pub(super) enum UnitTable {
     Text(String),
     Sections(BTreeMap<String, BTreeMap<String, UnitValue>>),
 }
 
 /// The value of a unit's setting; a list repeats the setting for each element.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(untagged)]
-enum UnitValue {
+pub(super) enum UnitValue {
     Text(String),
     Number(i64),
     Switch(bool),
@@ -331,6 +340,8 @@ impl MachineTable {
             aliases: self.aliases,
             disabled_units: self.disabled_units,
             owners,
+            version: self.version,
+            upgrades: Vec::new(),
             provision: Provision {
                 files: files.map(|(path, file)| (path, file.file)).collect(),
                 units: units.map(|(name, unit)| (name, unit.text())).collect(),
@@ -345,6 +356,9 @@ impl MachineTable {
             let allowed = self.network_allow.into_iter().map(|entry| entry.0);
             config = config.with_public_network(Policy::new(allowed.collect(), Vec::new()));
         }
+        for upgrade in self.upgrades {
+            upgrade.add_to(&mut config);
+        }
         match self.data_disk_mib {
             Some(mib) => config.with_data_disk_mib(mib),
             None => config,
@@ -353,9 +367,13 @@ impl MachineTable {
 
     /// Returns a key that has no effect without another one, and the message for it.
     pub(super) fn ineffective_key(&self) -> Option<(&'static str, &'static str)> {
-        if self.container.is_some() && !matches!(self.image, Some(ImageWord::Container(_))) {
+        let is_container = matches!(self.image, Some(ImageWord::Container(_)));
+        if self.container.is_some() && !is_container {
             let problem = "this key needs a container image, such as image = \"postgres:17\"";
             Some(("container", problem))
+        } else if !is_container && self.upgrades.iter().any(UpgradeTable::needs_container) {
+            let problem = "image and container need a machine that begins with a container image";
+            Some(("upgrades", problem))
         } else if !self.network_allow.is_empty() && self.network != NetworkWord::Public {
             Some(("network_allow", "this key needs network = \"public\""))
         } else if self.services.values().any(|service| {
@@ -393,7 +411,7 @@ impl TryFrom<FileTable> for ValidFile {
 
 impl UnitTable {
     /// Renders the unit file.
-    fn text(self) -> String {
+    pub(super) fn text(self) -> String {
         let sections = match self {
             UnitTable::Text(text) => return text,
             UnitTable::Sections(sections) => sections,

@@ -118,6 +118,10 @@ fn has_value(value: &Spanned<DeValue<'_>>, word: &str) -> bool {
     match value.get_ref() {
         DeValue::String(text) => text == word,
         DeValue::Integer(number) => number.as_str() == word,
+        // An upgrade.
+        table @ DeValue::Table(_) => table
+            .get("version")
+            .is_some_and(|name| has_value(name, word)),
         _ => false,
     }
 }

@@ -5,15 +5,14 @@ use std::path::Path;
 use mvm_text::quoted;
 
 use super::FilePlace;
-use crate::{image::is_relative_path, topology::Topology};
+use crate::{image::is_relative_path, machine::MachineConfig, topology::Topology};
 
 /// Points the commands at the guest's copies. `text` and `path` are those of the topology file.
 ///
 /// A program that the host lacks only gets a warning, because the path may exist in the machine.
 pub(super) fn add_to_image(topology: &mut Topology, text: &str, path: &Path) {
     let folder = path.parent().unwrap_or(Path::new(""));
-    let machines = topology.machines.iter_mut();
-    for machine in machines.filter(|machine| machine.container.is_none()) {
+    let mut add = |machine: &mut MachineConfig| {
         let services = machine.services.iter_mut();
         let commands = services.map(|service| (&service.name, &mut service.command));
         for (service, command) in commands.chain(&mut machine.first_start.commands) {
@@ -43,6 +42,10 @@ pub(super) fn add_to_image(topology: &mut Topology, text: &str, path: &Path) {
                 topology.warnings.push(warning);
             }
         }
+    };
+    let machines = topology.machines.iter_mut();
+    for machine in machines.filter(|machine| machine.container.is_none()) {
+        machine.change_versions(&mut add);
     }
 }
 

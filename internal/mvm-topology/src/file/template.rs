@@ -102,7 +102,7 @@ pub(super) fn render(
             let mut peers = group.clone();
             let own = peers.remove(place);
             let variables = context! { members => group, peers => peers, ..own };
-            for_each_template(machine, |text, keys| {
+            let mut fill = |text: &mut String, keys: &[&str]| -> Result<(), TemplateError> {
                 let keys = [&["machines", &table.name], keys].concat();
                 let keys = Vec::from_iter(keys.into_iter().map(str::to_owned));
                 rendered.insert(keys.clone());
@@ -114,7 +114,13 @@ pub(super) fn render(
                         problem: explain(&error, text, tables),
                     })?;
                 Ok(())
-            })?;
+            };
+            for_each_template(machine, &mut fill)?;
+            for upgrade in &mut machine.upgrades {
+                for_each_template(&mut upgrade.config, |text, keys| {
+                    fill(text, &[&["upgrades"], keys].concat())
+                })?;
+            }
         }
     }
     Ok(rendered)

@@ -156,7 +156,9 @@ fn page_keys() -> BTreeSet<String> {
 #[test]
 fn the_tables_of_the_page_have_the_keys_of_the_schema() {
     let schema = serde_json::to_value(file_schema()).unwrap();
-    let (known, listed) = (schema_keys(&schema, &schema, ""), page_keys());
+    let (mut known, listed) = (schema_keys(&schema, &schema, ""), page_keys());
+    // The inner keys of an upgrade are described once, for the machine.
+    known.retain(|key| listed.contains(key) || !listed.contains(&key.replace(".upgrades.", ".")));
     let missing: Vec<&String> = known.difference(&listed).collect();
     let unknown: Vec<&String> = listed.difference(&known).collect();
     assert!(
@@ -195,7 +197,7 @@ fn a_slip_is_found_at_its_line_and_key() {
         "[machines.node1]\nmemory_mb = 1\n",
         "topology.toml:2: machines.node1.memory_mb: unknown field `memory_mb`, expected one of \
          `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `network`, `network_allow`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
-         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `templates`; did you mean \"memory_mib\"?",
+         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `version`, `upgrades`, `templates`; did you mean \"memory_mib\"?",
     );
     check_refused(
         "[machines.node1]\n[segments.1]\nlinks = \"rong\"\n",
@@ -206,7 +208,7 @@ fn a_slip_is_found_at_its_line_and_key() {
         "[machines.node1]\nzzz = 1\n",
         "topology.toml:2: machines.node1.zzz: unknown field `zzz`, expected one of \
          `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `network`, `network_allow`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
-         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `templates`",
+         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `version`, `upgrades`, `templates`",
     );
     check_refused(
         "[machines.node1]\nmemory_mib = \"256\"\n",
