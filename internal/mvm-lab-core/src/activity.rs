@@ -33,7 +33,7 @@ pub enum Activity<'a> {
     FillingDisk,
     /// No fault fills its disks any more.
     DisksFreed,
-    /// The lab is about to cut its power.
+    /// The lab is about to cut its power, or to shut it down for another version.
     LosingPower,
     /// The guest has powered off or rebooted by itself.
     PoweredOff,

@@ -67,6 +67,9 @@ pub(crate) struct MachineContent {
     /// Whether its first start was still to come.
     #[serde(default)]
     pub(crate) is_unused: bool,
+    /// The index of its version.
+    #[serde(default)]
+    pub(crate) version: usize,
     /// The disks by name. They are saved even if the machine was off.
     pub(crate) disks: BTreeMap<String, DiskContent>,
     /// The faults of the machine and its disks.

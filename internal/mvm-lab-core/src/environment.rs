@@ -23,9 +23,12 @@ use mvm_machine_core::{
     pool::Pool,
     snapshot::Unfrozen,
 };
-use mvm_topology::{ImageContents, ImageKind, Topology, TopologyError};
+use mvm_topology::{ImageContents, ImageKind, Member, Topology, TopologyError};
 
-use crate::container::images::{self, Freshness};
+use crate::{
+    container::images::{self, Freshness},
+    machine_key::software_key,
+};
 
 /// The requested accelerator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -118,10 +121,20 @@ impl Environment {
         scratch: &Path,
     ) -> Result<Environment, UnfitError> {
         let members = topology.members()?;
-        let contents: BTreeSet<_> = members.into_values().map(|member| member.image).collect();
+        let contents: BTreeSet<_> = members
+            .values()
+            .flat_map(Member::versions)
+            .map(|member| member.image.clone())
+            .collect();
         let (kernel_path, boot_timeout) = (options.kernel.clone(), topology.boot_timeout);
         let run_folder = scratch.to_owned();
-        let preparing = move || prepare_files(kernel_path, contents, boot_timeout, &run_folder);
+        let preparing = move || -> Result<EnvironmentFiles, UnfitError> {
+            let files = prepare_files(kernel_path, contents, boot_timeout, &run_folder)?;
+            members
+                .values()
+                .try_for_each(|member| files.check_upgrades(member))?;
+            Ok(files)
+        };
         let prepared = mvm_clock::blocking(preparing).await;
         let prepared = prepared.map_err(|error| UnfitError::Thread(io::Error::other(error)))??;
         let EnvironmentFiles {
@@ -263,6 +276,33 @@ struct EnvironmentFiles {
     leases: Vec<Lease>,
 }
 
+impl EnvironmentFiles {
+    /// Refuses an upgrade that differs only in names, such as two tags of one image. Blocks.
+    fn check_upgrades(&self, member: &Member) -> Result<(), UnfitError> {
+        let mut previous = None;
+        for (name, version) in member
+            .config
+            .version_names()
+            .into_iter()
+            .zip(member.versions())
+        {
+            let content = Some((
+                &self.images[&version.image].key,
+                self.containers
+                    .get(&version.image)
+                    .map(|image| &image.config),
+                software_key(&self.cache, version)?,
+            ));
+            if content == previous {
+                let rule = "its image, programs and files are identical to the previous version's";
+                return Err(TopologyError::bad_upgrade(&member.config.name, name, rule).into());
+            }
+            previous = content;
+        }
+        Ok(())
+    }
+}
+
 /// Finds the cache and QEMU, and obtains the kernel. Blocks.
 pub(crate) fn find_tools(
     kernel_path: Option<PathBuf>,
@@ -336,7 +376,12 @@ pub struct ReadyImage {
 pub async fn build_images(topology: &Topology) -> Result<Vec<ReadyImage>, UnfitError> {
     let mut machines = BTreeMap::<ImageContents, Vec<String>>::new();
     for (name, member) in topology.members()? {
-        machines.entry(member.image).or_default().push(name);
+        for image in BTreeSet::from_iter(member.versions().map(|version| &version.image)) {
+            machines
+                .entry(image.clone())
+                .or_default()
+                .push(name.clone());
+        }
     }
     let boot_timeout = topology.boot_timeout;
     let built = mvm_clock::blocking(move || build_each(machines, boot_timeout)).await;

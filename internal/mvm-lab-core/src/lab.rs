@@ -176,6 +176,9 @@ impl Lab {
             .machines
             .get_or_init(|| machines.values().map(Arc::downgrade).collect());
         let leases = disks.leases;
+        for machine in machines.values() {
+            machine.prepare_versions().await;
+        }
         Ok(Lab {
             topology: topology.clone(),
             machines,

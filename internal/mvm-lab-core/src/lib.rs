@@ -49,6 +49,7 @@ mod formation;
 mod host_memory;
 mod journal;
 mod ledger;
+mod machine_key;
 mod replay;
 mod scheduler_times;
 

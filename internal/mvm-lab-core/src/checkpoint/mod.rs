@@ -364,6 +364,7 @@ impl Lab {
         if restored.is_err() {
             for (machine, spec) in self.machines_and_routers().zip(&unused) {
                 machine.reset_to_unused(spec);
+                machine.select_version(0);
             }
             self.common
                 .reset_volumes()

@@ -146,6 +146,7 @@ async fn load<'a>(
         })?;
     }
     machine.replace_disks(&spec);
+    machine.select_version(content.version);
     // An earlier loss of the machine does not matter any more.
     machine.take_lost();
     machine.restore_faults(&content.machine_faults)?;

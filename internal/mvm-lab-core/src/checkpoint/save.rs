@@ -312,6 +312,7 @@ async fn save_machine(
     let content = MachineContent {
         running,
         is_unused: !machine.has_been_up(),
+        version: machine.version(),
         disks,
         machine_faults: machine.save_faults(),
     };

@@ -7,9 +7,9 @@ use mvm_machine_core::{
     cache::{Cache, ContentKey},
     files::FileError,
 };
-use mvm_topology::{GuestContent, MachineConfig, Topology};
+use mvm_topology::{Member, Topology};
 
-use crate::{container::content_key, machine::Common};
+use crate::{container::content_key, machine::Common, machine_key::machine_key};
 
 /// This program, even if its file has been replaced.
 const PROGRAM: &str = "/proc/self/exe";
@@ -30,7 +30,7 @@ pub(super) fn cluster_key(
         .text(&environment.accelerator.accelerator.to_string())
         // Debug format: a key in the cache.
         .text(&format!("{:?}", topology.segments));
-    for member in common.members.values() {
+    for member in common.members.values().flat_map(Member::versions) {
         // The image's key covers the kernel.
         key = key
             .key(&environment.image(&member.image).key)
@@ -54,24 +54,6 @@ pub(super) fn cluster_key(
         key = key.key(&cache.file_key(script)?);
     }
     Ok(key.finish())
-}
-
-fn machine_key(cache: &Cache, mut config: MachineConfig) -> Result<ContentKey, FileError> {
-    for file in config.provision.files.values_mut() {
-        if let GuestContent::Host(path) = &mut file.content {
-            *path = cache.file_key(path)?.as_str().into();
-        }
-    }
-    if let Some(container) = &mut config.container {
-        // Neither affects the machine: a replay pins the same image by digest, and adding a comment
-        // changes the line number.
-        (container.digest, container.place) = (None, None);
-        // The key has the digest of their result.
-        container.builds.clear();
-    }
-    let key = ContentKey::of("machine");
-    // Debug format: a key in the cache.
-    Ok(key.text(&format!("{config:?}")).finish())
 }
 
 /// Hashes this program. The cache stores hashes by path, so the real path is used to keep different

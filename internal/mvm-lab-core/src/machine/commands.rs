@@ -28,7 +28,7 @@ impl Machine {
         timeout: Duration,
     ) -> Result<Output, MachineError> {
         let mut shell = self.agent()?.shell(command).timeout(timeout);
-        for (name, value) in &self.member.config.provision.environment {
+        for (name, value) in &self.member().config.provision.environment {
             shell = shell.env(name, value);
         }
         shell

@@ -72,7 +72,7 @@ impl Machine {
 
     /// Returns a command that succeeds also with a kernel that has no core dumps.
     fn handler_installation(&self) -> String {
-        let shell = self.container.as_ref().map_or("/bin/sh", |_| BASH);
+        let shell = self.container().map_or("/bin/sh", |_| BASH);
         // A notice reaches only the journal, where it keeps its order with systemd's messages.
         let level = if self.has_systemd() { 5 } else { 2 };
         // Without `suid_dumpable`, a daemon that has changed its user dumps no core.

@@ -59,7 +59,7 @@ impl Machine {
     /// Lists the changed entries of `/etc`. At the first start, these are the topology's files.
     pub(super) async fn settings(&self, was_on: bool) -> Result<EtcChanges, MachineError> {
         if !was_on {
-            let files = self.member.config.provision.files.keys();
+            let files = self.member().config.provision.files.keys();
             let names = files.filter_map(|path| path.strip_prefix("/etc/")?.split('/').next());
             return Ok(EtcChanges(names.map(str::to_owned).collect()));
         }

@@ -17,7 +17,7 @@ const JOURNAL_TAIL: &str = "journalctl --merge --lines=15 --output=cat";
 impl Machine {
     /// Runs the machine's `first_start`, and flushes its effects, since it never runs again.
     pub(super) async fn run_first_start(&self) -> Result<(), MachineError> {
-        let script = self.member.config.first_start.script.trim();
+        let script = self.member().config.first_start.script.trim();
         if script.is_empty() {
             return Ok(());
         }
@@ -36,7 +36,7 @@ impl Machine {
     }
 
     pub(super) fn with_first_command(&self, service: &ServiceSpec) -> ServiceSpec {
-        let first = self.member.config.first_start.commands.get(&service.name);
+        let first = self.member().config.first_start.commands.get(&service.name);
         let first = first.filter(|command| !command.is_empty());
         ServiceSpec {
             command: first.unwrap_or(&service.command).clone(),

@@ -23,11 +23,15 @@ mod start;
 mod state;
 mod terminal;
 mod units;
+mod versions;
 
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc, OnceLock, Weak, atomic::AtomicU64},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicU64, AtomicUsize},
+    },
     time::Duration,
 };
 
@@ -52,6 +56,7 @@ use self::{
     client_port::ClientLink,
     services::ServiceTable,
     state::{AgentConnection, OperationGates, RuntimeState},
+    versions::Version,
 };
 use crate::{
     activity::Activity,
@@ -106,9 +111,12 @@ pub(crate) struct Common {
 
 /// A machine of a running lab.
 pub struct Machine {
-    member: Member,
+    /// The first version, and then the upgrades.
+    versions: Vec<Version>,
+    /// The index of the current version. It changes only while the machine is off, and is not part
+    /// of `state` because it is read under that lock.
+    version: AtomicUsize,
     common: Arc<Common>,
-    container: Option<MachineContainer>,
     /// Forwarded ports refer to this weakly, to find the agent after a restart.
     state: Arc<Mutex<RuntimeState>>,
     client_link: Arc<Watched<ClientLink>>,
@@ -120,15 +128,9 @@ pub struct Machine {
 
 impl Machine {
     pub(crate) fn new(common: &Arc<Common>, member: Member, spec: MachineSpec) -> Machine {
-        let container = member
-            .config
-            .container
-            .as_ref()
-            .zip(common.environment.container(&member.image));
         Machine {
-            container: container
-                .map(|(config, image)| MachineContainer::new(config.clone(), Arc::clone(image))),
-            member,
+            versions: Version::all(&member, &common.environment),
+            version: AtomicUsize::new(0),
             common: Arc::clone(common),
             state: Arc::new(Mutex::new(RuntimeState::new(spec))),
             client_link: Arc::default(),
@@ -156,12 +158,12 @@ impl Machine {
 
     /// Returns the machine's name.
     pub fn name(&self) -> &str {
-        &self.member.config.name
+        &self.member().config.name
     }
 
-    /// Returns the machine's number and addresses.
+    /// Returns the machine's number, addresses and configuration, at its current version.
     pub fn member(&self) -> &Member {
-        &self.member
+        &self.current().member
     }
 
     /// Returns the members of the machine's lab, by name.
@@ -171,7 +173,7 @@ impl Machine {
 
     /// Returns the machine's container, if it has one.
     pub fn container(&self) -> Option<&MachineContainer> {
-        self.container.as_ref()
+        self.current().container.as_ref()
     }
 
     /// Returns the recorder of the machine's run.
@@ -217,7 +219,7 @@ impl Machine {
 
     /// Returns the path of the agent's program in the guest.
     pub(crate) fn agent_path(&self) -> &'static str {
-        match self.container {
+        match self.container() {
             Some(_) => mvm_agent::container::AGENT,
             None => mvm_agent::boot::INIT_PATH,
         }
@@ -280,7 +282,7 @@ impl Machine {
         let disks = self.private_disks();
         let disks = faults::watch(events, machine.clone(), recorder.clone(), disks);
         let mut tasks = JoinSet::new();
-        if !self.member.config.is_sandbox() {
+        if !self.member().config.is_sandbox() {
             tasks.spawn(mvm_share::serve(
                 mvm_share::View::of_current_clock(),
                 running.share_stream(),

@@ -14,7 +14,7 @@ const FIRST_LINE_BYTES: u64 = 256;
 
 impl Machine {
     pub(super) fn start_error(&self, spec: &ServiceSpec, source: ServiceError) -> MachineError {
-        let files = &self.member.config.provision.files;
+        let files = &self.member().config.provision.files;
         if let ServiceError::Start {
             source: AgentError::Guest { .. },
             ..

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mvm_agent::client::Output;
 use mvm_machine_core::data_disk::DataDisk;
-use mvm_topology::{GuestContent, GuestFile, MachineConfig, router_commands};
+use mvm_topology::{GuestContent, GuestFile, MachineConfig, Member, router_commands};
 
 use super::{Machine, MachineError, commands::COMMAND_TIMEOUT, units::aliases};
 use crate::run_folder::shell_line;
@@ -56,15 +56,15 @@ impl Machine {
             self.mark_kept_files_written().await?;
         }
         self.put_routes().await?;
-        if self.member.config.is_nat_router() {
+        if self.member().config.is_nat_router() {
             self.run_all(&router_commands()).await?;
         }
         if self.has_systemd() {
             self.put_units().await?;
-            let links = aliases::links(&self.member.config.aliases);
+            let links = aliases::links(&self.member().config.aliases);
             self.put_aliases(&links).await?;
             let agent = self.agent()?;
-            let provision = &self.member.config.provision;
+            let provision = &self.member().config.provision;
             let allowed = self.common.boot_timeout.max(SYSTEMD_TIMEOUT);
             let settings = self.settings(was_on).await?;
             if settings.have_units() || !provision.units.is_empty() {
@@ -75,7 +75,7 @@ impl Machine {
                 || !provision.environment.is_empty()
                 || !links.is_empty()
                 || settings.have_units()
-                || !self.member.config.disabled_units.is_empty()
+                || !self.member().config.disabled_units.is_empty()
             {
                 let renewed = agent.renew_system_within(allowed).await;
                 renewed.map_err(|source| self.agent_error(source))?;
@@ -102,7 +102,7 @@ impl Machine {
     /// Makes the kernel and udev rescan the extra disks, which a resumed guest remembers as empty.
     /// It sends `add` events, because only these activate volume groups and arrays.
     pub(super) async fn rescan_disks(&self) -> Result<(), MachineError> {
-        let letters = ('b'..='z').take(self.member.config.disks_mib.len());
+        let letters = ('b'..='z').take(self.member().config.disks_mib.len());
         let disks: Vec<String> = letters.map(|letter| format!("vd{letter}")).collect();
         if disks.is_empty() {
             return Ok(());
@@ -124,7 +124,7 @@ impl Machine {
     /// Reads the state from the disk, because a first start may be interrupted, and a checkpoint
     /// may restore a disk that was never used.
     async fn kept_files(&self) -> Result<PersistentFiles, MachineError> {
-        let mut files = self.member.config.provision.files.values();
+        let mut files = self.member().config.provision.files.values();
         if !files.any(|file| file.keep_changes) {
             return Ok(PersistentFiles::None);
         }
@@ -151,9 +151,9 @@ impl Machine {
 
     /// The mount point of the machine's private disk.
     fn disk_folder(&self) -> String {
-        if !self.member.image.has_root_disk() {
+        if !self.member().image.has_root_disk() {
             DataDisk::mount().target
-        } else if self.container.is_some() {
+        } else if self.container().is_some() {
             mvm_agent::container::DISK.to_owned()
         } else {
             DataDisk::layers().disk.target
@@ -163,7 +163,7 @@ impl Machine {
     /// Lets a minimal machine use its gateway's name server. Its image looks names up only in
     /// `/etc/hosts`.
     async fn enable_dns(&self) -> Result<(), MachineError> {
-        if self.member.image.has_root_disk() || !self.member.config.has_uplink() {
+        if self.member().image.has_root_disk() || !self.member().config.has_uplink() {
             return Ok(());
         }
         let sources = b"passwd: files\ngroup: files\nhosts: files dns\n";
@@ -171,7 +171,7 @@ impl Machine {
     }
 
     async fn put_files(&self, kept: PersistentFiles) -> Result<(), MachineError> {
-        let files = self.member.config.provision.files.iter();
+        let files = self.member().config.provision.files.iter();
         for (path, file) in files.filter(|(_, file)| !kept.leaves_alone(file)) {
             let content = match &file.content {
                 GuestContent::Text(text) => text.clone().into_bytes(),
@@ -196,7 +196,7 @@ impl Machine {
 
     async fn make_users(&self) -> Result<(), MachineError> {
         for (user, id) in self
-            .member
+            .member()
             .config
             .provision
             .users
@@ -220,7 +220,7 @@ impl Machine {
     }
 
     async fn own_files(&self, kept: PersistentFiles) -> Result<(), MachineError> {
-        let config = &self.member.config;
+        let config = &self.member().config;
         let files = &config.provision.files;
         let is_left = |path: &String| files.get(path).is_some_and(|file| kept.leaves_alone(file));
         let owners = config.owners.iter().filter(|(path, _)| !is_left(path));
@@ -238,7 +238,7 @@ impl Machine {
     }
 
     async fn put_routes(&self) -> Result<(), MachineError> {
-        let cards = self.member.config.routes.iter();
+        let cards = self.member().config.routes.iter();
         let routes = cards.flat_map(|(card, routes)| routes.iter().map(move |route| (card, route)));
         let commands = routes.map(|(card, route)| {
             let family = if mvm_topology::is_ipv6_route(route) {
@@ -256,7 +256,7 @@ impl Machine {
             disabled_units,
             provision,
             ..
-        } = &self.member.config;
+        } = &self.member().config;
         for (name, text) in &provision.units {
             self.put(&format!("{UNITS}/{name}"), 0o644, text.as_bytes())
                 .await?;
@@ -287,7 +287,7 @@ impl Machine {
 
     /// Makes the aliases of units work for commands in the guest.
     async fn put_aliases(&self, links: &[(String, String)]) -> Result<(), MachineError> {
-        let aliases = &self.member.config.aliases;
+        let aliases = &self.member().config.aliases;
         if aliases.is_empty() {
             return Ok(());
         }
@@ -353,6 +353,17 @@ impl Machine {
             })
         }
     }
+}
+
+/// Returns the paths of the files that provisioning writes for a machine.
+pub(super) fn provisioned_paths(member: &Member) -> Vec<String> {
+    let provision = &member.config.provision;
+    let mut paths = Vec::from_iter(provision.files.keys().cloned());
+    paths.extend(provision.units.keys().map(|name| format!("{UNITS}/{name}")));
+    if member.image.kind.has_systemd() && !provision.environment.is_empty() {
+        paths.extend(ENVIRONMENT_FILES.map(str::to_owned));
+    }
+    paths
 }
 
 /// Returns a command that disables units and fails if one does not exist. `systemctl` alone only

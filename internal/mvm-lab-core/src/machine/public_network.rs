@@ -15,7 +15,7 @@ use super::{Machine, MachineError, START, container::dummy_interface};
 impl Machine {
     /// Starts a new gateway, if the machine has one, and returns the machine's end of its socket.
     pub(super) fn plug_into_gateway(&self) -> Result<Option<OwnedFd>, MachineError> {
-        let Some(policy) = &self.member.config.public_network else {
+        let Some(policy) = &self.member().config.public_network else {
             return Ok(None);
         };
         let connection = Connection::new().map_err(|error| self.gateway_error(&error))?;
@@ -26,7 +26,7 @@ impl Machine {
     /// Starts a new gateway, if the machine has one, on the last socket of a machine from the warm
     /// pool.
     pub(super) fn adopt_gateway(&self, ends: &mut Vec<OwnedFd>) -> Result<(), MachineError> {
-        if let Some(policy) = &self.member.config.public_network
+        if let Some(policy) = &self.member().config.public_network
             && let Some(end) = ends.pop()
         {
             self.start_gateway(policy.clone(), end)?;
@@ -36,11 +36,11 @@ impl Machine {
 
     /// Adds the interface and the name server, if the machine has the public network.
     pub(super) fn add_public_network(&self, identity: &mut Identity) {
-        if self.member.config.public_network.is_none() {
+        if self.member().config.public_network.is_none() {
             return;
         }
         let interface = Interface {
-            mac: MacAddress::of_card(self.member.cards.len() as u8).0,
+            mac: MacAddress::of_card(self.member().cards.len() as u8).0,
             address: None,
             name: Some("eth0".to_owned()),
             addresses: vec![(GUEST.into(), PREFIX)],

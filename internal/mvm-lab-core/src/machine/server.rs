@@ -109,7 +109,7 @@ impl Machine {
         &self,
         known: Option<&Server>,
     ) -> Result<Vec<Server>, MachineError> {
-        let config = &self.member.config;
+        let config = &self.member().config;
         if known.is_some() && config.container.is_some() && config.services.len() == 1 {
             return Ok(Vec::new());
         }
@@ -163,7 +163,7 @@ impl Machine {
 
     /// Returns the topology's units that are meant to keep running.
     pub fn declared_units(&self) -> Vec<String> {
-        let units = self.member.config.provision.units.iter();
+        let units = self.member().config.provision.units.iter();
         let lasting = units.filter(|(name, text)| {
             name.ends_with(".service") && !name.ends_with("@.service") && !is_one_shot(text)
         });

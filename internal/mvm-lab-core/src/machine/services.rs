@@ -52,7 +52,7 @@ impl Machine {
 
     pub(super) async fn launch_service(&self, mut spec: ServiceSpec) -> Result<(), MachineError> {
         let name = spec.name.as_str();
-        for (name, value) in &self.member.config.provision.environment {
+        for (name, value) in &self.member().config.provision.environment {
             let own = spec.environment.entry(name.clone());
             own.or_insert_with(|| value.clone());
         }
@@ -62,7 +62,7 @@ impl Machine {
         let service = started.map_err(|source| self.start_error(&spec, source))?;
         services.insert(name.to_owned(), service);
         drop(services);
-        if self.container.is_some() && name == Container::SERVICE {
+        if self.container().is_some() && name == Container::SERVICE {
             self.wait_for_namespaces().await;
         }
         Ok(())
@@ -164,7 +164,7 @@ impl Machine {
     }
 
     fn service_spec(&self, name: &str) -> Result<&ServiceSpec, MachineError> {
-        let known = &self.member.config.services;
+        let known = &self.member().config.services;
         known
             .iter()
             .find(|service| service.name == name)

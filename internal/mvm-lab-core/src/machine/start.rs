@@ -19,7 +19,7 @@ use super::{
     DependencyWait, Machine, MachineError, QemuGuard, error::START, is_refused_fault,
     state::Suspension,
 };
-use crate::event::{Event, MachineState, StartMethod, precise_ms};
+use crate::event::{Event, EventDetails, MachineState, StartMethod, precise_ms};
 
 /// The method for starting machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,13 +97,14 @@ impl Machine {
         let suspended_faults = self.suspend_disk_faults();
         let (running, way) = self.bring_up().await?;
         let (agent, pid) = (running.agent().clone(), running.pid());
-        if self.container.is_some() {
+        if self.container().is_some() {
             // The shared folder must be mounted before the root changes, as it is in a snapshot.
             agent
                 .mount_shared()
                 .await
                 .map_err(|source| self.agent_error(source))?;
         }
+        self.adapt_layers(&agent).await?;
         agent
             .configure(self.identity())
             .await
@@ -117,6 +118,7 @@ impl Machine {
             self.rescan_disks().await?;
             self.free_disks().await?;
             self.set_up_container(was_on, ordering).await?;
+            self.adapt_files(was_on).await?;
             self.provision(was_on).await?;
             if !was_on {
                 self.run_first_start().await?;
@@ -141,9 +143,9 @@ impl Machine {
     ) -> Result<(), MachineError> {
         self.release_units().await?;
         self.apply_clock().await?;
-        let services = self.member.config.services.iter();
+        let services = self.member().config.services.iter();
         for service in services.filter(|service| service.start == ServiceStart::WithMachine) {
-            if self.container.is_some() && service.name == Container::SERVICE {
+            if self.container().is_some() && service.name == Container::SERVICE {
                 self.start_container(was_on, ordering).await?;
             } else if was_on {
                 self.start_service(&service.name).await?;
@@ -157,11 +159,11 @@ impl Machine {
 
     /// Refuses to start a machine that would wait for its own programs on a disk that stalls.
     pub(super) fn check_disk_responds(&self) -> Result<(), MachineError> {
-        let services = self.member.config.services.iter();
+        let services = self.member().config.services.iter();
         let mut programs = services
             .filter(|service| service.start == ServiceStart::WithMachine)
             .filter_map(|service| service.command.first());
-        let needs_disk = self.member.image.has_root_disk()
+        let needs_disk = self.member().image.has_root_disk()
             || programs.any(|program| program.starts_with("/data/"));
         if needs_disk && self.data_disk_stalls() {
             let why =
@@ -370,16 +372,21 @@ impl Machine {
         self.set_suspension(Suspension::None);
         self.state.lock().faults.machine_came_up();
         self.record_state(MachineState::AgentUp);
-        self.common.recorder.record(Event::CameUp {
+        let event = Event::CameUp {
             machine: self.name().to_owned(),
             way,
             duration_ms: precise_ms(began.elapsed()),
-        });
+        };
+        let details = EventDetails {
+            machine_version: self.version_name().map(str::to_owned),
+            ..EventDetails::default()
+        };
+        self.common.recorder.record_with(event, details);
     }
 
     fn identity(&self) -> Identity {
         let known = self.has_been_up();
-        let cards = self.member.cards.iter().zip(0..);
+        let cards = self.member().cards.iter().zip(0..);
         let cards = cards.map(|(card, place)| Interface {
             mac: MacAddress::of_card(place).0,
             address: Some(card.mac.0),
@@ -392,15 +399,15 @@ impl Machine {
             gateways: Vec::new(),
             announce: known,
         });
-        let gateway = self.member.config.gateway.then_some(Gateway);
-        let (mounts, layers) = if self.member.image.has_root_disk() {
+        let gateway = self.member().config.gateway.then_some(Gateway);
+        let (mounts, layers) = if self.member().image.has_root_disk() {
             (None, Some(Box::new(DataDisk::layers())))
         } else {
-            (self.member.config.data_disk.then(DataDisk::mount), None)
+            (self.member().config.data_disk.then(DataDisk::mount), None)
         };
         let mut identity = Identity {
             hostname: self.name().to_owned(),
-            machine_id: Some(self.member.machine_id()),
+            machine_id: Some(self.member().machine_id()),
             interfaces: cards.chain(gateway.map(Gateway::interface)).collect(),
             hosts: self.hosts_and_records().0,
             name_servers: gateway.map(Gateway::name_servers).unwrap_or_default(),
@@ -408,7 +415,7 @@ impl Machine {
             layers,
         };
         self.add_public_network(&mut identity);
-        match &self.container {
+        match self.container() {
             Some(container) => container.identity(identity),
             None => identity,
         }

@@ -36,6 +36,8 @@ pub(super) struct RuntimeState {
     pub(super) connection: Option<AgentConnection>,
     pub(super) private_bytes_max: u64,
     pub(super) reports_crashes: bool,
+    /// Whether the private disk is known to fit the current version.
+    pub(super) is_disk_adapted: bool,
 }
 
 impl RuntimeState {
@@ -50,6 +52,7 @@ impl RuntimeState {
             connection: None,
             private_bytes_max: 0,
             reports_crashes: false,
+            is_disk_adapted: false,
         }
     }
 

@@ -16,7 +16,7 @@ use mvm_machine_core::{
     image::Image,
     stepping::{Conductor, Trace},
 };
-use mvm_topology::{GuestContent, Topology};
+use mvm_topology::{GuestContent, Member, Topology};
 use parking_lot::Mutex;
 
 use super::{
@@ -169,17 +169,17 @@ impl ReplayTracker {
                 None => inputs.push((name, vec![file])),
             }
         }
-        for (name, member) in topology
+        let members = topology
             .members()
-            .map_err(|error| Failure::trouble(&error))?
-        {
+            .map_err(|error| Failure::trouble(&error))?;
+        for (name, member) in named_versions(&members) {
             inputs.push((
                 format!("the image of {name}"),
                 files_of(environment.image(&member.image)),
             ));
-            for (path, file) in member.config.provision.files {
-                if let GuestContent::Host(host) = file.content {
-                    inputs.push((format!("the file {path} of {name}"), vec![host]));
+            for (path, file) in &member.config.provision.files {
+                if let GuestContent::Host(host) = &file.content {
+                    inputs.push((format!("the file {path} of {name}"), vec![host.clone()]));
                 }
             }
         }
@@ -193,7 +193,7 @@ impl ReplayTracker {
 
     /// Records the environment variables and bind mounts of containers.
     pub(crate) async fn note_containers(&self, common: &Common) -> Outcome {
-        for (name, member) in &common.members {
+        for (name, member) in named_versions(&common.members) {
             let Some(container) = member.config.container.clone() else {
                 continue;
             };
@@ -366,6 +366,18 @@ fn failure_summary(failure: &Failure) -> String {
         .unwrap_or_default()
         .split_whitespace();
     Vec::from_iter(words.filter(|word| !word.contains('/'))).join(" ")
+}
+
+/// Returns each version of each machine, with its name among the inputs.
+fn named_versions(members: &BTreeMap<String, Member>) -> Vec<(String, &Member)> {
+    let mut versions = Vec::new();
+    for (name, member) in members {
+        versions.push((name.clone(), member));
+        for (upgrade, later) in member.config.upgrades.iter().zip(&member.upgrades) {
+            versions.push((format!("{name} at version {}", upgrade.version), later));
+        }
+    }
+    versions
 }
 
 pub(crate) fn files_of(image: &Image) -> Vec<PathBuf> {

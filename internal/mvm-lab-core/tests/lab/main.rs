@@ -29,4 +29,5 @@ mod shared;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;
+mod versions;
 mod warm;

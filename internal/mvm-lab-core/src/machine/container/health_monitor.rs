@@ -52,7 +52,7 @@ impl Drop for HealthSuspension<'_> {
 impl Machine {
     /// Forgets the checks of an earlier start, whose entrypoint may have had the same process id.
     pub(in crate::machine) fn reset_health(&self) {
-        if let Some(container) = &self.container {
+        if let Some(container) = self.container() {
             container.health.modify(|health| {
                 (health.entrypoint, health.requested) = (EntrypointHealth::default(), 0);
             });
@@ -73,7 +73,7 @@ impl Machine {
     /// and PostgreSQL, for example, takes their death for a crash of its own processes.
     pub(crate) async fn suspend_health_checks(&self) -> HealthSuspension<'_> {
         let deadline = Instant::now() + SUSPEND_TIMEOUT;
-        let health = self.container.as_ref().map(|container| &container.health);
+        let health = self.container().map(|container| &container.health);
         if let Some(health) = health.filter(|_| self.awake_agent().is_ok()) {
             let ended = health.wait_for(|health| !health.entrypoint.is_checking);
             let _ = timeout_at(deadline, ended).await;
@@ -108,7 +108,7 @@ struct HealthMonitor {
 
 impl HealthMonitor {
     fn of(machine: &Machine) -> Option<HealthMonitor> {
-        let container = machine.container.as_ref()?;
+        let container = machine.container()?;
         let check = container.health_check()?;
         let hook = Hook {
             command: check.command.clone(),

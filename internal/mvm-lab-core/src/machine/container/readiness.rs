@@ -109,8 +109,7 @@ impl Machine {
 
     /// Returns whether the machine runs a container that has a health check.
     pub fn has_health_check(&self) -> bool {
-        self.container
-            .as_ref()
+        self.container()
             .is_some_and(|container| container.health_check().is_some())
     }
 
@@ -137,7 +136,7 @@ impl Machine {
     /// Runs the container's health check once, and returns whether there is one and it passes.
     #[boxed]
     pub async fn passes_health_check(&self) -> bool {
-        let Some(container) = self.container.as_ref().filter(|_| self.has_health_check()) else {
+        let Some(container) = self.container().filter(|_| self.has_health_check()) else {
             return false;
         };
         let number = container.health.get().begun + 1;
@@ -159,7 +158,7 @@ impl Machine {
     /// Returns whether the container's status is healthy, as of its last checks.
     pub(crate) fn is_healthy(&self) -> bool {
         let status = |container: &MachineContainer| container.health.get().entrypoint.status;
-        self.container.as_ref().map(status) == Some(HealthStatus::Healthy)
+        self.container().map(status) == Some(HealthStatus::Healthy)
     }
 
     /// `earlier` is what the container had reached before its machine started again. It must reach
@@ -433,8 +432,8 @@ impl Machine {
     /// Returns whether the machine runs a container image that exposes a TCP port.
     pub fn image_exposes(&self, port: u16) -> bool {
         let mut exposed = self
-            .container
-            .iter()
+            .container()
+            .into_iter()
             .flat_map(|container| &container.image.config.exposed_ports);
         exposed.any(|exposed| exposed.trim_end_matches("/tcp").parse() == Ok(port))
     }

@@ -40,7 +40,7 @@ impl Machine {
             }
             Ok(_) if output.to_lowercase().contains(DISK_FULL) => format!(
                 "it ran out of space; raise data_disk_mib, which is {}, or the size of its tmpfs or shm_size",
-                self.member.data_disk_bytes().unwrap_or_default() >> 20
+                self.member().data_disk_bytes().unwrap_or_default() >> 20
             ),
             Ok(_) => return error,
         };
@@ -59,7 +59,7 @@ impl Machine {
             ),
             None => format!(
                 "ran out of memory on a machine of {} MiB; raise memory_mib, or use --memory-mib",
-                self.member.config.memory_mib
+                self.member().config.memory_mib
             ),
         }
     }

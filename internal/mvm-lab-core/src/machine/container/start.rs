@@ -89,10 +89,10 @@ impl Machine {
         was_on: bool,
         ordering: DependencyWait,
     ) -> Result<(), MachineError> {
-        let Some(MachineContainer { config, image, .. }) = &self.container else {
+        let Some(MachineContainer { config, image, .. }) = self.container() else {
             return Ok(());
         };
-        let plan = plan::plan(&self.member.config, config, &image.config)
+        let plan = plan::plan(&self.member().config, config, &image.config)
             .map_err(|why| self.impossible(START, why))?;
         let plan = Plan {
             records: self.hosts_and_records().1,
@@ -121,15 +121,15 @@ impl Machine {
     /// Returns the lines of the machine's hosts file, and those that only a container's DNS server
     /// has.
     pub(crate) fn hosts_and_records(&self) -> (HostEntries, HostEntries) {
-        let shared = match &self.container {
+        let shared = match self.container() {
             Some(MachineContainer { config, image, .. })
-                if plan::has_resolver(&self.member.config, config, &image.config) =>
+                if plan::has_resolver(&self.member().config, config, &image.config) =>
             {
                 shared_names(config, &self.common.members)
             }
             _ => BTreeSet::new(),
         };
-        hosts(&self.member, &self.common.members)
+        hosts(self.member(), &self.common.members)
             .into_iter()
             .partition(|(_, name)| !shared.contains(name))
     }
@@ -164,7 +164,7 @@ impl Machine {
     async fn copy(&self, config: &Container, mount: &Mount, key: &str) -> Result<(), MachineError> {
         let (sender, mut chunks) = mpsc::channel(4);
         let (content, left_out) = (mount.content.clone(), self.common.left_out_of(config));
-        let bytes_max = self.member.data_disk_bytes().unwrap_or_default();
+        let bytes_max = self.member().data_disk_bytes().unwrap_or_default();
         // A fresh checkout must give the same run.
         let time = mvm_clock::is_simulated().then_some(mvm_clock::EPOCH);
         // It runs beside the guest, and is only awaited on the host.
@@ -228,8 +228,7 @@ impl Machine {
         ordering: DependencyWait,
     ) -> Result<(), MachineError> {
         let Some(MachineContainer { config, .. }) = self
-            .container
-            .as_ref()
+            .container()
             .filter(|container| !(was_on && container.config.runs_once))
         else {
             return Ok(());
@@ -353,10 +352,7 @@ impl Machine {
     /// If the machine is lost, or the flush does not end.
     #[boxed]
     pub async fn flush_first_start(&self) -> Result<(), MachineError> {
-        let skips = self
-            .container
-            .as_ref()
-            .is_none_or(|own| own.config.skips_flush);
+        let skips = self.container().is_none_or(|own| own.config.skips_flush);
         if skips || self.awake_agent().is_err() || self.has_stalled_disk() {
             return Ok(());
         }
@@ -371,7 +367,7 @@ impl Machine {
 
     /// Stops the entrypoint with its stop signal, before a shutdown ends all other processes.
     pub(crate) async fn stop_container(&self) {
-        if let Some(container) = &self.container {
+        if let Some(container) = self.container() {
             // The guest keeps this time itself. A machine that is off has nothing to stop.
             let grace = plan::stop_grace(&container.config).saturating_add(START_SPREAD);
             let _ = self.stop_service(Container::SERVICE, grace).await;
@@ -399,7 +395,7 @@ impl Machine {
     /// Describes a command for the agent's [`EXEC`].
     pub(super) fn exec_argument(&self, hook: &Hook) -> Result<String, MachineError> {
         let MachineContainer { config, image, .. } = self.contained()?;
-        let entrypoint = plan::plan(&self.member.config, config, &image.config)
+        let entrypoint = plan::plan(&self.member().config, config, &image.config)
             .map_err(|why| self.impossible(START, why))?
             .entrypoint;
         let process = Process {
@@ -422,7 +418,7 @@ impl Machine {
                 "it runs no container image".to_owned(),
             )
         };
-        self.container.as_ref().ok_or_else(why)
+        self.container().ok_or_else(why)
     }
 }
 

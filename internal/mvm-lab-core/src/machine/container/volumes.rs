@@ -68,7 +68,7 @@ impl Machine {
     pub(in crate::machine) fn connect_volumes(&self) -> Option<VolumeSession> {
         let (volumes, id) = self.volumes()?;
         let (name, recorder) = (self.name().to_owned(), self.common.recorder.clone());
-        let is_one_shot = self.container.as_ref()?.config.is_one_shot;
+        let is_one_shot = self.container()?.config.is_one_shot;
         Some(volumes.connect(id, move |observation, path| {
             if !(is_one_shot && observation == Observation::Data) {
                 let text = describe(&name, observation, path);
@@ -141,7 +141,7 @@ impl Machine {
     }
 
     fn named_volumes(&self) -> Vec<&SharedMount> {
-        let Some(config) = &self.member.config.container else {
+        let Some(config) = &self.member().config.container else {
             return Vec::new();
         };
         let volumes = config
@@ -154,11 +154,7 @@ impl Machine {
     }
 
     fn volumes(&self) -> Option<(&Arc<SharedVolumes>, MachineId)> {
-        self.container
-            .as_ref()?
-            .config
-            .shared_mounts
-            .first_key_value()?;
+        self.container()?.config.shared_mounts.first_key_value()?;
         let id = self
             .common
             .members

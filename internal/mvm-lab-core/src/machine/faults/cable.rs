@@ -12,7 +12,7 @@ const CHANGE: &str = "change the cable of";
 
 impl Machine {
     pub(super) async fn unplug(&self, new: &InjectedFault) -> Result<(), MachineError> {
-        if self.member.cards.is_empty() {
+        if self.member().cards.is_empty() {
             return Err(self.impossible(CHANGE, "it has no interface eth1".to_owned()));
         }
         self.agent()?;

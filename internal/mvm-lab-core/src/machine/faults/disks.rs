@@ -127,7 +127,7 @@ impl Machine {
 
     /// Whether the disk that has the machine's root stalls.
     pub(super) fn root_disk_stalls(&self) -> bool {
-        self.member.image.has_root_disk() && self.data_disk_stalls()
+        self.member().image.has_root_disk() && self.data_disk_stalls()
     }
 
     pub(in crate::machine) fn data_disk_stalls(&self) -> bool {

@@ -121,7 +121,7 @@ impl Machine {
         if self.belongs_to_agent(self.resolved(arguments).iter().skip(1), user) {
             return None;
         }
-        let arguments = aliases::resolve_words(&self.member.config.aliases, arguments);
+        let arguments = aliases::resolve_words(&self.member().config.aliases, arguments);
         Some(match user {
             None => format!("systemctl {arguments}"),
             Some(user) => {
@@ -147,7 +147,7 @@ impl Machine {
 
     /// Whether PID 1 of this machine is systemd.
     pub fn has_systemd(&self) -> bool {
-        self.member.image.kind.has_systemd()
+        self.member().image.kind.has_systemd()
     }
 
     /// Whether the agent is asked for these units, and not systemd or a user's own.
@@ -182,7 +182,7 @@ impl Machine {
 
     /// Resolves an alias, which may be written with or without `.service`.
     pub(super) fn resolve(&self, name: &str) -> String {
-        aliases::resolve(&self.member.config.aliases, name)
+        aliases::resolve(&self.member().config.aliases, name)
     }
 }
 

@@ -122,7 +122,7 @@ impl Machine {
     }
 
     pub(in crate::machine) fn has_service(&self, name: &str) -> bool {
-        let mut services = self.member.config.services.iter();
+        let mut services = self.member().config.services.iter();
         services.any(|service| service.name == name)
     }
 }
