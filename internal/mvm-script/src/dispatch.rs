@@ -12,6 +12,7 @@ use mvm_text::duration::show;
 use serde_json::{Value, json};
 
 use crate::{
+    lifecycle::AfterShutdown,
     machine::ScriptMachine,
     session::ScriptSession,
     wire::{MachineVerb, RequestError, RequestResult, ScriptRequest},
@@ -60,7 +61,7 @@ impl ScriptSession<'_> {
                 Ok(Value::Null)
             }
             MachineVerb::Connect => self.ensure_up(machine).await.map(|_| Value::Null),
-            MachineVerb::Shutdown => self.shutdown(machine, false).await,
+            MachineVerb::Shutdown => self.shutdown(machine, AfterShutdown::StayOff).await,
             MachineVerb::WaitForShutdown { timeout } => {
                 let ended = async {
                     // A machine that may reboot is off only when no task restarts it.
@@ -86,7 +87,8 @@ impl ScriptSession<'_> {
                 // As in the NixOS test driver, a machine that is off stays so without an error.
                 Ok(self.hit(Fault::Crash { machine }).await.unwrap_or_default())
             }
-            MachineVerb::Reboot => self.shutdown(machine, true).await,
+            MachineVerb::Reboot => self.shutdown(machine, AfterShutdown::Start).await,
+            MachineVerb::SwitchVersion { version } => self.switch_version(machine, &version).await,
             MachineVerb::Resume => {
                 machine.inner.resume().await?;
                 Ok(Value::Null)

@@ -10,6 +10,7 @@ use mvm_lab_core::{
     machine::{Machine, MachineError},
     wait::POLL_INTERVAL,
 };
+use mvm_text::{listed, quoted};
 use mvm_topology::dependencies;
 use serde_json::Value;
 
@@ -22,6 +23,15 @@ use crate::{
 /// The NixOS test driver has no limit, so only a hang may reach this one. systemd waits 90 s for a
 /// service to stop, 90 s after killing it, and 90 s for the remaining processes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// The sequel of a shutdown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AfterShutdown {
+    StayOff,
+    Start,
+    /// Starts the version with this index.
+    StartVersion(usize),
+}
 
 impl ScriptSession<'_> {
     /// Completes once another machine's start has failed and its grace period is over. A request to
@@ -83,12 +93,32 @@ impl ScriptSession<'_> {
         self.ensure_up(machine).await
     }
 
-    /// Shuts a machine down, and starts it again if `reboots` is set.
+    /// Restarts a machine with the version `name`.
+    pub(crate) async fn switch_version(
+        &self,
+        machine: &Arc<ScriptMachine>,
+        name: &str,
+    ) -> RequestResult {
+        let names = machine.inner.member().config.version_names();
+        let Some(version) = names.iter().position(|known| *known == name) else {
+            return Err(RequestError::value(format!(
+                "machine {} has no version {}; it has {}",
+                machine.inner.name(),
+                quoted(name),
+                listed(&names)
+            )));
+        };
+        self.shutdown(machine, AfterShutdown::StartVersion(version))
+            .await
+    }
+
+    /// Shuts a machine down cleanly.
     pub(crate) async fn shutdown(
         &self,
         machine: &Arc<ScriptMachine>,
-        reboots: bool,
+        after: AfterShutdown,
     ) -> RequestResult {
+        let reboots = after != AfterShutdown::StayOff;
         let turn = machine.turn().await;
         if reboots && !machine.reboot_followers.is_closed() {
             // The shutdown ends the task that follows guest reboots, so spawn its successor.
@@ -103,7 +133,11 @@ impl ScriptSession<'_> {
         let machine = Arc::clone(machine);
         self.finish(async move {
             let _turn = turn;
-            machine.inner.shutdown(SHUTDOWN_TIMEOUT).await?;
+            if let AfterShutdown::StartVersion(version) = after {
+                machine.inner.stop_for_version(version).await?;
+            } else {
+                machine.inner.shutdown(SHUTDOWN_TIMEOUT).await?;
+            }
             if reboots {
                 machine.start().await?;
                 // This start supersedes an earlier one that failed.

@@ -86,6 +86,9 @@ pub(crate) enum MachineVerb {
     },
     Crash,
     Reboot,
+    SwitchVersion {
+        version: String,
+    },
     Resume,
     IsUp,
     IsBooted,

@@ -128,6 +128,10 @@ class Machine:
         """Shuts the machine down cleanly and starts it again."""
         self._ask("reboot")
 
+    def switch_version(self, version: str) -> None:
+        """Reboots the machine into another version of the topology, on the same disks."""
+        self._ask("switch_version", version=version)
+
     def pause(self) -> Fault:
         """Pauses the machine and its clocks, so the guest does not notice."""
         self.connect()

@@ -128,6 +128,7 @@ fn machine_role(verb: &MachineVerb) -> RequestRole<'static> {
         | Verb::Shutdown
         | Verb::WaitForShutdown { .. }
         | Verb::Reboot
+        | Verb::SwitchVersion { .. }
         | Verb::Resume
         | Verb::IsUp
         | Verb::IsBooted

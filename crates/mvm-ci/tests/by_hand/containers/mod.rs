@@ -12,6 +12,7 @@ mod machines;
 mod public_network;
 mod run;
 mod servers;
+mod versions;
 mod volumes;
 
 use std::{
@@ -39,6 +40,11 @@ impl Project {
 
     /// Writes an archive as `docker save` does. All images with the same commands share a root, and so a snapshot.
     fn image(&self, name: &str, commands: &str, config: &Value) {
+        self.changed_image(name, commands, config, "true");
+    }
+
+    /// Like [`Project::image`], after the shell command `change` has run in the image's root.
+    fn changed_image(&self, name: &str, commands: &str, config: &Value, change: &str) {
         let work = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let root = work.path().join("tree");
         for folder in ["bin", "deep/inner", "etc", "store"] {
@@ -64,6 +70,7 @@ impl Project {
         .unwrap();
         fs::write(root.join("deep/inner/file"), "").unwrap();
         fs::write(root.join("store/seed"), "from the image\n").unwrap();
+        shell(&root, change);
         let tar = "tar --sort=name --mtime=@0 --mode=u=rwX,go=rX -C tree";
         let layer = format!(
             "{tar} --owner=0 --group=0 -cf layer.tar bin deep etc && {tar} --owner=70 --group=71 -rf layer.tar store"
