@@ -1,8 +1,10 @@
-//! A rolling upgrade from the last release under load, with a worker and a client of that release.
+//! Rolling upgrades from the last release under load: on loopback with a worker and a client of
+//! that release, and in machines under faults.
 //!
-//! The test builds the release from the history, unless `MVM_TEST_RELEASED` names its program.
+//! The tests build the release from the history, unless `MVM_TEST_RELEASED` names its program.
 
 use std::{
+    collections::BTreeSet,
     env, fs,
     path::{Path, PathBuf},
     process::{Child, Command},
@@ -25,10 +27,39 @@ const HANG: Duration = Duration::from_secs(120);
 #[tokio::test]
 #[ignore = "builds the last release"]
 async fn nodes_are_upgraded_one_at_a_time_under_load() {
-    let released = env::var_os("MVM_TEST_RELEASED").map_or_else(build_release, PathBuf::from);
-    let released = released.canonicalize().unwrap();
+    let released = released_program();
     upgrade(&released, Leader::Old).await;
     upgrade(&released, Leader::New).await;
+}
+
+#[test]
+#[ignore = "builds the last release"]
+fn the_queue_loses_nothing_in_an_upgrade_under_faults() {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("upgrade-under-faults");
+    // The run folder of an earlier failure.
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(folder.join("released")).unwrap();
+    fs::copy(released_program(), folder.join("released/mvm-ci")).unwrap();
+    fs::write(folder.join("topology.toml"), include_str!("upgrade.toml")).unwrap();
+    let mut test = Command::new(env!("CARGO_BIN_EXE_mvm-ci"));
+    test.args(["test", "."]).env_remove("MVM_CI_RUNS");
+    println!("{}", succeed(test.current_dir(&folder)));
+
+    let runs = fs::read_dir(folder.join("mvm-ci-runs")).unwrap().flatten();
+    let events: String = runs
+        .filter_map(|run| fs::read_to_string(run.path().join("events.jsonl")).ok())
+        .collect();
+    let events = events
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let upgrades = events.filter(|event| event["machine_version"] == "current");
+    let upgraded = BTreeSet::from_iter(upgrades.map(|event| event["machine"].to_string()));
+    assert_eq!(upgraded.len(), 3, "upgraded: {upgraded:?}");
+}
+
+fn released_program() -> PathBuf {
+    let released = env::var_os("MVM_TEST_RELEASED").map_or_else(build_release, PathBuf::from);
+    released.canonicalize().unwrap()
 }
 
 /// The version of the node that leads while the versions are mixed.
