@@ -20,6 +20,8 @@ pub(crate) struct Cluster {
     addresses: Vec<String>,
     /// Fields of `open` that replace the usual ones.
     settings: Value,
+    /// Whether polls of etcd request progress notifications, which old releases send too early.
+    pub(crate) requests_progress: bool,
 }
 
 impl Cluster {
@@ -31,6 +33,7 @@ impl Cluster {
             client,
             addresses: servers.into_iter().map(Server::address).collect(),
             settings: json!({}),
+            requests_progress: false,
         }
     }
 
@@ -50,7 +53,7 @@ impl Cluster {
 
     /// Starts a client and waits until the system responds to it. Clients are spread over the machines by their numbers.
     pub(crate) fn open(&self, kind: &str, number: usize) -> Client {
-        let mut client = Client::start(self.client, kind);
+        let mut client = Client::start(self, kind);
         client.until_ok(&self.opening(kind, number));
         client
     }
@@ -58,7 +61,7 @@ impl Cluster {
     /// Expects that the running servers refuse the login.
     #[track_caller]
     pub(crate) fn expect_unauthorized(&self) {
-        let mut client = Client::start(self.client, "register");
+        let mut client = Client::start(self, "register");
         client.ask(&self.opening("register", 0));
         client.expect_error(&on("k0", "write", 1), "unauthorized");
     }
@@ -131,10 +134,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn start(name: &str, kind: &str) -> Client {
+    fn start(cluster: &Cluster, kind: &str) -> Client {
         let mut command = Command::new(PROGRAM);
+        if !cluster.requests_progress {
+            command.env("MVM_ETCD_PROGRESS_REQUESTS", "0");
+        }
         command
-            .args(["client", name])
+            .args(["client", cluster.client])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     client::{Cluster, call, ok, on, refused},
-    history, operations,
+    history, members, operations,
     outage::{self, Outage},
     ports::free_ports,
     server::{self, Server, wait_for},
@@ -19,7 +19,7 @@ use crate::{
 /// Their changes begin with a read, or with the grant of a lease.
 const UNSENT: &[&str] = &["counter", "append", "rw-register", "bank", "lock"];
 
-fn start(count: usize) -> Option<Vec<Server>> {
+pub(crate) fn start(count: usize) -> Option<Vec<Server>> {
     let program = server::find("etcd")?;
     let (ports, peer_ports) = (free_ports(count), free_ports(count));
     let url = |port| format!("http://127.0.0.1:{port}");
@@ -130,8 +130,25 @@ fn a_client_logs_in_again_when_its_token_is_revoked() {
     client.succeed(&on("k1", "add", 1));
     client.expect(&on("k1", "read", ()), &ok(2));
     client.until(&call("leader", ()), "n1");
+    let mut watcher = anonymous().with("password", "secret").open("stream", 0);
+    let sent = crate::stream::send(&mut watcher, 7);
+    assert_eq!(crate::stream::receive(&mut watcher, 1, 0, 1), [sent]);
     anonymous().expect_unauthorized();
     anonymous().with("password", "other").expect_unauthorized();
+}
+
+#[test]
+fn a_member_is_replaced_and_the_leadership_moves() {
+    let Some(mut servers) = start(3) else { return };
+    let cluster = Cluster::new("etcd", &servers);
+    let mut client = cluster.set_up("register");
+    client.until_ok(&on("d1", "store", "kept"));
+    let mut remove = json!({ "step": "remove", "members": { "n1": "", "n2": "" } });
+    remove["prepared"] = format!("http://{}", servers[2].address()).into();
+    client.expect_error(&on("members", "step", remove), "no member has");
+    let mut new = members::replace_first(&cluster, &mut servers[0], "member");
+    new.expect(&on("d1", "fetch", ()), &ok("kept"));
+    members::transfer_leadership(&cluster);
 }
 
 /// Sends a request about authentication.

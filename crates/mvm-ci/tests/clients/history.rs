@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     client::{ACCOUNTS, Client, Cluster, PROGRAM, call, on, transfer},
     server::{PATIENCE, wait_for},
+    stream::poll,
 };
 
 const CLIENTS: usize = 4;
@@ -51,6 +52,7 @@ fn sorts(kind: &str) -> &'static [&'static str] {
         "queue" | "fifo-queue" => &["enqueue ok", "dequeue ok"],
         "kv" => &["get ok", "put ok", "append ok"],
         "unique-ids" => &["generate ok"],
+        "stream" => &["send ok", "poll ok"],
         "mutex" => &["acquire refused", "release ok"],
         "lock" => &["acquire ok", "acquire refused", "release ok"],
         _ => panic!("the kind {kind} has no test"),
@@ -60,7 +62,8 @@ fn sorts(kind: &str) -> &'static [&'static str] {
 fn work(mut client: Client, process: usize, history: &History) {
     let (kind, begin) = (client.kind.clone(), Instant::now());
     // The last value that this client saw under each key, with which a `cas` may succeed.
-    let mut seen = BTreeMap::new();
+    // For a stream, it is the next offset.
+    let mut seen = BTreeMap::<String, i64>::new();
     for step in 1.. {
         let counts = history.counts.lock().unwrap().clone();
         let is_enough = |sort: &&str| counts.get(*sort) >= Some(&OUTCOMES_MIN);
@@ -91,6 +94,8 @@ fn work(mut client: Client, process: usize, history: &History) {
             ("kv", 0) => on(&*key, "get", ()),
             ("kv", 1) => on(&*key, "put", format!("{unique},")),
             ("kv", _) => on(&*key, "append", format!("{unique},")),
+            ("stream", 0) => poll(&key, 1, seen.get(&key).copied().unwrap_or(0)),
+            ("stream", _) => on(&*key, "send", unique),
             ("unique-ids", _) => call("generate", ()),
             _ => on(&*key, "acquire", ()),
         };
@@ -99,6 +104,11 @@ fn work(mut client: Client, process: usize, history: &History) {
             history.record(&mut client, process, &on(&*key, "release", ()));
         } else if operation["f"] == "read" {
             seen.insert(key, response["value"].as_i64().unwrap_or(0));
+        } else if let Some(offset) = response["value"]
+            .as_array()
+            .and_then(|items| items.last()?[0].as_i64())
+        {
+            seen.insert(key, offset + 1);
         }
     }
 }
@@ -120,7 +130,7 @@ fn final_reads(kind: &str) -> Vec<Value> {
         )],
         "bank" => vec![call("read", ())],
         "queue" | "fifo-queue" => vec![call("drain", ())],
-        "lock" | "mutex" | "kv" | "unique-ids" => Vec::new(),
+        "lock" | "mutex" | "kv" | "unique-ids" | "stream" => Vec::new(),
         _ => keys.map(|key| on(key, "read", ())).collect(),
     }
 }
@@ -163,11 +173,13 @@ impl History {
             event["error"] = error.clone();
         } else if response["type"] == "ok"
             && [
-                "read", "get", "generate", "txn", "dequeue", "drain", "acquire",
+                "read", "get", "generate", "txn", "dequeue", "drain", "acquire", "poll",
             ]
             .contains(&f)
         {
             event["value"] = response["value"].clone();
+        } else if response["type"] == "ok" && f == "send" {
+            event["value"] = json!([response["value"], operation["value"]]);
         }
         *self.lines.lock().unwrap() += &format!("{event}\n");
         match response["type"].as_str().unwrap() {

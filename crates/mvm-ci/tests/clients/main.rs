@@ -10,11 +10,14 @@
 mod client;
 mod etcd;
 mod history;
+mod members;
 mod mysql;
 mod operations;
 mod outage;
 #[path = "../../../../internal/mvm-node-core/tests/support/ports.rs"]
 mod ports;
 mod postgres;
+mod queue;
 mod redis;
 mod server;
+mod stream;

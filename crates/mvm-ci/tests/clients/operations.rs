@@ -20,10 +20,23 @@ pub(crate) fn check(cluster: &Cluster) {
             "mutex" => mutex(a, b),
             "kv" => kv(a, b),
             "unique-ids" => unique_ids(a, b),
+            "stream" => crate::stream::check(a, b),
             _ => panic!("the kind {kind} has no test"),
         }
         assert_eq!(a.node, "n1");
+        records(a, b);
         a.expect(&call("compact", ()), &unsupported());
+    }
+}
+
+fn records(a: &mut Client, b: &mut Client) {
+    let key = format!("d-{}", a.kind);
+    let fetch = on(&*key, "fetch", ());
+    b.expect(&fetch, &ok(()));
+    let length = if a.kind == "register" { 512 << 10 } else { 1 };
+    for value in ["17".to_owned(), "x".repeat(length)] {
+        a.succeed(&on(&*key, "store", &*value));
+        b.until(&fetch, value);
     }
 }
 

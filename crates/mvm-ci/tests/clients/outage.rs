@@ -166,6 +166,10 @@ fn changes(kind: &str) -> Vec<[Value; 4]> {
             let generate = || call("generate", ());
             vec![[generate(), generate(), generate(), Value::Null]]
         }
+        "stream" => {
+            let send = |value| on(kind, "send", value);
+            vec![[send(2), send(3), send(4), Value::Null]]
+        }
         "mutex" => vec![[acquire("x1"), acquire("x2"), acquire("x3"), Value::Null]],
         "lock" => vec![
             [acquire("m1"), acquire("m2"), acquire("m3"), Value::Null],

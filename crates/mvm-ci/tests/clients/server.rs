@@ -148,7 +148,7 @@ impl Server {
         queues.values().sum()
     }
 
-    fn pid(&self) -> Pid {
+    pub(crate) fn pid(&self) -> Pid {
         Pid::from_child(self.process.as_ref().unwrap())
     }
 }

@@ -14,6 +14,10 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(4);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(8);
 /// The engine allows 90 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(85);
+/// The engine allows 30 s by default.
+const FAULT_STEP_TIMEOUT: Duration = Duration::from_secs(25);
+/// For each request of such a step. etcd gives up on a change after 7 s, and a node after 8 s.
+const FAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change that is sent in its last moment would end as `info` needlessly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -40,6 +44,10 @@ impl Deadline {
             "drain" => Deadline {
                 step: SETUP_TIMEOUT,
                 ..Deadline::after(DRAIN_TIMEOUT)
+            },
+            "step" => Deadline {
+                step: FAULT_REQUEST_TIMEOUT,
+                ..Deadline::after(FAULT_STEP_TIMEOUT)
             },
             _ => Deadline::after(OPERATION_TIMEOUT),
         }

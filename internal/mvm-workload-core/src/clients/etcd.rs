@@ -1,8 +1,12 @@
-//! The etcd client. It uses the JSON gateway on each server's client port.
+//! The etcd client. It uses the JSON gateway on each server's client port, and gRPC for streams.
 //!
 //! Transactions read all their keys at one moment, and write if none of them was written meanwhile.
 
+pub(super) mod faults;
 mod gateway;
+mod grpc;
+mod protobuf;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +15,7 @@ use mvm_check_core::checkers::DataModel;
 use mvm_topology::Reads;
 use serde_json::{Map, Value, json};
 
-use self::gateway::Gateway;
+use self::{gateway::Gateway, stream::Streams};
 use super::{
     Client, ClientError,
     deadline::Deadline,
@@ -37,6 +41,7 @@ pub(super) struct Etcd {
     config: ClientConfig,
     /// The revision at which the lock was acquired. The release compares it.
     held: Option<String>,
+    streams: Option<Streams>,
 }
 
 /// A key as it was read.
@@ -63,6 +68,7 @@ impl Client for Etcd {
             deadline: Deadline::after(PROBE_TIMEOUT),
             config,
             held: None,
+            streams: None,
         }
     }
 
@@ -77,6 +83,15 @@ impl Client for Etcd {
             protocol::SETUP => self.set_up().await,
             protocol::READY => self.ready().await,
             protocol::LEADER => Ok(Answer::ok(json!(self.leader_finder.leader().await))),
+            "faults" => Ok(Answer::ok(faults::declared())),
+            "step" => self.step(key, &call.value).await,
+            "store" => {
+                let body = json!({ "key": encoded(key), "value": encoded(text(&call.value)) });
+                self.ask("/v3/kv/put", &body).await?;
+                Ok(Answer::ok(Value::Null))
+            }
+            "fetch" => self.fetch(key).await.map(Answer::ok),
+            "send" | "poll" => self.use_stream(call).await.map(Answer::ok),
             "read" | "get" => self.read(key).await,
             "write" | "put" => {
                 let body =
@@ -210,6 +225,43 @@ impl Etcd {
             }
             _ => found.map(|(name, _)| parsed(name.as_bytes())).collect(),
         }))
+    }
+
+    /// Reads a string from the copy of the client's own server.
+    async fn fetch(&mut self, key: &str) -> Result<Value, ClientError> {
+        let body = json!({ "key": encoded(key), "serializable": true });
+        let body = self.ask("/v3/kv/range", &body).await?;
+        let found = body["kvs"].get(0).map(|pair| decoded(&pair["value"]));
+        Ok(json!(found.as_deref().map(String::from_utf8_lossy)))
+    }
+
+    async fn use_stream(&mut self, call: &Call) -> Result<Value, ClientError> {
+        let (key, deadline) = (text(&call.key), self.deadline);
+        let mut streams = deadline.connect(self.take_streams()).await?;
+        let is_poll = call.f == "poll";
+        let result = if is_poll {
+            streams.poll(key, &call.value, deadline).await
+        } else {
+            streams.send(key, &call.value, deadline).await
+        };
+        // Watches outlast a pause of their server, as those of etcd's own client do.
+        if result.is_ok() || is_poll && deadline.has_passed() {
+            self.streams = Some(streams);
+        }
+        result
+    }
+
+    async fn take_streams(&mut self) -> Result<Streams, ClientError> {
+        if let Some(mut streams) = self.streams.take()
+            && !streams.is_closed()
+        {
+            return Ok(streams);
+        }
+        if self.config.password.is_some() {
+            // This renews the token if needed.
+            self.fetch("k0").await?;
+        }
+        Streams::open(&self.config.address, self.gateway.token()).await
     }
 
     /// Reads keys at one moment.

@@ -42,11 +42,11 @@ const LOGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub fn models(name: &str) -> Option<&'static [DataModel]> {
     use DataModel::{
         Append, Bank, Counter, FifoQueue, Kv, Lock, Mutex, Queue, Register, RwRegister, Set,
-        UniqueIds,
+        Stream, UniqueIds,
     };
     Some(match name {
         "etcd" => &[
-            Register, Set, Append, Bank, Lock, Counter, RwRegister, Kv, Mutex, UniqueIds,
+            Register, Set, Append, Bank, Lock, Counter, RwRegister, Kv, Mutex, UniqueIds, Stream,
         ],
         "redis" => &[
             Register, Set, Queue, Counter, Kv, FifoQueue, Mutex, UniqueIds,
@@ -57,6 +57,15 @@ pub fn models(name: &str) -> Option<&'static [DataModel]> {
         "queue" => &[Queue],
         _ => return None,
     })
+}
+
+/// A client's response to the request `faults`; an empty object if it declares none.
+pub fn declared_faults(name: &str) -> serde_json::Value {
+    match name {
+        "etcd" => etcd::faults::declared(),
+        "queue" => queue::faults::declared(),
+        _ => serde_json::json!({}),
+    }
 }
 
 /// Whether the client's queue redelivers an element whose acknowledgement was lost.
@@ -121,7 +130,7 @@ fn is_local(config: &ClientConfig, call: &Call) -> bool {
 
 /// Whether a call is a read outside a transaction.
 fn is_single_read(call: &Call) -> bool {
-    call.f == "read" || call.f == "get"
+    matches!(call.f.as_str(), "read" | "get" | "fetch" | "poll")
 }
 
 /// Whether a call changes nothing.
@@ -140,6 +149,11 @@ fn ready_without_login(config: &ClientConfig, error: ClientError) -> Result<Answ
     } else {
         Err(error)
     }
+}
+
+/// The response to `faults` of a client that declares none.
+fn no_faults() -> Answer {
+    Answer::ok(serde_json::json!({}))
 }
 
 /// A built-in client of one database.

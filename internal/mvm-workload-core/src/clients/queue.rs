@@ -1,5 +1,7 @@
 //! The client of mvm-ci's job queue. An element is a job, and a dequeue claims and finishes one.
 
+pub(super) mod faults;
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,6 +12,7 @@ use super::{
     deadline::Deadline,
     http::JsonClient,
     leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
+    text,
 };
 use crate::protocol::{self, Answer, Call, ClientConfig};
 
@@ -88,6 +91,8 @@ impl Client for Queue {
                 self.ask("/cluster", None).await?;
                 Ok(Answer::ok(Value::Null))
             }
+            "faults" => Ok(Answer::ok(faults::declared())),
+            "step" => self.step(text(&call.key), &call.value).await,
             "enqueue" => {
                 let job =
                     json!({ "kind": ELEMENT, "payload": call.value, "losses_max": LOSSES_MAX });
@@ -116,7 +121,7 @@ impl Queue {
             )
         };
         match status {
-            200 | 201 => Ok(body),
+            200..=202 => Ok(body),
             401 | 403 => Err(ClientError::Unauthorized(why())),
             400..500 | 503 | 507 => Err(ClientError::NotDone(why())),
             _ => Err(ClientError::Unknown(why())),

@@ -20,7 +20,7 @@ use super::{
     deadline::Deadline,
     done_if, is_local, is_single_read,
     leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
-    or_initial, ready_without_login, text,
+    no_faults, or_initial, ready_without_login, text,
 };
 use crate::protocol::{self, Answer, Call, ClientConfig};
 
@@ -88,6 +88,9 @@ impl Client for Redis {
 
     async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         self.node = None;
+        if call.f == "faults" {
+            return Ok(no_faults());
+        }
         if call.f == protocol::READY {
             return deadline.request(self.ready()).await;
         }
@@ -98,7 +101,8 @@ impl Client for Redis {
                 Answer::ok(json!(self.sentinels.leader().await))
             });
         }
-        let is_local = is_local(&self.config, call);
+        let is_local = is_local(&self.config, call)
+            || call.f == "fetch" && deadline.connect(self.has_local_copy()).await?;
         let (node, mut server) = match self.cached(is_local).take() {
             Some(server) => server,
             None if is_local => {
@@ -132,6 +136,23 @@ impl Redis {
         } else {
             &mut self.master
         }
+    }
+
+    /// Whether the server of the client's machine lets it read.
+    async fn has_local_copy(&mut self) -> Result<bool, ClientError> {
+        if self.local.is_some() {
+            return Ok(true);
+        }
+        let connecting = async {
+            let mut server = RedisConnection::connect(&self.config.address, &self.config).await?;
+            server.is_master().await.map(|_| server)
+        };
+        match connecting.await {
+            Ok(server) => self.local = Some((self.config.node.clone(), server)),
+            Err(ClientError::Unauthorized(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(self.local.is_some())
     }
 
     /// Connects to the master that sentinels name, or else to a server that claims the role.
@@ -275,7 +296,12 @@ impl RedisConnection {
                 let found: Option<String> = self.ask(&["GET", key]).await?;
                 Ok(Answer::ok(or_initial(found.into(), kind)))
             }
-            "put" => self.change(&["SET", key, text(&call.value)]).await,
+            "fetch" => {
+                let found: Option<Vec<u8>> = self.ask(&["GET", key]).await?;
+                let found = found.as_deref().map(String::from_utf8_lossy);
+                Ok(Answer::ok(json!(found)))
+            }
+            "put" | "store" => self.change(&["SET", key, text(&call.value)]).await,
             "append" => self.change(&["APPEND", key, text(&call.value)]).await,
             "acquire" => Ok(done_if(self.ask(&["SETNX", key, "1"]).await?)),
             "release" => Ok(done_if(self.ask(&["DEL", key]).await?)),

@@ -14,7 +14,7 @@ use super::{
     deadline::Deadline,
     is_local,
     leader_finder::{LeaderFinder, LeaderProbe},
-    ready_without_login,
+    no_faults, ready_without_login,
 };
 use crate::protocol::{self, Answer, Call, ClientConfig};
 
@@ -118,6 +118,8 @@ pub(super) struct SqlClient<C> {
     primary: Option<(String, C)>,
     /// The same for the server of the client's machine.
     local: Option<(String, C)>,
+    /// Whether that server is a delayed replica, once a `fetch` has asked.
+    is_delayed: Option<bool>,
     node: Option<String>,
     /// Whether the last statement was abandoned. Its session may live on in the server, and enough
     /// of these would lock out the very replica that they wait for.
@@ -131,6 +133,7 @@ impl<C: SqlConnection> Client for SqlClient<C> {
         SqlClient {
             primary: None,
             local: None,
+            is_delayed: None,
             node: None,
             has_timed_out: false,
             leader_finder: LeaderFinder::new(&config),
@@ -156,6 +159,7 @@ impl<C: SqlConnection> Client for SqlClient<C> {
                 }
                 self.execute(call, deadline).await
             }
+            "faults" => Ok(no_faults()),
             protocol::READY => self.ready(deadline).await,
             _ => self.execute(call, deadline).await,
         }
@@ -187,8 +191,26 @@ impl<C: SqlConnection> SqlClient<C> {
         }
     }
 
+    /// Whether the server of the client's machine lets it in, and is meant to have recent writes.
+    async fn has_local_copy(&mut self) -> Result<bool, ClientError> {
+        let (node, mut own) = match self.connect(true).await {
+            Err(ClientError::Unauthorized(_)) => return Ok(false),
+            connected => connected?,
+        };
+        let is_delayed = match self.is_delayed {
+            Some(known) => known,
+            None => own.is_delayed().await?,
+        };
+        self.is_delayed = Some(is_delayed);
+        self.local = Some((node, own));
+        Ok(!is_delayed)
+    }
+
     async fn execute(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
-        let is_local = is_local(&self.config, call);
+        let is_local = match call.f.as_str() {
+            "fetch" => deadline.connect(self.has_local_copy()).await?,
+            _ => is_local(&self.config, call),
+        };
         let (node, mut connection) = deadline.connect(self.connect(is_local)).await?;
         self.node = Some(node.clone());
         if self.has_timed_out && deadline.connect(is_congested(&mut connection)).await? {

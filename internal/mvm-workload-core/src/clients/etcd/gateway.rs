@@ -33,6 +33,11 @@ impl Gateway {
         }
     }
 
+    /// The token of the last login.
+    pub(super) fn token(&self) -> Option<String> {
+        self.http.authorization.clone()
+    }
+
     /// Sends a request. It logs in only when the server has refused the request for its token,
     /// since a login needs a majority, and a status does not.
     pub(super) async fn ask(
@@ -67,12 +72,17 @@ impl Gateway {
         }
         let reported = body["message"].as_str().or(body["error"].as_str());
         let why = format!("{status}: {}", reported.unwrap_or("no reason given"));
-        if is_among(&why, &TOKEN_ERRORS) || is_among(&why, &REFUSALS) {
-            Err(ClientError::Unauthorized(why))
-        } else {
-            // The server may have proposed the change before it lost its leader or timed out.
-            Err(ClientError::Unknown(why))
-        }
+        Err(classify(why))
+    }
+}
+
+/// Classifies an error that the server has reported.
+pub(super) fn classify(why: String) -> ClientError {
+    if is_among(&why, &TOKEN_ERRORS) || is_among(&why, &REFUSALS) {
+        ClientError::Unauthorized(why)
+    } else {
+        // The server may have proposed the change before it lost its leader or timed out.
+        ClientError::Unknown(why)
     }
 }
 

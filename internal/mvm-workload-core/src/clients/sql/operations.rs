@@ -58,7 +58,11 @@ impl<'a, C: SqlConnection> Session<'a, C> {
                     .await
             }
             "get" => Ok(Answer::ok(self.string(key).await?.into())),
-            "put" => self.change(&dialect.put(key, text(value))).await,
+            "fetch" => {
+                let found = self.select("elements from lists", key).await?;
+                Ok(Answer::ok(found.first().into()))
+            }
+            "put" | "store" => self.change(&dialect.put(key, text(value))).await,
             "append" => self.change(&dialect.append(key, text(value))).await,
             "generate" => Ok(Answer::ok(number(
                 self.commit(dialect.generate).await?.first(),
@@ -210,7 +214,8 @@ impl<'a, C: SqlConnection> Session<'a, C> {
 }
 
 impl Dialect {
-    /// The definitions of a kind's tables. Each kind has registers, for the markers of `ready`.
+    /// The definitions of a kind's tables. Each kind has registers, for the markers of `ready`,
+    /// and lists, for the records of `store`.
     fn tables(&self, kind: DataModel) -> Vec<String> {
         let Dialect {
             key,
@@ -220,18 +225,16 @@ impl Dialect {
             ..
         } = self;
         let registers = format!("registers ({key} {key_type} primary key, value bigint)");
+        let lists = format!("lists ({key} {key_type} primary key, elements {text_type})");
         let own = match kind {
             DataModel::Set => {
                 format!("elements ({key} {key_type}, element bigint, primary key ({key}, element))")
             }
-            DataModel::Append | DataModel::Kv => {
-                format!("lists ({key} {key_type} primary key, elements {text_type})")
-            }
             DataModel::Bank => format!("accounts (name {key_type} primary key, balance bigint)"),
             DataModel::UniqueIds => format!("ids (id {id_type} primary key)"),
-            _ => return vec![registers],
+            _ => return vec![registers, lists],
         };
-        vec![registers, own]
+        vec![registers, lists, own]
     }
 
     fn write(&self, key: &str, value: &Value) -> String {
