@@ -123,12 +123,16 @@ fn ignored_test(Test { program, name }: &Test) -> Part {
 fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, build: Build) -> Part {
     let mut test = match build {
         Build::Containers => with_registry(program),
+        Build::Etcd(_) => with_servers(program),
         Build::Nothing | Build::Script(_) | Build::P2p | Build::Packages => in_root(program),
     };
     // With more jobs, which are the default on large hosts, lines may have a prefix before the verdict.
     test.args(["test", name, "--jobs", "1", "--runs"]).arg(runs);
+    if let Build::Etcd(workload) = build {
+        test.args(["--workload", workload]);
+    }
     let (builds, limit) = match build {
-        Build::Nothing => (Vec::new(), TEST_LIMIT),
+        Build::Nothing | Build::Etcd(_) => (Vec::new(), TEST_LIMIT),
         Build::Containers => (vec![images()], TEST_LIMIT),
         Build::Script(path) => (vec![script(path)], LONG_LIMIT),
         Build::P2p => (vec![relay(), with_p2p()], LONG_LIMIT),
@@ -158,6 +162,16 @@ fn images() -> Command {
 fn with_registry(program: &Path) -> Command {
     let mut command = in_root("scenarios/containers/with-registry.sh");
     command.arg(target().join("containers")).arg(program);
+    command
+}
+
+/// Adds the servers that the set-up has unpacked to `PATH`.
+fn with_servers(program: &Path) -> Command {
+    let mut path = std::env::var_os("PATH").unwrap_or_default();
+    path.push(":");
+    path.push(target().join("tmp/servers/usr/bin"));
+    let mut command = in_root(program);
+    command.env("PATH", path);
     command
 }
 

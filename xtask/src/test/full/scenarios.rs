@@ -6,6 +6,8 @@ pub(super) enum Build {
     Nothing,
     /// Container images, which a registry on loopback serves during the test.
     Containers,
+    /// Nothing, but the test needs the program `etcd`, and runs this workload.
+    Etcd(&'static str),
     /// Whatever this script for `sh` builds. It runs in the workspace's root.
     Script(&'static str),
     /// mvm-ci with the feature `p2p`, and a relay.
@@ -22,7 +24,11 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("wireguard", "passed", Build::Nothing),
     ("etcd", "passed", Build::Nothing),
     ("etcd-workload", "passed", Build::Nothing),
+    // The etcd 3.4.23 of Debian 12 sends progress notifications ahead of events.
+    ("etcd-single", "failed", Build::Etcd("stream")),
+    ("etcd-cluster", "passed", Build::Etcd("register")),
     ("mvm-ci-workload", "passed", Build::Nothing),
+    ("mvm-ci-members", "passed", Build::Nothing),
     ("postgresql", "passed", Build::Nothing),
     ("postgresql-workload", "passed", Build::Nothing),
     ("redis-sentinel", "passed", Build::Nothing),
