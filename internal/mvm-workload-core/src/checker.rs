@@ -411,9 +411,7 @@ fn history(
             builder.push(event)?;
         }
     }
-    if model == DataModel::UniqueIds {
-        rename_operations(&mut builder, function_name(model, Function::Read));
-    }
+    rename_operations(&mut builder, |function| function_name(model, function));
     mark_final_reads(&mut builder, finals_from);
     Ok(builder.finish())
 }

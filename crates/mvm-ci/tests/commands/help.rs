@@ -288,7 +288,7 @@ fn help_tells_every_flag() {
                   --model <MODEL>        Data model; the names in Jepsen, Maelstrom and elle-cli work too
                                          [default: the only one that fits] [possible values: register, kv,
                                          append, rw-register, set, queue, fifo-queue, lock, mutex, bank,
-                                         counter, unique-ids]
+                                         counter, unique-ids, stream]
                   --consistency <LEVEL>  Consistency level to check for [default: linearizable] [possible
                                          values: linearizable, sequential, strong-session-serializable,
                                          serializable, strong-snapshot-isolation,
@@ -299,7 +299,7 @@ fn help_tells_every_flag() {
                                          as JSON or EDN
                   --total <NUMBER>       Sum of a bank's balances [default: that of the first read]
                   --allow-negative       Allows negative balances in a bank
-                  --at-least-once        Allows a queue or a read of a set to return an element more than once
+                  --at-least-once        Allows a queue, a stream or a read of a set to repeat an element
                   --allow-unwritten      Allows rw-register transactions to read values that no transaction
                                          wrote, as Elle does
 

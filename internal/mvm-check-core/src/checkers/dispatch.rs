@@ -18,6 +18,7 @@ pub(super) fn run(
         DataModel::Set | DataModel::UniqueIds | DataModel::Queue | DataModel::FifoQueue => {
             collections::check(history, settings, limits)
         }
+        DataModel::Stream => collections::stream::check(history, settings, limits),
         DataModel::Lock | DataModel::Mutex => locks::check(history, settings, limits),
         DataModel::Bank | DataModel::Counter => sums::check(history, settings, limits),
     }?;

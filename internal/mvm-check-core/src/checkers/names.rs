@@ -5,7 +5,7 @@ use mvm_text::{listed, quoted};
 use super::{DataModel, Level, Settings};
 
 /// Other names of models, with the level that their checker checks.
-const MODELS: [(&str, DataModel, Level); 24] = [
+const MODELS: [(&str, DataModel, Level); 25] = [
     ("cas-register", DataModel::Register, Level::Linearizable),
     (
         "linearizable-register",
@@ -46,6 +46,7 @@ const MODELS: [(&str, DataModel, Level); 24] = [
     ("jepsen-counter", DataModel::Counter, Level::Linearizable),
     ("g-counter", DataModel::Counter, Level::Eventual),
     ("pn-counter", DataModel::Counter, Level::Eventual),
+    ("kafka", DataModel::Stream, Level::Sequential),
 ];
 
 /// The checkers of these names allow an element to come twice.

@@ -18,7 +18,8 @@ pub struct Settings {
     pub initial: Option<Value>,
     /// The sum of a bank's balances; `None` if it is not known.
     pub total: Option<Value>,
-    /// Whether a queue may deliver an element more than once, and a read of a set may have one twice.
+    /// Whether a queue or a stream may deliver an element more than once, and a read of a set may
+    /// have one twice.
     pub at_least_once: bool,
     /// Whether a balance may be negative.
     pub may_be_negative: bool,
@@ -105,6 +106,8 @@ named! {
         Counter = "counter",
         /// A generator of ids that never repeat
         UniqueIds = "unique-ids",
+        /// Ordered streams with send and poll: logs, watches and change feeds
+        Stream = "stream",
     }
 }
 
@@ -142,7 +145,9 @@ impl DataModel {
     /// The levels that a history of this model can be checked for.
     pub const fn levels(self) -> &'static [Level] {
         match self {
-            DataModel::Register | DataModel::Kv => &[Level::Linearizable, Level::Sequential],
+            DataModel::Register | DataModel::Kv | DataModel::Stream => {
+                &[Level::Linearizable, Level::Sequential]
+            }
             DataModel::Append | DataModel::RwRegister => &[
                 Level::Linearizable,
                 Level::StrongSessionSerializable,

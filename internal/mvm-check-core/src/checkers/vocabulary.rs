@@ -24,6 +24,8 @@ pub fn operation_names(history: &History) -> BTreeSet<&str> {
 pub const fn function_name(model: DataModel, function: Function) -> &'static str {
     match (model, function) {
         (DataModel::UniqueIds, Function::Read) => "generate",
+        (DataModel::Stream, Function::Append) => "send",
+        (DataModel::Stream, Function::Read) => "poll",
         _ => function.as_str(),
     }
 }
@@ -50,6 +52,13 @@ impl DataModel {
             (Model::Lock | Model::Mutex, "acquire") => Function::Acquire,
             (Model::Lock | Model::Mutex, "release") => Function::Release,
             (Model::Bank, "transfer") => Function::Transfer,
+            (Model::Stream, "send" | "poll" | "txn") if has_kafka_steps(operation) => Function::Txn,
+            (Model::Stream, "send") => Function::Append,
+            (Model::Stream, "poll") => Function::Read,
+            // These concern a Kafka consumer, and change no stream.
+            (Model::Stream, "assign" | "subscribe" | "crash" | "debug-topic-partitions") => {
+                Function::Get
+            }
             (Model::Append | Model::RwRegister, "txn") => Function::Txn,
             // Some tests name their transactions `read` and `write`.
             (Model::Append | Model::RwRegister, _) if is_transaction(&operation.given) => {
@@ -79,6 +88,7 @@ impl DataModel {
                 result,
                 None | Some(Value::Nil | Value::Int(_) | Value::Real(_))
             ),
+            DataModel::Stream => result.is_none() || operation.given.get("from").is_some(),
             DataModel::Kv
             | DataModel::Queue
             | DataModel::FifoQueue
@@ -102,6 +112,17 @@ fn steps(value: &Value) -> impl Iterator<Item = Option<&str>> {
 
 fn is_transaction(value: &Value) -> bool {
     steps(value).next().is_some() && steps(value).all(|step| step.is_some())
+}
+
+/// Returns whether an operation consists of the micro-operations of Jepsen's Kafka workload.
+fn has_kafka_steps(operation: &Operation) -> bool {
+    let is_step = |step: &Value| match step.as_list() {
+        Some([name, _, _]) => name.as_text() == Some("send"),
+        Some([name] | [name, _]) => name.as_text() == Some("poll"),
+        _ => false,
+    };
+    let steps = operation.given.as_list().unwrap_or_default();
+    !steps.is_empty() && steps.iter().all(is_step)
 }
 
 /// The models that know the most operations of a history.
@@ -143,6 +164,10 @@ impl Settings {
         let mut settings = Settings::new(model);
         if converges {
             (settings.level, settings.at_least_once) = (Level::Eventual, true);
+        }
+        // Jepsen's Kafka workload does not require the order of real time.
+        if model == DataModel::Stream && history.operations.iter().any(has_kafka_steps) {
+            settings.level = Level::Sequential;
         }
         Ok(settings)
     }

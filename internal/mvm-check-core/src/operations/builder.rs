@@ -297,10 +297,13 @@ pub fn mark_final_reads(builder: &mut Builder, from: u64) {
     }
 }
 
-/// Gives all operations an `f` that is not the name of a [`Function`], as a file can.
-pub fn rename_operations(builder: &mut Builder, name: &str) {
-    let name = Name::new(name.to_owned());
-    for source in &mut builder.sources {
-        source.function = Some(Name::clone(&name));
+/// Gives each operation the `f` that `name_of` returns, which need not be that of a [`Function`].
+pub fn rename_operations(builder: &mut Builder, name_of: impl Fn(Function) -> &'static str) {
+    let mut names = Names::default();
+    for (operation, source) in builder.operations.iter().zip(&mut builder.sources) {
+        let name = name_of(operation.function);
+        if name != operation.function.as_str() {
+            source.function = Some(names.share(name.as_bytes()).1);
+        }
     }
 }

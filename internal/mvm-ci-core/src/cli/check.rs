@@ -48,7 +48,7 @@ pub struct CheckArgs {
     /// Allows negative balances in a bank
     #[arg(long, help_heading = SYSTEM)]
     pub allow_negative: bool,
-    /// Allows a queue or a read of a set to return an element more than once
+    /// Allows a queue, a stream or a read of a set to repeat an element
     #[arg(long, help_heading = SYSTEM)]
     pub at_least_once: bool,
     /// Allows rw-register transactions to read values that no transaction wrote, as Elle does

@@ -153,7 +153,7 @@ fn every_model_tells_a_right_result_from_a_wrong_one() {
         (0, "read", "null", r#"{"a":5,"b":5}"#),
         (0, "transfer", transfer, transfer),
     ];
-    let cases: [(_, &[_], _, _, _); 10] = [
+    let cases: [(_, &[_], _, _, _); 11] = [
         (
             "register",
             &[(0, "write", "1", "1")],
@@ -204,6 +204,13 @@ fn every_model_tells_a_right_result_from_a_wrong_one() {
             ("read", "null"),
             "2",
             "0",
+        ),
+        (
+            "stream",
+            &[(0, "send", "7", "[1,7]"), (0, "send", "8", "[2,8]")],
+            ("poll", r#"{"from":0}"#),
+            r#"[{"gap":2},[2,8]]"#,
+            "[[2,8]]",
         ),
         (
             "unique-ids",

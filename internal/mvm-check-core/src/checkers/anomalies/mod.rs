@@ -3,6 +3,7 @@
 mod collection;
 mod lock;
 mod register;
+mod stream;
 mod sum;
 mod transaction;
 
@@ -11,6 +12,7 @@ use serde::Serialize;
 pub(super) use self::collection::*;
 pub(super) use self::lock::*;
 pub(super) use self::register::*;
+pub(super) use self::stream::*;
 pub(super) use self::sum::*;
 pub(super) use self::transaction::*;
 use crate::operations::{Operation, Source, Value};
@@ -41,6 +43,7 @@ pub(super) enum Detail {
     Register(RegisterAnomaly),
     Collection(CollectionAnomaly),
     Lock(LockAnomaly),
+    Stream(StreamAnomaly),
     Sum(SumAnomaly),
     Transaction(TransactionAnomaly),
 }
@@ -60,6 +63,12 @@ impl From<CollectionAnomaly> for Detail {
 impl From<LockAnomaly> for Detail {
     fn from(anomaly: LockAnomaly) -> Detail {
         Detail::Lock(anomaly)
+    }
+}
+
+impl From<StreamAnomaly> for Detail {
+    fn from(anomaly: StreamAnomaly) -> Detail {
+        Detail::Stream(anomaly)
     }
 }
 

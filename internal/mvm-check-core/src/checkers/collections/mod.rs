@@ -1,8 +1,10 @@
-//! Sets, queues and unique ids: the entry, and the helpers that they share. Each key is checked by itself.
+//! Sets, queues, streams and unique ids: the entry, and the helpers that they share. Each key is
+//! checked by itself.
 
 mod ids;
 mod queue;
 mod set;
+pub(super) mod stream;
 mod tally;
 
 use std::{collections::HashMap, hash::Hash};
@@ -98,9 +100,18 @@ fn blame<'a>(
     others: impl IntoIterator<Item = &'a Operation>,
     detail: impl FnOnce(usize) -> CollectionAnomaly,
 ) {
+    let (operations, at) = in_order(culprit, others);
+    analysis.report(detail(at), &culprit.key, operations);
+}
+
+/// Returns operations in the order of their invocations, and the place of the culprit among them.
+fn in_order<'a>(
+    culprit: &'a Operation,
+    others: impl IntoIterator<Item = &'a Operation>,
+) -> (Vec<&'a Operation>, usize) {
     let mut operations: Vec<&Operation> = others.into_iter().chain([culprit]).collect();
     operations.sort_by_key(|operation| operation.called);
     operations.dedup_by_key(|operation| operation.called);
     let at = operations.partition_point(|operation| operation.called < culprit.called);
-    analysis.report(detail(at), &culprit.key, operations);
+    (operations, at)
 }

@@ -5,6 +5,7 @@ mod collections;
 mod locks;
 mod recheck;
 mod registers;
+mod streams;
 mod sums;
 mod transactions;
 mod unfinished;

@@ -14,6 +14,7 @@ mod lock;
 mod operation;
 mod register;
 mod report;
+mod stream;
 mod sum;
 mod transaction;
 mod values;
@@ -66,6 +67,7 @@ pub(super) fn name(detail: &Detail) -> Name {
         Detail::Register(detail) => register::name(detail),
         Detail::Collection(detail) => collection::name(detail),
         Detail::Lock(detail) => lock::name(detail),
+        Detail::Stream(detail) => stream::name(detail),
         Detail::Sum(detail) => sum::name(detail),
         Detail::Transaction(detail) => transaction::name(detail),
     }
@@ -76,6 +78,7 @@ pub(super) fn describe(anomaly: &Anomaly) -> Description {
         Detail::Register(detail) => register::describe(detail, anomaly),
         Detail::Collection(detail) => collection::describe(detail, anomaly),
         Detail::Lock(detail) => lock::describe(detail, anomaly),
+        Detail::Stream(detail) => stream::describe(detail),
         Detail::Sum(detail) => sum::describe(detail, anomaly),
         Detail::Transaction(detail) => transaction::describe(detail, anomaly),
     }

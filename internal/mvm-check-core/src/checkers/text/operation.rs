@@ -2,7 +2,7 @@
 
 use super::short;
 use crate::{
-    checkers::anomalies::Witness,
+    checkers::{anomalies::Witness, vocabulary},
     operations::{Function, Operation, Outcome, Position, Source, Value},
 };
 
@@ -111,13 +111,26 @@ pub(in crate::checkers) fn action(witness: &Witness) -> String {
     };
     let always = |verb: &str| format!("{verb} {}", short(given));
     let returning = |verb: &str| format!("{verb} {}", short(answer));
-    let is_generate = witness
-        .source
-        .function
-        .as_deref()
-        .is_some_and(|name| name == "generate");
+    let name = vocabulary::name(&witness.operation, &witness.source);
     let (attempt, done) = match function {
-        Function::Read if is_generate => ("generate an id".to_owned(), returning("generated")),
+        Function::Read if name == "generate" => {
+            ("generate an id".to_owned(), returning("generated"))
+        }
+        Function::Read if name == "poll" => {
+            let from = short(given.get("from").unwrap_or(given));
+            (
+                format!("poll from {from}"),
+                returning(&format!("polled from {from}:")),
+            )
+        }
+        Function::Append if name == "send" => match answer.as_list() {
+            Some([Value::Int(offset), value]) if value == given => (
+                always("send"),
+                format!("{} at offset {offset}", always("sent")),
+            ),
+            _ => (always("send"), always("sent")),
+        },
+        Function::Get if name != "get" => (with(name, given), with(&format!("did {name}"), given)),
         Function::Read | Function::Get => ("read".to_owned(), returning("read")),
         Function::Write | Function::Put => (always("write"), always("wrote")),
         Function::Append => (always("append"), always("appended")),
@@ -187,8 +200,12 @@ pub(in crate::checkers) fn steps(operation: &Operation) -> Vec<String> {
             (Some("r" | "read"), key) => format!("read {key} {}", short(value)),
             (Some("w" | "write"), key) => format!("write {key} {}", short(value)),
             (Some("append"), key) => format!("append {key} {}", short(value)),
+            (Some("send"), key) => format!("send {key} {}", short(value)),
             _ => short(step),
         },
+        Some([function, polled]) if function.as_text() == Some("poll") => {
+            format!("poll {}", short(polled))
+        }
         _ => short(step),
     };
     let mut shown: Vec<String> = steps.iter().take(SHOWN_MAX).map(step).collect();
