@@ -3,6 +3,7 @@
 use std::{collections::HashSet, fmt::Write as _};
 
 use super::{
+    excerpt,
     finding::{Arrow, Finding, Operation},
     graph, time_line,
 };
@@ -76,7 +77,8 @@ fn by_variety<'a>(findings: &'a [Finding<'a>]) -> Vec<&'a Finding<'a>> {
 }
 
 fn picture(finding: &Finding) -> Option<String> {
-    graph::figure(finding).or_else(|| time_line::figure(finding))
+    let operations = graph::figure(finding).or_else(|| time_line::figure(finding))?;
+    Some(excerpt::figure(finding).unwrap_or_default() + &operations)
 }
 
 fn heading(finding: &Finding) -> String {

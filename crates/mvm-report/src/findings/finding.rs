@@ -15,6 +15,8 @@ pub(crate) struct Finding<'a> {
     /// Other operations at about the same time.
     pub(super) context: Vec<Operation<'a>>,
     pub(super) cycle: Vec<Arrow<'a>>,
+    /// The rows of a stream's picture, which [`super::excerpt`] reads.
+    pub(super) excerpt: &'a [Value],
 }
 
 #[derive(Debug)]
@@ -109,6 +111,7 @@ impl<'a> Finding<'a> {
             sentences: strings(&value["sentences"]),
             conclusion: strings(&value["conclusion"]),
             cycle: cycle.collect(),
+            excerpt: elements(&value["excerpt"]),
             context: Operation::all(&value["context"], |_| Role::Context),
             operations,
         })

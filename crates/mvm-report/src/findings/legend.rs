@@ -1,4 +1,4 @@
-//! The entries that the legends of both pictures share.
+//! The entries that the legends of all pictures share.
 
 use super::finding::Role;
 

@@ -3,6 +3,7 @@
 //! The findings arrive as the JSON of `mvm-ci check --json`. Their sentences are the checker's: only the legends are worded here.
 
 mod article;
+mod excerpt;
 mod finding;
 mod graph;
 mod legend;

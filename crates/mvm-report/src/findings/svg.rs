@@ -1,4 +1,4 @@
-//! The parts that both pictures are made of. Lengths are CSS pixels.
+//! The parts that all pictures are made of. Lengths are CSS pixels.
 //!
 //! No browser measures text for us, so labels use a monospace font, whose width follows from the number of characters.
 

@@ -5,7 +5,9 @@ use mvm_report::{render, render_checks};
 use serde_json::{Value, json};
 
 use crate::{
-    documents::{HOSTILE, crowded, cycle, invalid, operation, run, stale_read, with_strings},
+    documents::{
+        HOSTILE, crowded, cycle, invalid, lost_event, operation, run, stale_read, with_strings,
+    },
     text::between,
 };
 
@@ -136,6 +138,34 @@ fn arrows_that_are_not_one_cycle_are_listed_beside_a_time_line() {
 }
 
 #[test]
+fn a_stream_has_a_column_for_each_offset_and_a_new_line_where_it_goes_back() {
+    let page = page_of(lost_event());
+    assert!(page.contains("<title>Time line"));
+    let grid = between(&page, "<title>Offsets", "</svg>");
+    let places = |text: &str| -> Vec<[i32; 2]> {
+        let content = format!(">{text}</text>");
+        let labels = grid.split("<text").filter(|label| label.contains(&content));
+        let number = |label: &str, name: &str| -> i32 {
+            let (_, rest) = label.split_once(name).unwrap();
+            rest.split('"').nth(1).unwrap().parse().unwrap()
+        };
+        labels
+            .map(|label| [number(label, " x="), number(label, " y=")])
+            .collect()
+    };
+    let sevens = places("7");
+    let line = [
+        places("gap")[0],
+        sevens[1],
+        places("skipped")[0],
+        places("progress")[0],
+    ];
+    assert!(line.is_sorted_by(|left, right| left[0] < right[0] && left[1] == right[1]));
+    assert_eq!(sevens.len(), 3);
+    assert!(sevens.is_sorted_by(|upper, lower| upper[0] == lower[0] && upper[1] < lower[1]));
+}
+
+#[test]
 fn a_malformed_operation_does_not_move_the_culprit() {
     let mut finding = stale_read();
     finding["operations"] = json!([
@@ -183,7 +213,7 @@ fn hostile_strings_stay_text() {
 
 #[test]
 fn any_field_may_be_malformed() {
-    for finding in [stale_read(), cycle(3)] {
+    for finding in [stale_read(), cycle(3), lost_event()] {
         let document = invalid("a.edn", &[finding]);
         for pointer in pointers(&document, "") {
             for wrong in [

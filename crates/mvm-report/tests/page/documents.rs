@@ -56,6 +56,30 @@ pub(crate) fn crowded() -> Value {
     })
 }
 
+/// A poll that skips an event, and then goes back.
+pub(crate) fn lost_event() -> Value {
+    let event = |offset: u64, text: &str| json!({"kind": "event", "offset": offset, "text": text});
+    let polled = [
+        json!({"kind": "gap", "offset": 11}),
+        event(11, "7"),
+        json!({"kind": "event", "offset": 13, "is_culprit": true}),
+        json!({"kind": "progress", "offset": 13}),
+        event(11, "7"),
+    ];
+    let operations = [
+        operation(0, "ok", "sent 8 at offset 13", 0, 1),
+        operation(1, "ok", "polled from 0", 2, 3),
+    ];
+    json!({
+        "name": "lost event", "culprit": 1, "operations": operations,
+        "excerpt": [
+            {"cells": [event(11, "7"), event(13, "8")]},
+            {"operation": 0, "cells": [event(13, "8")]},
+            {"operation": 1, "cells": polled},
+        ],
+    })
+}
+
 /// A cycle of so many transactions.
 pub(crate) fn cycle(length: u64) -> Value {
     let transaction = |n: u64| {

@@ -7,13 +7,15 @@ use serde_json::{Value, json};
 
 use crate::{
     browser::shown,
-    documents::{HOSTILE, crowded, cycle, invalid, operation, stale_read, with_strings},
+    documents::{
+        HOSTILE, crowded, cycle, invalid, lost_event, operation, stale_read, with_strings,
+    },
     text::between,
 };
 
 #[test]
 fn labels_fit_and_do_not_overlap() {
-    let mut findings = vec![stale_read(), crowded()];
+    let mut findings = vec![stale_read(), crowded(), lost_event()];
     findings.extend([2, 3, 4, 5, 12].map(cycle));
     findings.extend((0..20).map(tangle));
     let mut with_bystander = cycle(3);
@@ -23,7 +25,7 @@ fn labels_fit_and_do_not_overlap() {
     findings.push(with_bystander);
     let mut documents = vec![invalid("a.edn", &findings)];
     let texts = [HOSTILE, &"W".repeat(500), &"日本😀﷽; ".repeat(40), "i"];
-    let small = invalid("", &[stale_read(), cycle(3)]);
+    let small = invalid("", &[stale_read(), cycle(3), lost_event()]);
     documents.extend(texts.map(|text| with_strings(&small, text)));
 
     let script = format!("<script>{}</script></body>", include_str!("measure.js"));
@@ -31,7 +33,8 @@ fn labels_fit_and_do_not_overlap() {
         .replace("script-src 'none'", "script-src 'unsafe-inline'")
         .replace("</body>", &script);
     if let Some(page) = shown(&page) {
-        let expected = format!("{} pictures", findings.len() + 2 * texts.len());
+        // A finding of a stream has two pictures.
+        let expected = format!("{} pictures", findings.len() + 1 + 4 * texts.len());
         assert_eq!(between(&page, "<body>", "</body>").trim(), expected);
     }
 }
