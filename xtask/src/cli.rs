@@ -195,7 +195,7 @@ pub(crate) enum Subject {
     /// Workflows on one engine and on three nodes, beside Restate, which is installed from npm for this; replays, and workflows
     /// that sleep
     Flow,
-    /// Time to detection for each bug of `mvm-yardstick`, and runs without bugs; each runs once, in up to two hours together
+    /// Time to detection for each bug of `mvm-yardstick`, and runs without bugs; each runs once, in up to three hours together
     Hunt,
     /// A job in a machine beside a process job: first output and a compile; and a push to its status in Gitea, which micromamba installs
     Jobs,

@@ -38,10 +38,21 @@ pub(crate) enum Bug {
     /// A single write to an idle journal bypasses the group commit, and with it the wait for the
     /// sync. A power loss just then loses it. A busy server is correct.
     IdleAckBeforeFsync,
+    /// After a change of members, the majority is computed as half of the voters, rounded up. While
+    /// their number is even, a cut or a pause leaves two leaders that both commit.
+    HalfIsMajority,
+    /// Version 2 reports a failed `cas` only in a new field, which version 1 ignores. A follower of
+    /// version 1 under a leader of version 2 reports success. Each version alone is correct.
+    IncompatibleResponse,
+    /// A follower stores the leader's snapshot, but keeps its old state in memory. It lacks the
+    /// writes that it missed, and its own next snapshot makes that permanent.
+    SnapshotNotLoaded,
+    /// Compaction also drops the event at the offset that it announces as the stream's new start.
+    CompactionOffByOne,
 }
 
 impl Bug {
-    pub(crate) const ALL: [Bug; 12] = [
+    pub(crate) const ALL: [Bug; 16] = [
         Bug::AckBeforeFsync,
         Bug::FsyncRace,
         Bug::VoteNotPersisted,
@@ -54,6 +65,10 @@ impl Bug {
         Bug::StaleLockFile,
         Bug::ResendAfterLostReply,
         Bug::IdleAckBeforeFsync,
+        Bug::HalfIsMajority,
+        Bug::IncompatibleResponse,
+        Bug::SnapshotNotLoaded,
+        Bug::CompactionOffByOne,
     ];
 
     /// The name on the command line.
@@ -71,6 +86,10 @@ impl Bug {
             Bug::StaleLockFile => "stale-lock-file",
             Bug::ResendAfterLostReply => "resend-after-lost-reply",
             Bug::IdleAckBeforeFsync => "idle-ack-before-fsync",
+            Bug::HalfIsMajority => "half-is-majority",
+            Bug::IncompatibleResponse => "incompatible-response",
+            Bug::SnapshotNotLoaded => "snapshot-not-loaded",
+            Bug::CompactionOffByOne => "compaction-off-by-one",
         }
     }
 }

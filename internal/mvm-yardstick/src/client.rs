@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use crate::bug::Bug;
 use crate::frame;
-use crate::register::{Operation, Outcome};
+use crate::members::Change;
+use crate::operation::{Operation, Outcome, VALUE_BYTES_MAX};
 
 /// Longer than the server's own timeout. Twice this is within the 5 s that an operation may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,6 +54,19 @@ pub(crate) fn run(names_leader: bool, bug: Option<Bug>) -> io::Result<()> {
     Ok(())
 }
 
+/// Asks a server once for a change, and returns the id of an added member.
+pub(crate) fn change_members(server: &str, change: Change) -> Result<Option<i64>, String> {
+    let operation = Operation::Member(change);
+    match Connection::new(&server.into(), TIMEOUT).call(&operation) {
+        Ok(Outcome::Ok(id)) => Ok(id),
+        result => {
+            let answer = answer(&operation, result);
+            let error = answer["error"].as_str().unwrap_or("the leader refused");
+            Err(format!("could not change the members at {server}: {error}"))
+        }
+    }
+}
+
 impl Client {
     fn answer(&mut self, call: &Value) -> Value {
         match (call["f"].as_str(), operation(call)) {
@@ -61,12 +75,20 @@ impl Client {
             (Some("leader"), _) if self.names_leader => {
                 json!({ "type": "ok", "value": self.leader() })
             }
-            (_, Some(operation)) => answer(operation, self.call(operation)),
+            (Some("faults"), _) => {
+                let compact = json!({ "begin": true, "targets": ["one"] });
+                json!({ "type": "ok", "value": { "operations": { "compact": compact } } })
+            }
+            (_, Some(Operation::Store { value, .. })) if value.len() * 8 > VALUE_BYTES_MAX => {
+                let error = format!("a value may have at most {VALUE_BYTES_MAX} bytes");
+                json!({ "type": "fail", "error": error })
+            }
+            (_, Some(operation)) => answer(&operation, self.call(&operation)),
             (_, None) => json!({ "type": "fail", "error": "unsupported" }),
         }
     }
 
-    fn call(&mut self, operation: Operation) -> Result<Outcome, Failure> {
+    fn call(&mut self, operation: &Operation) -> Result<Outcome, Failure> {
         let result = self.own.call(operation);
         if self.bug == Some(Bug::ResendAfterLostReply)
             && matches!(result, Err(Failure::NoResponse(_)))
@@ -74,7 +96,7 @@ impl Client {
                 .all
                 .iter_mut()
                 .find(|(_, other)| other.address != self.own.address)
-            && let Ok(outcome @ (Outcome::Ok(_) | Outcome::Mismatch)) = other.call(operation)
+            && let Ok(outcome @ (Outcome::Ok(_) | Outcome::Mismatch(_))) = other.call(operation)
         {
             return Ok(outcome);
         }
@@ -94,7 +116,7 @@ impl Client {
     /// Asks all servers, because a deposed leader may not know its successor.
     fn leader(&mut self) -> Option<String> {
         let claim = |(name, connection): &mut (String, Connection)| match connection
-            .call(Operation::Status)
+            .call(&Operation::Status)
         {
             Ok(Outcome::Ok(Some(term))) => Some((term, name.clone())),
             _ => None,
@@ -127,17 +149,51 @@ fn operation(call: &Value) -> Option<Operation> {
             old: value[0].as_i64()?,
             new: value[1].as_i64()?,
         },
+        "store" => Operation::Store {
+            key,
+            value: value.as_str()?.as_bytes().chunks(8).map(pack).collect(),
+        },
+        "fetch" => Operation::Fetch { key },
+        "send" => Operation::Send {
+            key,
+            value: value.as_i64()?,
+        },
+        "poll" => Operation::Poll {
+            key,
+            from: value["from"].as_u64()?,
+        },
+        "step" if call["key"] == "compact" => Operation::Compact,
         _ => return None,
     })
 }
 
-fn answer(operation: Operation, result: Result<Outcome, Failure>) -> Value {
+/// Pads with zeros, which no record contains.
+fn pack(bytes: &[u8]) -> u64 {
+    let mut word = [0; 8];
+    word[..bytes.len()].copy_from_slice(bytes);
+    u64::from_le_bytes(word)
+}
+
+fn unpack(words: &[u64]) -> String {
+    let bytes = words.iter().flat_map(|word| word.to_le_bytes());
+    bytes.filter(|byte| *byte != 0).map(char::from).collect()
+}
+
+fn answer(operation: &Operation, result: Result<Outcome, Failure>) -> Value {
     // A read has no effect, so one without a response has failed.
     let unknown = if operation.is_write() { "info" } else { "fail" };
     match result {
-        Ok(Outcome::Ok(_)) if operation.is_write() => json!({ "type": "ok" }),
+        Ok(Outcome::Ok(None)) if operation.is_write() => json!({ "type": "ok" }),
         Ok(Outcome::Ok(value)) => json!({ "type": "ok", "value": value }),
-        Ok(Outcome::Mismatch) => json!({ "type": "fail" }),
+        Ok(Outcome::Record(words)) => json!({ "type": "ok", "value": unpack(&words) }),
+        Ok(Outcome::Events { gap, events }) => {
+            let mut items = Vec::from_iter(gap.map(|start| json!({ "gap": start })));
+            items.extend(events.iter().map(|&[at, value]| json!([at, value as i64])));
+            json!({ "type": "ok", "value": items })
+        }
+        Ok(Outcome::Progress(offset)) => json!({ "type": "ok", "value": [{ "progress": offset }] }),
+        Ok(Outcome::Mismatch(Some(found))) => json!({ "type": "fail", "found": found }),
+        Ok(Outcome::Mismatch(None)) => json!({ "type": "fail" }),
         Ok(Outcome::NoLeader) => json!({ "type": "fail", "error": "no leader" }),
         Ok(Outcome::TimedOut) => json!({ "type": unknown, "error": "timed out" }),
         Err(Failure::NotSent(error)) => {
@@ -160,7 +216,7 @@ impl Connection {
     }
 
     /// Drops the stream after any failure, so that a late response is not taken for that of the next operation.
-    fn call(&mut self, operation: Operation) -> Result<Outcome, Failure> {
+    fn call(&mut self, operation: &Operation) -> Result<Outcome, Failure> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => self.connect().map_err(Failure::NotSent)?,
@@ -182,12 +238,12 @@ impl Connection {
         let mut stream = BufReader::new(stream);
         // A proxy accepts connections for a server that is down. Without this check, each write to
         // one would have an unknown outcome.
-        exchange(&mut stream, Operation::Status)?;
+        exchange(&mut stream, &Operation::Status)?;
         Ok(stream)
     }
 }
 
-fn exchange(stream: &mut BufReader<TcpStream>, operation: Operation) -> io::Result<Outcome> {
+fn exchange(stream: &mut BufReader<TcpStream>, operation: &Operation) -> io::Result<Outcome> {
     stream
         .get_mut()
         .write_all(&frame::encode(&operation.words()))?;
@@ -199,6 +255,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_record_of_any_length_comes_back_unchanged() {
+        for text in ["", "a", "abcdefgh", "abcdefgh1"] {
+            let words = operation(&json!({ "f": "store", "value": text }))
+                .unwrap()
+                .words();
+            let Some(Operation::Store { key, value }) = Operation::take(&mut &words[..]) else {
+                panic!("not a store: {words:?}");
+            };
+            let outcome = Outcome::from_words(&Outcome::Record(value).words()).unwrap();
+            assert_eq!(
+                answer(&Operation::Fetch { key }, Ok(outcome))["value"],
+                text
+            );
+        }
+    }
+
+    #[test]
     fn a_write_fails_only_if_it_cannot_take_effect() {
         let cas = Operation::Cas {
             key: 1,
@@ -208,13 +281,13 @@ mod tests {
         let error = || io::Error::other("reset");
         for (result, kind, has_error) in [
             (Ok(Outcome::Ok(None)), "ok", false),
-            (Ok(Outcome::Mismatch), "fail", false),
+            (Ok(Outcome::Mismatch(None)), "fail", false),
             (Ok(Outcome::NoLeader), "fail", true),
             (Err(Failure::NotSent(error())), "fail", true),
             (Ok(Outcome::TimedOut), "info", true),
             (Err(Failure::NoResponse(error())), "info", true),
         ] {
-            let answer = answer(cas, result);
+            let answer = answer(&cas, result);
             assert_eq!(answer["type"], kind);
             assert_eq!(answer.get("error").is_some(), has_error, "{answer}");
         }

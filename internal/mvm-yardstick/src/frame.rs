@@ -2,8 +2,8 @@
 
 use std::io::{self, Read};
 
-/// Keeps a frame within one Ethernet packet.
-pub(crate) const WORDS_MAX: usize = 180;
+/// Keeps a frame within one datagram.
+pub(crate) const WORDS_MAX: usize = 8000;
 
 /// Appends the frame of these words to `bytes`.
 pub(crate) fn put(words: &[u64], bytes: &mut Vec<u8>) {

@@ -1,14 +1,16 @@
-//! The journal, a server's only file: its format, and the steps that write and recover it. `disk` performs the steps.
+//! The journal, the file with a server's data: its format, and the steps that write and recover it. `disk` performs the steps.
 //!
 //! The file has an 8-byte header with the offset at which the records end, the records as frames, and zeros. The zeros are written ahead, so
 //! that a sync need not wait for the file system's own journal. Recovery copies the records that still matter to a new file. That removes a
 //! torn tail, and makes durable what a killed process had left in the page cache.
+//! A snapshot starts a new file in the same way.
 
 use std::time::Duration;
 
 use crate::bug::Bug;
 use crate::frame;
-use crate::message::{Entry, NodeId};
+use crate::members::NodeId;
+use crate::message::{Entry, Position};
 
 pub(crate) const FILE: &str = "journal";
 const NEW_FILE: &str = "journal.new";
@@ -21,15 +23,18 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// The state that survives a restart.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Durable {
     pub(crate) term: u64,
     pub(crate) vote: Option<NodeId>,
+    /// The last entry that `snapshot` replaces. `log` begins after it.
+    pub(crate) base: Position,
+    pub(crate) snapshot: Vec<u64>,
     pub(crate) log: Vec<Entry>,
 }
 
 /// A change of the [`Durable`] state.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Record {
     Term {
         term: u64,
@@ -40,6 +45,8 @@ pub(crate) enum Record {
         index: u64,
         entry: Entry,
     },
+    /// Replaces everything.
+    Rewrite(Durable),
 }
 
 /// An operation on the server's folder. Each must end before the next begins.
@@ -95,12 +102,10 @@ impl Journal {
             appended_at: Duration::ZERO,
         };
         let is_in_place = bug == Some(Bug::RecoveryInPlace);
-        let mut steps = journal.create(if is_in_place { FILE } else { NEW_FILE });
-        steps.extend(journal.write(durable.records()));
-        steps.push(Step::Sync);
-        if !is_in_place {
-            steps.extend([Step::Rename, Step::SyncFolder]);
-        }
+        let steps = journal.rewrite(
+            if is_in_place { FILE } else { NEW_FILE },
+            [Record::Rewrite(durable.clone())],
+        );
         Ok(Recovery {
             durable,
             journal,
@@ -111,6 +116,10 @@ impl Journal {
 
     /// Returns the steps after which the records count as stored.
     pub(crate) fn append(&mut self, records: Vec<Record>, now: Duration) -> Vec<Step> {
+        let is_rewrite = |record: &Record| matches!(record, Record::Rewrite(_));
+        if let Some(start) = records.iter().rposition(is_rewrite) {
+            return self.rewrite(NEW_FILE, records.into_iter().skip(start));
+        }
         let is_idle = records.len() == 1 && now >= self.appended_at + IDLE_AFTER;
         self.appended_at = now;
         let mut steps = self.write(records);
@@ -126,11 +135,21 @@ impl Journal {
         steps
     }
 
-    /// Creates a durable, empty journal.
-    fn create(&mut self, name: &'static str) -> Vec<Step> {
+    /// Creates a durable, empty file, stores the records there, and makes it the journal.
+    fn rewrite(
+        &mut self,
+        name: &'static str,
+        records: impl IntoIterator<Item = Record>,
+    ) -> Vec<Step> {
+        (self.end, self.capacity) = (HEADER_BYTES, 0);
         let mut steps = vec![Step::Create(name)];
         steps.extend(self.write([]));
         steps.extend([Step::Sync, Step::SyncFolder]);
+        steps.extend(self.write(records));
+        steps.push(Step::Sync);
+        if name != FILE {
+            steps.extend([Step::Rename, Step::SyncFolder]);
+        }
         steps
     }
 
@@ -159,8 +178,7 @@ fn replay(bytes: &[u8]) -> (Durable, usize) {
         return (durable, 0);
     };
     let mut end = HEADER_BYTES;
-    while let Some(record) = Record::read(&mut rest) {
-        durable.apply(record);
+    while durable.read(&mut rest).is_some() {
         end = bytes.len() - rest.len();
     }
     let announced = u64::from_le_bytes(*header) as usize;
@@ -172,19 +190,34 @@ impl Durable {
         match record {
             Record::Term { term, vote } => (self.term, self.vote) = (term, vote),
             Record::Entry { index, entry } => {
-                self.log.truncate(index as usize - 1);
+                self.log.truncate((index - self.base.index - 1) as usize);
                 self.log.push(entry);
             }
+            Record::Rewrite(durable) => *self = durable,
         }
     }
 
-    fn records(&self) -> impl Iterator<Item = Record> {
-        let term = Record::Term {
-            term: self.term,
-            vote: self.vote,
-        };
-        let entries = (1..).zip(&self.log);
-        std::iter::once(term).chain(entries.map(|(index, &entry)| Record::Entry { index, entry }))
+    /// The entries after `index`, which must not be before `base`.
+    pub(crate) fn after(&self, index: u64) -> &[Entry] {
+        &self.log[(index - self.base.index) as usize..]
+    }
+
+    /// Applies the next frame of a journal, unless it is damaged.
+    fn read(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        match *frame::read(bytes).ok()? {
+            [0, term] => (self.term, self.vote) = (term, None),
+            [0, term, vote] => (self.term, self.vote) = (term, Some(vote as NodeId)),
+            [0, term, index, ref words @ ..] => {
+                self.base = Position { term, index };
+                self.snapshot.extend(words);
+            }
+            [index, ref entry @ ..] if index > self.base.index => {
+                let entry = Entry::take(&mut &*entry)?;
+                self.apply(Record::Entry { index, entry });
+            }
+            _ => return None,
+        }
+        Some(())
     }
 }
 
@@ -197,25 +230,18 @@ impl Record {
                 vote: Some(vote),
             } => frame::put(&[0, term, vote as u64], bytes),
             Record::Entry { index, entry } => {
-                let mut words = [index; 6];
-                words[1..].copy_from_slice(&entry.words());
-                frame::put(&words, bytes);
+                frame::put(&[&[index], &entry.words()[..]].concat(), bytes)
+            }
+            Record::Rewrite(durable) => {
+                let (term, vote, base) = (durable.term, durable.vote, durable.base);
+                Record::Term { term, vote }.put(bytes);
+                for words in durable.snapshot.chunks(frame::WORDS_MAX - 3) {
+                    frame::put(&[&[0, base.term, base.index], words].concat(), bytes);
+                }
+                for (index, entry) in (base.index + 1..).zip(durable.log) {
+                    Record::Entry { index, entry }.put(bytes);
+                }
             }
         }
-    }
-
-    fn read(bytes: &mut &[u8]) -> Option<Record> {
-        Some(match *frame::read(bytes).ok()? {
-            [0, term] => Record::Term { term, vote: None },
-            [0, term, vote] => Record::Term {
-                term,
-                vote: Some(vote as NodeId),
-            },
-            [index @ 1..=u64::MAX, ref entry @ ..] => Record::Entry {
-                index,
-                entry: Entry::from_words(entry)?,
-            },
-            _ => return None,
-        })
     }
 }

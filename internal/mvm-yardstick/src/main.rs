@@ -9,12 +9,14 @@ mod client;
 mod disk;
 mod frame;
 mod journal;
+mod members;
 mod message;
+mod operation;
 mod process;
 mod proxy;
 mod raft;
-mod register;
 mod server;
+mod state;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -26,9 +28,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::members::{Change, SLOTS_MAX};
+use crate::raft::Settings;
+
+/// Only `store` adds to this size, so a workload without records never truncates a log.
+const SNAPSHOT_BYTES: usize = 256 << 10;
+
 const USAGE: &str = "usage:
-  mvm-yardstick serve FOLDER ADDRESS MEMBER... [--leader-timeout SECONDS] [--bug NAME]
+  mvm-yardstick serve FOLDER ADDRESS MEMBER... [--leader-timeout SECONDS] [--version 1|2] [--bug NAME]
       run the server at ADDRESS, which is one of the members
+  mvm-yardstick member SERVER add SLOT | promote ID | remove ID
+      change the members; SLOT counts serve's members from 0, and is also a founder's ID
   mvm-yardstick proxy PORT SERVER...
       run a proxy for these servers
   mvm-yardstick client [--no-leader] [--bug NAME]
@@ -51,11 +61,31 @@ fn run(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let bug = name.map(str::parse).transpose();
     match arguments {
         ["serve", folder, own, rest @ ..] => {
+            let (rest, version) = last_option(rest, "--version");
             let (members, seconds) = last_option(rest, "--leader-timeout");
-            let timeout = Duration::from_secs(seconds.map_or(Ok(0), str::parse)?);
+            let settings = Settings {
+                slots: members.len(),
+                version: version.map_or(Ok(1), str::parse)?,
+                leader_timeout: Duration::from_secs(seconds.map_or(Ok(0), str::parse)?),
+                snapshot_bytes: SNAPSHOT_BYTES,
+            };
+            if settings.slots > SLOTS_MAX || !matches!(settings.version, 1 | 2) {
+                return Err(USAGE.into());
+            }
             let id = members.iter().position(|member| member == own);
             let id = id.ok_or_else(|| format!("{own} is not among the members"))?;
-            server::serve(Path::new(folder), id, &addresses(members)?, timeout, bug?)?;
+            server::serve(Path::new(folder), id, &addresses(members)?, settings, bug?)?;
+        }
+        ["member", server, verb, number] => {
+            let change = match (*verb, number.trim().parse()) {
+                ("add", Ok(slot)) => Change::Add { slot },
+                ("promote", Ok(id)) => Change::Promote(id),
+                ("remove", Ok(id)) => Change::Remove(id),
+                _ => return Err(USAGE.into()),
+            };
+            if let Some(id) = client::change_members(server, change)? {
+                writeln!(io::stdout(), "{id}")?;
+            }
         }
         ["proxy", port, servers @ ..] if !servers.is_empty() => {
             proxy::run(port.parse()?, &addresses(servers)?)?

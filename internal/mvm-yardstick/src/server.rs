@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
@@ -17,15 +17,18 @@ use crate::bug::Bug;
 use crate::disk::Disk;
 use crate::frame;
 use crate::journal::{Durable, Journal, Record};
-use crate::message::{Message, NodeId, RequestId};
+use crate::members::{NodeId, slot};
+use crate::message::{Message, RequestId};
+use crate::operation::{Operation, Outcome};
 use crate::process::{exit, log};
-use crate::raft::{Input, Now, Output, Raft};
-use crate::register::{Operation, Outcome};
+use crate::raft::{Input, Now, Output, Raft, Settings};
 
 /// The resolution of timeouts. Each wake-up is expensive in an emulated guest.
 const TICK: Duration = Duration::from_millis(50);
 /// The capacity of the main thread's queue, and the most events in one batch.
 const EVENTS_MAX: usize = 256;
+/// Has the id of a member that is no founder. The steps in `members.toml` write it.
+const MEMBER_FILE: &str = "member";
 /// Only for [`Bug::StaleLockFile`].
 const LOCK_FILE: &str = "/tmp/mvm-yardstick.lock";
 
@@ -46,16 +49,17 @@ struct Server {
 /// Recovers from the journal in `folder`, and serves. Returns only if it cannot start.
 pub(crate) fn serve(
     folder: &Path,
-    id: NodeId,
+    own: usize,
     members: &[SocketAddr],
-    leader_timeout: Duration,
+    settings: Settings,
     bug: Option<Bug>,
 ) -> Result<(), Box<dyn Error>> {
     if bug == Some(Bug::StaleLockFile) {
         File::create_new(LOCK_FILE)
             .map_err(|error| format!("could not create {LOCK_FILE}: {error}"))?;
     }
-    let port = members[id].port();
+    let id = member_id(folder)?.unwrap_or(own);
+    let port = members[own].port();
     let unbound = |error| format!("could not listen on port {port}: {error}");
     // Binding comes first, so that a second server fails before it touches the journal.
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(unbound)?;
@@ -67,8 +71,7 @@ pub(crate) fn serve(
         .map(|member| Ok((sending_socket()?, *member)));
     let start = Instant::now();
     let server = Server {
-        raft: Raft::new(id, members.len(), bug, state, fastrand::u64(..), now(start))
-            .with_leader_timeout(leader_timeout),
+        raft: Raft::new(id, settings, bug, state, fastrand::u64(..), now(start)),
         start,
         peers: peers.collect::<io::Result<_>>()?,
         records,
@@ -110,8 +113,11 @@ impl Server {
 
     /// Ignores failures to send: Raft repeats messages, a client may have gone, and the journal's thread ends only with the process.
     fn act(&mut self, output: Output) {
-        for (to, message) in output.messages {
-            let (socket, address) = &self.peers[to];
+        if let Some(index) = output.installed {
+            log(format_args!("installed a snapshot at index {index}"));
+        }
+        for message in output.messages {
+            let (socket, address) = &self.peers[slot(message.to)];
             let _ = socket.send_to(&frame::encode(&message.words()), address);
         }
         if !output.records.is_empty() {
@@ -123,6 +129,23 @@ impl Server {
             }
         }
     }
+}
+
+/// Reads [`MEMBER_FILE`], and waits while it has no id: a machine that restarts between its wipe
+/// and its join must not vote as the member that it was.
+fn member_id(folder: &Path) -> io::Result<Option<NodeId>> {
+    let path = folder.join(MEMBER_FILE);
+    let mut notice = Some("waiting for an id in");
+    while path.try_exists()? {
+        if let Ok(id) = fs::read_to_string(&path)?.trim().parse() {
+            return Ok(Some(id));
+        }
+        if let Some(notice) = notice.take() {
+            log(format_args!("{notice} {}", path.display()));
+        }
+        thread::sleep(TICK);
+    }
+    Ok(None)
 }
 
 fn now(start: Instant) -> Now {
@@ -193,7 +216,7 @@ fn serve_client(mut stream: &TcpStream, events: &SyncSender<Event>) -> Option<()
     let mut reader = BufReader::new(stream);
     let (client, outcomes) = mpsc::channel();
     loop {
-        let operation = Operation::from_words(&frame::read(&mut reader).ok()?)?;
+        let operation = Operation::take(&mut &frame::read(&mut reader).ok()?[..])?;
         events
             .send(Event::Request(operation, client.clone()))
             .ok()?;

@@ -12,7 +12,7 @@ const BUILT: &str = "../../target/debug/mvm-yardstick";
 
 const PLAIN: &str = include_str!("../topology.toml");
 /// The name and topology of each other layout, and the bug that the benchmark hides in it.
-const LAYOUTS: [(&str, &str, Bug); 3] = [
+const LAYOUTS: [(&str, &str, Bug); 7] = [
     (
         "front-end",
         include_str!("../front-end.toml"),
@@ -28,13 +28,38 @@ const LAYOUTS: [(&str, &str, Bug); 3] = [
         include_str!("../slow-failover.toml"),
         Bug::DeposedLeaderReads,
     ),
+    (
+        "members",
+        include_str!("../members.toml"),
+        Bug::HalfIsMajority,
+    ),
+    (
+        "upgrade",
+        include_str!("../upgrade.toml"),
+        Bug::IncompatibleResponse,
+    ),
+    ("data", include_str!("../data.toml"), Bug::SnapshotNotLoaded),
+    (
+        "stream",
+        include_str!("../stream.toml"),
+        Bug::CompactionOffByOne,
+    ),
+];
+
+/// The bugs that the benchmark runs only in their layout.
+const LAYOUT_ONLY: [Bug; 5] = [
+    Bug::StaleLockFile,
+    Bug::HalfIsMajority,
+    Bug::IncompatibleResponse,
+    Bug::SnapshotNotLoaded,
+    Bug::CompactionOffByOne,
 ];
 
 /// Returns the versions that the benchmark runs, the correct ones last.
 pub(crate) fn benchmarked() -> Vec<String> {
     let plain = Bug::ALL
         .into_iter()
-        .filter(|bug| *bug != Bug::StaleLockFile);
+        .filter(|bug| !LAYOUT_ONLY.contains(bug));
     let mut names = Vec::from_iter(plain.map(|bug| bug.name().to_owned()));
     names.extend(LAYOUTS.map(|(layout, _, bug)| format!("{}@{layout}", bug.name())));
     names.extend(LAYOUTS.map(|(layout, ..)| format!("{CORRECT}@{layout}")));

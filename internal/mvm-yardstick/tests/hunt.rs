@@ -2,12 +2,21 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 const YARDSTICK: &str = env!("CARGO_BIN_EXE_mvm-yardstick");
 
 /// Runs `mvm-ci test` on the yardstick with `init`'s arguments, and returns its exit code and output.
 fn test(init: &[&str], flags: &str) -> (Option<i32>, String) {
+    test_edited(init, flags, |topology| topology)
+}
+
+/// Edits the topology first.
+fn test_edited(
+    init: &[&str],
+    flags: &str,
+    edit: impl Fn(String) -> String,
+) -> (Option<i32>, String) {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let written = Command::new(YARDSTICK)
         .args(["init", "."])
@@ -15,6 +24,8 @@ fn test(init: &[&str], flags: &str) -> (Option<i32>, String) {
         .current_dir(&folder)
         .status();
     assert!(written.unwrap().success());
+    let path = folder.path().join("topology.toml");
+    fs::write(&path, edit(fs::read_to_string(&path).unwrap())).unwrap();
     let mut command = Command::new(Path::new(YARDSTICK).with_file_name("mvm-ci"));
     command
         .args(["test", "."])
@@ -85,4 +96,30 @@ fn bugs_outside_the_replication_are_found() {
         );
         assert!(code == Some(1) && said.contains(words), "{version}: {said}");
     }
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn a_returning_member_needs_a_snapshot_only_with_preloaded_data() {
+    const LINE: &str = "installed a snapshot at index";
+    let run = |has_data: bool| {
+        test_edited(
+            &["--bug", "none@data"],
+            "--faults partition,crash --time 90s --seed 1",
+            |topology| {
+                let is_data =
+                    |line: &str| line.starts_with("preload") || line.starts_with("value_bytes");
+                let lines = topology.lines().filter(|line| has_data || !is_data(line));
+                // The first snapshot ends the run, and the verdict quotes its line.
+                let section = format!("[workload]\nforbidden_logs = ['{LINE}']");
+                Vec::from_iter(lines)
+                    .join("\n")
+                    .replace("[workload]", &section)
+            },
+        )
+    };
+    let (code, said) = run(true);
+    assert!(code == Some(1) && said.contains(LINE), "{said}");
+    let (code, said) = run(false);
+    assert_eq!(code, Some(0), "{said}");
 }

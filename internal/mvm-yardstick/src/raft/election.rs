@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::{Raft, Role};
 use crate::bug::Bug;
 use crate::journal::Record;
-use crate::message::{Body, NodeId, Position};
+use crate::members::NodeId;
+use crate::message::{Body, Position};
 
 /// An election timeout is between this and twice this.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(600);
@@ -25,7 +26,7 @@ impl Raft {
         let timeout = match self.role {
             Role::Follower {
                 leader: Some(leader),
-            } if leader != candidate => ELECTION_TIMEOUT + self.leader_timeout,
+            } if leader != candidate => ELECTION_TIMEOUT + self.settings.leader_timeout,
             _ => ELECTION_TIMEOUT,
         };
         self.leading_term().is_some() || self.now.monotonic < self.contact_at + timeout
@@ -34,6 +35,7 @@ impl Raft {
     pub(super) fn enter_term(&mut self, term: u64, vote: Option<NodeId>) {
         self.record(Record::Term { term, vote });
         self.leaderless_terms += 1;
+        self.incoming = (0, Vec::new());
         if let Role::Leader(leader) = &self.role {
             if self.bug == Some(Bug::StepDownPanic) {
                 assert!(!leader.has_writes(), "stepped down with uncommitted writes");
@@ -68,8 +70,8 @@ impl Raft {
             && term == self.state.term + 1
         {
             votes.insert(from);
-            let count = votes.len();
-            if self.is_majority(count) {
+            let votes = votes.clone();
+            if self.is_majority(&votes) {
                 self.request_votes(term);
             }
         }
@@ -101,8 +103,8 @@ impl Raft {
     pub(super) fn on_vote(&mut self, from: NodeId) {
         if let Role::Candidate { votes } = &mut self.role {
             votes.insert(from);
-            let count = votes.len();
-            if self.is_majority(count) {
+            let votes = votes.clone();
+            if self.is_majority(&votes) {
                 self.become_leader();
             }
         }

@@ -2,7 +2,8 @@
 
 use super::{Raft, Role};
 use crate::journal::Record;
-use crate::message::{BATCH_MAX, Body, Entry, NodeId, Position};
+use crate::members::NodeId;
+use crate::message::{BATCH_MAX, Body, Entry, Position};
 
 impl Raft {
     pub(super) fn follow(&mut self, leader: NodeId) {
@@ -12,7 +13,7 @@ impl Raft {
         self.contact_at = self.now.monotonic;
         self.leaderless_terms = 0;
         self.postpone_election();
-        self.election_at += self.leader_timeout;
+        self.election_at += self.settings.leader_timeout;
     }
 
     /// Returns the response.
@@ -21,10 +22,10 @@ impl Raft {
         round: u64,
         commit: u64,
         previous: Position,
-        entries: &[Entry],
+        entries: Vec<Entry>,
     ) -> Body {
         let last = self.last().index;
-        if previous.index > last || self.position(previous.index) != previous {
+        if !self.has(previous) {
             // Only uncommitted entries can differ, and they are few.
             let retry = match previous.index > last {
                 true => last,
@@ -36,14 +37,15 @@ impl Raft {
                 retry,
             };
         }
-        for (index, &entry) in (previous.index + 1..).zip(entries) {
-            if index > self.last().index || self.position(index).term != entry.term {
-                self.record(Record::Entry { index, entry });
+        let matched = previous.index + entries.len() as u64;
+        for (index, entry) in (previous.index + 1..).zip(entries) {
+            let term = entry.term;
+            if !self.has(Position { term, index }) {
                 // Only a bug replaces committed entries. An assertion would hide the consequences from clients.
                 self.commit = self.commit.min(index - 1);
+                self.record(Record::Entry { index, entry });
             }
         }
-        let matched = previous.index + entries.len() as u64;
         while self.commit < commit.min(matched) {
             self.commit_next();
         }

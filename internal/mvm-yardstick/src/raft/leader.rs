@@ -6,12 +6,15 @@ use std::time::Duration;
 use super::{Now, Raft, Role};
 use crate::bug::Bug;
 use crate::journal::Record;
-use crate::message::{BATCH_MAX, Body, Entry, NodeId, RequestId};
-use crate::register::Operation;
+use crate::members::{Change, Members, NodeId};
+use crate::message::{BATCH_MAX, BATCH_WORDS, Body, Chunk, Entry, RequestId};
+use crate::operation::{Operation, Outcome};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A leader has lost its majority after this long without responses. Responses wait for disks, so this is longer than an election timeout.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The log is kept for a follower until it has not responded for this long.
+const KEEP_LOG_FOR: Duration = Duration::from_secs(2);
 /// Only for [`Bug::WallClockLease`]. Followers ignore candidates for longer than this.
 const LEASE: Duration = Duration::from_millis(500);
 /// Only for [`Bug::OneWayCommit`]: a follower is alive for this long after any message, and lags after this long without a response.
@@ -20,8 +23,9 @@ const LAGS_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Leader {
-    /// By `NodeId`, the leader included.
-    peers: Vec<Peer>,
+    /// The members, and the leader even if it is removing itself.
+    peers: BTreeMap<NodeId, Peer>,
+    majority: usize,
     /// The index of the term's first entry. Earlier ones are committed only together with it.
     first_index: u64,
     /// Counts the rounds of heartbeats.
@@ -36,8 +40,11 @@ pub(super) struct Leader {
     reads: VecDeque<Read>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug, Default)]
 struct Peer {
+    is_voter: bool,
+    /// The index of a snapshot, and how many of its words the peer has.
+    received: (u64, u64),
     matched: u64,
     /// The index of the next entry to send.
     next: u64,
@@ -63,7 +70,38 @@ struct Read {
 
 impl Leader {
     pub(super) fn hear(&mut self, from: NodeId, now: Now) {
-        self.peers[from].heard_at = now.monotonic;
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.heard_at = now.monotonic;
+        }
+    }
+
+    /// Forgets removed members, and begins to send new ones the entries from `next` on.
+    pub(super) fn set_members(
+        &mut self,
+        own: NodeId,
+        members: &Members,
+        majority: usize,
+        next: u64,
+        now: Now,
+    ) {
+        let ids = BTreeSet::from_iter(members.all().chain([own]));
+        self.peers.retain(|id, _| ids.contains(id));
+        for id in ids {
+            let new = Peer {
+                next,
+                responded_at: now.monotonic,
+                heard_at: now.monotonic,
+                ..Peer::default()
+            };
+            self.peers.entry(id).or_insert(new).is_voter = members.is_voter(id);
+        }
+        self.majority = majority;
+    }
+
+    /// Whether a peer that responds still needs entries up to `index`.
+    pub(super) fn is_sending(&self, index: u64, now: Now) -> bool {
+        let mut peers = self.peers.values();
+        peers.any(|peer| peer.matched < index && now.monotonic < peer.responded_at + KEEP_LOG_FOR)
     }
 
     pub(super) fn has_writes(&self) -> bool {
@@ -72,26 +110,20 @@ impl Leader {
 
     /// The greatest value that a majority has reached.
     fn quorum<T: Ord + Copy>(&self, value: impl Fn(&Peer) -> T) -> T {
-        let mut values: Vec<T> = self.peers.iter().map(value).collect();
+        let voters = self.peers.values().filter(|peer| peer.is_voter);
+        let mut values: Vec<T> = voters.map(value).collect();
         values.sort_unstable();
-        values[(values.len() - 1) / 2]
+        values[values.len() - self.majority]
     }
 }
 
 impl Raft {
     pub(super) fn become_leader(&mut self) {
         let first_index = self.last().index + 1;
-        let peer = Peer {
-            matched: 0,
-            next: first_index,
-            is_busy: false,
-            round: 0,
-            responded_at: self.now.monotonic,
-            heard_at: self.now.monotonic,
-        };
         self.leaderless_terms = 0;
         self.role = Role::Leader(Leader {
-            peers: vec![peer; self.members],
+            peers: BTreeMap::new(),
+            majority: self.majority,
             first_index,
             round: 0,
             round_at: self.now,
@@ -100,11 +132,15 @@ impl Raft {
             seen: BTreeSet::new(),
             reads: VecDeque::new(),
         });
+        self.update_members();
         self.append(Operation::Status);
     }
 
     /// A server that no longer leads does not refuse: the message may be a duplicate of one that it accepted.
     pub(super) fn on_forward(&mut self, from: NodeId, id: RequestId, operation: Operation) {
+        if matches!(operation, Operation::Member(change) if self.is_too_early(change)) {
+            return self.respond((from, id), Outcome::Mismatch(None));
+        }
         let index = self.last().index + 1;
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -120,6 +156,18 @@ impl Raft {
             leader.writes.insert(index, (from, id));
             self.append(operation);
         }
+    }
+
+    /// A change waits for the previous one, and for a commit in this term, which rules out the
+    /// uncommitted changes of earlier leaders. A promotion also waits for the learner.
+    fn is_too_early(&self, change: Change) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let lags = |peer: &Peer| peer.matched + (BATCH_MAX as u64) < self.commit;
+        self.has_uncommitted_change()
+            || self.commit < leader.first_index
+            || matches!(change, Change::Promote(id) if leader.peers.get(&id).is_some_and(lags))
     }
 
     fn append(&mut self, operation: Operation) {
@@ -160,12 +208,21 @@ impl Raft {
         }
     }
 
+    pub(super) fn on_received(&mut self, from: NodeId, round: u64, received: (u64, u64)) {
+        if let Some(peer) = self.responding(from, round)
+            && peer.received != received
+        {
+            peer.received = received;
+            peer.is_busy = false;
+        }
+    }
+
     /// Notes a response, and returns the peer if this server still leads.
     fn responding(&mut self, from: NodeId, round: u64) -> Option<&mut Peer> {
         let Role::Leader(leader) = &mut self.role else {
             return None;
         };
-        let peer = &mut leader.peers[from];
+        let peer = leader.peers.get_mut(&from)?;
         peer.round = peer.round.max(round);
         peer.responded_at = self.now.monotonic;
         Some(peer)
@@ -176,6 +233,9 @@ impl Raft {
         self.commit_writes();
         self.serve_reads();
         self.replicate();
+        if self.leading_term().is_some() && !self.may_lead() {
+            self.role = Role::Follower { leader: None };
+        }
     }
 
     fn commit_writes(&mut self) {
@@ -183,7 +243,7 @@ impl Raft {
             return;
         };
         let now = self.now.monotonic;
-        let own = leader.peers[self.id].matched;
+        let own = leader.peers[&self.id].matched;
         let is_lagging =
             |peer: &Peer| now < peer.heard_at + ALIVE_FOR && now > peer.responded_at + LAGS_AFTER;
         let replicated =
@@ -200,8 +260,8 @@ impl Raft {
         let committed = std::mem::replace(&mut leader.writes, later);
         while self.commit < replicated {
             let outcome = self.commit_next();
-            if let Some(&(to, id)) = committed.get(&self.commit) {
-                self.send(to, Body::Response { id, outcome });
+            if let Some(&origin) = committed.get(&self.commit) {
+                self.respond(origin, outcome);
             }
         }
     }
@@ -223,14 +283,9 @@ impl Raft {
             .reads
             .partition_point(|read| is_sure || read.round <= confirmed);
         let ready: Vec<Read> = leader.reads.drain(..count).collect();
-        for Read {
-            origin: (to, id),
-            operation,
-            ..
-        } in ready
-        {
-            let outcome = self.registers.apply(operation);
-            self.send(to, Body::Response { id, outcome });
+        for read in ready {
+            let outcome = self.applied.apply(self.commit, &read.operation, self.bug);
+            self.respond(read.origin, outcome);
         }
     }
 
@@ -248,8 +303,8 @@ impl Raft {
         if is_new_round {
             leader.round += 1;
             leader.round_at = self.now;
-            leader.peers[self.id].round = leader.round;
-            leader.peers[self.id].responded_at = self.now.monotonic;
+            let round = leader.round;
+            self.responding(self.id, round);
         }
         for other in self.others() {
             self.send_entries(other, is_new_round);
@@ -262,23 +317,53 @@ impl Raft {
         };
         let has_quorum =
             self.now.monotonic < leader.quorum(|peer| peer.responded_at) + QUORUM_TIMEOUT;
-        let peer = &mut leader.peers[to];
-        let (round, previous) = (leader.round, peer.next - 1);
-        let missing = &self.state.log[previous as usize..];
-        if is_new_round || !(peer.is_busy || missing.is_empty()) {
-            peer.is_busy = !missing.is_empty();
-            let entries = missing[..missing.len().min(BATCH_MAX)].to_vec();
-            let (commit, previous) = (self.commit, self.position(previous));
-            self.send(
-                to,
-                Body::Append {
-                    round,
-                    has_quorum,
-                    commit,
-                    previous,
-                    entries,
-                },
-            );
+        let Some(peer) = leader.peers.get_mut(&to) else {
+            return;
+        };
+        let (round, previous, received) = (leader.round, peer.next - 1, peer.received);
+        let needs_snapshot = previous < self.state.base.index;
+        let is_behind = needs_snapshot || !self.state.after(previous).is_empty();
+        if !is_new_round && (peer.is_busy || !is_behind) {
+            return;
+        }
+        peer.is_busy = is_behind;
+        let body = match needs_snapshot {
+            true => Body::Snapshot {
+                round,
+                has_quorum,
+                chunk: self.next_chunk(received),
+            },
+            false => Body::Append {
+                round,
+                has_quorum,
+                commit: self.commit,
+                previous: self.position(previous),
+                entries: batch(self.state.after(previous)),
+            },
+        };
+        self.send(to, body);
+    }
+
+    fn next_chunk(&self, (index, words): (u64, u64)) -> Chunk {
+        let last = self.state.base;
+        let offset = if index == last.index { words } else { 0 };
+        let rest = &self.state.snapshot[offset as usize..];
+        Chunk {
+            last,
+            offset,
+            is_final: rest.len() <= BATCH_WORDS,
+            words: rest[..rest.len().min(BATCH_WORDS)].to_vec(),
         }
     }
+}
+
+/// Returns the first entry, and as many more as fit into a packet.
+fn batch(entries: &[Entry]) -> Vec<Entry> {
+    let mut words = 0;
+    let fits = |entry: &&Entry| {
+        let is_first = words == 0;
+        words += entry.word_count();
+        is_first || words <= BATCH_WORDS
+    };
+    entries.iter().take_while(fits).cloned().collect()
 }

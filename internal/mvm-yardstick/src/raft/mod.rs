@@ -2,12 +2,14 @@
 //!
 //! It has pre-votes, and reads that a majority confirms. A leader without a majority stays leader until it learns of a later term, but no longer
 //! keeps its followers from electing another. The leader replicates entries while it stores them; all votes and acknowledgements, its own too,
-//! wait for the disk. Members are fixed, and the log is never compacted.
+//! wait for the disk.
 
 mod election;
 mod follower;
 mod leader;
+mod membership;
 mod requests;
+mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,8 +20,22 @@ use self::leader::Leader;
 use self::requests::Request;
 use crate::bug::Bug;
 use crate::journal::{Durable, Record};
-use crate::message::{Body, Message, NodeId, Position, RequestId};
-use crate::register::{Operation, Outcome, Registers};
+use crate::members::{Members, NodeId, slot};
+use crate::message::{Body, Message, Position, RequestId};
+use crate::operation::{Operation, Outcome};
+use crate::state::State;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    /// The number of addresses that members can have.
+    pub(crate) slots: usize,
+    /// The program's version, 1 or 2. They differ in [`Body::Response`].
+    pub(crate) version: u8,
+    /// A follower waits this much longer than an election timeout for a silent leader.
+    pub(crate) leader_timeout: Duration,
+    /// The log is truncated only once the values of all records have this size.
+    pub(crate) snapshot_bytes: usize,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Now {
@@ -39,10 +55,12 @@ pub(crate) enum Input {
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    pub(crate) messages: Vec<(NodeId, Message)>,
+    pub(crate) messages: Vec<Message>,
     pub(crate) responses: Vec<(RequestId, Outcome)>,
     /// To be stored in order, and then reported by [`Input::Stored`].
     pub(crate) records: Vec<Record>,
+    /// The index of a snapshot that has just arrived from the leader.
+    pub(crate) installed: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -57,27 +75,31 @@ enum Role {
 #[derive(Debug)]
 struct Held {
     records: usize,
-    to: NodeId,
     message: Message,
 }
 
 #[derive(Debug)]
 pub(crate) struct Raft {
     id: NodeId,
-    members: usize,
+    settings: Settings,
     bug: Option<Bug>,
     random: Rng,
     now: Now,
     state: Durable,
     role: Role,
-    /// The entries up to this index are committed, and applied to `registers`.
+    /// The entries up to this index are committed, and applied to `applied`.
     commit: u64,
-    registers: Registers,
+    applied: State,
+    /// The size of the applied entries in the log.
+    applied_bytes: usize,
+    /// The members at the end of the log, and how many of their voters are a majority.
+    members: Members,
+    majority: usize,
+    /// The index and the first words of a snapshot that this term's leader is sending.
+    incoming: (u64, Vec<u64>),
     election_at: Duration,
     /// When the last `Append` arrived, or the server started.
     contact_at: Duration,
-    /// A follower waits this much longer than an election timeout for a silent leader.
-    leader_timeout: Duration,
     /// How many terms have begun since the server last knew a leader.
     leaderless_terms: u32,
     recorded: usize,
@@ -90,7 +112,7 @@ pub(crate) struct Raft {
 impl Raft {
     pub(crate) fn new(
         id: NodeId,
-        members: usize,
+        settings: Settings,
         bug: Option<Bug>,
         state: Durable,
         seed: u64,
@@ -98,17 +120,20 @@ impl Raft {
     ) -> Raft {
         let mut raft = Raft {
             id,
-            members,
+            settings,
             bug,
             random: Rng::with_seed(seed),
             now,
-            state,
             role: Role::Follower { leader: None },
-            commit: 0,
-            registers: Registers::default(),
+            commit: state.base.index,
+            applied: State::from_words(settings.slots, &state.snapshot),
+            state,
+            applied_bytes: 0,
+            members: Members::default(),
+            majority: 0,
+            incoming: (0, Vec::new()),
             election_at: Duration::ZERO,
             contact_at: now.monotonic,
-            leader_timeout: Duration::ZERO,
             leaderless_terms: 0,
             recorded: 0,
             stored: 0,
@@ -116,21 +141,19 @@ impl Raft {
             requests: BTreeMap::new(),
             output: Output::default(),
         };
+        raft.update_members();
         raft.postpone_election();
         raft
-    }
-
-    pub(crate) fn with_leader_timeout(self, leader_timeout: Duration) -> Raft {
-        Raft {
-            leader_timeout,
-            ..self
-        }
     }
 
     pub(crate) fn step(&mut self, input: Input, now: Now) {
         self.now = now;
         match input {
-            Input::Message(message) if message.from < self.members => self.receive(message),
+            Input::Message(message)
+                if message.to == self.id && slot(message.from) < self.settings.slots =>
+            {
+                self.receive(message)
+            }
             Input::Message(_) => {}
             Input::Request(id, operation) => self.accept(id, operation),
             Input::Stored(count) => {
@@ -143,11 +166,13 @@ impl Raft {
     /// Call this after each batch of inputs, and several times per heartbeat.
     pub(crate) fn poll(&mut self, now: Now) -> Output {
         self.now = now;
-        if self.leading_term().is_none() && now.monotonic >= self.election_at {
+        if self.leading_term().is_none() && now.monotonic >= self.election_at && self.may_lead() {
             self.request_pre_votes();
         }
         self.dispatch_requests();
         self.lead();
+        self.finish_requests();
+        self.truncate_log();
         std::mem::take(&mut self.output)
     }
 
@@ -156,21 +181,24 @@ impl Raft {
         matches!(self.role, Role::Leader(_)).then_some(self.state.term)
     }
 
-    fn receive(&mut self, Message { from, term, body }: Message) {
+    fn receive(&mut self, message: Message) {
+        let Message { from, term, .. } = message;
         if let Role::Leader(leader) = &mut self.role {
             leader.hear(from, self.now);
         }
-        match body {
+        match message.body {
             Body::PreVoteRequest { .. } | Body::VoteRequest { .. }
                 if self.has_live_leader(from) => {}
             Body::PreVoteRequest { last } => self.on_pre_vote_request(from, term, last),
             Body::PreVote => self.on_pre_vote(from, term),
-            Body::Response { id, outcome } => self.complete(id, outcome),
+            Body::Response { id, outcome, found } => self.on_response(id, outcome, found),
             _ if term > self.state.term => {
                 self.enter_term(term, None);
-                self.receive(Message { from, term, body });
+                self.receive(message);
             }
-            Body::VoteRequest { .. } | Body::Append { .. } if term < self.state.term => {
+            Body::VoteRequest { .. } | Body::Append { .. } | Body::Snapshot { .. }
+                if term < self.state.term =>
+            {
                 self.send(from, Body::Outdated)
             }
             _ if term < self.state.term => {}
@@ -187,9 +215,25 @@ impl Raft {
                 if has_quorum {
                     self.follow(from);
                 }
-                let response = self.on_append(round, commit, previous, &entries);
+                let response = self.on_append(round, commit, previous, entries);
                 self.send_when_stored(from, response);
             }
+            Body::Snapshot {
+                round,
+                has_quorum,
+                chunk,
+            } => {
+                if has_quorum {
+                    self.follow(from);
+                }
+                let response = self.on_chunk(round, chunk);
+                self.send_when_stored(from, response);
+            }
+            Body::Received {
+                round,
+                index,
+                words,
+            } => self.on_received(from, round, (index, words)),
             Body::Appended { round, matched } => self.on_appended(from, round, matched),
             Body::Rejected {
                 round,
@@ -201,7 +245,17 @@ impl Raft {
     }
 
     fn record(&mut self, record: Record) {
-        self.state.apply(record);
+        let affects_members = match &record {
+            Record::Term { .. } => false,
+            Record::Entry { index, entry } => {
+                *index <= self.last().index || matches!(entry.operation, Operation::Member(_))
+            }
+            Record::Rewrite(_) => true,
+        };
+        self.state.apply(record.clone());
+        if affects_members {
+            self.update_members();
+        }
         if self.bug == Some(Bug::VoteNotPersisted) && matches!(record, Record::Term { .. }) {
             return;
         }
@@ -216,13 +270,14 @@ impl Raft {
     fn send_in_term(&mut self, to: NodeId, term: u64, body: Body) {
         let message = Message {
             from: self.id,
+            to,
             term,
             body,
         };
         if to == self.id {
             self.receive(message);
         } else {
-            self.output.messages.push((to, message));
+            self.output.messages.push(message);
         }
     }
 
@@ -230,12 +285,12 @@ impl Raft {
     fn send_when_stored(&mut self, to: NodeId, body: Body) {
         let message = Message {
             from: self.id,
+            to,
             term: self.state.term,
             body,
         };
         self.held.push_back(Held {
             records: self.recorded,
-            to,
             message,
         });
         self.release();
@@ -243,36 +298,34 @@ impl Raft {
 
     fn release(&mut self) {
         while let Some(held) = self.held.pop_front_if(|held| held.records <= self.stored) {
-            self.send_in_term(held.to, held.message.term, held.message.body);
+            self.send_in_term(held.message.to, held.message.term, held.message.body);
         }
     }
 
-    fn others(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let id = self.id;
-        (0..self.members).filter(move |other| *other != id)
-    }
-
-    fn is_majority(&self, count: usize) -> bool {
-        count > self.members / 2
-    }
-
     fn last(&self) -> Position {
-        self.position(self.state.log.len() as u64)
+        self.position(self.state.base.index + self.state.log.len() as u64)
     }
 
     /// The position of an entry that the log has, or of its start.
     fn position(&self, index: u64) -> Position {
-        let term = match index {
-            0 => 0,
-            _ => self.state.log[index as usize - 1].term,
-        };
+        if index == self.state.base.index {
+            return self.state.base;
+        }
+        let term = self.state.after(index - 1)[0].term;
         Position { term, index }
+    }
+
+    /// Whether this server has the leader's entry. Truncated entries were committed, so they match.
+    fn has(&self, entry: Position) -> bool {
+        entry.index <= self.state.base.index
+            || entry.index <= self.last().index && self.position(entry.index) == entry
     }
 
     /// Commits and applies the next entry.
     fn commit_next(&mut self) -> Outcome {
-        let entry = self.state.log[self.commit as usize];
+        let entry = &self.state.after(self.commit)[0];
         self.commit += 1;
-        self.registers.apply(entry.operation)
+        self.applied_bytes += entry.word_count() * 8;
+        self.applied.apply(self.commit, &entry.operation, self.bug)
     }
 }

@@ -6,9 +6,12 @@ use fastrand::Rng;
 
 use super::history::{Call, History};
 use super::machine::{MEMBERS, Machine, TICK};
+use super::operator::Operator;
 use crate::bug::Bug;
 use crate::frame;
-use crate::message::{Message, NodeId, RequestId};
+use crate::members::{NodeId, slot};
+use crate::message::{Message, RequestId};
+use crate::operation::Operation;
 use crate::raft::Input;
 
 pub(super) const ALL: [NodeId; MEMBERS] = [0, 1, 2];
@@ -24,6 +27,10 @@ pub(super) struct Cluster {
     /// The number of machines whose writing client is active.
     pub(super) writers: usize,
     pub(super) history: History,
+    pub(super) operator: Option<Operator>,
+    pub(super) installed_snapshots: usize,
+    /// The operator's open call at each machine.
+    operator_calls: [Option<(RequestId, Operation)>; MEMBERS],
     bug: Option<Bug>,
     time: Duration,
     /// Time of arrival, target, and datagram.
@@ -38,12 +45,15 @@ impl Cluster {
     pub(super) fn new(bug: Option<Bug>, seed: u64) -> Cluster {
         let mut cluster = Cluster {
             random: Rng::with_seed(seed),
-            machines: ALL.map(|_| Machine::new()),
+            machines: ALL.map(Machine::new),
             is_cut: Default::default(),
             loss: 0.0,
             jitter: TICK,
             writers: MEMBERS,
             history: History::default(),
+            operator: None,
+            installed_snapshots: 0,
+            operator_calls: Default::default(),
             bug,
             time: Duration::ZERO,
             in_flight: Vec::new(),
@@ -72,12 +82,20 @@ impl Cluster {
     pub(super) fn start(&mut self, ids: &[NodeId]) {
         for &id in ids {
             if self.machines[id].process.is_none() {
-                self.calls[id] = [None; 2];
-                if let Err(error) = self.machines[id].start(id, self.bug, self.random.u64(..)) {
+                self.calls[id] = [None, None];
+                self.operator_calls[id] = None;
+                if let Err(error) = self.machines[id].start(self.bug, self.random.u64(..)) {
                     self.history.violation.get_or_insert(error);
                 }
             }
         }
+    }
+
+    /// Restarts servers with another version of the program.
+    pub(super) fn set_version(&mut self, ids: &[NodeId], version: u8) {
+        self.kill(ids);
+        self.change(ids, |machine| machine.settings.version = version);
+        self.start(ids);
     }
 
     pub(super) fn kill(&mut self, ids: &[NodeId]) {
@@ -136,6 +154,13 @@ impl Cluster {
         let Some(process) = &mut self.machines[id].process else {
             return;
         };
+        if let (Some(operator), open @ None) = (&mut self.operator, &mut self.operator_calls[id])
+            && let Some(operation) = operator.invoke(self.requests + 1, &mut self.random)
+        {
+            self.requests += 1;
+            *open = Some((self.requests, operation.clone()));
+            process.inbox.push(Input::Request(self.requests, operation));
+        }
         for (client, open) in self.calls[id].iter_mut().enumerate() {
             // The first write must not time out waiting for a leader.
             let may_write = self.history.has_read() && id < self.writers;
@@ -148,7 +173,7 @@ impl Cluster {
                 self.requests += 1;
                 process
                     .inbox
-                    .push(Input::Request(self.requests, call.operation));
+                    .push(Input::Request(self.requests, call.operation.clone()));
                 *open = Some((self.requests, call));
             }
         }
@@ -158,14 +183,26 @@ impl Cluster {
         let Some(output) = self.machines[id].tick() else {
             return;
         };
+        self.installed_snapshots += usize::from(output.installed.is_some());
         for (request, outcome) in output.responses {
+            if let Some((_, operation)) = self.operator_calls[id].take_if(|(id, _)| *id == request)
+            {
+                let operator = self.operator.as_mut().unwrap();
+                if let Some(found) =
+                    operator.complete(request, operation, outcome, &mut self.machines)
+                {
+                    self.history.violation.get_or_insert(found);
+                }
+                continue;
+            }
             let mut open = self.calls[id].iter_mut();
             let (_, call) = open
                 .find_map(|open| open.take_if(|(id, _)| *id == request))
                 .unwrap();
-            self.history.complete(call, outcome);
+            self.history.complete(&call, outcome);
         }
-        for (to, message) in output.messages {
+        for message in output.messages {
+            let to = slot(message.to);
             let is_lost = self.is_cut[id][to] || self.random.f64() < self.loss;
             let copies = if is_lost {
                 0

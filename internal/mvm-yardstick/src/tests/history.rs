@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::register::{Operation, Outcome};
+use crate::operation::{Operation, Outcome};
 
 #[derive(Default)]
 pub(super) struct History {
@@ -21,7 +21,6 @@ pub(super) struct History {
 }
 
 /// An operation, and the floor at its invocation.
-#[derive(Clone, Copy)]
 pub(super) struct Call {
     pub(super) operation: Operation,
     floor: Option<i64>,
@@ -56,8 +55,8 @@ impl History {
         }
     }
 
-    pub(super) fn complete(&mut self, call: Call, outcome: Outcome) {
-        match (call.operation, outcome) {
+    pub(super) fn complete(&mut self, call: &Call, outcome: Outcome) {
+        match (call.operation.clone(), outcome) {
             (Operation::Read { .. }, Outcome::Ok(value)) => {
                 self.observe(call, value);
                 self.last_read = Some(value.unwrap_or(0));
@@ -72,7 +71,7 @@ impl History {
                         .get_or_insert(format!("both {other} and {new} replaced {old}"));
                 }
             }
-            (Operation::Cas { new, .. }, Outcome::Mismatch | Outcome::NoLeader) => {
+            (Operation::Cas { new, .. }, Outcome::Mismatch(_) | Outcome::NoLeader) => {
                 self.refused.insert(new);
             }
             _ => {}
@@ -83,7 +82,7 @@ impl History {
         }
     }
 
-    fn observe(&mut self, call: Call, value: Option<i64>) {
+    fn observe(&mut self, call: &Call, value: Option<i64>) {
         if value < call.floor {
             self.violation
                 .get_or_insert(format!("saw {value:?} after {:?}", call.floor));

@@ -8,8 +8,8 @@ use fastrand::Rng;
 use super::folder::Folder;
 use crate::bug::Bug;
 use crate::journal::{Journal, Record, Step};
-use crate::message::NodeId;
-use crate::raft::{Input, Now, Output, Raft};
+use crate::members::NodeId;
+use crate::raft::{Input, Now, Output, Raft, Settings};
 
 pub(super) const MEMBERS: usize = 3;
 /// The simulation's unit of time.
@@ -20,7 +20,8 @@ pub(super) struct Machine {
     pub(super) is_paused: bool,
     /// How long a sync takes; `Duration::MAX` is a stall.
     pub(super) sync_time: Duration,
-    pub(super) leader_timeout: Duration,
+    pub(super) id: NodeId,
+    pub(super) settings: Settings,
     pub(super) process: Option<Process>,
     folder: Folder,
 }
@@ -40,7 +41,7 @@ pub(super) struct Process {
 }
 
 impl Machine {
-    pub(super) fn new() -> Machine {
+    pub(super) fn new(id: NodeId) -> Machine {
         Machine {
             now: Now {
                 monotonic: Duration::ZERO,
@@ -48,17 +49,29 @@ impl Machine {
             },
             is_paused: false,
             sync_time: TICK,
-            leader_timeout: Duration::ZERO,
+            id,
+            settings: Settings {
+                slots: MEMBERS,
+                version: 1,
+                leader_timeout: Duration::ZERO,
+                snapshot_bytes: 2 << 10,
+            },
             process: None,
             folder: Folder::default(),
         }
     }
 
-    pub(super) fn start(&mut self, id: NodeId, bug: Option<Bug>, seed: u64) -> Result<(), String> {
+    pub(super) fn start(&mut self, bug: Option<Bug>, seed: u64) -> Result<(), String> {
         let recovery = Journal::recover(self.folder.journal(), bug)?;
         self.process = Some(Process {
-            raft: Raft::new(id, MEMBERS, bug, recovery.durable, seed, self.now)
-                .with_leader_timeout(self.leader_timeout),
+            raft: Raft::new(
+                self.id,
+                self.settings,
+                bug,
+                recovery.durable,
+                seed,
+                self.now,
+            ),
             inbox: Vec::new(),
             journal: recovery.journal,
             is_recovering: true,
@@ -69,6 +82,11 @@ impl Machine {
             background: None,
         });
         Ok(())
+    }
+
+    /// Stops the server and empties its disk. It starts again as this member.
+    pub(super) fn wipe(&mut self, id: NodeId) {
+        (self.id, self.process, self.folder) = (id, None, Folder::default());
     }
 
     pub(super) fn lose_power(&mut self, random: &mut Rng) {

@@ -4,6 +4,7 @@ mod cluster;
 mod folder;
 mod history;
 mod machine;
+mod operator;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -49,6 +50,23 @@ fn expose(bug: Bug, cluster: &mut Cluster) {
             cluster.writers = 1;
             expose(Bug::FsyncRace, cluster);
         }
+        Bug::HalfIsMajority => {
+            let operator = cluster.operator.insert(Default::default());
+            operator.delays_joins = true;
+            operator.replace(&cluster.machines[followers[0]]);
+            cluster.run(1000);
+            expose(Bug::DeposedLeaderReads, cluster);
+        }
+        Bug::IncompatibleResponse => {
+            cluster.set_version(&followers, 2);
+            expose(Bug::DeposedLeaderReads, cluster);
+        }
+        Bug::SnapshotNotLoaded => {
+            cluster.operator.get_or_insert_default().stores = true;
+            cluster.isolate(followers[0]);
+            cluster.run(6000);
+        }
+        Bug::CompactionOffByOne => cluster.operator.get_or_insert_default().compacts = true,
         // These are outside the simulated core. `tests/hunt.rs` finds them on machines.
         Bug::StaleLockFile | Bug::ResendAfterLostReply => {}
         Bug::RecoveryInPlace => {
@@ -157,36 +175,88 @@ fn inject_random_fault(cluster: &mut Cluster) {
     }
 }
 
-fn check_random_faults(seeds: Range<u64>) {
-    for seed in seeds {
-        let mut cluster = Cluster::new(None, seed);
-        for _ in 0..40 {
-            inject_random_fault(&mut cluster);
-            let limit = [50, 500, 3000][cluster.random.usize(..3)];
-            let milliseconds = cluster.random.u64(..limit);
-            cluster.run(milliseconds);
-        }
+/// Also replaces several members at once, which no planner does.
+fn inject_random_fault_or_operation(cluster: &mut Cluster) {
+    let operator = cluster.operator.get_or_insert_default();
+    (operator.stores, operator.compacts) = (true, true);
+    let (one, version) = (cluster.random.usize(..3), cluster.random.u8(1..=2));
+    match cluster.random.u32(..8) {
+        0 => operator.replace(&cluster.machines[one]),
+        1 => cluster.set_version(&[one], version),
+        2 => cluster.heal(),
+        _ => inject_random_fault(cluster),
+    }
+}
+
+fn check_random_faults(seed: u64, inject: fn(&mut Cluster)) -> Cluster {
+    let mut cluster = Cluster::new(None, seed);
+    for _ in 0..40 {
+        inject(&mut cluster);
+        let limit = [50, 500, 3000][cluster.random.usize(..3)];
+        let milliseconds = cluster.random.u64(..limit);
+        cluster.run(milliseconds);
+    }
+    // Each heal starts the members that have joined since the last one.
+    for _ in 0..if cluster.operator.is_some() { 20 } else { 10 } {
         cluster.heal();
-        cluster.run(10_000);
-        let before = cluster.history.acknowledged_writes;
         cluster.run(1000);
-        assert_eq!(cluster.history.violation, None, "seed {seed}");
-        assert!(
-            cluster.history.acknowledged_writes > before,
-            "seed {seed}: the cluster did not recover"
+    }
+    let before = cluster.history.acknowledged_writes;
+    cluster.run(1000);
+    assert_eq!(cluster.history.violation, None, "seed {seed}");
+    assert!(
+        cluster.history.acknowledged_writes > before,
+        "seed {seed}: the cluster did not recover"
+    );
+    cluster
+}
+
+fn check_seeds(seeds: Range<u64>) {
+    let (mut snapshots, mut changes, mut gaps) = (0, 0, 0);
+    for seed in seeds {
+        let plain = check_random_faults(seed, inject_random_fault);
+        assert_eq!(plain.installed_snapshots, 0, "seed {seed}");
+        let cluster = check_random_faults(seed, inject_random_fault_or_operation);
+        let operator = cluster.operator.unwrap();
+        assert_eq!(operator.steps, [None; 3], "seed {seed}");
+        snapshots += cluster.installed_snapshots;
+        changes += operator.finished.len();
+        gaps += operator.gaps;
+    }
+    assert!(snapshots > 20 && changes > 20 && gaps > 20);
+}
+
+#[test]
+fn a_bug_in_a_feature_needs_that_feature() {
+    for bug in [
+        Bug::HalfIsMajority,
+        Bug::IncompatibleResponse,
+        Bug::SnapshotNotLoaded,
+        Bug::CompactionOffByOne,
+    ] {
+        let schedule = |cluster: &mut Cluster| {
+            cluster.operator = Some(Default::default());
+            expose(Bug::DeposedLeaderReads, cluster);
+            cluster.set_version(&ALL, 2);
+        };
+        assert_eq!(
+            violations(Some(bug), schedule).next(),
+            None,
+            "{}",
+            bug.name()
         );
     }
 }
 
 #[test]
 fn the_correct_server_survives_random_faults() {
-    check_random_faults(0..20);
+    check_seeds(0..20);
 }
 
 #[test]
 #[ignore = "takes minutes; run it after a change to the core"]
 fn the_correct_server_survives_many_random_faults() {
-    check_random_faults(20..2000);
+    check_seeds(20..2000);
 }
 
 #[test]
@@ -210,7 +280,7 @@ fn a_leader_timeout_hides_a_deposed_leader_from_shorter_cuts() {
     let mut cluster = Cluster::new(Some(Bug::DeposedLeaderReads), 0);
     cluster.kill(&ALL);
     cluster.change(&ALL, |machine| {
-        machine.leader_timeout = Duration::from_secs(45)
+        machine.settings.leader_timeout = Duration::from_secs(45)
     });
     cluster.start(&ALL);
     cluster.run(5000);
