@@ -187,7 +187,9 @@ impl Plan {
             SpecError::Reads(_) => PlanError::Reads(kind),
             SpecError::Machine(name) => PlanError::Machine { name },
             SpecError::Clients(clients) => PlanError::Clients(clients),
-            SpecError::Impossible(_) | SpecError::Servers(_) => return Ok(Err(error)),
+            SpecError::Impossible(_) | SpecError::Servers(_) | SpecError::Faults(_) => {
+                return Ok(Err(error));
+            }
         })
     }
 }

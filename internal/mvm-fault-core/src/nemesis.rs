@@ -1,36 +1,50 @@
 //! The kinds of faults that workloads inject, and how topologies and flags choose among them.
 
-use std::fmt;
+use std::{
+    collections::BTreeSet,
+    fmt,
+    str::FromStr,
+    sync::{Mutex, PoisonError},
+};
 
 use mvm_text::{listed, quoted};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 macro_rules! kinds {
     ($($(#[doc = $about:literal])+ $variant:ident = $name:literal,)*) => {
         /// A kind of fault that a workload injects.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
         pub enum NemesisKind {
             $($(#[doc = $about])+ #[serde(rename = $name)] $variant,)*
+            /// An operation that a topology or a client declares.
+            #[serde(skip)]
+            Operation(OperationName),
         }
 
         impl NemesisKind {
-            /// Every kind, in the order of the manual.
-            pub const ALL: &'static [NemesisKind] = &[$(NemesisKind::$variant,)*];
+            /// Every kind with a fixed name, in the order of the manual.
+            pub const BUILT_IN: &'static [NemesisKind] = &[$(NemesisKind::$variant,)*];
 
             /// Returns the kind's name in topologies and flags.
             pub const fn name(self) -> &'static str {
-                match self { $(NemesisKind::$variant => $name,)* }
+                match self {
+                    $(NemesisKind::$variant => $name,)*
+                    NemesisKind::Operation(name) => name.0,
+                }
             }
 
             /// Returns a one-line description for `--help`.
             pub fn about(self) -> &'static str {
-                match self { $(NemesisKind::$variant => concat!($($about),+).trim(),)* }
+                match self {
+                    $(NemesisKind::$variant => concat!($($about),+).trim(),)*
+                    NemesisKind::Operation(_) => "Run a declared operation",
+                }
             }
         }
 
         impl FaultChoice {
-            /// The valid entries of a list of fault kinds.
+            /// The valid entries of a list of fault kinds, besides the names of operations.
             pub const WORDS: &'static [&'static str] = &[$($name,)* DEFAULT, ALL];
         }
     };
@@ -38,6 +52,7 @@ macro_rules! kinds {
 
 const DEFAULT: &str = "default";
 const ALL: &str = "all";
+const NAME_BYTES_MAX: usize = 40;
 
 kinds! {
     /// Cut machines off from the others
@@ -84,13 +99,53 @@ kinds! {
     Corrupt = "corrupt",
     /// Lose flushed writes of one machine (not in the default)
     DiskLie = "disk-lie",
+    /// Remove a member for a while, and add it as a new one (only if named)
+    RemoveMember = "remove-member",
+    /// Remove a member, and add it as a new one at once (only if named)
+    ReplaceMember = "replace-member",
+    /// Add a spare as a member for a while (only if named)
+    AddMember = "add-member",
+    /// Restart one machine after the other with its next version (only if named)
+    Upgrade = "upgrade",
+    /// Roll an unfinished upgrade back (only if named)
+    Downgrade = "downgrade",
 }
 
 impl NemesisKind {
+    /// The kinds that `all` selects: those before the operator faults.
+    pub const ALL: &'static [NemesisKind] = {
+        let mut count = 0;
+        while !NemesisKind::BUILT_IN[count].is_operator_fault() {
+            count += 1;
+        }
+        NemesisKind::BUILT_IN.split_at(count).0
+    };
+
+    /// Returns whether an operator causes it on purpose. Such kinds happen only if they are named.
+    pub const fn is_operator_fault(self) -> bool {
+        self.reconfigures() || matches!(self, NemesisKind::Operation(_))
+    }
+
+    /// Returns whether it changes members or versions. Such changes happen one at a time.
+    pub const fn reconfigures(self) -> bool {
+        self.changes_members() || self.changes_version()
+    }
+
+    /// Returns whether it removes or adds a member.
+    pub const fn changes_members(self) -> bool {
+        use NemesisKind::{AddMember, RemoveMember, ReplaceMember};
+        matches!(self, RemoveMember | ReplaceMember | AddMember)
+    }
+
+    /// Returns whether it restarts a machine with another version.
+    pub const fn changes_version(self) -> bool {
+        matches!(self, NemesisKind::Upgrade | NemesisKind::Downgrade)
+    }
+
     /// Returns whether every crash-tolerant system must survive this kind.
     pub const fn is_default(self) -> bool {
         use NemesisKind::{Corrupt, DiskErrors, DiskFull, DiskLie};
-        !matches!(self, DiskErrors | DiskFull | Corrupt | DiskLie)
+        !matches!(self, DiskErrors | DiskFull | Corrupt | DiskLie) && !self.is_operator_fault()
     }
 
     /// Returns whether it destroys data that was synced. A correct server may then refuse to start.
@@ -101,7 +156,7 @@ impl NemesisKind {
         )
     }
 
-    /// Returns whether its machines boot when it ends.
+    /// Returns whether it kills its machines, which boot when it ends.
     pub const fn reboots(self) -> bool {
         matches!(self, NemesisKind::Crash | NemesisKind::Power) || self.damages()
     }
@@ -110,6 +165,68 @@ impl NemesisKind {
 impl fmt::Display for NemesisKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(self.name())
+    }
+}
+
+/// Takes any well-formed name that is not built in for that of an operation.
+impl FromStr for NemesisKind {
+    type Err = UnknownKind;
+
+    fn from_str(word: &str) -> Result<NemesisKind, UnknownKind> {
+        let mut built_in = NemesisKind::BUILT_IN.iter().copied();
+        built_in
+            .find(|kind| kind.name() == word)
+            .or_else(|| OperationName::new(word).map(NemesisKind::Operation))
+            .ok_or_else(|| UnknownKind(word.to_owned()))
+    }
+}
+
+impl Serialize for NemesisKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for NemesisKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<NemesisKind, D::Error> {
+        NemesisKind::from_str(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}
+
+/// The name of a declared operation. Names are interned, so that kinds can be copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(transparent)]
+pub struct OperationName(&'static str);
+
+impl OperationName {
+    fn new(word: &str) -> Option<OperationName> {
+        static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+        let is_valid = word.starts_with(|first: char| first.is_ascii_lowercase())
+            && word.len() <= NAME_BYTES_MAX
+            && word
+                .bytes()
+                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+        if !is_valid || word == "none" || FaultChoice::WORDS.contains(&word) {
+            return None;
+        }
+        let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+        if !names.contains(word) {
+            names.insert(word.to_owned().leak());
+        }
+        names.get(word).copied().map(OperationName)
+    }
+}
+
+impl<'de> Deserialize<'de> for OperationName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<OperationName, D::Error> {
+        let word = String::deserialize(deserializer)?;
+        OperationName::new(&word).ok_or_else(|| {
+            D::Error::custom(format!(
+                "{} cannot name an operation: a name begins with a letter, has up to \
+                 {NAME_BYTES_MAX} of a-z, 0-9, - and _, and is not a built-in fault kind",
+                quoted(&word)
+            ))
+        })
     }
 }
 
@@ -132,20 +249,22 @@ impl FaultChoice {
     ///
     /// # Errors
     ///
-    /// Returns the first unknown word.
+    /// Returns the first word that cannot name a kind. Whether an operation is declared is checked
+    /// later, since a client may declare it.
     pub fn parse(words: &[impl AsRef<str>]) -> Result<FaultChoice, UnknownKind> {
         let words: Vec<&str> = words.iter().map(|word| word.as_ref().trim()).collect();
-        if let Some(word) = words.iter().find(|word| !FaultChoice::WORDS.contains(word)) {
-            return Err(UnknownKind((*word).to_owned()));
-        }
-        let is_named = |kind: &NemesisKind| words.contains(&kind.name());
-        let is_chosen = |kind: &NemesisKind| {
-            is_named(kind) || words.contains(&ALL) || words.contains(&DEFAULT) && kind.is_default()
+        let names = words.iter().filter(|word| ![DEFAULT, ALL].contains(*word));
+        let named: BTreeSet<NemesisKind> = names
+            .map(|word| NemesisKind::from_str(word))
+            .collect::<Result<_, UnknownKind>>()?;
+        let is_in_group = |kind: &&NemesisKind| {
+            words.contains(&ALL) || words.contains(&DEFAULT) && kind.is_default()
         };
-        let all = || NemesisKind::ALL.iter().copied();
+        let mut kinds = named.clone();
+        kinds.extend(NemesisKind::ALL.iter().filter(is_in_group));
         Ok(FaultChoice {
-            kinds: all().filter(is_chosen).collect(),
-            named: all().filter(is_named).collect(),
+            kinds: Vec::from_iter(kinds),
+            named: Vec::from_iter(named),
         })
     }
 
@@ -179,6 +298,16 @@ mod tests {
         let more = parse("corrupt , default").unwrap();
         assert_eq!(more.kinds.len(), FaultChoice::default().kinds.len() + 1);
         assert_eq!(more.named, [NemesisKind::Corrupt]);
-        assert_eq!(parse("kill,fire"), Err(UnknownKind("fire".to_owned())));
+        assert_eq!(parse("kill,Fire"), Err(UnknownKind("Fire".to_owned())));
+    }
+
+    #[test]
+    fn operator_faults_are_selected_only_by_name() {
+        let choice = FaultChoice::parse(&["compact", "all", "upgrade", "compact"]).unwrap();
+        assert_eq!(choice.kinds, [NemesisKind::ALL, &choice.named[..]].concat());
+        let json = serde_json::to_string(&choice.named).unwrap();
+        assert_eq!(json, r#"["upgrade","compact"]"#);
+        let read: Vec<NemesisKind> = serde_json::from_str(&json).unwrap();
+        assert_eq!(read, choice.named);
     }
 }

@@ -3,9 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mvm_fault_core::{FaultChoice, NemesisKind};
+use mvm_text::listed;
 use serde::{Deserialize, Serialize};
 
-use crate::{machine::MachineConfig, service::is_same_service, workload::WorkloadSection};
+use crate::{
+    machine::MachineConfig, operations::DeclaredFaults, service::is_same_service,
+    workload::WorkloadSection,
+};
 
 /// The section `faults`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +26,8 @@ pub struct FaultSection {
     pub only: BTreeMap<String, Vec<NemesisKind>>,
     /// The longest wait for the system's reaction to a fault, if the topology sets it.
     pub failover: Option<Duration>,
+    /// The named operations, and the steps of member changes.
+    pub declared: DeclaredFaults,
 }
 
 impl Default for FaultSection {
@@ -33,6 +39,7 @@ impl Default for FaultSection {
             machines: FaultMachines::default(),
             only: BTreeMap::new(),
             failover: None,
+            declared: DeclaredFaults::default(),
         }
     }
 }
@@ -50,6 +57,25 @@ pub enum FaultMachines {
 }
 
 impl FaultSection {
+    /// Returns whether a run removes or adds members.
+    pub fn changes_members(&self) -> bool {
+        !self.declared.members.spares.is_empty()
+            || self.kinds.kinds.iter().any(|kind| kind.changes_members())
+    }
+
+    /// Describes the first operation or step that the section needs and that is not declared.
+    pub fn missing_declaration(&self) -> Option<String> {
+        let steps = self.declared.members.missing_steps();
+        if self.changes_members() && !steps.is_empty() {
+            return Some(format!(
+                "changes of members need these steps in [faults.members]: {}",
+                listed(steps)
+            ));
+        }
+        let mut kinds = self.kinds.kinds.iter().chain(self.only.values().flatten());
+        kinds.find_map(|kind| self.declared.missing_operation(*kind))
+    }
+
     /// Returns whether a machine is a target of faults.
     pub fn hits(&self, machine: &MachineConfig, workload: &WorkloadSection) -> bool {
         match &self.machines {

@@ -25,6 +25,7 @@ mod log_pattern;
 mod machine;
 mod member;
 mod nat;
+mod operations;
 mod provision;
 mod references;
 mod route;
@@ -34,6 +35,8 @@ mod suggestion;
 mod topology;
 mod validate;
 mod workload;
+
+pub use mvm_fault_core::OperationName;
 
 pub use self::{
     card::{Card, CardAddress, CardAddressError},
@@ -55,6 +58,7 @@ pub use self::{
     machine::{MachineConfig, Upgrade},
     member::Member,
     nat::{NatError, NatKind, router_commands},
+    operations::{DeclaredFaults, Membership, Operation, OperationTarget, Step, StepTimeout},
     provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},
     route::{Route, RouteError, is_ipv6_route},
     service::{FirstStart, JOURNAL, ServiceSpec, ServiceStart},

@@ -32,7 +32,14 @@ impl Topology {
                 checked.map_err(at(["workload", "exits"]))?;
             }
             self.workload = Some(workload);
+        } else if let Some(problem) = self.faults.missing_declaration() {
+            // With a workload, its client may still declare it.
+            return Err(at(["faults", "kinds"])(problem));
         }
+        self.check_operations()
+            .map_err(at(["faults", "operations"]))?;
+        self.check_machines(&self.faults.declared.members.spares)
+            .map_err(at(["faults", "members"]))?;
         self.check_targets().map_err(at(["faults", "machines"]))?;
         self.check_limits().map_err(at(["faults", "only"]))
     }
@@ -74,6 +81,22 @@ impl Topology {
         if names.is_empty() {
             return Err("faults need a machine; for no faults, set kinds = []".to_owned());
         }
+        self.check_machines(names)
+    }
+
+    fn check_operations(&self) -> Result<(), String> {
+        for operation in self.faults.declared.operations.values() {
+            if operation.targets.as_ref().is_some_and(Vec::is_empty)
+                || operation.machines.as_ref().is_some_and(Vec::is_empty)
+            {
+                return Err("the targets and machines of an operation cannot be empty".to_owned());
+            }
+            self.check_machines(operation.machines.as_deref().unwrap_or_default())?;
+        }
+        Ok(())
+    }
+
+    fn check_machines(&self, names: &[String]) -> Result<(), String> {
         let possible = || {
             self.machines
                 .iter()
@@ -223,7 +246,20 @@ mod tests {
             ("faults.machines = []", "set kinds = []"),
             ("faults.machines = 'db'", "or a list of groups and machines"),
             ("faults.only.nginx = []", "write \"nginx.service\""),
-            ("faults.only.db = ['kil']", "did you mean \"kill\"?"),
+            (
+                "faults.operations.kill.begin = 'a'",
+                "cannot name an operation",
+            ),
+            (
+                "faults.operations.a.begin = false",
+                "a shell command, or true",
+            ),
+            ("faults.operations.a.targets = []", "cannot be empty"),
+            (
+                "faults.operations.a.machines = ['bd']",
+                "they can hit db, web",
+            ),
+            ("faults.members.spares = ['db3']", "they can hit db, web"),
             (
                 "faults.only.log = ['kill']\nworkload.servers = ['web']",
                 "include it with faults.machines",

@@ -31,6 +31,9 @@ pub struct Coverage {
     /// The reason why a required kind tested nothing, although it happened.
     #[serde(skip)]
     pub(crate) untested: Option<String>,
+    /// The last reason why a fault of each kind failed or was skipped.
+    #[serde(skip)]
+    pub(crate) fault_errors: BTreeMap<NemesisKind, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -242,10 +245,13 @@ fn row(
     name: &str,
     cells: impl IntoIterator<Item = impl fmt::Display>,
 ) -> fmt::Result {
-    write!(out, "{name:<12}")?;
-    cells
-        .into_iter()
-        .try_for_each(|cell| write!(out, "{cell:>10}"))?;
+    write!(out, "{name}")?;
+    // A long name takes room from the first column.
+    let mut width = 21_usize.saturating_sub(name.len());
+    for cell in cells {
+        write!(out, " {cell:>width$}")?;
+        width = 9;
+    }
     writeln!(out)
 }
 

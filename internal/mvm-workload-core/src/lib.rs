@@ -35,6 +35,8 @@ pub mod totals;
 mod failed_service;
 mod lost_writes;
 mod nemesis;
+#[cfg(test)]
+mod operator_tests;
 mod pool;
 mod preflight;
 mod process;

@@ -19,6 +19,10 @@ pub(crate) const SETUP: &str = "setup";
 pub(crate) const READY: &str = "ready";
 /// Requests the current leader. One client may get it at any time.
 pub(crate) const LEADER: &str = "leader";
+/// Requests the operations and member steps that a client declares.
+pub(crate) const FAULTS: &str = "faults";
+/// Runs one of those steps.
+pub(crate) const STEP: &str = "step";
 /// The error of a client that does not know an operation.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 /// The beginning of the error of a client whose credentials were refused.

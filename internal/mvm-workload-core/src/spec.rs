@@ -14,7 +14,8 @@ use mvm_lab_core::{
 };
 use mvm_text::{listed, quoted};
 use mvm_topology::{
-    ClientPlan, FaultSection, MachineConfig, Reads, Selection, Topology, WorkloadSection,
+    ClientPlan, DeclaredFaults, FaultSection, MachineConfig, Reads, Selection, Topology,
+    WorkloadSection,
 };
 
 use crate::{
@@ -69,6 +70,23 @@ pub enum Source {
     },
 }
 
+impl Source {
+    /// Returns the kinds of a replay.
+    fn saved_kinds(&self) -> Option<FaultChoice> {
+        let Source::Replay {
+            faults,
+            leader_change,
+        } = self
+        else {
+            return None;
+        };
+        let kinds = faults.iter().map(|fault| fault.action.kind());
+        let mut choice = FaultChoice::if_possible(kinds.chain(*leader_change));
+        choice.named.clone_from(&choice.kinds);
+        Some(choice)
+    }
+}
+
 /// The reason why a workload cannot be run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
@@ -119,6 +137,9 @@ pub enum SpecError {
     /// A fault kind that was requested by name cannot happen.
     #[error("could not inject the fault {}: {}", .0.kind, .0.reason)]
     Impossible(OmittedFault),
+    /// An operation or a change of members is not declared, or does not fit the workload.
+    #[error("could not use the faults: {0}")]
+    Faults(String),
 }
 
 /// A workload that can be run.
@@ -149,6 +170,19 @@ impl Spec {
     ///
     /// If the resulting workload is invalid, or does not fit the topology.
     pub fn new(topology: &Topology, request: Request) -> Result<Spec, SpecError> {
+        Spec::build(topology, request, None)
+    }
+
+    /// Returns the same workload with its client's response to `faults`.
+    pub(crate) fn with_declared(&self, declared: serde_json::Value) -> Result<Spec, SpecError> {
+        Spec::build(&self.topology, self.request.clone(), Some(declared))
+    }
+
+    fn build(
+        topology: &Topology,
+        request: Request,
+        declared: Option<serde_json::Value>,
+    ) -> Result<Spec, SpecError> {
         let section = topology.workload.as_ref().ok_or(SpecError::NoWorkload)?;
         let mut faults = topology.faults.clone();
         faults.kinds = request.faults.clone().unwrap_or(faults.kinds);
@@ -186,7 +220,12 @@ impl Spec {
             return Err(SpecError::Reads(kind));
         }
         let command = command(&mut section, &request)?;
+        if let Some(kinds) = request.source.saved_kinds() {
+            faults.kinds = kinds;
+        }
+        add_declarations(&mut faults, &section.client, declared)?;
         let (sites, left_out) = choose_kinds(&mut faults, &section, topology, &request.source)?;
+        check_spares(&sites, clients)?;
         let mut targets = topology
             .machines
             .iter()
@@ -249,6 +288,7 @@ impl Spec {
         Shape {
             sites: sites.clone(),
             kinds: kinds.to_vec(),
+            declared: self.faults.declared.clone(),
             every: self.faults.every.min(self.section.time),
             boots_slowly,
         }
@@ -273,6 +313,46 @@ fn command(section: &mut WorkloadSection, request: &Request) -> Result<Vec<OsStr
     ])
 }
 
+/// Adds the client's declarations, and refuses names that have none. For a program, that must wait
+/// until it has been asked.
+fn add_declarations(
+    faults: &mut FaultSection,
+    client: &ClientPlan,
+    declared: Option<serde_json::Value>,
+) -> Result<(), SpecError> {
+    let declared = match (client, declared) {
+        (_, Some(declared)) => declared,
+        (ClientPlan::BuiltIn(name), None) => clients::declared_faults(name),
+        (ClientPlan::Program(_), None) => return Ok(()),
+    };
+    let declared: DeclaredFaults = serde_json::from_value(declared).map_err(|error| {
+        SpecError::Faults(format!("the client's declaration is not valid: {error}"))
+    })?;
+    faults.declared.complete_with(declared);
+    faults
+        .missing_declaration()
+        .map_or(Ok(()), |why| Err(SpecError::Faults(why)))
+}
+
+fn check_spares(sites: &Sites, clients: u16) -> Result<(), SpecError> {
+    let servers = || sites.machines().filter(|site| site.is_server);
+    let why = if sites.machines().all(|site| !site.is_spare) {
+        return Ok(());
+    } else if sites
+        .machines()
+        .any(|site| site.is_spare && !site.is_server)
+    {
+        "each spare must be one of the workload's servers"
+    } else if servers().filter(|site| !site.is_spare).count() < 2 {
+        "at least 2 servers must remain besides the spares"
+    } else if servers().take(clients.into()).all(|site| site.is_spare) {
+        "all clients would use spares; add clients"
+    } else {
+        return Ok(());
+    };
+    Err(SpecError::Faults(why.to_owned()))
+}
+
 /// Decides the kinds for each machine. Removes those that can hit none, and returns them.
 fn choose_kinds(
     faults: &mut FaultSection,
@@ -281,19 +361,28 @@ fn choose_kinds(
     source: &Source,
 ) -> Result<(Sites, Vec<OmittedFault>), SpecError> {
     let Source::Replay {
-        faults: schedule,
-        leader_change,
+        faults: schedule, ..
     } = source
     else {
+        let has = |kind: NemesisKind| faults.kinds.kinds.contains(&kind);
+        if has(NemesisKind::Downgrade) && !has(NemesisKind::Upgrade) {
+            return Err(SpecError::Faults(
+                "downgrade needs the kind upgrade too".to_owned(),
+            ));
+        }
         let sites = Sites::of(topology, section, faults);
         let left_out = OmittedFault::remove_from(&mut faults.kinds, &sites);
         return Ok((sites, left_out.map_err(SpecError::Impossible)?));
     };
-    let kinds = schedule.iter().map(|fault| fault.action.kind());
-    faults.kinds = FaultChoice::if_possible(kinds.chain(*leader_change));
-    faults.kinds.named.clone_from(&faults.kinds.kinds);
     let mut sites = Sites::of(topology, section, faults);
-    // A saved fault happens again, even if it would no longer be drawn.
+    for &kind in &faults.kinds.kinds {
+        if (kind.is_operator_fault() || kind.damages() && faults.changes_members())
+            && let Some(reason) = sites.why_not(kind)
+        {
+            return Err(SpecError::Impossible(OmittedFault { kind, reason }));
+        }
+    }
+    // Any other saved fault happens again, even if it would no longer be drawn.
     for fault in schedule {
         for name in &fault.machines {
             let site = sites.0.iter_mut().find(|site| site.machine == *name);

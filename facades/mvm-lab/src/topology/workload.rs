@@ -153,6 +153,7 @@ pub(super) struct WorkloadExtras {
     machines: internal::FaultMachines,
     only: BTreeMap<String, Vec<NemesisKind>>,
     failover: Option<Duration>,
+    declared: internal::DeclaredFaults,
     /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
     clients: Option<u16>,
     /// The chosen kinds and the named ones, unless they follow from [`FaultPlan::kinds`].
@@ -165,6 +166,7 @@ impl WorkloadExtras {
             machines: topology.faults.machines.clone(),
             only: topology.faults.only.clone(),
             failover: topology.faults.failover,
+            declared: topology.faults.declared.clone(),
             ..WorkloadExtras::default()
         };
         if let Some(section) = &topology.workload {
@@ -199,6 +201,7 @@ impl WorkloadExtras {
         topology.faults.machines = self.machines;
         topology.faults.only = self.only;
         topology.faults.failover = self.failover;
+        topology.faults.declared = self.declared;
         let Some((kinds, named)) = self.faults else {
             return;
         };

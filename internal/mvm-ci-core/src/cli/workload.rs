@@ -47,7 +47,7 @@ pub struct WorkloadArgs {
     /// Database that clients use, by name or number
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// Fault kinds to inject, separated by commas; each occurs in the run
+    /// Fault kinds and declared operations to inject, separated by commas; each occurs in the run
     #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1)]
     pub faults: Vec<String>,
     /// Duration of the fault phase, 1s to 1d; waiting for the system does not count
@@ -138,7 +138,7 @@ fn kinds() -> Choice<DataModel> {
 }
 
 fn faults() -> Choice<String> {
-    let kinds = NemesisKind::ALL
+    let kinds = NemesisKind::BUILT_IN
         .iter()
         .map(|kind| (kind.name(), kind.about()));
     let groups = [
@@ -146,7 +146,10 @@ fn faults() -> Choice<String> {
             "default",
             "The kinds that every crash-tolerant system must survive",
         ),
-        ("all", "Every kind that the topology allows"),
+        (
+            "all",
+            "Every kind that the topology allows, except those that must be named",
+        ),
         (NO_FAULTS, "No faults"),
     ];
     Choice {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, path::Path, time::Duration};
 
 use mvm_check_core::checkers::{DataModel, Level};
-use mvm_fault_core::{FaultChoice, NemesisKind, UnknownKind};
+use mvm_fault_core::{FaultChoice, NemesisKind, OperationName, UnknownKind};
 use mvm_text::duration::within;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -14,6 +14,7 @@ use crate::{
     exits::Exits,
     faults::{FaultMachines, FaultSection},
     log_pattern::LogPattern,
+    operations::{DeclaredFaults, Membership, Operation},
     workload::{CLIENTS, ClientPlan, Reads, WorkloadSection},
 };
 
@@ -55,6 +56,11 @@ pub(crate) struct FaultTable {
     #[serde(deserialize_with = "interval")]
     #[schemars(with = "Option<String>")]
     failover: Option<Duration>,
+    /// Operations that kinds can name.
+    #[schemars(with = "BTreeMap<String, Operation>")]
+    operations: BTreeMap<OperationName, Operation>,
+    /// The steps of the kinds remove-member, replace-member and add-member.
+    members: Option<Membership>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -84,13 +90,14 @@ impl<'de> Deserialize<'de> for KindList {
     }
 }
 
-/// A fault kind, or a group of them.
+/// A fault kind, a group of them, or the name of an operation.
 #[derive(JsonSchema)]
 #[schemars(untagged)]
 #[expect(dead_code, reason = "it only describes the schema")]
 enum KindWord {
     Kind(NemesisKind),
     Group(#[schemars(extend("enum" = ["default", "all"]))] String),
+    Operation(#[schemars(extend("pattern" = "^[a-z][a-z0-9_-]*$"))] String),
 }
 
 impl From<&FaultTable> for FaultSection {
@@ -115,6 +122,10 @@ impl From<&FaultTable> for FaultSection {
                 .map(|(name, list)| (name.clone(), list.0.kinds.clone()))
                 .collect(),
             failover: table.failover,
+            declared: DeclaredFaults {
+                operations: table.operations.clone(),
+                members: table.members.clone().unwrap_or_default(),
+            },
         }
     }
 }
@@ -380,7 +391,7 @@ mod tests {
             (
                 "[faults]\nkinds = [\"fire\"]\n",
                 3,
-                "unknown variant `fire`",
+                "\"fire\" is not a fault kind",
             ),
             ("[faults]\nevery = \"5\"\n", 3, "is not a duration"),
         ] {

@@ -6,6 +6,7 @@ use mvm_lab_core::{
     PowerLoss,
     fault::{Directions, Fault, JitterShape, NemesisKind, NetworkFault},
 };
+use mvm_topology::OperationName;
 use serde::{Deserialize, Serialize};
 
 /// About ten full frames: with a longer queue, a slow link would only be a delayed one.
@@ -111,6 +112,21 @@ pub enum Action {
         /// The time for which flushes are ignored.
         lie_ms: u64,
     },
+    /// Removes a member, which joins as a new one at the end.
+    RemoveMember,
+    /// Removes a member, which joins as a new one at once.
+    ReplaceMember,
+    /// Adds a spare, which is removed at the end.
+    AddMember,
+    /// Shuts a machine down, which boots its next version at the end.
+    Upgrade,
+    /// The same with its previous version.
+    Downgrade,
+    /// Runs the steps of a declared operation.
+    Operation {
+        /// The operation.
+        name: OperationName,
+    },
 }
 
 /// The class of a fault, which decides the faults that it can overlap.
@@ -131,7 +147,9 @@ impl FaultLayer {
             Partition | Bridge | Ring | OneWay | ClientCut => FaultLayer::Cut,
             Delay | Loss | SlowLink | Clock | Cpu | SlowDisk => FaultLayer::Degradation,
             Kill | Stop | Crash | Power | Pause | Hang | DiskStall | DiskErrors | DiskFull
-            | Corrupt | DiskLie => FaultLayer::Outage,
+            | Corrupt | DiskLie | Upgrade | Downgrade => FaultLayer::Outage,
+            // Their steps take their own time, so the operator keeps other faults away if it must.
+            RemoveMember | ReplaceMember | AddMember | Operation(_) => FaultLayer::Degradation,
         }
     }
 }
@@ -197,6 +215,12 @@ impl Action {
             Action::DiskFull => NemesisKind::DiskFull,
             Action::Corrupt { .. } => NemesisKind::Corrupt,
             Action::DiskLie { .. } => NemesisKind::DiskLie,
+            Action::RemoveMember => NemesisKind::RemoveMember,
+            Action::ReplaceMember => NemesisKind::ReplaceMember,
+            Action::AddMember => NemesisKind::AddMember,
+            Action::Upgrade => NemesisKind::Upgrade,
+            Action::Downgrade => NemesisKind::Downgrade,
+            Action::Operation { name } => NemesisKind::Operation(*name),
         }
     }
 
@@ -208,11 +232,17 @@ impl Action {
     pub(crate) const fn needs_guest(&self) -> bool {
         matches!(self.layer(), FaultLayer::Outage)
             || matches!(self.kind(), NemesisKind::Clock | NemesisKind::Cpu)
+            || self.has_steps()
+    }
+
+    /// Returns whether it consists of steps that a topology or a client declares.
+    pub(crate) const fn has_steps(&self) -> bool {
+        self.kind().changes_members() || matches!(self, Action::Operation { .. })
     }
 
     /// Returns whether its machines boot when it ends.
     pub(crate) const fn reboots(&self) -> bool {
-        self.kind().reboots()
+        self.kind().reboots() || self.kind().changes_version()
     }
 
     /// Returns whether the server may have to be started when it ends.
@@ -269,6 +299,12 @@ impl Action {
             Action::OneWay { inbound: false } => one_way(&names, others),
             // Clients are not on the network of the lab.
             Action::ClientCut { .. } => Vec::new(),
+            Action::RemoveMember
+            | Action::ReplaceMember
+            | Action::AddMember
+            | Action::Upgrade
+            | Action::Downgrade
+            | Action::Operation { .. } => Vec::new(),
             Action::Delay { ms: delay } => on_links(&|directions| NetworkFault::Delay {
                 directions,
                 delay: ms(delay),

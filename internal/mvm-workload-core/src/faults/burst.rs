@@ -43,7 +43,7 @@ impl<'p> Burst<'p> {
         at_ms: u64,
         lasts_ms: u64,
     ) -> &mut PlannedFault {
-        let action = self.action(kind);
+        let action = self.planner.action(kind);
         let machines = if action.damages() {
             vec![self.planner.damaged.clone()]
         } else {
@@ -134,13 +134,12 @@ impl<'p> Burst<'p> {
         chosen.sort();
         chosen
     }
+}
 
-    fn action(&mut self, kind: NemesisKind) -> Action {
-        let planner = &mut *self.planner;
-        let (heads, sign) = (
-            planner.random.bool(),
-            f64::from(planner.random.i8(0..2) * 2 - 1),
-        );
+impl Planner {
+    /// Draws the values of a fault.
+    pub(super) fn action(&mut self, kind: NemesisKind) -> Action {
+        let (heads, sign) = (self.random.bool(), f64::from(self.random.i8(0..2) * 2 - 1));
         let percent = |percent: u64| percent as f64 / 100.0;
         match kind {
             NemesisKind::Partition => Action::Partition,
@@ -152,52 +151,58 @@ impl<'p> Burst<'p> {
                 replies: heads || sign > 0.0,
             },
             NemesisKind::Delay => Action::Delay {
-                ms: planner.between(10, 400),
+                ms: self.between(10, 400),
             },
             NemesisKind::Loss => Action::Loss {
-                probability: percent(planner.between(2, 30)),
+                probability: percent(self.between(2, 30)),
             },
             NemesisKind::SlowLink => Action::SlowLink {
-                kbit_per_s: planner.between(64, 1000),
+                kbit_per_s: self.between(64, 1000),
             },
             NemesisKind::Kill => Action::Kill,
             NemesisKind::Stop => Action::Stop,
             NemesisKind::Crash => Action::Crash,
             NemesisKind::Power => Action::Power {
-                stall_ms: planner.between(200, 2000),
+                stall_ms: self.between(200, 2000),
             },
             NemesisKind::Pause => Action::Pause,
             NemesisKind::Hang => Action::Hang,
-            NemesisKind::Clock => match planner.random.u32(0..4) {
+            NemesisKind::Clock => match self.random.u32(0..4) {
                 0 | 1 => Action::Jump {
-                    seconds: sign * planner.between(100, 300_000) as f64 / 1000.0,
+                    seconds: sign * self.between(100, 300_000) as f64 / 1000.0,
                 },
                 2 => Action::Strobe {
-                    seconds: sign * planner.between(10, 5000) as f64 / 1000.0,
-                    every_ms: planner.between(10, 1000),
+                    seconds: sign * self.between(10, 5000) as f64 / 1000.0,
+                    every_ms: self.between(10, 1000),
                 },
                 _ => Action::Drift {
-                    ppm: sign * planner.between(100, 50_000) as f64,
+                    ppm: sign * self.between(100, 50_000) as f64,
                 },
             },
             NemesisKind::Cpu => Action::Cpu {
-                limit: percent(planner.between(5, 30)),
+                limit: percent(self.between(5, 30)),
             },
             NemesisKind::SlowDisk => Action::SlowDisk {
-                ms: planner.between(10, 150),
+                ms: self.between(10, 150),
             },
             NemesisKind::DiskStall => Action::DiskStall,
             NemesisKind::DiskErrors => Action::DiskErrors {
-                probability: percent(planner.between(5, 100)),
+                probability: percent(self.between(5, 100)),
             },
             NemesisKind::DiskFull => Action::DiskFull,
             NemesisKind::Corrupt => Action::Corrupt {
                 truncate: heads,
-                file: planner.random.u32(0..1000),
+                file: self.random.u32(0..1000),
             },
             NemesisKind::DiskLie => Action::DiskLie {
-                lie_ms: planner.between(500, 3000),
+                lie_ms: self.between(500, 3000),
             },
+            NemesisKind::RemoveMember => Action::RemoveMember,
+            NemesisKind::ReplaceMember => Action::ReplaceMember,
+            NemesisKind::AddMember => Action::AddMember,
+            NemesisKind::Upgrade => Action::Upgrade,
+            NemesisKind::Downgrade => Action::Downgrade,
+            NemesisKind::Operation(name) => Action::Operation { name },
         }
     }
 }

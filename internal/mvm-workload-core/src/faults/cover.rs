@@ -13,7 +13,7 @@ impl Site {
         let mut kinds = ESSENTIAL_KINDS.to_vec();
         kinds.retain(|kind| self.kinds.contains(kind));
         if kinds.is_empty() {
-            kinds.extend(self.kinds.first());
+            kinds.extend(self.kinds.iter().find(|kind| !kind.is_operator_fault()));
         }
         kinds
     }
@@ -36,6 +36,7 @@ impl Planner {
                 self.append_some(schedule, &missing);
             }
         }
+        self.cover_operator_faults(schedule, kinds);
     }
 
     /// Appends bursts until each role has its essential kinds: in `schedule`, or according
@@ -128,7 +129,7 @@ pub(crate) fn split_off_reboots(schedule: Vec<PlannedFault>) -> [Vec<PlannedFaul
             end_ms = end_ms.max(fault.end_ms());
             burst.push(fault);
         }
-        let part = usize::from(burst.iter().any(|fault| fault.action.reboots()));
+        let part = usize::from(burst.iter().any(|fault| fault.action.kind().reboots()));
         let earlier_ms = lengths_ms[1 - part];
         for fault in &mut burst {
             fault.at_ms -= earlier_ms;

@@ -50,21 +50,40 @@ impl System<'_> {
             role,
             is_server: self.workload.is_server(machine),
             has_disk: self.has_disk(machine),
+            is_spare: self.faults.declared.members.is_spare(machine),
+            upgrades: machine.version_names().len().saturating_sub(1),
             is_target: self.is_target(machine),
             neighbours: names(&self.all(|other| are_linked(machine, other))),
             ..Site::default()
         };
-        if site.is_target {
-            site.kinds.clone_from(&self.faults.kinds.kinds);
-            site.kinds
-                .retain(|kind| *kind != NemesisKind::ClientCut || site.is_server);
-            let copies = members
-                .iter()
-                .filter(|member| self.has_disk(member))
-                .count();
-            site.rule_out(|kind| self.why_not(kind, machine, copies));
-        }
+        site.kinds.clone_from(&self.faults.kinds.kinds);
+        site.kinds.retain(|kind| self.is_meant_for(*kind, machine));
+        let copies = members
+            .iter()
+            .filter(|member| self.has_disk(member))
+            .count();
+        site.rule_out(|kind| self.why_not(kind, machine, copies));
         site
+    }
+
+    /// Returns whether the topology aims a kind at a machine. If it aims it at none, this is true
+    /// for the targets, so that [`System::why_not`] gives the reason.
+    fn is_meant_for(&self, kind: NemesisKind, machine: &MachineConfig) -> bool {
+        let (declared, is_target) = (&self.faults.declared, self.is_target(machine));
+        if declared.members.is_spare(machine) {
+            kind == NemesisKind::AddMember
+        } else if kind == NemesisKind::AddMember {
+            is_target && declared.members.spares.is_empty()
+        } else if kind == NemesisKind::ClientCut || kind.changes_members() {
+            is_target && self.workload.is_server(machine)
+        } else if kind.changes_version() {
+            has_upgrades(machine) || is_target && self.all(has_upgrades).is_empty()
+        } else {
+            let operation = declared.operation(kind);
+            operation
+                .and_then(|operation| operation.names(machine))
+                .unwrap_or(is_target)
+        }
     }
 
     fn all(&self, is_chosen: impl Fn(&MachineConfig) -> bool) -> Vec<&MachineConfig> {
@@ -108,6 +127,12 @@ impl System<'_> {
         if !self.faults.allows(kind, machine) {
             return Some(format!("faults.only limits the kinds for {name}"));
         }
+        if kind.is_operator_fault() {
+            return self.why_no_operator_fault(kind, machine);
+        }
+        if kind.damages() && self.faults.changes_members() {
+            return Some("damage during a change of members could cost the majority".to_owned());
+        }
         if machines_needed(kind) > 1 {
             return self.why_no_links(machines_needed(kind), machine);
         }
@@ -115,7 +140,7 @@ impl System<'_> {
         let lacks = format!("{name} has no disk (data_disk = true)");
         match (kind, self.has_disk(machine)) {
             (ClientCut | Stop | Pause | Hang | Clock | Cpu, _) => None,
-            (Kill, _) if is_named || choice.kinds == NemesisKind::ALL => None,
+            (Kill, _) if is_named || choice.kinds.starts_with(NemesisKind::ALL) => None,
             // Files in memory survive a kill, but a server without a disk may not be meant to keep
             // anything.
             (Kill, false) => Some(format!("{lacks}; name kill to inject it anyway")),
@@ -126,6 +151,27 @@ impl System<'_> {
                 is_fatal
                     .then(|| format!("no other machine has the role of {name}, and so its data"))
             }
+        }
+    }
+
+    fn why_no_operator_fault(&self, kind: NemesisKind, machine: &MachineConfig) -> Option<String> {
+        let (name, members) = (&machine.name, &self.faults.declared.members);
+        if kind == NemesisKind::AddMember {
+            members
+                .spares
+                .is_empty()
+                .then(|| "faults.members has no spares".to_owned())
+        } else if kind.changes_members() {
+            let all = self.all(|other| self.workload.is_server(other) && !members.is_spare(other));
+            (all.len() < 3).then(|| "the cluster has fewer than 3 members".to_owned())
+        } else if !kind.changes_version() {
+            None
+        } else if !has_upgrades(machine) {
+            Some("no machine has upgrades".to_owned())
+        } else if !members.spares.is_empty() {
+            Some("the spares of faults.members would keep their old version".to_owned())
+        } else {
+            (!self.has_disk(machine)).then(|| format!("{name} has no disk (data_disk = true)"))
         }
     }
 
@@ -160,6 +206,10 @@ impl System<'_> {
 
 pub(crate) fn has_root_disk(machine: &MachineConfig, topology: &Topology) -> bool {
     machine.container.is_some() || machine.image.unwrap_or(topology.image.kind).has_root_disk()
+}
+
+fn has_upgrades(machine: &MachineConfig) -> bool {
+    machine.version_names().len() > 1
 }
 
 fn are_linked(one: &MachineConfig, other: &MachineConfig) -> bool {

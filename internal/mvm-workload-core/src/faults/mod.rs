@@ -11,6 +11,7 @@ mod casting;
 mod cover;
 mod eligibility;
 mod failover;
+mod operations;
 mod planned;
 mod planner;
 mod scope;

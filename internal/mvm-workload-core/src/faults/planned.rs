@@ -41,6 +41,10 @@ pub struct PlannedFault {
     /// faults last through their recovery.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_restarted: bool,
+    /// Stops the schedule's clock for this share of the time that its first steps took last time,
+    /// or until they are done. At 1, it waits for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_progress: Option<f64>,
     /// Repeats the fault during the recovery from it, each time after this share of a measured
     /// restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -78,6 +82,7 @@ impl PlannedFault {
             until_failover: false,
             failover_limit_ms: None,
             until_restarted: false,
+            until_progress: None,
             again: Vec::new(),
             on_acknowledgement: false,
             load: Load::Normal,
@@ -128,7 +133,8 @@ impl PlannedFault {
             FaultLayer::Degradation => false,
             // The guest of a stopped process still works.
             FaultLayer::Outage if active.action == Action::Stop => {
-                self.action.layer() == FaultLayer::Outage && shares_machine()
+                (self.action.layer() == FaultLayer::Outage || self.action.has_steps())
+                    && shares_machine()
             }
             FaultLayer::Outage => self.action.needs_guest() && shares_machine(),
         }

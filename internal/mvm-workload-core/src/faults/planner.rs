@@ -9,10 +9,11 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use fastrand::Rng;
 use mvm_lab_core::fault::NemesisKind;
+use mvm_topology::DeclaredFaults;
 
 use super::{
-    Action, FaultLayer, PlannedFault, Site, Sites, Target, burst::Burst, millis, scope::Scope,
-    windows::Window,
+    Action, FaultLayer, PlannedFault, Site, Sites, Target, burst::Burst, millis,
+    operations::OperatorWindow, scope::Scope, windows::Window,
 };
 use crate::load::Load;
 
@@ -27,6 +28,7 @@ const IDLE_STALL_MS: u64 = 2000;
 pub struct Shape {
     pub(crate) sites: Sites,
     pub(crate) kinds: Vec<NemesisKind>,
+    pub(crate) declared: DeclaredFaults,
     /// The average time from one burst to the next.
     pub(crate) every: Duration,
     /// Whether a boot takes as long as several other faults.
@@ -39,6 +41,7 @@ impl Shape {
         Shape {
             sites: Sites::uniform(machines, kinds),
             kinds: kinds.to_vec(),
+            declared: DeclaredFaults::default(),
             every,
             boots_slowly: false,
         }
@@ -47,12 +50,12 @@ impl Shape {
 
 /// The accumulated cost of each candidate.
 #[derive(Debug)]
-struct UsageCounts<T>(BTreeMap<T, u32>);
+pub(super) struct UsageCounts<T>(BTreeMap<T, u32>);
 
 impl<T: Copy + Ord> UsageCounts<T> {
     /// Draws the candidate that will have cost least afterwards. With equal costs, none repeats
     /// before all were drawn.
-    fn draw(
+    pub(super) fn draw(
         &mut self,
         random: &mut Rng,
         candidates: impl IntoIterator<Item = (T, u32)>,
@@ -85,6 +88,9 @@ pub struct Planner {
     cuts: UsageCounts<(usize, Target, Option<usize>)>,
     /// Counted apart for bursts with a trigger.
     loads: UsageCounts<(bool, Load)>,
+    pub(super) operator_kinds: UsageCounts<NemesisKind>,
+    pub(super) operator_targets: UsageCounts<(NemesisKind, Target)>,
+    pub(super) operator_windows: UsageCounts<(NemesisKind, OperatorWindow)>,
     /// The only kind of this stretch.
     solo: Option<NemesisKind>,
     stretch_left_ms: u64,
@@ -116,6 +122,9 @@ impl Planner {
             places: UsageCounts(BTreeMap::new()),
             cuts: UsageCounts(BTreeMap::new()),
             loads: UsageCounts(BTreeMap::new()),
+            operator_kinds: UsageCounts(BTreeMap::new()),
+            operator_targets: UsageCounts(BTreeMap::new()),
+            operator_windows: UsageCounts(BTreeMap::new()),
             solo: None,
             stretch_left_ms: 0,
         }
@@ -141,25 +150,54 @@ impl Planner {
         &self.scopes[self.place]
     }
 
-    /// Draws the next bursts, until they fill `time`.
+    /// Draws the next bursts, until they fill `time`. A whole rolling upgrade is spread over them.
     pub fn fill(&mut self, time: Duration) -> Vec<PlannedFault> {
-        let mut schedule = Vec::new();
-        while !self.scopes.is_empty() && u128::from(end_ms(&schedule)) < time.as_millis() {
-            if self.stretch_left_ms == 0 {
-                self.begin_stretch();
+        let (mut schedule, rollout) = (Vec::new(), self.rollout());
+        let part_ms = millis(time) / (rollout.len() as u64 + 1);
+        for (kind, part) in rollout.into_iter().zip(1_u64..) {
+            self.fill_until(&mut schedule, part * part_ms);
+            let mut burst = self.operator_burst(kind);
+            let early_ms = (part * part_ms).saturating_sub(end_ms(&schedule));
+            for fault in &mut burst {
+                fault.at_ms += early_ms;
             }
-            let (before, mut burst) = (end_ms(&schedule), self.burst());
-            self.vary_load(&mut burst);
-            let slow_boots = burst
-                .iter()
-                .filter(|fault| self.cost(fault.action.kind()) > 1)
-                .count();
             self.append(&mut schedule, burst);
-            let boots_ms = slow_boots as u64 * u64::from(SLOW_BOOT_COST) * self.every_ms();
-            let spent_ms = end_ms(&schedule) - before + boots_ms;
-            self.stretch_left_ms = self.stretch_left_ms.saturating_sub(spent_ms);
+            // Each mix of versions meets a fault, however short the time is.
+            self.append_ordinary(&mut schedule);
         }
+        self.fill_until(&mut schedule, millis(time));
         schedule
+    }
+
+    /// Ordinary bursts take turns with those around an operation or a change of members.
+    fn fill_until(&mut self, schedule: &mut Vec<PlannedFault>, until_ms: u64) {
+        while end_ms(schedule) < until_ms {
+            let count = schedule.len();
+            self.append_ordinary(schedule);
+            self.append_operation(schedule);
+            if schedule.len() == count {
+                return;
+            }
+        }
+    }
+
+    fn append_ordinary(&mut self, schedule: &mut Vec<PlannedFault>) {
+        if self.scopes.is_empty() {
+            return;
+        }
+        if self.stretch_left_ms == 0 {
+            self.begin_stretch();
+        }
+        let (before, mut burst) = (end_ms(schedule), self.burst());
+        self.vary_load(&mut burst);
+        let slow_boots = burst
+            .iter()
+            .filter(|fault| self.cost(fault.action.kind()) > 1)
+            .count();
+        self.append(schedule, burst);
+        let boots_ms = slow_boots as u64 * u64::from(SLOW_BOOT_COST) * self.every_ms();
+        let spent_ms = end_ms(schedule) - before + boots_ms;
+        self.stretch_left_ms = self.stretch_left_ms.saturating_sub(spent_ms);
     }
 
     fn begin_stretch(&mut self) {
@@ -208,7 +246,7 @@ impl Planner {
     }
 
     /// Draws the load of a burst. An idle system would leave a side of a cut without operations.
-    fn vary_load(&mut self, burst: &mut [PlannedFault]) {
+    pub(super) fn vary_load(&mut self, burst: &mut [PlannedFault]) {
         let has_trigger = burst.iter().any(|fault| fault.on_acknowledgement);
         let needs_clients =
             |fault: &PlannedFault| fault.until_failover || fault.action.layer() == FaultLayer::Cut;

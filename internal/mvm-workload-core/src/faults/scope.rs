@@ -18,6 +18,8 @@ impl Scope {
     /// Returns all scopes, those of the servers first. Damage can hit only `damaged`.
     pub(super) fn all(shape: &Shape, damaged: &str) -> Vec<Scope> {
         let sites = &shape.sites;
+        let mut kinds = shape.kinds.clone();
+        kinds.retain(|kind| !kind.is_operator_fault());
         let role_of = |site: &Site| {
             Vec::from_iter(
                 sites
@@ -34,14 +36,14 @@ impl Scope {
         let mut scopes = Vec::new();
         for set in sets {
             for site in &set {
-                let scope = Scope::around(site, &set, &shape.kinds, damaged);
+                let scope = Scope::around(site, &set, &kinds, damaged);
                 if !scope.kinds.is_empty() && !scopes.contains(&scope) {
                     scopes.push(scope);
                 }
             }
         }
         // Machines that differ in other kinds can still form a bridge or a ring.
-        for &kind in &shape.kinds {
+        for kind in kinds {
             let members = sites.machines().filter(|site| site.kinds.contains(&kind));
             let machines = Vec::from_iter(members.map(|site| site.machine.clone()));
             let is_missing =

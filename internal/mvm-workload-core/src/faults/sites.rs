@@ -18,6 +18,10 @@ pub(crate) struct Site {
     /// Whether clients use the machine.
     pub(crate) is_server: bool,
     pub(crate) has_disk: bool,
+    /// Whether it is a member only during `add-member`.
+    pub(crate) is_spare: bool,
+    /// The number of its versions after the first.
+    pub(crate) upgrades: usize,
     /// Whether the topology lets faults hit it.
     pub(crate) is_target: bool,
     /// The machines that share a segment with it.

@@ -1,5 +1,6 @@
 //! The ways in which a fault chooses its machines.
 
+use mvm_topology::OperationTarget;
 use serde::{Deserialize, Serialize};
 
 /// The rule by which a fault chooses its machines.
@@ -26,6 +27,16 @@ impl Target {
         Target::Leader,
         Target::All,
     ];
+
+    pub(crate) const fn declared(target: OperationTarget) -> Target {
+        match target {
+            OperationTarget::One => Target::One,
+            OperationTarget::Minority => Target::Minority,
+            OperationTarget::Majority => Target::Majority,
+            OperationTarget::Leader => Target::Leader,
+            OperationTarget::All => Target::All,
+        }
+    }
 
     pub(crate) const fn name(self) -> &'static str {
         match self {

@@ -8,8 +8,8 @@ use super::{Action, PlannedFault, Target, burst::Burst, scope::Scope};
 
 /// Kinds that take a machine out and leave its memory.
 const HOLDS: &[NemesisKind] = &[Partition, Stop, Pause, Hang];
-const RESTARTS: &[NemesisKind] = &[Kill, Crash, Power];
-const TAKES_OUT: &[NemesisKind] = &[Partition, Stop, Pause, Hang, Kill, Crash, Power];
+pub(super) const RESTARTS: &[NemesisKind] = &[Kill, Crash, Power];
+pub(super) const TAKES_OUT: &[NemesisKind] = &[Partition, Stop, Pause, Hang, Kill, Crash, Power];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Window {

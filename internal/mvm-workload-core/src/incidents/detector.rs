@@ -21,6 +21,17 @@ use super::{
 const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
 /// The time within which the end of a killed process is reported, even on a stalled disk.
 const KILL_AFTERMATH: Duration = Duration::from_secs(300);
+/// Exits stay expected for this time after an operation, as a server may take long to shut down.
+const OPERATION_AFTERMATH: Duration = Duration::from_secs(30);
+
+/// The ends of a machine's processes that an operator fault explains.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExpectedEnds {
+    None,
+    /// Exits with an error, but not crashes.
+    Exits,
+    All,
+}
 
 pub(crate) struct IncidentDetector {
     machines: BTreeMap<String, WatchedMachine>,
@@ -35,6 +46,8 @@ struct WatchedMachine {
     /// A full disk explains all ends before this time.
     excused_until: Duration,
     is_damaged: bool,
+    expected: ExpectedEnds,
+    exits_expected_until: Duration,
     /// The programs that ran when the clients began.
     programs: BTreeSet<String>,
     boot: BootState,
@@ -50,6 +63,8 @@ impl IncidentDetector {
                 config: config.clone(),
                 excused_until: Duration::ZERO,
                 is_damaged: false,
+                expected: ExpectedEnds::None,
+                exits_expected_until: Duration::ZERO,
                 programs: BTreeSet::new(),
                 boot: BootState::default(),
             };
@@ -80,6 +95,13 @@ impl IncidentDetector {
     pub(crate) fn set_programs(&mut self, machine: &str, programs: BTreeSet<String>) {
         if let Some(machine) = self.machines.get_mut(machine) {
             machine.programs = programs;
+        }
+    }
+
+    pub(crate) fn expect_ends(&mut self, now: Duration, machine: &str, ends: ExpectedEnds) {
+        if let Some(machine) = self.machines.get_mut(machine) {
+            machine.expected = ends;
+            machine.exits_expected_until = now + OPERATION_AFTERMATH;
         }
     }
 
@@ -127,7 +149,10 @@ impl IncidentDetector {
             Activity::LosingPower => boot.is_losing_power = true,
             Activity::PoweredOff => {
                 let policy = self.policies.policy(&machine.config, name);
-                if policy != ExitPolicy::Expected && !machine.is_excused(now) {
+                if policy != ExitPolicy::Expected
+                    && !machine.is_excused(now)
+                    && !machine.expects_exit(now)
+                {
                     self.add(Incident {
                         fails: policy == ExitPolicy::Failure,
                         ..incident(now, name, IncidentKind::Exit, "power-off or reboot")
@@ -292,6 +317,9 @@ impl IncidentDetector {
     fn classify(&mut self, exit: PendingExit) -> Option<Incident> {
         let machine = self.machines.get_mut(&exit.machine)?;
         let mut policy = self.policies.policy(&machine.config, &exit.service);
+        if machine.expects_exit(exit.at) {
+            policy = ExitPolicy::Expected;
+        }
         let (cause, lines) = match &exit.origin {
             ExitOrigin::Service(output) => output.diagnose(exit.at, exit.status),
             ExitOrigin::Kernel(_) if machine.boot.explains(&exit) => return None,
@@ -381,7 +409,14 @@ impl IncidentDetector {
 
 impl WatchedMachine {
     fn is_excused(&self, now: Duration) -> bool {
-        self.is_damaged || now < self.excused_until || self.boot.is_losing_power
+        self.is_damaged
+            || now < self.excused_until
+            || self.boot.is_losing_power
+            || self.expected == ExpectedEnds::All
+    }
+
+    fn expects_exit(&self, at: Duration) -> bool {
+        self.expected != ExpectedEnds::None || at < self.exits_expected_until
     }
 }
 

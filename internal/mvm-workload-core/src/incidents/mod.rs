@@ -19,7 +19,7 @@ use std::{
 use mvm_text::{counted, listed};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::detector::IncidentDetector;
+pub(crate) use self::detector::{ExpectedEnds, IncidentDetector};
 
 /// Something that happened in a machine, and that no fault explains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

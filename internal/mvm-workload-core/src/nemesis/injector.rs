@@ -1,7 +1,9 @@
 //! Injects the faults of a schedule into the lab, starts servers again after them, and always ends
 //! with everything healed.
 
+mod reservations;
 mod restarts;
+mod versions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +18,7 @@ use mvm_lab_core::{
     PowerLoss,
     fault::{Fault, FaultId, NetworkFault},
     machine::{ClientCut, Guard, Lost, Machine, MachineError, Server},
+    operation::RecordedOperation,
     scenario::{Outcome, Run},
 };
 use parking_lot::Mutex;
@@ -24,6 +27,7 @@ use tokio::runtime::Handle;
 use super::services::Services;
 use crate::{
     faults::{Action, PlannedFault, Site, Sites, Victim, among},
+    incidents::IncidentDetector,
     pool::ClientPool,
     spec::Spec,
 };
@@ -43,7 +47,9 @@ pub(crate) struct FaultInjector<'r> {
     pub(super) spec: &'r Spec,
     /// Those that faults hit or clients use.
     machines: Vec<&'r Arc<Machine>>,
-    services: BTreeMap<String, Services>,
+    /// Those of a machine are replaced when its version changes.
+    services: BTreeMap<String, Mutex<Arc<Services>>>,
+    detector: Arc<Mutex<IncidentDetector>>,
     /// With the further services, and without the kinds that the running system rules out.
     pub(crate) sites: Sites,
     boots_slowly: bool,
@@ -63,6 +69,11 @@ struct InjectorState {
     /// Machines whose clock is behind after a pause.
     paused: BTreeSet<String>,
     damaged: BTreeSet<String>,
+    /// Machines on which only the operator starts and stops anything.
+    reserved: BTreeSet<String>,
+    /// Machines whose known services are those of another version.
+    outdated: BTreeSet<String>,
+    version_change: Option<RecordedOperation>,
     /// Damaged machines that cannot mount their disk any more, and stay off.
     unbootable: BTreeSet<String>,
     /// Machines whose server was not seen to listen after its last restart.
@@ -78,11 +89,16 @@ struct InjectorState {
 impl<'r> FaultInjector<'r> {
     /// Finds the services of each machine.
     #[boxed]
-    pub(crate) async fn new(run: &'r Run, spec: &'r Spec, boots_slowly: bool) -> FaultInjector<'r> {
+    pub(crate) async fn new(
+        run: &'r Run,
+        spec: &'r Spec,
+        boots_slowly: bool,
+        detector: Arc<Mutex<IncidentDetector>>,
+    ) -> FaultInjector<'r> {
         let involved = Vec::from_iter(
             spec.sites
                 .machines()
-                .filter(|site| site.is_target || site.is_server),
+                .filter(|site| site.is_target || site.is_server || !site.kinds.is_empty()),
         );
         let found = involved.iter().map(|site| async move {
             (
@@ -100,7 +116,11 @@ impl<'r> FaultInjector<'r> {
             spec,
             machines: services.keys().map(|name| run.machine(name)).collect(),
             sites: Sites(spec.sites.machines().flat_map(with_services).collect()),
-            services,
+            services: services
+                .into_iter()
+                .map(|(name, found)| (name, Mutex::new(Arc::new(found))))
+                .collect(),
+            detector,
             boots_slowly,
             earlier: run.lab.faults().iter().map(|fault| fault.id).collect(),
             state: Mutex::default(),
@@ -143,6 +163,15 @@ impl<'r> FaultInjector<'r> {
         pool: &ClientPool<'_>,
     ) -> Result<Injection, String> {
         self.prepare_for(fault);
+        if fault.action.kind().changes_version() {
+            return self.change_version(fault).await;
+        }
+        for name in &fault.machines {
+            self.update_services(name).await;
+        }
+        if fault.action.has_steps() {
+            return Ok(Injection::default());
+        }
         if let Action::ClientCut { replies } = fault.action {
             let lost = if replies {
                 Lost::Replies
@@ -253,7 +282,8 @@ impl<'r> FaultInjector<'r> {
     async fn corrupt(&self, fault: &PlannedFault) -> Result<Injection, String> {
         let mut damage = Vec::new();
         for mut victim in self.victims(fault) {
-            let servers = self.services[&victim.name].all();
+            let services = self.services(&victim.name);
+            let servers = services.all();
             let servers = Vec::from_iter(
                 servers.filter(|server| self.may_damage(&victim.name, &server.service)),
             );
@@ -300,7 +330,8 @@ impl<'r> FaultInjector<'r> {
 
     fn victims(&self, fault: &PlannedFault) -> Vec<Victim> {
         let victim = |name: &String| {
-            let server = self.services[name].get(fault.service.as_deref());
+            let services = self.services(name);
+            let server = services.get(fault.service.as_deref());
             Victim {
                 name: name.clone(),
                 disks: self.run.machine(name).disk_names(),
@@ -313,8 +344,14 @@ impl<'r> FaultInjector<'r> {
         fault.machines.iter().map(victim).collect()
     }
 
-    pub(super) fn server(&self, machine: &str) -> Option<&Server> {
-        self.services.get(machine)?.get(None)
+    fn services(&self, machine: &str) -> Arc<Services> {
+        self.services[machine].lock().clone()
+    }
+
+    /// Returns a machine's main server, if it was found in the current version.
+    pub(super) fn server(&self, machine: &str) -> Option<Server> {
+        let server = self.services.get(machine)?.lock().get(None).cloned();
+        server.filter(|_| !self.is_outdated(machine))
     }
 
     /// Ends a cut of clients. Unlike other faults, it ends at once.
@@ -355,9 +392,7 @@ impl<'r> FaultInjector<'r> {
         if fault.action.ends_server() || fault.action == Action::Pause {
             let revived = machines().map(|machine| async move {
                 if self.ensure_on(machine).await? && fault.action.ends_server() {
-                    for server in self.services[machine.name()].all() {
-                        machine.start_server(server).await?;
-                    }
+                    self.start_services(machine).await?;
                 }
                 Ok(())
             });
@@ -366,7 +401,31 @@ impl<'r> FaultInjector<'r> {
                 .into_iter()
                 .collect::<Result<(), MachineError>>()?;
         }
+        if fault.action.kind().changes_version()
+            && let Some(band) = self.state.lock().version_change.take()
+        {
+            band.end();
+        }
         Ok(())
+    }
+
+    async fn start_services(&self, machine: &Machine) -> Result<(), MachineError> {
+        let services = self.services(machine.name());
+        for server in services.all() {
+            self.start_server(machine, server).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_server(&self, machine: &Machine, server: &Server) -> Result<bool, MachineError> {
+        // The current version may not have this service.
+        if self.is_outdated(machine.name()) && !versions::may_have(machine, server) {
+            return Ok(false);
+        }
+        match machine.start_server(server).await {
+            Err(_) if self.is_outdated(machine.name()) => Ok(false),
+            started => started,
+        }
     }
 
     /// Starts a machine that is off and sets its clock after a pause. Returns false if damage keeps
@@ -413,7 +472,8 @@ impl<'r> FaultInjector<'r> {
         }
         self.reconnect_clients();
         self.state.lock().reported.clear();
-        let half_started = self.state.lock().starting.clone();
+        let mut half_started = self.state.lock().starting.clone();
+        half_started.retain(|name| !self.is_reserved(name));
         join_all(
             half_started
                 .iter()
@@ -441,10 +501,12 @@ impl<'r> FaultInjector<'r> {
     /// Starts the machines and servers that have ended by themselves, as a supervisor would.
     pub(crate) async fn start_servers(&self) -> Result<(), MachineError> {
         let started = self.machines.iter().map(|machine| async move {
-            if !self.ensure_on(machine).await? {
+            if self.is_reserved(machine.name()) || !self.ensure_on(machine).await? {
                 return Ok(());
             }
-            for (server, place) in self.services[machine.name()].all().zip(0..) {
+            self.update_services(machine.name()).await;
+            let services = self.services(machine.name());
+            for (server, place) in services.all().zip(0..) {
                 let listens = match server.port {
                     Some(port) => machine.is_listening(port).await.unwrap_or(false),
                     None => false,
@@ -459,7 +521,7 @@ impl<'r> FaultInjector<'r> {
                     machine.name()
                 );
                 if !listens
-                    && machine.start_server(server).await?
+                    && self.start_server(machine, server).await?
                     && self.state.lock().reported.insert(note.clone())
                 {
                     self.run.note(note);
@@ -486,7 +548,8 @@ impl Drop for FaultInjector<'_> {
         let machines = self
             .machines
             .iter()
-            .map(|machine| (Arc::clone(machine), self.services[machine.name()].clone()));
+            .filter(|machine| !state.reserved.contains(machine.name()))
+            .map(|machine| (Arc::clone(machine), self.services(machine.name())));
         let machines = Vec::from_iter(machines);
         // If the run ends, too, so does this, and the machines with it.
         self.run.spawn_background(async move {

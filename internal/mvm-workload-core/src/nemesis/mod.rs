@@ -1,7 +1,9 @@
 //! Injects a schedule. `timeline` decides when each fault begins and ends, and `injector` applies
-//! it to the lab.
+//! it to the lab. `operator` runs the steps of operations and member changes beside them.
 
+mod admission;
 mod injector;
+mod operator;
 mod position;
 mod services;
 mod timeline;
@@ -10,5 +12,6 @@ mod wrong_server;
 
 pub(crate) use self::{
     injector::FaultInjector,
+    operator::Operator,
     timeline::{Nemesis, ScheduleOutcome},
 };

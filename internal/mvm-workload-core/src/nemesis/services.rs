@@ -11,7 +11,6 @@ use crate::{
     spec::Spec,
 };
 
-#[derive(Clone)]
 pub(super) struct Services {
     /// The server that clients use, or else the first one; or why none was found.
     pub(super) main: Result<Server, String>,
@@ -134,6 +133,15 @@ impl Services {
         server: Option<&Server>,
         spec: &Spec,
     ) -> Option<String> {
+        if kind.is_operator_fault() {
+            let restarts = kind.changes_members() || spec.faults.declared.is_outage(kind);
+            let has_service = server.is_some_and(|server| server.service.is_some());
+            return (restarts && !has_service).then(|| {
+                format!(
+                    "the server of {machine} does not run in the foreground of a service or unit"
+                )
+            });
+        }
         if self.is_auxiliary {
             return Some(format!("no service runs in {machine}"));
         }

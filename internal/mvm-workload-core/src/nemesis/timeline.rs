@@ -4,7 +4,7 @@
 //! and the other machines can be hit meanwhile. A fault that collides with one in force is moved,
 //! with all that follow it.
 
-use std::{collections::VecDeque, path::Path, time::Duration};
+use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::{
@@ -22,7 +22,9 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     FaultInjector,
+    admission::burst_reconfigures,
     injector::Injection,
+    operator::{Operator, Procedure},
     position::{ScheduleClock, SchedulePosition},
 };
 use crate::{
@@ -37,7 +39,8 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScheduleOutcome {
     Done,
-    /// No fault is in force, and the system makes no progress.
+    /// No fault is in force, and the system must recover: it makes no progress, or a change of
+    /// members or versions is due while the previous one is not confirmed.
     Stalled,
     /// The run must end.
     Stopped,
@@ -47,6 +50,7 @@ pub(crate) enum ScheduleOutcome {
 struct ActiveFault {
     fault: PlannedFault,
     ids: Vec<FaultId>,
+    procedure: Option<Arc<Procedure>>,
     /// Its place in the spans and in the record.
     span: usize,
 }
@@ -56,6 +60,7 @@ pub(crate) struct Nemesis<'a> {
     run: &'a Run,
     pub(super) pool: &'a ClientPool<'a>,
     pub(super) machines: &'a FaultInjector<'a>,
+    pub(crate) operator: &'a Operator<'a>,
     must_stop: fn(&PoolState) -> bool,
     pub(super) section: &'a FaultSection,
     pub(crate) failovers: Failovers,
@@ -94,6 +99,7 @@ impl<'a> Nemesis<'a> {
         run: &'a Run,
         pool: &'a ClientPool<'a>,
         machines: &'a FaultInjector<'a>,
+        operator: &'a Operator<'a>,
         section: &'a FaultSection,
         record: Record,
     ) -> Nemesis<'a> {
@@ -106,6 +112,7 @@ impl<'a> Nemesis<'a> {
             run,
             pool,
             machines,
+            operator,
             must_stop,
             section,
             failovers: Failovers::default(),
@@ -268,6 +275,18 @@ impl<'a> Nemesis<'a> {
         endings: &EndingQueue<'_>,
         deposed: &mut Option<usize>,
     ) -> Outcome<Option<ScheduleOutcome>> {
+        if !self.operator.is_settled() {
+            match self.active.iter().map(|active| active.fault.end_ms()).max() {
+                None if burst_reconfigures(&self.queue) => {
+                    return Ok(Some(ScheduleOutcome::Stalled));
+                }
+                Some(end_ms) if self.queue[0].action.kind().reconfigures() => {
+                    self.postpone(end_ms.saturating_sub(self.now_ms).max(1));
+                    return Ok(None);
+                }
+                _ => {}
+            }
+        }
         if self.active.is_empty() {
             match self.unless_stopped(self.await_progress(endings)).await {
                 Some(true) => self.worked_after = self.record.faults.len(),
@@ -276,6 +295,11 @@ impl<'a> Nemesis<'a> {
             }
         }
         let mut fault = self.cast_next();
+        if !self.retarget(&mut fault) {
+            self.queue.pop_front();
+            self.note_skipped(&fault, "no machine was in the state for it");
+            return Ok(None);
+        }
         if let Some(end_ms) = self.collision(&fault) {
             self.postpone(end_ms.saturating_sub(self.now_ms).max(1));
             return Ok(None);
@@ -299,6 +323,8 @@ impl<'a> Nemesis<'a> {
         if self.active.is_empty() {
             self.change_load(fault.load).await;
         }
+        // The remaining members may be too few for a failover.
+        fault.until_failover &= !self.operator.is_changing_members();
         if fault.until_failover && fault.failover_limit_ms.is_none() {
             fault.failover_limit_ms = Some(millis(self.failovers.next_wait(self.section)));
         }
@@ -312,17 +338,38 @@ impl<'a> Nemesis<'a> {
                         .note(format!("could inject only a part of {fault}: {error}"));
                     fault.narrow(&missed, self.machines.sites.count_peers(&fault.machines[0]));
                 }
-                if self.count(&fault, &down) && fault.until_failover {
+                // Steps count once they have succeeded.
+                if !fault.action.has_steps() && self.count(&fault, &down) && fault.until_failover {
                     *deposed = Some(self.spans.len());
                 }
                 self.began(fault, ids, from)?;
+                self.await_steps().await;
             }
             Err(why) => {
-                self.run.note(format!("could not inject {fault}: {why}"));
+                if fault.action.kind().is_operator_fault() {
+                    self.note_skipped(&fault, &why);
+                } else {
+                    self.run.note(format!("could not inject {fault}: {why}"));
+                }
                 self.pool.set_load(Load::Normal);
             }
         }
         Ok(None)
+    }
+
+    /// Lets the steps of the latest fault get as far as the schedule asks.
+    async fn await_steps(&self) {
+        if let Some(ActiveFault {
+            fault,
+            procedure: Some(procedure),
+            ..
+        }) = self.active.last()
+            && let Some(share) = fault.until_progress
+        {
+            self.publish_position(ScheduleClock::WaitsFor("an operation"));
+            self.unless_stopped(self.operator.await_progress(procedure, share))
+                .await;
+        }
     }
 
     /// Returns the machines on which a fault would test nothing.
@@ -331,7 +378,8 @@ impl<'a> Nemesis<'a> {
         if matches!(
             fault.action,
             Action::Kill | Action::Stop | Action::SlowDisk { .. }
-        ) {
+        ) || fault.action.kind().is_operator_fault()
+        {
             return Vec::new();
         }
         let down = fault.machines.iter().map(|name| async move {
@@ -388,7 +436,13 @@ impl<'a> Nemesis<'a> {
         });
         self.record.faults.push(fault.clone());
         let span = self.spans.len() - 1;
-        self.active.push(ActiveFault { fault, ids, span });
+        let procedure = self.operator.begin(&fault);
+        self.active.push(ActiveFault {
+            fault,
+            ids,
+            procedure,
+            span,
+        });
         self.publish_disturbed();
         self.save(self.run.folder.path())
     }
@@ -413,6 +467,9 @@ impl<'a> Nemesis<'a> {
 
     fn end(&mut self, place: usize, endings: &EndingQueue<'_>) {
         let active = self.active.remove(place);
+        if let Some(procedure) = &active.procedure {
+            procedure.end();
+        }
         if active.fault.action.layer() == FaultLayer::Cut {
             self.pool.seal();
         }

@@ -11,7 +11,7 @@ impl FaultInjector<'_> {
     /// Explains why clients do not reach the server that the topology declares, if they do not.
     pub(crate) fn wrong_server_at_start(&self) -> Option<String> {
         let mut machines = self.spec.machines.iter();
-        machines.find_map(|name| self.wrong_server(name, self.server(name)?))
+        machines.find_map(|name| self.wrong_server(name, &self.server(name)?))
     }
 
     /// The same after the faults. Either server may have started late, or another may have won the
@@ -38,12 +38,10 @@ impl FaultInjector<'_> {
     }
 
     fn wrong_server(&self, machine: &str, reached: &Server) -> Option<String> {
-        let first = self
-            .server(machine)
-            .and_then(|first| first.service.as_ref());
+        let first = self.server(machine).and_then(|first| first.service);
         let replaced =
-            first.filter(|first| reached.service.as_ref().is_some_and(|now| now != *first));
-        let meant = reached.shadowed.as_ref().or(replaced)?;
+            first.filter(|first| reached.service.as_ref().is_some_and(|now| now != first));
+        let meant = reached.shadowed.as_ref().or(replaced.as_ref())?;
         Some(self.two_servers(machine, reached, meant))
     }
 

@@ -103,6 +103,25 @@ impl<'s> ClientLauncher<'s> {
         client: usize,
         machine: usize,
     ) -> Result<ClientProcess, ClientFailure> {
+        let (program, answer) = self.start(client, machine).await?;
+        let is_built_in = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
+        // A new process of a built-in client would give up the connections that a slow server is
+        // still accepting.
+        if answer.end == Completion::Ok
+            || is_built_in && !answer.why().starts_with(protocol::UNAUTHORIZED)
+        {
+            Ok(program)
+        } else {
+            Err(ClientFailure::Refused(answer.why()))
+        }
+    }
+
+    /// Starts a client for a machine, and returns it with its response to `open`.
+    pub(super) async fn start(
+        &self,
+        client: usize,
+        machine: usize,
+    ) -> Result<(ClientProcess, Answer), ClientFailure> {
         let log = self.folder.join(format!("client-{client}.log"));
         let (command, folder) = (&self.spec.command, &self.spec.section.folder);
         let is_built_in = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
@@ -127,15 +146,7 @@ impl<'s> ClientLauncher<'s> {
         };
         let began = Instant::now();
         match program.ask(&line.to_string(), allowed).await {
-            // A new process of a built-in client would give up the connections that a slow server
-            // is still accepting.
-            Ok(answer)
-                if answer.end == Completion::Ok
-                    || is_built_in && !answer.why().starts_with(protocol::UNAUTHORIZED) =>
-            {
-                Ok(program)
-            }
-            Ok(answer) => Err(ClientFailure::Refused(answer.why())),
+            Ok(answer) => Ok((program, answer)),
             Err(lost) => Err(self.failure(client, machine, protocol::OPEN, began, &lost)),
         }
     }
@@ -188,16 +199,22 @@ pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
         .iter()
         .map(|name| (name.clone(), address.clone()));
     let addresses = Addresses::of(servers, spec.section.port);
-    let config = ClientLauncher::new(spec, addresses, folder.path()).config(0, 0);
+    let launcher = ClientLauncher::new(spec, addresses, folder.path());
+    let config = launcher.config(0, 0);
     let log = folder.path().join("client.log");
     let close_all = async { while listener.accept().await.is_ok() {} };
+    let trial = async {
+        match preflight::check(&spec.command, &spec.section.folder, &log, &config).await {
+            Ok(()) => launcher.complete_spec().await.map(|_| None),
+            Err(error) if error.is_at_start() && spec.request.has_script => {
+                Ok(Some(error.to_string()))
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    };
     tokio::select! {
         biased;
-        checked = preflight::check(&spec.command, &spec.section.folder, &log, &config) => match checked {
-            Ok(()) => Ok(None),
-            Err(error) if error.is_at_start() && spec.request.has_script => Ok(Some(error.to_string())),
-            Err(error) => Err(error.to_string()),
-        },
+        tried = trial => tried,
         () = close_all => Ok(None),
     }
 }

@@ -6,6 +6,7 @@ mod ambiguity;
 mod backoff;
 mod launcher;
 mod observer;
+mod operations;
 mod pacer;
 mod setup;
 mod state;
@@ -353,6 +354,7 @@ impl<'s> ClientPool<'s> {
     /// Opens a client, and repeats that until it works.
     async fn open(&self, client: usize, backoff: &mut Backoff) -> ClientProcess {
         loop {
+            self.until(|state| !state.slots[client].is_suspended).await;
             let began = Instant::now();
             let opened = self
                 .launcher

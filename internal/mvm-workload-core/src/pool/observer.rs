@@ -58,10 +58,9 @@ impl ClientPool<'_> {
                 Some(Ok(answer)) => {
                     self.learn(answer.value.as_str(), began);
                     let is_open = |state: &super::PoolState| {
-                        state
-                            .leader
-                            .as_ref()
-                            .is_none_or(|leader| state.disturbed.contains(leader))
+                        state.leader.as_ref().is_none_or(|leader| {
+                            state.disturbed.contains(leader) || state.absent.contains(leader)
+                        })
                     };
                     let is_due = async {
                         sleep(FAILOVER_POLL_INTERVAL).await;
@@ -107,11 +106,13 @@ impl ClientPool<'_> {
 
     /// Returns the first machine from `machine` on that listens and is not disturbed, or else that
     /// one.
-    fn undisturbed(&self, state: &super::PoolState, machine: usize) -> usize {
+    pub(super) fn undisturbed(&self, state: &super::PoolState, machine: usize) -> usize {
         let count = self.launcher.addresses.servers.len();
         let is_free = |machine: &usize| {
             let server = &self.launcher.addresses.servers[*machine];
-            !server.refuses() && !state.disturbed.contains(&server.machine)
+            !server.refuses()
+                && !state.disturbed.contains(&server.machine)
+                && !state.absent.contains(&server.machine)
         };
         (0..count)
             .map(|step| (machine + step) % count)

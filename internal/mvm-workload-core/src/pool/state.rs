@@ -63,6 +63,8 @@ pub(super) struct ClientSlot {
     last_error: String,
     /// Whether it did not respond to its last `open`.
     pub(super) is_silent: bool,
+    /// Whether it waits, because its machine is not a full member.
+    pub(super) is_suspended: bool,
 }
 
 impl ClientSlot {
@@ -78,7 +80,8 @@ impl ClientSlot {
     }
 
     fn can_run(&self, (invocation, machine): &FinalRead) -> bool {
-        self.supports(invocation.function)
+        !self.is_suspended
+            && self.supports(invocation.function)
             && machine.as_ref().is_none_or(|name| *name == self.machine)
     }
 }
@@ -128,7 +131,9 @@ pub(crate) struct PoolState {
     pub(super) leader_asked: Option<Instant>,
     pub(super) is_leader_unsupported: bool,
     /// The machines that faults cut off or hold at present.
-    pub(super) disturbed: Vec<String>,
+    pub(crate) disturbed: Vec<String>,
+    /// The servers that are removed from the cluster, or still catch up.
+    pub(crate) absent: BTreeSet<String>,
 }
 
 impl PoolState {
@@ -152,6 +157,7 @@ impl PoolState {
             is_idle: false,
             last_error: "no operation has completed".to_owned(),
             is_silent: false,
+            is_suspended: false,
         };
         let generator = Generator::new(spec.section.kind, seed);
         let checker = HistoryChecker::new(spec.settings());
@@ -188,6 +194,7 @@ impl PoolState {
             leader_asked: None,
             is_leader_unsupported: false,
             disturbed: Vec::new(),
+            absent: BTreeSet::new(),
         }
     }
 
@@ -212,7 +219,10 @@ impl PoolState {
 
     fn next_work(&mut self, client: usize) -> Option<Invocation> {
         let slot = &self.slots[client];
-        if slot.is_idle || self.load == Load::Idle && !self.turns.take(client, Instant::now()) {
+        if slot.is_idle
+            || slot.is_suspended
+            || self.load == Load::Idle && !self.turns.take(client, Instant::now())
+        {
             return None;
         }
         // If another client reads, one that waits for a read could have had a write in flight
@@ -533,7 +543,7 @@ impl PoolState {
         let slots = self
             .slots
             .iter()
-            .filter(|slot| !except.contains(&slot.machine));
+            .filter(|slot| !slot.is_suspended && !except.contains(&slot.machine));
         slots.filter(move |slot| !slot.is_idle && slot.served < Some(since))
     }
 

@@ -87,6 +87,8 @@ impl<'r> RunningCluster<'r> {
         let found = servers::find(run, spec, ClusterStage::Formed).await;
         let spec = &found.inspect_err(|_| run.forget_formed(&inputs))?;
         let (addresses, _ports) = open_ports(run, spec, clients.as_ref())?;
+        let launcher = ClientLauncher::new(spec, addresses.clone(), run.folder.path());
+        let spec = &launcher.complete_spec().await.map_err(unknown)?;
         let restored = is_restored.then_some(inputs);
         let cluster = RunningCluster {
             run,

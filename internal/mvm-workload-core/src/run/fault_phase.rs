@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use mvm_lab_core::fault::NemesisKind;
+
 use super::{phases::RunPhases, recovery::PhaseError};
 use crate::{
     coverage::OmittedFault,
@@ -17,6 +19,7 @@ const CATCH_UPS: u32 = 3;
 impl RunPhases<'_> {
     pub(super) async fn inject(&mut self) -> Result<(), PhaseError> {
         let (spec, time) = (self.spec, self.spec.section.time);
+        self.remove_spares().await?;
         let mut planner = Planner::new(self.nemesis.record.seed, self.shape.clone());
         match spec.source() {
             Source::Seed => {
@@ -43,6 +46,16 @@ impl RunPhases<'_> {
             }
         }
         self.conclude_coverage();
+        Ok(())
+    }
+
+    async fn remove_spares(&mut self) -> Result<(), PhaseError> {
+        for site in &self.spec.sites.0 {
+            if site.is_spare {
+                self.nemesis.operator.remove_spare(&site.machine);
+                self.recovery.heal_and_wait(self.nemesis.failovers).await?;
+            }
+        }
         Ok(())
     }
 
@@ -89,6 +102,22 @@ impl RunPhases<'_> {
                 });
             }
             self.follow(schedule, Duration::ZERO).await?;
+        }
+        self.complete_rollout(planner).await
+    }
+
+    /// Upgrades the machines that the schedule has left behind.
+    async fn complete_rollout(&mut self, planner: &mut Planner) -> Result<(), PhaseError> {
+        let (machines, mut schedule) = (self.recovery.machines, Vec::new());
+        for _ in 0..machines.upgrades_left() {
+            planner.append_alone(&mut schedule, NemesisKind::Upgrade);
+        }
+        self.follow(schedule, Duration::ZERO).await?;
+        if machines.upgrades_left() > 0 {
+            let coverage = &mut self.pool.state().coverage;
+            let why = coverage.fault_errors.get(&NemesisKind::Upgrade);
+            let why = why.map_or("the faults ended early", String::as_str);
+            coverage.untested = Some(format!("not all machines were upgraded: {why}"));
         }
         Ok(())
     }
@@ -150,6 +179,10 @@ impl RunPhases<'_> {
         while self.nemesis.work(time).await? == ScheduleOutcome::Stalled {
             self.recovery.heal_and_wait(self.nemesis.failovers).await?;
         }
+        // Only then is it known which operations have succeeded.
+        if !self.nemesis.operator.is_idle() && !self.nemesis.must_stop() {
+            self.recovery.heal_and_wait(self.nemesis.failovers).await?;
+        }
         Ok(())
     }
 
@@ -161,7 +194,13 @@ impl RunPhases<'_> {
             let was_injected = self.nemesis.spans.iter().any(|span| span.kind == kind);
             // A damaged server may rightly refuse to start.
             let was_tried = was_injected || self.recovery.machines.has_unbootable();
-            if was_tried && (is_replay || kind.damages()) {
+            let error = state.coverage.fault_errors.get(&kind).cloned();
+            // It may have failed in the original run too, or need a fault that was shrunk away.
+            if let Some(reason) = error.filter(|_| is_replay) {
+                self.run
+                    .remark(format!("{kind} did not succeed in this replay"));
+                state.coverage.leave_out(OmittedFault { kind, reason });
+            } else if was_tried && (is_replay || kind.damages()) {
                 let reason = "its target was not running".to_owned();
                 state.coverage.leave_out(OmittedFault { kind, reason });
             }

@@ -62,7 +62,7 @@ impl<'r> HealthBaseline<'r> {
         HealthBaseline { run, machines }
     }
 
-    /// Waits until all are healthy again, except those whose data was damaged.
+    /// Waits until all are healthy again, except spares and those whose data was damaged.
     #[boxed]
     pub(super) async fn confirm(&self, recovery: &Recovery<'_>) -> Result<(), PhaseError> {
         let mut result = Ok(());
@@ -80,7 +80,9 @@ impl<'r> HealthBaseline<'r> {
         let damaged = recovery.machines.damaged();
         let mut waits = Vec::new();
         for machine in &self.machines {
-            if damaged.iter().all(|name| name != machine.name()) {
+            if damaged.iter().all(|name| name != machine.name())
+                && !recovery.machines.is_reserved(machine.name())
+            {
                 waits.push(self.wait_for(machine, recovery.allowed));
             }
         }

@@ -29,7 +29,7 @@ use self::{
     cluster::RunningCluster, monitor::IncidentMonitor, phases::RunPhases, status::InterruptReporter,
 };
 use crate::{
-    nemesis::FaultInjector,
+    nemesis::{FaultInjector, Operator},
     pool::{self, ClientFailure, ClientLauncher, ClientPool},
     process::ClientProcess,
     record::ViolationKind,
@@ -103,14 +103,15 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
         Err(failure) => return Err(monitor.explain(failure).await),
     };
     let spec = &cluster.spec;
-    let (launcher, observer, machines) = match set_up(run, &cluster).await {
+    let (launcher, observer, machines) = match set_up(run, &cluster, &monitor).await {
         Ok(ready) => ready,
         Err(failure) => return Err(monitor.explain(failure).await),
     };
     monitor.begin(requested).await;
     let pool = ClientPool::new(launcher, run.network().seed().0, run.began().into());
     let pool = pool.map_err(|error| Failure::trouble(&error))?;
-    let mut phases = RunPhases::new(run, spec, &cluster, &pool, &machines)?;
+    let operator = Operator::new(&pool, &machines);
+    let mut phases = RunPhases::new(run, spec, &cluster, &pool, &machines, &operator)?;
     let mut unfinished = InterruptReporter {
         run,
         spec,
@@ -122,6 +123,7 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
             () = pool.until(|state| state.broken.is_some()) => Ok(()),
             never = status::record_leaders(run, &pool) => match never {},
             ended = phases.run() => ended,
+            never = operator.run() => match never {},
             never = pool.run(observer) => match never {},
         };
         let healed = machines.heal().await;
@@ -147,10 +149,16 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
 async fn set_up<'a>(
     run: &'a Run,
     cluster: &'a RunningCluster<'a>,
+    monitor: &IncidentMonitor<'_>,
 ) -> Outcome<(ClientLauncher<'a>, ClientProcess, FaultInjector<'a>)> {
     let spec = &cluster.spec;
     let launcher = ClientLauncher::new(spec, cluster.addresses.clone(), run.folder.path());
-    let finding = FaultInjector::new(run, spec, cluster.boots_slowly);
+    let finding = FaultInjector::new(
+        run,
+        spec,
+        cluster.boots_slowly,
+        Arc::clone(&monitor.detector),
+    );
     let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;
     let observer = match observer {
         Ok(observer) => observer,

@@ -24,7 +24,7 @@ const JOURNAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct IncidentMonitor<'r> {
     run: &'r Run,
-    detector: Arc<Mutex<IncidentDetector>>,
+    pub(super) detector: Arc<Mutex<IncidentDetector>>,
     /// When the checker was first seen to have a violation, on the run's clock.
     anomaly_at_ms: Mutex<Option<u64>>,
     _observer: Arc<Observer>,

@@ -24,7 +24,7 @@ use crate::{
     coverage::OmittedFault,
     faults::Shape,
     hunt::FAULT_STEP,
-    nemesis::{FaultInjector, Nemesis},
+    nemesis::{FaultInjector, Nemesis, Operator},
     pool::{ClientPool, PoolState},
     record::{self, Record},
     spec::{Source, Spec, SpecError},
@@ -61,6 +61,7 @@ impl<'a> RunPhases<'a> {
         cluster: &'a RunningCluster<'a>,
         pool: &'a ClientPool<'a>,
         machines: &'a FaultInjector<'a>,
+        operator: &'a Operator<'a>,
     ) -> Outcome<RunPhases<'a>> {
         let (section, mut choice) = (&spec.section, spec.faults.kinds.clone());
         let ruled_out = OmittedFault::remove_from(&mut choice, &machines.sites)
@@ -85,7 +86,7 @@ impl<'a> RunPhases<'a> {
             exits: Vec::new(),
             spans_ms: Vec::new(),
         };
-        let mut nemesis = Nemesis::new(run, pool, machines, &spec.faults, record);
+        let mut nemesis = Nemesis::new(run, pool, machines, operator, &spec.faults, record);
         if let Source::Hunt(hunt) = spec.source() {
             nemesis.failovers = hunt.failovers();
         }
@@ -98,6 +99,7 @@ impl<'a> RunPhases<'a> {
                 run,
                 pool,
                 machines,
+                operator,
                 spec.request.has_script,
                 spec.faults.recovery.max(2 * cluster.first_start),
             ),

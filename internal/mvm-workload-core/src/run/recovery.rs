@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures_util::future::join_all;
-use mvm_clock::{Instant, sleep};
+use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{
     scenario::{Failure, Run},
     starvation::{HostLoad, LoadMeter},
@@ -15,7 +15,7 @@ use super::{downgrade_to_unknown, phases::is_decided, status::with_wait_status, 
 use crate::{
     faults::Failovers,
     load::Load,
-    nemesis::FaultInjector,
+    nemesis::{FaultInjector, Operator},
     pool::{ClientPool, PoolState},
     protocol::MISSING,
     record::ViolationKind,
@@ -76,6 +76,7 @@ pub(super) struct Recovery<'a> {
     run: &'a Run,
     pool: &'a ClientPool<'a>,
     pub(super) machines: &'a FaultInjector<'a>,
+    operator: &'a Operator<'a>,
     has_script: bool,
     pub(super) allowed: Duration,
     /// When the faults were last healed.
@@ -87,6 +88,7 @@ impl<'a> Recovery<'a> {
         run: &'a Run,
         pool: &'a ClientPool<'a>,
         machines: &'a FaultInjector<'a>,
+        operator: &'a Operator<'a>,
         has_script: bool,
         allowed: Duration,
     ) -> Recovery<'a> {
@@ -95,6 +97,7 @@ impl<'a> Recovery<'a> {
             run,
             pool,
             machines,
+            operator,
             has_script,
             allowed,
             healed,
@@ -104,6 +107,7 @@ impl<'a> Recovery<'a> {
     /// Heals all faults, and waits until each client and one change have succeeded.
     pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
         let recovered = self.recover(failovers).await;
+        self.operator.note_recovery();
         self.pool.set_load(Load::Normal);
         match recovered {
             // Not after an inconclusive one: a client's setup may erase a correct system's data.
@@ -175,6 +179,10 @@ impl<'a> Recovery<'a> {
         self.machines.heal().await?;
         self.pool.set_disturbed(Vec::new());
         self.healed = Instant::now();
+        if !self.operator.is_idle() {
+            self.finish_operations().await?;
+            self.healed = Instant::now();
+        }
         let (healed, excused) = (self.healed, self.machines.damaged());
         let restart = 2 * self.machines.longest_restart();
         let allowed = self
@@ -255,6 +263,40 @@ impl<'a> Recovery<'a> {
         };
         Err(PhaseError::Inconclusive(format!(
             "the system {why}; but {doubt}"
+        )))
+    }
+
+    /// Waits for the remaining steps of operations and member changes. One that never succeeds is no
+    /// violation, since its command may be wrong.
+    async fn finish_operations(&self) -> Result<(), PhaseError> {
+        let restart = 2 * self.machines.longest_restart();
+        let allowed = self.allowed.max(restart) + 2 * self.operator.longest_timeout();
+        let is_moot = async {
+            self.pool.until(is_decided).await;
+            sleep((3 * DECIDED_RECOVERY_TIMEOUT).max(restart)).await;
+        };
+        let what = || {
+            self.operator
+                .unfinished()
+                .lines()
+                .next()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let finished = timeout(allowed, self.operator.finish());
+        tokio::select! {
+            biased;
+            _ = with_wait_status(self.run, allowed, what, finished) => {}
+            () = is_moot => {}
+            never = self.supervise() => match never {},
+        }
+        if self.operator.is_idle() {
+            return Ok(());
+        }
+        Err(PhaseError::Inconclusive(format!(
+            "after {} without other faults, could not finish {}",
+            show(round(self.healed.elapsed())),
+            self.operator.unfinished()
         )))
     }
 

@@ -275,6 +275,12 @@ fn lacks(state: &PoolState, exercised: &RunTotals) -> Option<String> {
     }
     let missing = state.coverage.missing_faults();
     if !missing.is_empty() {
+        let missing = missing
+            .iter()
+            .map(|kind| match state.coverage.fault_errors.get(kind) {
+                Some(error) => format!("{kind} (last error: {error})"),
+                None => kind.to_string(),
+            });
         return Some(format!("these faults never happened: {}", listed(missing)));
     }
     let lacks = exercised.missing_coverage(exercised.faults > 0);

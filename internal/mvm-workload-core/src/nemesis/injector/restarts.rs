@@ -11,7 +11,7 @@ use crate::faults::PlannedFault;
 
 /// A server that takes longer to listen, and longer than twice any before it, may be waiting for
 /// its peers.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between a fault that is repeated and the next start.
 const REPEAT_DOWNTIME: Duration = Duration::from_millis(50);
 /// A guest that takes longer to say whether its server listens is busy, or still boots.
@@ -19,14 +19,15 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl FaultInjector<'_> {
     /// Returns whether a machine is on, and listens on all of these ports.
-    async fn listens(&self, machine: &str, ports: &[u16]) -> bool {
+    pub(super) async fn listens(&self, machine: &str, ports: &[u16]) -> bool {
         let machine = self.run.machine(machine);
         let open = join_all(ports.iter().map(|port| machine.is_listening(*port))).await;
         open.iter().all(|is_open| matches!(is_open, Ok(true))) && machine.is_on().await
     }
 
     pub(crate) async fn is_running(&self, machine: &str) -> bool {
-        let listens = self.listens(machine, self.services[machine].port.as_slice());
+        let port = self.services(machine).port;
+        let listens = self.listens(machine, port.as_slice());
         let answer = timeout(LOOK_TIMEOUT, listens).await.ok();
         let late = &mut self.state.lock().late;
         if answer == Some(true) {
@@ -39,7 +40,7 @@ impl FaultInjector<'_> {
     /// took.
     pub(crate) async fn await_server(&self, fault: &PlannedFault, machine: &str) {
         let began = Instant::now();
-        let ports = self.services[machine].ports_after(fault);
+        let ports = self.services(machine).ports_after(fault);
         if fault.action.ends_server() && self.await_ports(machine, &ports).await {
             let mut state = self.state.lock();
             state.restarts[usize::from(fault.action.reboots())] = Some(began.elapsed());
@@ -49,8 +50,12 @@ impl FaultInjector<'_> {
 
     /// Waits until the main server of each machine listens, or has had its time for that.
     pub(crate) async fn await_all_servers(&self) {
-        let all = self.services.iter();
-        join_all(all.map(|(name, found)| self.await_ports(name, found.port.as_slice()))).await;
+        let mut waits = Vec::new();
+        for name in self.services.keys().filter(|name| !self.is_reserved(name)) {
+            let port = self.services(name).port;
+            waits.push(async move { self.await_ports(name, port.as_slice()).await });
+        }
+        join_all(waits).await;
     }
 
     /// Returns a remark for each server that does not listen again. The recovery shows only those
@@ -58,11 +63,11 @@ impl FaultInjector<'_> {
     pub(crate) async fn missing_servers(&self) -> Vec<String> {
         let damaged = self.damaged();
         let mut waits = Vec::new();
-        for (name, services) in self
-            .services
-            .iter()
-            .filter(|(name, _)| !damaged.contains(name))
-        {
+        for name in self.services.keys() {
+            if damaged.contains(name) || self.is_reserved(name) {
+                continue;
+            }
+            let services = self.services(name);
             for port in services.all().filter_map(|server| server.port) {
                 waits.push(async move {
                     let listens = self.await_ports(name, &[port]).await;
@@ -99,6 +104,7 @@ impl FaultInjector<'_> {
             .await;
         }
         self.state.lock().late.remove(machine);
+        self.update_services(machine).await;
         true
     }
 

@@ -1,0 +1,78 @@
+//! The order of the steps that remove and add a member. Each begins only after the previous one has
+//! succeeded, so data is never wiped while the cluster may still count on it.
+
+use std::time::Duration;
+
+use super::{
+    Operator, Procedure,
+    steps::{StepName, StepRunner},
+};
+use crate::{faults::Action, incidents::ExpectedEnds};
+
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Operator<'_> {
+    pub(super) async fn change_members(&self, procedure: &Procedure) {
+        let steps = &mut StepRunner::new(self, procedure, &procedure.fault.machines[0]);
+        match procedure.fault.action {
+            Action::AddMember => {
+                self.join(steps).await;
+                self.count(procedure, &[]);
+                procedure.until_end().await;
+                self.leave(steps).await;
+            }
+            _ if self.is_spare(steps.target) => self.leave(steps).await,
+            Action::RemoveMember => {
+                self.leave(steps).await;
+                self.count(procedure, &[]);
+                procedure.until_end().await;
+                self.join(steps).await;
+            }
+            _ => {
+                self.leave(steps).await;
+                self.join(steps).await;
+                self.count(procedure, &[]);
+            }
+        }
+    }
+
+    async fn leave(&self, steps: &mut StepRunner<'_>) {
+        self.pool.set_absent(steps.target, true);
+        self.machines.expect_ends(steps.target, ExpectedEnds::Exits);
+        steps.complete(StepName::Prepare).await;
+        self.machines.expect_ends(steps.target, ExpectedEnds::All);
+        steps.complete(StepName::Remove).await;
+        // A later write of the same key would hide one that only this member had.
+        self.pool.seal();
+        steps.complete(StepName::Wipe).await;
+        // A late report of the old server's end must not count for the new one.
+        self.machines
+            .run
+            .machine(steps.target)
+            .sync_journal(JOURNAL_TIMEOUT)
+            .await;
+    }
+
+    async fn join(&self, steps: &mut StepRunner<'_>) {
+        let name = steps.target;
+        steps.complete(StepName::Add).await;
+        steps.complete(StepName::Join).await;
+        // A new member may give up while faults keep it from its peers.
+        self.machines.expect_ends(name, ExpectedEnds::Exits);
+        steps.start_server().await;
+        // The removal of a spare may begin at any time, so no outage may be in force there.
+        if !self.is_spare(name) {
+            self.machines.release(name);
+        }
+        steps.complete(StepName::CaughtUp).await;
+        self.machines.expect_ends(name, ExpectedEnds::None);
+        self.pool.set_absent(name, false);
+    }
+
+    fn is_spare(&self, name: &str) -> bool {
+        self.machines
+            .sites
+            .machine(name)
+            .is_some_and(|site| site.is_spare)
+    }
+}
