@@ -3,6 +3,7 @@
 mod endurance;
 mod hints;
 mod incidents;
+mod operations;
 mod targets;
 
 use std::{fs, path::PathBuf, process::Command};
