@@ -187,7 +187,10 @@ impl Plan {
             SpecError::Reads(_) => PlanError::Reads(kind),
             SpecError::Machine(name) => PlanError::Machine { name },
             SpecError::Clients(clients) => PlanError::Clients(clients),
-            SpecError::Impossible(_) | SpecError::Servers(_) | SpecError::Faults(_) => {
+            SpecError::Impossible(_)
+            | SpecError::Servers(_)
+            | SpecError::Faults(_)
+            | SpecError::Records(_) => {
                 return Ok(Err(error));
             }
         })

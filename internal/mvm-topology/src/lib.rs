@@ -64,5 +64,5 @@ pub use self::{
     service::{FirstStart, JOURNAL, ServiceSpec, ServiceStart},
     topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
     validate::container::dependencies,
-    workload::{ClientPlan, Reads, WorkloadSection},
+    workload::{ClientPlan, Preload, Reads, WorkloadSection},
 };

@@ -271,6 +271,8 @@ mod tests {
                 "expression: unclosed group",
             ),
             ("workload.forbidden_logs = ['a|']", "even an empty line"),
+            ("workload.preload = 0", "it must be 1 to 10000000"),
+            ("workload.value_bytes = 524289", "it must be 16 to 524288"),
         ] {
             let error = parse(keys).unwrap_err();
             assert!(

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{exits::Exits, log_pattern::LogPattern, machine::MachineConfig};
 
 /// The models that workloads have, in the order of [`WorkloadSection::KIND_NAMES`].
-const KINDS: [DataModel; 12] = [
+const KINDS: [DataModel; 13] = [
     DataModel::Register,
     DataModel::Set,
     DataModel::Append,
@@ -22,6 +22,7 @@ const KINDS: [DataModel; 12] = [
     DataModel::FifoQueue,
     DataModel::Mutex,
     DataModel::UniqueIds,
+    DataModel::Stream,
 ];
 pub(crate) const CLIENTS: RangeInclusive<u16> = 1..=100;
 
@@ -66,8 +67,12 @@ pub struct WorkloadSection {
     pub consistency: Level,
     /// Which server answers reads.
     pub reads: Reads,
-    /// Whether a queue may deliver an element more than once.
+    /// Whether a queue or stream may deliver an element more than once.
     pub at_least_once: bool,
+    /// Whether the polls of a stream may ask the server for progress marks.
+    pub request_progress: bool,
+    /// The records that are stored beside the workload's own data.
+    pub preload: Option<Preload>,
     /// The number of clients. The default depends on the number of machines.
     pub clients: Option<u16>,
     /// The duration of the fault phase.
@@ -76,6 +81,15 @@ pub struct WorkloadSection {
     pub setup: Duration,
     /// The topology's folder, in which programs are started.
     pub folder: PathBuf,
+}
+
+/// The records that a workload stores before its faults, rewrites during them, and compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preload {
+    /// The number of records; at least 1.
+    pub records: u32,
+    /// The size of each value.
+    pub value_bytes: u32,
 }
 
 /// The client of a workload.
@@ -122,6 +136,7 @@ impl WorkloadSection {
         "fifo-queue",
         "mutex",
         "unique-ids",
+        "stream",
     ];
 
     /// Returns the workload with this name.

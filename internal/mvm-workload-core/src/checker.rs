@@ -137,9 +137,11 @@ impl HistoryChecker {
     /// Returns whether a process must stand for one session, because the order of its operations
     /// counts for the verdict or for the weakest violated level.
     pub(crate) fn has_sessions(&self) -> bool {
-        use DataModel::{Append, Kv, Register, RwRegister};
-        matches!(self.settings.model, Register | Kv | Append | RwRegister)
-            && self.settings.level != Level::Linearizable
+        use DataModel::{Append, Kv, Register, RwRegister, Stream};
+        matches!(
+            self.settings.model,
+            Register | Kv | Append | RwRegister | Stream
+        ) && self.settings.level != Level::Linearizable
     }
 
     /// Returns the number of events.
@@ -182,8 +184,9 @@ impl HistoryChecker {
 
     /// Returns a snapshot for the next round; `None` if a check could find nothing new.
     pub fn round_snapshot(&mut self) -> Option<HistorySnapshot> {
-        // Without real time, a write that is still to come may explain any read.
-        let is_premature = self.settings.level == Level::Sequential;
+        // Without real time, a write that is still to come may explain any read of a register.
+        let is_premature =
+            self.settings.level == Level::Sequential && self.settings.model != DataModel::Stream;
         if is_premature || self.online.is_some() || self.has_violation() || self.new.is_empty() {
             return None;
         }

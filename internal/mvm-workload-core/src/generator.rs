@@ -4,6 +4,8 @@
 //! A key is retired after a fixed number of operations, or sooner if several have an unknown
 //! outcome: those may take effect at any later time, which makes the key expensive to check.
 
+mod streams;
+
 use std::{collections::HashMap, time::Duration};
 
 use fastrand::Rng;
@@ -11,6 +13,9 @@ use mvm_check_core::{
     checkers::{DataModel, function_name},
     operations::{Function, Kind, Value},
 };
+
+use self::streams::StreamState;
+use crate::stream::poll_argument;
 
 /// The initial balance of each account.
 pub const BALANCE: i64 = 100;
@@ -84,6 +89,7 @@ impl Invocation {
                 let read = Value::list([Value::text("r"), key, Value::Nil]);
                 Invocation::new(Function::Txn, None, Value::list([read]))
             }
+            DataModel::Stream => Invocation::new(Function::Read, Some(key), poll_argument(0, 0)),
             DataModel::Kv => Invocation::new(Function::Get, Some(key), Value::Nil),
             DataModel::Bank => Invocation::new(Function::Read, None, Value::Nil),
             _ => return None,
@@ -113,6 +119,7 @@ pub struct Generator {
     /// About how many elements are in the queue.
     queued: u32,
     unsupported: Vec<Function>,
+    streams: StreamState,
 }
 
 impl Generator {
@@ -128,6 +135,7 @@ impl Generator {
             held: HashMap::new(),
             queued: 0,
             unsupported: Vec::new(),
+            streams: StreamState::default(),
         };
         for _ in 0..generator.keys_at_once() {
             let key = generator.new_key();
@@ -154,6 +162,7 @@ impl Generator {
             DataModel::Lock | DataModel::Mutex => &[Function::Acquire, Function::Release],
             DataModel::Kv => &[Function::Get, Function::Put, Function::Append],
             DataModel::UniqueIds => &[Function::Read],
+            DataModel::Stream => &[Function::Read, Function::Append],
             _ => &[Function::Txn],
         }
     }
@@ -163,7 +172,7 @@ impl Generator {
             DataModel::Register | DataModel::Kv => 5,
             DataModel::Append | DataModel::RwRegister => 4,
             DataModel::Lock | DataModel::Mutex => 3,
-            DataModel::Set | DataModel::Counter => 2,
+            DataModel::Set | DataModel::Counter | DataModel::Stream => 2,
             _ => 0,
         }
     }
@@ -174,6 +183,8 @@ impl Generator {
             DataModel::Register | DataModel::Kv | DataModel::Counter | DataModel::Mutex => 200,
             DataModel::Append | DataModel::RwRegister => 150,
             DataModel::Set => 600,
+            // Only sends count. This bounds the cost of a subscription from 0.
+            DataModel::Stream => 1000,
             _ => u32::MAX,
         }
     }
@@ -215,6 +226,7 @@ impl Generator {
         match self.kind {
             DataModel::Register => self.register(),
             DataModel::Kv => self.string(),
+            DataModel::Stream => self.send_or_poll(client),
             DataModel::UniqueIds => Invocation::new(Function::Read, None, Value::Nil),
             DataModel::Set | DataModel::Counter => {
                 let key = Some(self.use_key());
@@ -257,7 +269,10 @@ impl Generator {
 
     /// Returns the next operation of a client that only reads: mostly of keys in use or just
     /// retired, and sometimes of settled ones.
-    pub(crate) fn next_read(&mut self) -> Option<Invocation> {
+    pub(crate) fn next_read(&mut self, client: usize) -> Option<Invocation> {
+        if self.is_stream() {
+            return self.supports(Function::Read).then(|| self.poll(client));
+        }
         let (old, recent) = (self.retired.len(), self.keys.len());
         let key = match self.random.u32(0..8) {
             _ if recent == 0 => Value::Nil,
@@ -293,10 +308,10 @@ impl Generator {
     }
 
     /// Stops writing to the keys in use. Otherwise the next write would hide that the last ones
-    /// were lost.
+    /// were lost. A send hides nothing, and subscriptions must last through faults.
     pub(crate) fn seal(&mut self) {
         for place in 0..self.keys.len() {
-            if self.keys[place].calls > 0 && !self.has_locks() {
+            if self.keys[place].calls > 0 && !self.has_locks() && !self.is_stream() {
                 self.retire(place);
             }
         }
@@ -414,6 +429,9 @@ impl Generator {
         end: Kind,
         answer: &Value,
     ) {
+        if self.is_stream() {
+            return self.record_stream_result(client, invocation, end, answer);
+        }
         if self.has_locks() && invocation.function == Function::Acquire && end == Kind::Ok {
             let key = invocation.key.clone().unwrap_or_default();
             self.held.insert(client, key);
@@ -482,6 +500,7 @@ impl Generator {
                     .map(|function| Invocation::new(function, None, Value::Nil))
                     .collect()
             }
+            DataModel::Stream if !self.supports(Function::Append) => Vec::new(),
             kind => names
                 .filter_map(|name| Invocation::read(kind, name))
                 .collect(),

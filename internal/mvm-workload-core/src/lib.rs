@@ -32,6 +32,7 @@ pub mod shrink;
 pub mod spec;
 pub mod totals;
 
+mod dataset;
 mod failed_service;
 mod lost_writes;
 mod nemesis;
@@ -47,6 +48,7 @@ mod run;
 mod scripted;
 #[cfg(test)]
 mod simulation_tests;
+mod stream;
 
 pub use self::{
     run::{run, scenario, try_client},

@@ -23,6 +23,10 @@ pub(crate) const LEADER: &str = "leader";
 pub(crate) const FAULTS: &str = "faults";
 /// Runs one of those steps.
 pub(crate) const STEP: &str = "step";
+/// Writes a record of `preload`.
+pub(crate) const STORE: &str = "store";
+/// Reads a record, if possible from the copy of the client's own server.
+pub(crate) const FETCH: &str = "fetch";
 /// The error of a client that does not know an operation.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 /// The beginning of the error of a client whose credentials were refused.
@@ -167,6 +171,9 @@ pub(crate) struct ClientConfig {
     #[serde(deserialize_with = "level")]
     pub(crate) consistency: Level,
     pub(crate) reads: Reads,
+    /// Whether polls may ask the server for progress marks.
+    #[serde(default = "enabled")]
+    pub(crate) request_progress: bool,
     /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Empty for
     /// other workloads than a bank.
     pub(crate) accounts: Vec<String>,
@@ -176,6 +183,10 @@ pub(crate) struct ClientConfig {
     pub(crate) password: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) database: Option<String>,
+}
+
+const fn enabled() -> bool {
+    true
 }
 
 /// Parses the name of a workload kind.
@@ -207,6 +218,7 @@ impl ClientConfig {
             kind,
             consistency: Level::Linearizable,
             reads: Reads::Primary,
+            request_progress: true,
             user: None,
             password: None,
             database: None,

@@ -112,6 +112,9 @@ pub enum SpecError {
         /// The client's workloads.
         known: &'static [DataModel],
     },
+    /// The built-in client cannot store records.
+    #[error("could not use preload or value_bytes: the client {} does not support store", quoted(.0))]
+    Records(String),
     /// The workload cannot be checked for this level.
     #[error("could not check {kind} for {consistency}: it supports only {}", listed(.kind.levels()))]
     Consistency {
@@ -304,6 +307,9 @@ fn command(section: &mut WorkloadSection, request: &Request) -> Result<Vec<OsStr
     if !known.contains(&section.kind) {
         let kind = section.kind;
         return Err(SpecError::Kind { name, kind, known });
+    }
+    if section.preload.is_some() && !clients::has_records(&name) {
+        return Err(SpecError::Records(name));
     }
     section.at_least_once |= clients::may_deliver_again(&name);
     Ok(vec![
@@ -498,6 +504,10 @@ pub(crate) mod tests {
     #[test]
     fn what_cannot_be_checked_is_refused() {
         for (workload, why) in [
+            (
+                "kind = 'queue'\nclient = 'queue'\npreload = 1",
+                "does not support store",
+            ),
             (
                 "kind = 'rw-register'\nclient = 'redis'",
                 "could not use the client \"redis\" for rw-register",

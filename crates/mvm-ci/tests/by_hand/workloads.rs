@@ -4,6 +4,7 @@ mod endurance;
 mod hints;
 mod incidents;
 mod operations;
+mod records;
 mod targets;
 
 use std::{fs, path::PathBuf, process::Command};

@@ -74,6 +74,7 @@ impl Cluster {
         let mut place = json!({
             "client": number, "node": name(own), "address": self.addresses[own], "nodes": nodes, "addresses": {},
             "kind": kind, "consistency": "linearizable", "reads": "primary",
+            "request_progress": self.requests_progress,
             "accounts": if kind == "bank" { &ACCOUNTS[..] } else { &[] },
         });
         for (field, value) in self.settings.as_object().unwrap() {
@@ -136,9 +137,6 @@ pub(crate) struct Client {
 impl Client {
     fn start(cluster: &Cluster, kind: &str) -> Client {
         let mut command = Command::new(PROGRAM);
-        if !cluster.requests_progress {
-            command.env("MVM_ETCD_PROGRESS_REQUESTS", "0");
-        }
         command
             .args(["client", cluster.client])
             .stdin(Stdio::piped())

@@ -220,6 +220,8 @@ fn settings_without_a_field_survive_an_edit_and_files_stay_files() {
         database = "d"
         exits.a = "failure"
         forbidden_logs = ["BUG"]
+        preload = 5
+        request_progress = false
         [faults]
         kinds = ["default", "corrupt"]
         machines = "all"

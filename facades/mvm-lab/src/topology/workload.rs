@@ -101,6 +101,8 @@ impl From<WorkloadPlan> for internal::WorkloadSection {
             database: None,
             exits: internal::Exits::default(),
             forbidden_logs: Vec::new(),
+            request_progress: true,
+            preload: None,
         }
     }
 }
@@ -150,6 +152,8 @@ pub(super) struct WorkloadExtras {
     database: Option<String>,
     exits: internal::Exits,
     forbidden_logs: Vec<internal::LogPattern>,
+    omits_progress_requests: bool,
+    preload: Option<internal::Preload>,
     machines: internal::FaultMachines,
     only: BTreeMap<String, Vec<NemesisKind>>,
     failover: Option<Duration>,
@@ -176,6 +180,8 @@ impl WorkloadExtras {
             extras.database.clone_from(&section.database);
             extras.exits.clone_from(&section.exits);
             extras.forbidden_logs.clone_from(&section.forbidden_logs);
+            extras.omits_progress_requests = !section.request_progress;
+            extras.preload = section.preload;
             extras.clients = section.clients.filter(|count| *count == CLIENTS_DEFAULT);
         }
         let choice = &topology.faults.kinds;
@@ -196,6 +202,8 @@ impl WorkloadExtras {
             section.database = self.database;
             section.exits = self.exits;
             section.forbidden_logs = self.forbidden_logs;
+            section.request_progress = !self.omits_progress_requests;
+            section.preload = self.preload;
             section.clients = section.clients.or(self.clients);
         }
         topology.faults.machines = self.machines;

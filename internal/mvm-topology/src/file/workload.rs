@@ -15,11 +15,14 @@ use crate::{
     faults::{FaultMachines, FaultSection},
     log_pattern::LogPattern,
     operations::{DeclaredFaults, Membership, Operation},
-    workload::{CLIENTS, ClientPlan, Reads, WorkloadSection},
+    workload::{CLIENTS, ClientPlan, Preload, Reads, WorkloadSection},
 };
 
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
 const DEFAULT_SETUP_TIMEOUT: Duration = Duration::from_secs(300);
+/// Few enough to load quickly at the largest size.
+const RECORDS_DEFAULT: u32 = 20;
+const VALUE_BYTES_DEFAULT: u32 = 1024;
 /// The default server port of each built-in client.
 const DEFAULT_PORTS: [(&str, u16); 5] = [
     ("etcd", 2379),
@@ -159,9 +162,19 @@ pub(crate) struct WorkloadTable {
     /// Which server answers reads.
     #[serde(default)]
     reads: Reads,
-    /// Whether a queue may deliver an element more than once.
+    /// Whether a queue or stream may deliver an element more than once.
     #[serde(default)]
     at_least_once: bool,
+    /// Whether the polls of a stream may ask the server for progress marks. Default: true.
+    request_progress: Option<bool>,
+    /// The number of records to store before the faults. Default: none, or 20 with value_bytes.
+    #[serde(default, deserialize_with = "bounded::<_, 1, 10_000_000>")]
+    #[schemars(range(min = 1, max = 10_000_000))]
+    preload: Option<u32>,
+    /// The size of each record in bytes. Default: 1024.
+    #[serde(default, deserialize_with = "bounded::<_, 16, 524_288>")]
+    #[schemars(range(min = 16, max = 524_288))]
+    value_bytes: Option<u32>,
     /// The number of clients, from 1 to 100. Default: 10, or two per machine if that is more.
     #[serde(default, deserialize_with = "clients")]
     #[schemars(range(min = 1, max = 100))]
@@ -260,6 +273,14 @@ impl WorkloadTable {
             consistency: table.consistency.unwrap_or(Level::Linearizable),
             reads: table.reads,
             at_least_once: table.at_least_once,
+            request_progress: table.request_progress.unwrap_or(true),
+            preload: table
+                .preload
+                .or(table.value_bytes.and(Some(RECORDS_DEFAULT)))
+                .map(|records| Preload {
+                    records,
+                    value_bytes: table.value_bytes.unwrap_or(VALUE_BYTES_DEFAULT),
+                }),
             clients: table.clients,
             time: table.time.unwrap_or(TIME_DEFAULT),
             setup: table.setup.unwrap_or(DEFAULT_SETUP_TIMEOUT),
@@ -274,6 +295,19 @@ fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<DataModel>,
     WorkloadSection::kind_named(&name)
         .map(Some)
         .ok_or_else(unknown)
+}
+
+fn bounded<'de, D: Deserializer<'de>, const MIN: u32, const MAX: u32>(
+    deserializer: D,
+) -> Result<Option<u32>, D::Error> {
+    let number = u32::deserialize(deserializer)?;
+    if (MIN..=MAX).contains(&number) {
+        Ok(Some(number))
+    } else {
+        Err(D::Error::custom(format!(
+            "{number} is out of range: it must be {MIN} to {MAX}"
+        )))
+    }
 }
 
 fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {

@@ -2,7 +2,10 @@
 //! lets pass.
 
 use mvm_check_core::{
-    checkers::{Analysis, Limits, Settings, weakest_violated_level, wrong_fail_hint},
+    checkers::{
+        Analysis, DataModel, Limits, Settings, Validity, analyze, weakest_violated_level,
+        wrong_fail_hint,
+    },
     operations::History,
 };
 use mvm_text::counted;
@@ -12,6 +15,8 @@ use crate::lost_writes::{self, are_all_reads_empty};
 
 const EMPTY_READS: &str = "no read ever returned a value; check that the client reads where it \
                            writes, and responds with the result in \"value\"";
+const REPEATS: &str = "the history is valid with at_least_once = true; set that if the system may \
+                       repeat events, and check that the client subscribes exactly at \"from\"";
 
 /// Returns the mistakes of a client that would explain a violation.
 pub(super) fn hints(
@@ -24,7 +29,18 @@ pub(super) fn hints(
     empty
         .into_iter()
         .chain(wrong_fail_hint(analysis, history, settings, limits))
+        .chain(repeats_hint(history, settings, limits))
         .collect()
+}
+
+fn repeats_hint(history: &History, settings: &Settings, limits: &Limits<'_>) -> Option<String> {
+    if settings.model != DataModel::Stream || settings.at_least_once {
+        return None;
+    }
+    let mut lenient = settings.clone();
+    lenient.at_least_once = true;
+    let validity = analyze(history, &lenient, limits).ok()?.validity();
+    (validity == Validity::Valid).then(|| REPEATS.to_owned())
 }
 
 /// Adds remarks to a valid result, or makes it unknown. A level without real time allows every read

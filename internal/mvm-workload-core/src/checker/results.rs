@@ -7,6 +7,8 @@ use mvm_check_core::{
     operations::{Event, Function, Kind, Value},
 };
 
+use crate::stream::{Item, parse_offset};
+
 /// Compares results with their model and their invocations.
 #[derive(Default)]
 pub(super) struct ResultValidator {
@@ -22,6 +24,12 @@ impl ResultValidator {
             let rule = match model {
                 DataModel::Kv => "only strings were written",
                 DataModel::UniqueIds => "an id must be a string or a signed 64-bit integer",
+                DataModel::Stream if event.function == Function::Append => {
+                    "an offset must be an integer from 0, or null"
+                }
+                DataModel::Stream => {
+                    r#"it must list [OFFSET, VALUE], {"gap": N} or {"progress": N}, with integers"#
+                }
                 _ => "only integers were written",
             };
             return Err(format!(
@@ -78,6 +86,15 @@ fn unexpected_value(model: DataModel, event: &Event) -> Option<&Value> {
         | (DataModel::Queue | DataModel::FifoQueue, Function::Drain) => {
             value.as_list()?.iter().find(is_unexpected)
         }
+        (DataModel::Stream, Function::Append) => value
+            .as_list()?
+            .first()
+            .filter(|offset| **offset != Value::Nil && parse_offset(offset).is_none()),
+        (DataModel::Stream, _) => match value {
+            Value::Nil => None,
+            Value::List(items) => items.iter().find(|item| Item::parse(item).is_none()),
+            _ => Some(value),
+        },
         (DataModel::Kv, Function::Get) => {
             Some(value).filter(|text| !matches!(text, Value::Nil | Value::Text(_)))
         }

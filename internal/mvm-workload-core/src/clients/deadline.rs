@@ -45,7 +45,7 @@ impl Deadline {
                 step: SETUP_TIMEOUT,
                 ..Deadline::after(DRAIN_TIMEOUT)
             },
-            "step" => Deadline {
+            protocol::STEP => Deadline {
                 step: FAULT_REQUEST_TIMEOUT,
                 ..Deadline::after(FAULT_STEP_TIMEOUT)
             },

@@ -83,14 +83,14 @@ impl Client for Etcd {
             protocol::SETUP => self.set_up().await,
             protocol::READY => self.ready().await,
             protocol::LEADER => Ok(Answer::ok(json!(self.leader_finder.leader().await))),
-            "faults" => Ok(Answer::ok(faults::declared())),
-            "step" => self.step(key, &call.value).await,
-            "store" => {
+            protocol::FAULTS => Ok(Answer::ok(faults::declared())),
+            protocol::STEP => self.step(key, &call.value).await,
+            protocol::STORE => {
                 let body = json!({ "key": encoded(key), "value": encoded(text(&call.value)) });
                 self.ask("/v3/kv/put", &body).await?;
                 Ok(Answer::ok(Value::Null))
             }
-            "fetch" => self.fetch(key).await.map(Answer::ok),
+            protocol::FETCH => self.fetch(key).await.map(Answer::ok),
             "send" | "poll" => self.use_stream(call).await.map(Answer::ok),
             "read" | "get" => self.read(key).await,
             "write" | "put" => {
@@ -261,7 +261,7 @@ impl Etcd {
             // This renews the token if needed.
             self.fetch("k0").await?;
         }
-        Streams::open(&self.config.address, self.gateway.token()).await
+        Streams::open(&self.config, self.gateway.token()).await
     }
 
     /// Reads keys at one moment.

@@ -38,6 +38,11 @@ const NO_HOT_STANDBY: &str = "hot_standby is off";
 const LOGIN_GRACE: Duration = Duration::from_secs(5);
 const LOGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Returns whether a client supports `store` and `fetch`.
+pub(crate) fn has_records(name: &str) -> bool {
+    name != "queue"
+}
+
 /// All workloads of a client; `None` if there is no such client.
 pub fn models(name: &str) -> Option<&'static [DataModel]> {
     use DataModel::{
@@ -130,7 +135,7 @@ fn is_local(config: &ClientConfig, call: &Call) -> bool {
 
 /// Whether a call is a read outside a transaction.
 fn is_single_read(call: &Call) -> bool {
-    matches!(call.f.as_str(), "read" | "get" | "fetch" | "poll")
+    matches!(call.f.as_str(), "read" | "get" | protocol::FETCH | "poll")
 }
 
 /// Whether a call changes nothing.

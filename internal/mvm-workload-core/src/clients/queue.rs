@@ -91,8 +91,8 @@ impl Client for Queue {
                 self.ask("/cluster", None).await?;
                 Ok(Answer::ok(Value::Null))
             }
-            "faults" => Ok(Answer::ok(faults::declared())),
-            "step" => self.step(text(&call.key), &call.value).await,
+            protocol::FAULTS => Ok(Answer::ok(faults::declared())),
+            protocol::STEP => self.step(text(&call.key), &call.value).await,
             "enqueue" => {
                 let job =
                     json!({ "kind": ELEMENT, "payload": call.value, "losses_max": LOSSES_MAX });

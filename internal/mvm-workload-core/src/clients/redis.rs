@@ -88,7 +88,7 @@ impl Client for Redis {
 
     async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         self.node = None;
-        if call.f == "faults" {
+        if call.f == protocol::FAULTS {
             return Ok(no_faults());
         }
         if call.f == protocol::READY {
@@ -102,7 +102,7 @@ impl Client for Redis {
             });
         }
         let is_local = is_local(&self.config, call)
-            || call.f == "fetch" && deadline.connect(self.has_local_copy()).await?;
+            || call.f == protocol::FETCH && deadline.connect(self.has_local_copy()).await?;
         let (node, mut server) = match self.cached(is_local).take() {
             Some(server) => server,
             None if is_local => {
@@ -296,12 +296,12 @@ impl RedisConnection {
                 let found: Option<String> = self.ask(&["GET", key]).await?;
                 Ok(Answer::ok(or_initial(found.into(), kind)))
             }
-            "fetch" => {
+            protocol::FETCH => {
                 let found: Option<Vec<u8>> = self.ask(&["GET", key]).await?;
                 let found = found.as_deref().map(String::from_utf8_lossy);
                 Ok(Answer::ok(json!(found)))
             }
-            "put" | "store" => self.change(&["SET", key, text(&call.value)]).await,
+            "put" | protocol::STORE => self.change(&["SET", key, text(&call.value)]).await,
             "append" => self.change(&["APPEND", key, text(&call.value)]).await,
             "acquire" => Ok(done_if(self.ask(&["SETNX", key, "1"]).await?)),
             "release" => Ok(done_if(self.ask(&["DEL", key]).await?)),

@@ -159,7 +159,7 @@ impl<C: SqlConnection> Client for SqlClient<C> {
                 }
                 self.execute(call, deadline).await
             }
-            "faults" => Ok(no_faults()),
+            protocol::FAULTS => Ok(no_faults()),
             protocol::READY => self.ready(deadline).await,
             _ => self.execute(call, deadline).await,
         }
@@ -208,7 +208,7 @@ impl<C: SqlConnection> SqlClient<C> {
 
     async fn execute(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         let is_local = match call.f.as_str() {
-            "fetch" => deadline.connect(self.has_local_copy()).await?,
+            protocol::FETCH => deadline.connect(self.has_local_copy()).await?,
             _ => is_local(&self.config, call),
         };
         let (node, mut connection) = deadline.connect(self.connect(is_local)).await?;

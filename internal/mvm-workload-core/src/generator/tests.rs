@@ -130,7 +130,7 @@ fn sealed_keys_are_read_and_never_written_again() {
     let before = keys(&mut generator);
     generator.seal();
     assert!(keys(&mut generator).is_disjoint(&before));
-    let read = HashSet::from_iter((0..100).map(|_| generator.next_read().unwrap().key));
+    let read = HashSet::from_iter((0..100).map(|_| generator.next_read(0).unwrap().key));
     assert!(read.is_superset(&before) && read.len() == 2 * before.len());
 }
 

@@ -90,6 +90,7 @@ impl<'s> ClientLauncher<'s> {
             kind: section.kind,
             consistency: section.consistency,
             reads: section.reads,
+            request_progress: section.request_progress,
             accounts: Generator::accounts(section.kind),
             user: section.user.clone(),
             password: section.password.clone(),

@@ -8,6 +8,7 @@ mod launcher;
 mod observer;
 mod operations;
 mod pacer;
+mod records;
 mod setup;
 mod state;
 #[cfg(test)]
@@ -17,7 +18,7 @@ mod turns;
 use std::{convert::Infallible, fs::File, io, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use mvm_check_core::{checkers::function_name, operations::Function};
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
@@ -44,6 +45,7 @@ pub(crate) use self::{
     addresses::{Addresses, ServerPort},
     launcher::{ClientFailure, ClientLauncher, try_client},
     pacer::ScheduleProgress,
+    records::{Comparison, ServerRecords},
     state::PoolState,
 };
 
@@ -143,10 +145,11 @@ impl<'s> ClientPool<'s> {
     #[boxed]
     pub(crate) async fn run(&self, observer: ClientProcess) -> Infallible {
         let clients = (0..self.launcher.observer()).map(|client| self.client(client));
-        join3(
+        join4(
             join_all(clients),
             self.observe(observer),
             self.check_in_rounds(),
+            self.rewrite_records(),
         )
         .await
         .2
@@ -395,6 +398,10 @@ impl<'s> ClientPool<'s> {
                 .is_some_and(|node| *node != own.machine);
         if answer.is_served() || is_unsupported(&answer) {
             backoff.reset();
+            if state.awaits_events() {
+                // Final polls have no budget, and a client need not wait in them.
+                return Next::Continue(20 * PACE);
+            }
             // A large result stands for many operations in the history.
             let elements = answer.value.as_array().map_or(0, Vec::len);
             let paces = usize::from(state.load != Load::Saturated) + elements / 25;

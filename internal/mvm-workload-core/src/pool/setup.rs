@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
-use mvm_check_core::operations::Value;
+use mvm_check_core::{checkers::function_name, operations::Value};
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
 
@@ -97,16 +97,16 @@ impl ClientPool<'_> {
 }
 
 /// A client of one machine, which is started again after each error.
-struct Session<'a> {
+pub(super) struct Session<'a> {
     launcher: &'a ClientLauncher<'a>,
-    machine: usize,
+    pub(super) machine: usize,
     program: Option<ClientProcess>,
     last_error: String,
     began: Instant,
 }
 
 impl<'a> Session<'a> {
-    fn new(launcher: &'a ClientLauncher<'a>, machine: usize) -> Session<'a> {
+    pub(super) fn new(launcher: &'a ClientLauncher<'a>, machine: usize) -> Session<'a> {
         Session {
             launcher,
             machine,
@@ -116,7 +116,14 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn timed_out(&self) -> ClientFailure {
+    /// Uses a client of this machine from now on.
+    pub(super) fn move_to(&mut self, machine: usize) {
+        if self.machine != machine {
+            (self.machine, self.program) = (machine, None);
+        }
+    }
+
+    pub(super) fn timed_out(&self) -> ClientFailure {
         let name = self.launcher.name(self.machine);
         ClientFailure::Refused(format!("on {name}, {}", self.last_error))
     }
@@ -146,8 +153,9 @@ impl<'a> Session<'a> {
     }
 
     async fn probe(&mut self, read: &Invocation) -> Result<(), ClientFailure> {
-        let (name, line) = (read.function.to_string(), read.line());
-        while let Err(failure) = self.attempt(&name, &line, OPEN_TIMEOUT).await {
+        let kind = self.launcher.spec.section.kind;
+        let (name, line) = (function_name(kind, read.function), read.request(kind));
+        while let Err(failure) = self.attempt(name, &line, OPEN_TIMEOUT).await {
             self.pause_after(failure).await?;
         }
         Ok(())
@@ -195,7 +203,7 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the response to an operation if it has succeeded or is unsupported. Cancel safe.
-    async fn attempt(
+    pub(super) async fn attempt(
         &mut self,
         name: &str,
         line: &str,
@@ -231,7 +239,7 @@ impl<'a> Session<'a> {
     }
 
     /// Waits for the next attempt, unless the client itself has failed.
-    async fn pause_after(&self, failure: ClientFailure) -> Result<(), ClientFailure> {
+    pub(super) async fn pause_after(&self, failure: ClientFailure) -> Result<(), ClientFailure> {
         match failure {
             ClientFailure::Refused(_) | ClientFailure::Silent(_) => {
                 let [least, most] = RETRY_INTERVAL;

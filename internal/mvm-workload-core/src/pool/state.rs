@@ -1,10 +1,12 @@
 //! The shared state of a run's clients. It chooses their operations, records the history, and
 //! tracks which clients succeed.
 
+mod finals;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs::File,
-    io::{self, Read as _, Seek as _, SeekFrom, Write as _},
+    io::Write as _,
 };
 
 use mvm_check_core::operations::{Event, Function, Kind, Value};
@@ -19,6 +21,7 @@ use super::{
 use crate::{
     checker::HistoryChecker,
     coverage::Coverage,
+    dataset::Dataset,
     generator::{Generator, Invocation},
     load::Load,
     protocol::{Answer, Completion, value_of},
@@ -111,6 +114,8 @@ pub(crate) struct PoolState {
     finals_from: Option<(u64, u64)>,
     /// The number of final operations that have succeeded.
     pub(super) finals_done: u64,
+    /// The first of the latest final polls, if all have succeeded without an event, and its time.
+    stalled: Option<(FinalRead, Instant)>,
     history: File,
     /// The origin of the history's times.
     origin: Instant,
@@ -134,6 +139,9 @@ pub(crate) struct PoolState {
     pub(crate) disturbed: Vec<String>,
     /// The servers that are removed from the cluster, or still catch up.
     pub(crate) absent: BTreeSet<String>,
+    /// The machines whose data was damaged, once the faults are over.
+    pub(crate) damaged: Vec<String>,
+    pub(crate) dataset: Option<Dataset>,
 }
 
 impl PoolState {
@@ -181,6 +189,7 @@ impl PoolState {
             open: [0, 0],
             finals_from: None,
             finals_done: 0,
+            stalled: None,
             history,
             origin,
             checker,
@@ -195,6 +204,8 @@ impl PoolState {
             is_leader_unsupported: false,
             disturbed: Vec::new(),
             absent: BTreeSet::new(),
+            damaged: Vec::new(),
+            dataset: spec.section.preload.map(|size| Dataset::new(size, seed)),
         }
     }
 
@@ -241,7 +252,7 @@ impl PoolState {
         };
         let mut draws = (0..DRAWS_MAX).map_while(|_| {
             if slot.reads_only {
-                self.generator.next_read()
+                self.generator.next_read(client)
             } else {
                 self.generator.next_supported(client, redraws)
             }
@@ -251,97 +262,22 @@ impl PoolState {
         invocation
     }
 
-    /// Begins a round of final reads. Where reads may be stale, each machine that serves must have
-    /// converged, and so gets all of them.
-    pub(super) fn begin_final_reads(&mut self, healed: Instant) {
-        let served = self.slots.iter().filter(|slot| slot.served >= Some(healed));
-        let mut machines = BTreeSet::from_iter(served.map(|slot| Some(slot.machine.clone())));
-        if machines.is_empty() || !self.checker.allows_late_reads() {
-            machines = BTreeSet::from([None]);
-        }
-        let reads = self.generator.final_operations();
-        let left = machines
-            .iter()
-            .flat_map(|machine| reads.iter().map(|read| (read.clone(), machine.clone())));
-        self.phase = ClientPhase::Final {
-            left: left.collect(),
-            healed,
-        };
-        self.finals_from = None;
-        self.reassign_final_reads();
-    }
-
-    /// Leaves the final operations that their machine's clients do not support to any other client.
-    fn reassign_final_reads(&mut self) {
-        let ClientPhase::Final { left, .. } = &mut self.phase else {
-            return;
-        };
-        let is_possible = |read: &FinalRead| self.slots.iter().any(|slot| slot.can_run(read));
-        left.retain_mut(|read| {
-            if !is_possible(read) {
-                read.1 = None;
-            }
-            is_possible(read)
-        });
-    }
-
-    fn next_final(&mut self, client: usize, healed: Instant) -> Option<FinalRead> {
-        let ClientPhase::Final { left, .. } = &mut self.phase else {
-            return None;
-        };
-        // A read is final only if it begins after the last change has completed.
-        if self.open[0] > 0 {
-            return None;
-        }
-        let slot = &self.slots[client];
-        let place = left.iter().position(|read| slot.can_run(read))?;
-        // A client that only reads may not have noticed that its server is no longer the primary.
-        let rank = |slot: &ClientSlot| (slot.served >= Some(healed), !slot.reads_only);
-        if self
-            .slots
-            .iter()
-            .any(|other| other.can_run(&left[place]) && rank(other) > rank(slot))
-        {
-            return None;
-        }
-        let offset = self.history.stream_position().unwrap_or(u64::MAX);
-        self.finals_from
-            .get_or_insert((self.checker.count(), offset));
-        left.remove(place)
-    }
-
-    /// Returns the first event of the latest round of final reads; there is none with this number
-    /// before they begin.
-    pub(crate) fn finals_from(&self) -> u64 {
-        self.finals_from.map_or(u64::MAX, |(event, _)| event)
-    }
-
-    /// Marks the latest round of final reads in the file, so that `mvm-ci check` takes the same
-    /// reads as final. Only now is it known that no other round follows.
-    pub(crate) fn mark_final_reads(&mut self) -> io::Result<()> {
-        let Some((_, offset)) = self.finals_from else {
-            return Ok(());
-        };
-        let mut lines = String::new();
-        self.history.seek(SeekFrom::Start(offset))?;
-        self.history.read_to_string(&mut lines)?;
-        self.history.seek(SeekFrom::Start(offset))?;
-        self.history
-            .write_all(lines.replace("}\n", ",\"final?\":true}\n").as_bytes())
-    }
-
     /// Records the outcome of an operation.
     pub(super) fn complete(&mut self, client: usize, open: &PendingOperation, answer: &Answer) {
         let PendingOperation {
             invocation,
             began,
             is_final,
-            machine,
+            ..
         } = open;
         let name = self.checker.name_of(invocation.function);
         let invoked = self.event(client, Kind::Invoke, invocation, invocation.value.clone());
         let is_change = self.checker.is_change(&invoked);
         let (kind, value) = match answer.end {
+            Completion::Ok if is_change && self.generator.is_stream() => {
+                let offset = value_of(&answer.value);
+                (Kind::Ok, Value::list([offset, invocation.value.clone()]))
+            }
             Completion::Ok => (Kind::Ok, value_of(&answer.value)),
             // A read that got no result changed nothing.
             Completion::Info if is_change || !invocation.is_read() => (Kind::Info, Value::Nil),
@@ -349,6 +285,9 @@ impl PoolState {
         };
         self.generator
             .record_completion(client, invocation, kind, &value);
+        if *is_final {
+            self.complete_final(open, (kind == Kind::Ok).then_some(&value));
+        }
         let own = self.slots[client].machine.clone();
         // An invocation names the client's machine, and a completion only the server.
         let server = answer
@@ -370,13 +309,6 @@ impl PoolState {
             let server = answer.node.clone().unwrap_or(own);
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
-        }
-        match (&mut self.phase, is_final, kind) {
-            (_, true, Kind::Ok) => self.finals_done += 1,
-            (ClientPhase::Final { left, .. }, true, _) => {
-                left.push_back((invocation.clone(), machine.clone()))
-            }
-            _ => {}
         }
         self.coverage
             .count_operation(name, kind, is_unsupported(answer));

@@ -2,6 +2,7 @@
 //! clients that are none.
 
 mod protocol;
+mod streams;
 
 use std::path::Path;
 

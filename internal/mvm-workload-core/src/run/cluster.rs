@@ -15,7 +15,7 @@ use mvm_lab_core::{
 use mvm_machine_core::cache::Cache;
 
 use super::{
-    downgrade_to_unknown, inputs, ports,
+    downgrade_to_unknown, inputs, ports, records,
     servers::{self, ClusterStage},
     setup_failure,
     status::with_wait_status,
@@ -152,7 +152,10 @@ async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> O
     with_wait_status(run, allowed, what, formed)
         .await
         .map_err(|failure| setup_failure(spec, failure))?;
-    Ok(began.elapsed())
+    // Loading is no evidence about the time of a boot.
+    let took = began.elapsed();
+    records::preload(run, spec, &launcher).await?;
+    Ok(took)
 }
 
 fn open_ports(

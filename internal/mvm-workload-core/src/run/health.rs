@@ -65,15 +65,10 @@ impl<'r> HealthBaseline<'r> {
     /// Waits until all are healthy again, except spares and those whose data was damaged.
     #[boxed]
     pub(super) async fn confirm(&self, recovery: &Recovery<'_>) -> Result<(), PhaseError> {
-        let mut result = Ok(());
-        if !self.machines.is_empty() {
-            let step = async {
-                result = self.wait_for_all(recovery).await;
-                result.as_ref().map_err(PhaseError::failure).copied()
-            };
-            let _ = self.run.step("health checks", step).await;
+        if self.machines.is_empty() {
+            return Ok(());
         }
-        result
+        PhaseError::step(self.run, "health checks", self.wait_for_all(recovery)).await
     }
 
     async fn wait_for_all(&self, recovery: &Recovery<'_>) -> Result<(), PhaseError> {
@@ -93,11 +88,11 @@ impl<'r> HealthBaseline<'r> {
         };
         let why = format!("a service was not healthy after the faults: {error}");
         if !error.is_assertion() {
-            return Err(PhaseError::HealthUnknown(why));
+            return Err(PhaseError::Unconfirmed(why));
         }
         for name in &damaged {
             if !self.run.machine(name).passes_health_check().await {
-                return Err(PhaseError::HealthUnknown(format!(
+                return Err(PhaseError::Unconfirmed(format!(
                     "{why}\nbut its check may need {name}, which may stay down after the damage to its data"
                 )));
             }

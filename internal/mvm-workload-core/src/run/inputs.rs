@@ -32,6 +32,7 @@ pub(super) fn of(spec: &Spec) -> String {
     serde_json::json!([
         section.kind,
         section.port,
+        section.preload,
         section.forbidden_logs,
         spec.machines,
         section.servers.is_empty(),
@@ -101,6 +102,8 @@ mod tests {
                 inputs("") != inputs("consistency = 'read-committed'"),
                 uses_level
             );
+            assert_ne!(inputs("preload = 1"), inputs("preload = 2"));
+            assert_ne!(inputs(""), inputs("value_bytes = 99"));
             assert_ne!(inputs(""), inputs("database = 'other'"));
         }
     }

@@ -7,6 +7,7 @@ mod inputs;
 mod monitor;
 mod phases;
 mod ports;
+mod records;
 mod recovery;
 mod servers;
 mod status;

@@ -16,7 +16,8 @@ use super::{
     downgrade_to_unknown,
     health::HealthBaseline,
     ports::failed_service,
-    recovery::{PhaseError, Recovery, describe, overload},
+    records,
+    recovery::{FailedRecovery, PhaseError, Recovery, describe, overload, round},
     status::{with_status, with_wait_status},
     unknown,
 };
@@ -26,7 +27,7 @@ use crate::{
     hunt::FAULT_STEP,
     nemesis::{FaultInjector, Nemesis, Operator},
     pool::{ClientPool, PoolState},
-    record::{self, Record},
+    record::{self, Record, ViolationKind},
     spec::{Source, Spec, SpecError},
 };
 
@@ -149,16 +150,24 @@ impl<'a> RunPhases<'a> {
             let recovered = self.recover().await;
             ended = ended.and(recovered);
         }
-        let read = run.step("final reads", self.read_all(ended.is_ok())).await;
-        ended.and(read.map_err(PhaseError::from))?;
+        let read = PhaseError::step(run, "final reads", self.read_all(ended.is_ok())).await;
+        // Only the check of the whole history may report an anomaly.
+        ended.and(read.map_err(|error| match error {
+            PhaseError::Lab(failure) => failure.into(),
+            other => other,
+        }))?;
         if is_decided(&self.pool.state()) {
             return Ok(());
         }
+        self.compare_records().await?;
         // Last, so that clients no longer keep the machines busy.
         baseline.confirm(&self.recovery).await
     }
 
     async fn start_clients(&mut self) -> Outcome {
+        // `setup` has run again since the records were stored.
+        let confirmed = records::confirm_preload(self.run, self.spec, self.pool.launcher()).await;
+        confirmed.map_err(|failure| self.cluster.did_not_serve(failure))?;
         self.choose_leader().await.map_err(downgrade_to_unknown)?;
         let (began, allowed) = (Instant::now(), self.spec.section.setup);
         self.pool.begin();
@@ -231,13 +240,8 @@ impl<'a> RunPhases<'a> {
     }
 
     async fn recover(&mut self) -> Result<(), PhaseError> {
-        let mut recovered = Ok(());
-        let step = async {
-            recovered = self.recovery.heal_and_wait(self.nemesis.failovers).await;
-            recovered.as_ref().map_err(PhaseError::failure).copied()
-        };
-        let _ = self.run.step("heal and recover", step).await;
-        recovered?;
+        let recovered = self.recovery.heal_and_wait(self.nemesis.failovers);
+        PhaseError::step(self.run, "heal and recover", recovered).await?;
         let is_complete =
             |state: &PoolState| state.coverage.missing_operations().is_empty() || is_decided(state);
         self.pool.within(SUCCESS_TIMEOUT, is_complete).await;
@@ -249,13 +253,17 @@ impl<'a> RunPhases<'a> {
         Ok(())
     }
 
-    async fn read_all(&self, has_recovered: bool) -> Outcome {
+    async fn read_all(&self, has_recovered: bool) -> Result<(), PhaseError> {
+        let damaged = self.recovery.machines.damaged();
+        self.pool.state().damaged = damaged;
         let had_violation = self.pool.state().checker.has_violation();
         let is_patient = has_recovered && !is_decided(&self.pool.state());
-        let (healed, allowed) = (
-            self.recovery.healed,
-            FINAL_TIMEOUT[usize::from(!is_patient)],
-        );
+        let healed = self.recovery.healed;
+        let allowed = if is_patient {
+            FINAL_TIMEOUT[0].max(round(self.recovery.allowed))
+        } else {
+            FINAL_TIMEOUT[1]
+        };
         let (pool, convergence_timeout) = (self.pool, self.recovery.allowed);
         let read = |allowed| async move {
             let has_read = if has_recovered {
@@ -278,6 +286,11 @@ impl<'a> RunPhases<'a> {
         };
         let text = || format!("waiting up to {} for each final read", show(allowed));
         let (has_read, allowed) = with_status(text, read).await;
+        let stalled = pool.state().stalled_stream(allowed / 2);
+        if let Some(why) = stalled.filter(|_| !has_read && is_patient) {
+            let doubt = overload(&meter.load(|_| true).await);
+            return Err(stall_error(&pool.state(), why, doubt));
+        }
         if has_read
             && began.elapsed() >= convergence_timeout
             && let Some(doubt) = overload(&meter.load(|_| true).await)
@@ -285,17 +298,35 @@ impl<'a> RunPhases<'a> {
         {
             return Err(unknown(format!(
                 "the final reads still miss acknowledged writes; but {doubt}"
-            )));
+            ))
+            .into());
         }
         let state = self.pool.state();
         match state.checker.violation() {
-            Some(violation) if !had_violation => Err(Failure::broken(violation)),
+            Some(violation) if !had_violation => Err(PhaseError::Lab(Failure::broken(violation))),
             _ if has_read => Ok(()),
-            _ => Err(unknown(format!(
-                "no final read succeeded for {}",
-                show(allowed)
-            ))),
+            _ => Err(unknown(format!("no final read succeeded for {}", show(allowed))).into()),
         }
+    }
+}
+
+/// Decides whether a stream that never delivered its last value is the system's fault.
+fn stall_error(state: &PoolState, why: String, overload: Option<String>) -> PhaseError {
+    let doubt = if !state.has_delivered() {
+        Some("no poll ever delivered one, so check that the client polls where it sends".to_owned())
+    } else if let Some(machine) = state.damaged.first() {
+        Some(format!(
+            "the stream may need {machine}, whose data was damaged"
+        ))
+    } else {
+        overload
+    };
+    match doubt {
+        Some(doubt) => PhaseError::Inconclusive(format!("{why}; but {doubt}")),
+        None => PhaseError::NotRecovered(FailedRecovery {
+            kind: ViolationKind::Liveness,
+            why,
+        }),
     }
 }
 

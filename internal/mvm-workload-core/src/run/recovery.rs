@@ -40,8 +40,8 @@ pub(super) enum PhaseError {
     NotRecovered(FailedRecovery),
     /// The system did not recover, and the host or a client may be the cause.
     Inconclusive(String),
-    /// The system served all final reads, but a health check failed without a clear cause.
-    HealthUnknown(String),
+    /// The system served all final reads, but a later check failed without a clear cause.
+    Unconfirmed(String),
     /// The lab itself failed.
     Lab(Failure),
 }
@@ -54,10 +54,25 @@ pub(super) struct FailedRecovery {
 }
 
 impl PhaseError {
+    /// Runs `work` as a step of the run, and keeps the kind of its error.
+    pub(super) async fn step(
+        run: &Run,
+        name: &'static str,
+        work: impl Future<Output = Result<(), PhaseError>> + Send,
+    ) -> Result<(), PhaseError> {
+        let mut result = Ok(());
+        let step = async {
+            result = work.await;
+            result.as_ref().map_err(PhaseError::failure).copied()
+        };
+        let _ = run.step(name, step).await;
+        result
+    }
+
     pub(super) fn failure(&self) -> Failure {
         match self {
             PhaseError::NotRecovered(failed) => Failure::broken(&failed.why),
-            PhaseError::Inconclusive(why) | PhaseError::HealthUnknown(why) => unknown(why),
+            PhaseError::Inconclusive(why) | PhaseError::Unconfirmed(why) => unknown(why),
             PhaseError::Lab(Failure { verdict, message }) => Failure {
                 verdict: *verdict,
                 message: message.clone(),
@@ -344,7 +359,7 @@ pub(super) fn describe(unserved: &BTreeMap<String, String>) -> String {
     Vec::from_iter(machines).join(", ")
 }
 
-fn round(time: Duration) -> Duration {
+pub(super) fn round(time: Duration) -> Duration {
     Duration::from_secs(time.as_secs().max(1))
 }
 

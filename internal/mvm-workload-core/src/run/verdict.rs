@@ -165,7 +165,7 @@ async fn check(pool: &ClientPool<'_>, ended: &Result<(), PhaseError>) -> CheckRe
         let is_final = state.has_read_all()
             && matches!(
                 ended,
-                Ok(()) | Err(PhaseError::NotRecovered(_) | PhaseError::HealthUnknown(_))
+                Ok(()) | Err(PhaseError::NotRecovered(_) | PhaseError::Unconfirmed(_))
             );
         if is_final
             && state.checker.allows_late_reads()

@@ -10,7 +10,10 @@ use super::{
     grpc::{Channel, Rpc},
     protobuf::{Message, bytes, integer},
 };
-use crate::clients::{ClientError, deadline::Deadline};
+use crate::{
+    clients::{ClientError, deadline::Deadline},
+    protocol::ClientConfig,
+};
 
 const POLL_WAIT: Duration = Duration::from_millis(500);
 /// A paused server looks like a stream without events, so after this time it must answer a read.
@@ -19,8 +22,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const WATCHES_MAX: usize = 16;
 /// The value of a key that is written only to be deleted.
 const MARKER: &str = "marker";
-/// With the value 0, polls request no progress notifications.
-const PROGRESS_VARIABLE: &str = "MVM_ETCD_PROGRESS_REQUESTS";
 
 /// Field numbers of etcd's `rpc.proto` and `kv.proto`.
 mod field {
@@ -64,12 +65,15 @@ struct Watch {
 }
 
 impl Streams {
-    pub(super) async fn open(address: &str, token: Option<String>) -> Result<Streams, ClientError> {
+    pub(super) async fn open(
+        config: &ClientConfig,
+        token: Option<String>,
+    ) -> Result<Streams, ClientError> {
         let mut streams = Streams {
-            channel: Channel::open(address, token).await?,
+            channel: Channel::open(&config.address, token).await?,
             watches: VecDeque::new(),
             last_response: Instant::now(),
-            requests_progress: std::env::var_os(PROGRESS_VARIABLE).is_none_or(|value| value != "0"),
+            requests_progress: config.request_progress,
         };
         streams.probe().await?;
         Ok(streams)

@@ -58,11 +58,11 @@ impl<'a, C: SqlConnection> Session<'a, C> {
                     .await
             }
             "get" => Ok(Answer::ok(self.string(key).await?.into())),
-            "fetch" => {
+            protocol::FETCH => {
                 let found = self.select("elements from lists", key).await?;
                 Ok(Answer::ok(found.first().into()))
             }
-            "put" | "store" => self.change(&dialect.put(key, text(value))).await,
+            "put" | protocol::STORE => self.change(&dialect.put(key, text(value))).await,
             "append" => self.change(&dialect.append(key, text(value))).await,
             "generate" => Ok(Answer::ok(number(
                 self.commit(dialect.generate).await?.first(),

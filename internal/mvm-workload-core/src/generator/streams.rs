@@ -1,0 +1,127 @@
+//! The sends and polls of a stream workload. [`crate::stream`] has its subscriptions.
+//!
+//! At the end, each stream gets a last value, and is polled from 0 until that arrives.
+
+use std::collections::HashMap;
+
+use mvm_check_core::{
+    checkers::DataModel,
+    operations::{Function, Kind, Value},
+};
+
+use super::{Generator, Invocation};
+use crate::stream::{Item, Subscriptions, poll_argument, poll_start};
+
+const SEND: Function = Function::Append;
+const POLL: Function = Function::Read;
+
+#[derive(Default)]
+pub(super) struct StreamState {
+    subscriptions: Subscriptions,
+    /// For each client, the place of the key that it polls, and the number of polls left there.
+    focus: HashMap<usize, (usize, u32)>,
+    /// Greater values were sent after all ordinary operations had completed.
+    last_ordinary_value: Option<i64>,
+}
+
+impl Generator {
+    pub(crate) fn is_stream(&self) -> bool {
+        self.kind == DataModel::Stream
+    }
+
+    /// Returns whether any poll has delivered an event.
+    pub(crate) const fn has_delivered(&self) -> bool {
+        self.streams.subscriptions.has_delivered
+    }
+
+    pub(super) fn send_or_poll(&mut self, client: usize) -> Invocation {
+        if self.random.u32(0..4) == 0 {
+            return self.poll(client);
+        }
+        Invocation::new(SEND, Some(self.use_key()), self.new_value())
+    }
+
+    /// A client sometimes stays with one stream, so that its other subscription falls behind.
+    pub(super) fn poll(&mut self, client: usize) -> Invocation {
+        let (place, left) = match self.streams.focus.get(&client).copied() {
+            Some((place, left @ 1..)) => (place, left - 1),
+            _ if self.random.u32(0..100) == 0 => (self.place(), self.random.u32(10..100)),
+            _ => (self.place(), 0),
+        };
+        self.streams.focus.insert(client, (place, left));
+        let key = self.keys[place].name.clone();
+        let argument = self
+            .streams
+            .subscriptions
+            .draw(client, &key, &mut self.random);
+        Invocation::new(POLL, Some(key), argument)
+    }
+
+    pub(super) fn record_stream_result(
+        &mut self,
+        client: usize,
+        invocation: &Invocation,
+        end: Kind,
+        result: &Value,
+    ) {
+        let subscriptions = &mut self.streams.subscriptions;
+        let key = invocation.key.as_ref().unwrap_or(&Value::Nil);
+        if invocation.function == POLL {
+            subscriptions.record_poll(client, key, (end == Kind::Ok).then_some(result));
+        } else {
+            subscriptions.record_send(key, result);
+        }
+    }
+
+    /// Returns the sends that precede the final operations; none for other workloads.
+    pub(crate) fn final_sends(&self) -> Vec<Invocation> {
+        let polls = if self.is_stream() {
+            self.final_operations()
+        } else {
+            Vec::new()
+        };
+        polls.iter().map(last_send).collect()
+    }
+
+    /// Gives an attempt at a final operation of a stream its value or its subscription.
+    pub(crate) fn assign_final(&mut self, client: usize, invocation: &mut Invocation) {
+        let (DataModel::Stream, Some(key)) = (self.kind, &invocation.key) else {
+            return;
+        };
+        self.streams.last_ordinary_value.get_or_insert(self.values);
+        invocation.value = if invocation.function == POLL {
+            self.streams
+                .subscriptions
+                .seek(client, key, poll_start(&invocation.value))
+        } else {
+            self.new_value()
+        };
+    }
+
+    /// Returns the operations that must follow a successful final poll.
+    pub(crate) fn after_final_poll(&self, poll: &Invocation, result: &Value) -> Vec<Invocation> {
+        let ordinary = self.streams.last_ordinary_value.unwrap_or(i64::MAX);
+        if Item::all(result)
+            .any(|item| matches!(item, Item::Event { value, .. } if value > ordinary))
+        {
+            return Vec::new();
+        }
+        let from = Item::all(result)
+            .map(Item::end)
+            .fold(poll_start(&poll.value), i64::max);
+        let mut next = vec![Invocation::new(
+            POLL,
+            poll.key.clone(),
+            poll_argument(0, from),
+        )];
+        // The gap may cover the last value.
+        if Item::all(result).any(|item| matches!(item, Item::Gap(_))) {
+            next.push(last_send(poll));
+        }
+        next
+    }
+}
+
+fn last_send(poll: &Invocation) -> Invocation {
+    Invocation::new(SEND, poll.key.clone(), Value::Nil)
+}
