@@ -150,7 +150,7 @@ impl Machine {
     }
 
     /// The mount point of the machine's private disk.
-    fn disk_folder(&self) -> String {
+    pub(super) fn disk_folder(&self) -> String {
         if !self.member().image.has_root_disk() {
             DataDisk::mount().target
         } else if self.container().is_some() {

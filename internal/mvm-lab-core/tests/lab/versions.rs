@@ -53,13 +53,14 @@ async fn expect_log(machine: &Machine, expected: &str) -> Outcome {
 #[test]
 fn a_machine_changes_its_program_and_keeps_its_data() {
     let folder = tempfile::tempdir().unwrap();
-    let upgrade = "programs = ['new/kv'], files.'/data/new'.text = ''";
+    let upgrade = "programs = ['new/kv'], files.'/data/new'.text = '', files.'/data/own'.text = ''";
     test_cluster(
         minimal(folder.path(), ["old", "new"], upgrade),
         async |run| {
             let machine = run.machine("one");
             machine.start().await?;
             expect_log(machine, "old").await?;
+            machine.succeed("echo mine >/data/own").await?;
             for version in [0, 2] {
                 ensure!(
                     machine.stop_for_version(version).await.is_err(),
@@ -68,10 +69,12 @@ fn a_machine_changes_its_program_and_keeps_its_data() {
             }
             switch(machine, 1).await?;
             expect_log(machine, "old stop new").await?;
+            machine.fail("grep mine /data/own").await?;
             run.lab.checkpoint("upgraded").await?;
             switch(machine, 0).await?;
             expect_log(machine, "old stop new stop old").await?;
             machine.fail("test -e /data/new").await?;
+            machine.succeed("grep mine /data/own").await?;
             run.lab.restore("upgraded", WallClock::Now).await?;
             machine.power_loss().await?;
             machine.start().await?;

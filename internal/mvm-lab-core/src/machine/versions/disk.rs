@@ -20,6 +20,8 @@ use crate::{
 
 const LAYERS_SCRIPT: &str = include_str!("layers.sh");
 const FILES_SCRIPT: &str = include_str!("files.sh");
+/// A folder at the top of the disk, for the files that those of an upgrade have replaced.
+const ORIGINALS: &str = ".mvm-ci-originals";
 /// A script may list a large image, or copy a package's database.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
@@ -55,12 +57,14 @@ impl Machine {
             return Ok(());
         }
         let keeps_data = self.has_systemd() && self.has_several_roots();
-        let stale = self.files_of_other_versions();
-        let mut arguments = vec![if keeps_data { "true" } else { "false" }];
-        if was_on {
-            arguments.extend(stale.iter().map(String::as_str));
-        }
-        if keeps_data || arguments.len() > 1 {
+        let files = self.files_of_upgrades();
+        if keeps_data || was_on && !files.is_empty() {
+            let originals = format!("{}/{ORIGINALS}", self.disk_folder());
+            let mut arguments = vec![
+                if keeps_data { "true" } else { "false" },
+                originals.as_str(),
+            ];
+            arguments.extend(files.iter().map(String::as_str));
             let (agent, root) = (self.agent()?, self.container().map_or("", |_| OURS));
             self.run_script(&agent, root, FILES_SCRIPT, arguments)
                 .await?;
@@ -79,15 +83,16 @@ impl Machine {
         BTreeSet::from_iter(roots).len() > 1
     }
 
-    /// Returns the files on the disk that only other versions provision.
-    fn files_of_other_versions(&self) -> BTreeSet<String> {
-        let own = provisioned_paths(self.member());
+    /// Returns the files on the disk that only upgrades provision, as arguments of `files.sh`.
+    fn files_of_upgrades(&self) -> BTreeSet<String> {
+        let [first, own] = [&self.versions[0].member, self.member()].map(provisioned_paths);
         let has_root_disk = self.member().image.has_root_disk();
         let all = self
             .versions
             .iter()
             .flat_map(|version| provisioned_paths(&version.member));
-        all.filter(|path| !own.contains(path) && (has_root_disk || path.starts_with("/data/")))
+        all.filter(|path| !first.contains(path) && (has_root_disk || path.starts_with("/data/")))
+            .map(|path| format!("{}{path}", if own.contains(&path) { '+' } else { '-' }))
             .collect()
     }
 
