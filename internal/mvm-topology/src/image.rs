@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_machine_core::elf::find_program;
+
 use crate::container::{Container, ContainerImage};
 
 /// The base system of an image.
@@ -225,7 +227,7 @@ impl ImageContents {
     /// No path leads to the old program any more.
     fn replace_program(&mut self, name: &str, host: &Path) {
         let plain = self.programs.extract_if(.., |old| file_name(old) == name);
-        let mut places = Vec::from_iter(plain.filter(|old| old.starts_with('/')));
+        let mut places = Vec::from_iter(plain.filter_map(guest_path));
         let renamed = self
             .renamed_programs
             .extract_if(.., |(_, old)| file_name(old) == name);
@@ -267,6 +269,14 @@ impl ImageContents {
 /// Returns whether a program is named by a relative path, and not by a name or an absolute path.
 pub(crate) fn is_relative_path(program: &str) -> bool {
     program.contains('/') && !program.starts_with('/')
+}
+
+/// Returns where guests have a program that is listed by name or absolute path: as on the host.
+fn guest_path(program: String) -> Option<String> {
+    if program.starts_with('/') {
+        return Some(program);
+    }
+    Some(find_program(&program).ok()?.to_string_lossy().into_owned())
 }
 
 pub(crate) fn file_name(program: &str) -> &str {

@@ -212,6 +212,18 @@ mod tests {
     }
 
     #[test]
+    fn a_program_that_was_listed_by_name_keeps_its_path() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("cat"), "").unwrap();
+        let text = "image.programs = ['cat']
+            machines.n.upgrades = [{ version = '2', programs = ['./cat'] }]";
+        let topology = Topology::parse(text, &folder.path().join("t.toml")).unwrap();
+        let image = topology.members().unwrap()["n"].upgrades[0].image.clone();
+        let old = mvm_machine_core::elf::find_program("cat").unwrap();
+        assert_eq!(Path::new(&image.renamed_programs[0].1), old);
+    }
+
+    #[test]
     fn an_upgrade_without_effect_is_refused_at_its_line() {
         for (keys, expected) in [
             ("", "changes nothing"),
