@@ -53,6 +53,16 @@ pub(crate) enum Mismatch {
     Corrupt(String),
 }
 
+impl Mismatch {
+    /// Returns the version that was found, if any.
+    pub(crate) const fn version(&self) -> Option<u32> {
+        match self {
+            Mismatch::Stale { found, .. } => Some(*found),
+            Mismatch::Missing | Mismatch::Corrupt(_) => None,
+        }
+    }
+}
+
 impl fmt::Display for Mismatch {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -43,7 +43,7 @@ pub(crate) struct Comparison<'a> {
     pub(crate) except: Vec<String>,
     /// The time for which a failed `fetch` is repeated.
     pub(crate) error_timeout: Duration,
-    /// The time for which old and missing records are fetched again, since one last caught up.
+    /// The time for which old and missing records are fetched again, since one last got newer.
     pub(crate) lag_timeout: Duration,
 }
 
@@ -154,8 +154,15 @@ impl Comparison<'_> {
             round = Instant::now();
             for (before, record) in std::mem::take(&mut found.wrong) {
                 let value = self.fetch(&mut session, record).await?;
-                match value.map_or(Some(before), |value| self.dataset.mismatch(record, &value)) {
-                    Some(mismatch) => found.wrong.push((mismatch, record)),
+                let value = value.unwrap_or_default();
+                match self.dataset.mismatch(record, &value) {
+                    Some(now @ Mismatch::Corrupt(_)) => found.wrong.push((now, record)),
+                    // A replica that replays its log passes through many versions of few records.
+                    Some(now) if now.version() > before.version() => {
+                        advanced = Instant::now();
+                        found.wrong.push((now, record));
+                    }
+                    Some(_) => found.wrong.push((before, record)),
                     None => advanced = Instant::now(),
                 }
             }

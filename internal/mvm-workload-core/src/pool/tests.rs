@@ -2,6 +2,7 @@
 //! clients that are none.
 
 mod protocol;
+mod records;
 mod streams;
 
 use std::path::Path;

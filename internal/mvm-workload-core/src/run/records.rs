@@ -34,6 +34,8 @@ use crate::{
 const FIRST_SAMPLE: usize = 4;
 /// The most records that are compared at each server after the faults.
 const FINAL_SAMPLE: usize = 5000;
+/// The wait for the first sample where a replica may be delayed on purpose.
+const DELAYED_REPLICA_WAIT: Duration = Duration::from_secs(5);
 
 /// Stores the records, and waits until they are replicated and on disk. They stand for old data,
 /// which even a system that flushes in the background must keep.
@@ -95,30 +97,37 @@ pub(super) async fn confirm_preload(
         except: Vec::new(),
         error_timeout: allowed,
         lag_timeout: if is_allowed(spec, &Mismatch::Missing) {
-            Duration::ZERO
+            DELAYED_REPLICA_WAIT
         } else {
             allowed
         },
     };
     let what = || "each server to return the stored records".to_owned();
-    let mut compared = 0;
-    for server in with_wait_status(run, allowed, what, launcher.compare(&comparison)).await {
-        let server = server.map_err(|failure| unknown(not_fetched(failure)))?;
-        if has_violation(spec, &server) {
-            return Err(unknown(format!(
-                "before any fault, {}; check that the client's fetch returns the string that store \
-                 wrote, and that its setup deletes nothing",
-                describe(&server)
-            )));
-        }
-        compared += server.compared;
-    }
-    if compared == 0 {
-        return Err(unknown(
+    let results = with_wait_status(run, allowed, what, launcher.compare(&comparison)).await;
+    let servers: Result<Vec<_>, _> = results.into_iter().collect();
+    check_first_sample(
+        spec,
+        &servers.map_err(|failure| unknown(not_fetched(failure)))?,
+    )
+}
+
+fn check_first_sample(spec: &Spec, servers: &[ServerRecords]) -> Outcome {
+    // A delay does not explain that no server has any record.
+    let has_any = servers
+        .iter()
+        .any(|server| server.wrong.len() < server.compared);
+    let mut compared = servers.iter().filter(|server| server.compared > 0);
+    match compared.find(|server| !has_any || has_violation(spec, server)) {
+        Some(server) => Err(unknown(format!(
+            "before any fault, {}; check that the client's fetch returns the string that store \
+             wrote, and that its setup deletes nothing",
+            describe(server)
+        ))),
+        None if has_any => Ok(()),
+        None => Err(unknown(
             "the client does not support fetch, which preload and value_bytes need",
-        ));
+        )),
     }
-    Ok(())
 }
 
 impl RunPhases<'_> {
@@ -263,6 +272,19 @@ mod tests {
 
     use super::*;
     use crate::spec::{Request, tests::spec_in};
+
+    #[test]
+    fn local_reads_still_need_one_server_that_returns_records() {
+        let text = "[machines.a]\n[workload]\nkind = 'register'\nclient = 'etcd'\nreads = 'local'";
+        let spec = spec_in(Path::new(""), text, Request::default()).unwrap();
+        let server = |missing: usize| ServerRecords {
+            compared: 1,
+            wrong: vec![(Mismatch::Missing, 1); missing],
+            ..ServerRecords::default()
+        };
+        check_first_sample(&spec, &[1, 0].map(server)).unwrap();
+        check_first_sample(&spec, &[1, 1].map(server)).unwrap_err();
+    }
 
     #[test]
     fn only_a_delay_is_excused_by_the_workload_or_a_starved_host() {
