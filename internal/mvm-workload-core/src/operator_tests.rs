@@ -112,8 +112,23 @@ fn an_operation_is_frequent_and_meets_restarts_and_cuts() {
         |first, second| first.until_progress == Some(1.0) && second.action.reboots()
     ));
     assert!(has(
-        |first, second| first.action.holds() && second.action.has_steps()
+        |first, second| first.action.holds() && second.until_progress == Some(1.0)
     ));
+}
+
+#[test]
+fn a_member_is_removed_while_it_runs_is_down_or_is_cut_off() {
+    let shape = shape(3, "kinds = ['partition', 'remove-member']");
+    let schedule = Planner::new(1, shape).fill(200 * EPISODE);
+    let removals = || schedule.iter().filter(|fault| fault.action.has_steps());
+    assert!(removals().any(|fault| fault.while_down));
+    assert!(removals().any(|fault| !fault.while_down));
+    assert!(schedule.windows(2).any(|pair| {
+        pair[0].action == Action::Partition
+            && pair[0].machines == pair[1].machines
+            && pair[1].at_ms < pair[0].end_ms()
+            && pair[1].until_progress == Some(1.0)
+    }));
 }
 
 #[test]
@@ -127,8 +142,9 @@ fn each_episode_has_a_whole_rollout_with_faults_between_its_steps() {
         for _ in 0..20 {
             let schedule = hunt.episode(&own, EPISODE, &[]);
             let is_step = |fault: &PlannedFault| fault.action.kind().changes_version();
-            assert!(!schedule.windows(2).any(|pair| pair.iter().all(is_step)));
-            let [early, _] = split_off_reboots(schedule);
+            let [early, late] = split_off_reboots(schedule);
+            assert!(late.is_empty());
+            assert!(!early.windows(2).any(|pair| pair.iter().all(is_step)));
             assert_eq!(count_of(&early, Upgrade), 3 + count_of(&early, Downgrade));
             assert_eq!(count_of(&early, Downgrade) > 0, rolls_back);
         }

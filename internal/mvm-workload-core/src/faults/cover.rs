@@ -120,6 +120,13 @@ impl Planner {
 
 /// Splits a schedule into its bursts without a reboot, and those with one. Each part begins at 0.
 pub(crate) fn split_off_reboots(schedule: Vec<PlannedFault>) -> [Vec<PlannedFault>; 2] {
+    // After a rollout, no reboot would meet mixed versions.
+    if schedule
+        .iter()
+        .any(|fault| fault.action.kind().changes_version())
+    {
+        return [schedule, Vec::new()];
+    }
     let (mut parts, mut lengths_ms) = ([Vec::new(), Vec::new()], [0, 0]);
     let mut faults = schedule.into_iter().peekable();
     while let Some(first) = faults.next() {

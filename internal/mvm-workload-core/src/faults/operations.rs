@@ -80,8 +80,7 @@ impl Planner {
 
     /// Appends an operator fault that the planner has, with nothing that keeps it from succeeding.
     pub(crate) fn append_alone(&mut self, schedule: &mut Vec<PlannedFault>, kind: NemesisKind) {
-        let mut fault = self.operator_fault(kind, None);
-        fault.until_progress = fault.action.has_steps().then_some(1.0);
+        let fault = self.operator_fault(kind, None);
         self.append(schedule, vec![fault]);
     }
 
@@ -112,8 +111,8 @@ impl Planner {
         self.place = place;
         let mut kinds = self.scope().kinds.clone();
         if kind.changes_version() && self.shape.boots_slowly {
-            // Bursts with slow reboots are moved to the end, which would reorder the rollout.
-            kinds.retain(|other| !other.reboots() && !matches!(other, Cpu | SlowDisk));
+            // They would make a slow boot take minutes.
+            kinds.retain(|other| !matches!(other, Cpu | SlowDisk));
         }
         kinds
     }
@@ -178,6 +177,10 @@ impl Planner {
                 (first.target, first.machines) = (Target::One, vec![name.clone()]);
             }
         }
+        // A client's step cannot finish during a cut of its machine's clients.
+        if lag == ClientCut && second.machines.contains(&first.machines[0]) {
+            second.until_progress = None;
+        }
         Some(vec![first, second])
     }
 
@@ -217,6 +220,9 @@ impl Planner {
             lasts_ms: self.operator_duration_ms(kind),
             leader,
             until_restarted: kind.changes_version(),
+            // Otherwise slow steps would use up its time, and that of the faults around it.
+            until_progress: (!kind.changes_version()).then_some(1.0),
+            while_down: kind.changes_members() && kind != AddMember && self.random.u32(0..3) == 0,
             ..PlannedFault::new(self.action(kind), target, machines)
         }
     }

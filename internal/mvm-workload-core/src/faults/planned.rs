@@ -45,6 +45,9 @@ pub struct PlannedFault {
     /// or until they are done. At 1, it waits for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_progress: Option<f64>,
+    /// Whether a member's server is stopped before its removal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub while_down: bool,
     /// Repeats the fault during the recovery from it, each time after this share of a measured
     /// restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -83,6 +86,7 @@ impl PlannedFault {
             failover_limit_ms: None,
             until_restarted: false,
             until_progress: None,
+            while_down: false,
             again: Vec::new(),
             on_acknowledgement: false,
             load: Load::Normal,
@@ -158,6 +162,9 @@ impl fmt::Display for PlannedFault {
         }
         if !self.from.is_empty() {
             write!(out, " towards {}", self.from.join(", "))?;
+        }
+        if self.while_down {
+            write!(out, " while it is down")?;
         }
         if self.on_acknowledgement {
             write!(out, " or at an acknowledgement")?;

@@ -21,7 +21,7 @@ use super::{
 const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
 /// The time within which the end of a killed process is reported, even on a stalled disk.
 const KILL_AFTERMATH: Duration = Duration::from_secs(300);
-/// Exits stay expected for this time after an operation, as a server may take long to shut down.
+/// Exits stay expected for this time after an outage, as a server may take long to shut down.
 const OPERATION_AFTERMATH: Duration = Duration::from_secs(30);
 
 /// The ends of a machine's processes that an operator fault explains.
@@ -30,6 +30,8 @@ pub(crate) enum ExpectedEnds {
     None,
     /// Exits with an error, but not crashes.
     Exits,
+    /// The same for a limited time.
+    LateExits,
     All,
 }
 
@@ -101,7 +103,11 @@ impl IncidentDetector {
     pub(crate) fn expect_ends(&mut self, now: Duration, machine: &str, ends: ExpectedEnds) {
         if let Some(machine) = self.machines.get_mut(machine) {
             machine.expected = ends;
-            machine.exits_expected_until = now + OPERATION_AFTERMATH;
+            machine.exits_expected_until = match ends {
+                ExpectedEnds::None => now,
+                ExpectedEnds::LateExits => now + OPERATION_AFTERMATH,
+                ExpectedEnds::Exits | ExpectedEnds::All => Duration::MAX,
+            };
         }
     }
 
@@ -317,7 +323,8 @@ impl IncidentDetector {
     fn classify(&mut self, exit: PendingExit) -> Option<Incident> {
         let machine = self.machines.get_mut(&exit.machine)?;
         let mut policy = self.policies.policy(&machine.config, &exit.service);
-        if machine.expects_exit(exit.at) {
+        // The kernel reports only crashes.
+        if machine.expects_exit(exit.at) && !matches!(exit.origin, ExitOrigin::Kernel(_)) {
             policy = ExitPolicy::Expected;
         }
         let (cause, lines) = match &exit.origin {
@@ -416,7 +423,7 @@ impl WatchedMachine {
     }
 
     fn expects_exit(&self, at: Duration) -> bool {
-        self.expected != ExpectedEnds::None || at < self.exits_expected_until
+        at < self.exits_expected_until
     }
 }
 

@@ -8,7 +8,7 @@ use mvm_lab_core::{
 };
 use mvm_topology::Topology;
 
-use super::{Incident, IncidentDetector, remarks};
+use super::{ExpectedEnds, Incident, IncidentDetector, remarks};
 
 const ABORT: Activity<'_> = ServiceExited("db", Signal(6));
 const RUST: &str =
@@ -18,6 +18,10 @@ const PYTHON: &str = "Traceback (most recent call last):\n  File \"a.py\", line 
 
 /// The activities are 100 ms apart.
 fn detect(keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
+    detect_during(ExpectedEnds::None, keys, activities)
+}
+
+fn detect_during(ends: ExpectedEnds, keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
     let text = format!(
         "machines.a.services.db.command = ['db']\n[workload]\nkind = 'set'\nclient = 'etcd'\n{keys}"
     );
@@ -25,6 +29,7 @@ fn detect(keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
     let mut detector =
         IncidentDetector::new(topology.workload.as_ref().unwrap(), &topology.machines);
     detector.set_programs("a", ["db".to_owned()].into());
+    detector.expect_ends(Duration::ZERO, "a", ends);
     for (activity, step) in activities.iter().zip(0..) {
         detector.observe(Duration::from_millis(100 * step), "a", *activity);
     }
@@ -244,4 +249,21 @@ fn forbidden_lines_are_found_in_services_and_the_journal() {
     check(keys, &[ServiceLine("db", "not FATAL")], "");
     check(keys, &[ServiceLine("db", "FATAL: x"); 2], "ForbiddenLog!");
     check(keys, &console("db[7]: FATAL: x"), "ForbiddenLog!");
+}
+
+#[test]
+fn an_operator_fault_explains_exits_and_only_a_removal_explains_crashes() {
+    let worker = ConsoleLine("[  9.1] mvm-ci: fatal signal 6 in 0::/: db");
+    for (ends, expected) in [
+        (ExpectedEnds::None, [true, true, true]),
+        (ExpectedEnds::Exits, [false, true, true]),
+        (ExpectedEnds::LateExits, [false, true, true]),
+        (ExpectedEnds::All, [false, false, false]),
+    ] {
+        let fails = [ServiceExited("db", Code(1)), ABORT, worker].map(|end| {
+            let found = detect_during(ends, "exits = 'failure'", &[end]);
+            found.iter().any(|incident| incident.fails)
+        });
+        assert_eq!(fails, expected);
+    }
 }

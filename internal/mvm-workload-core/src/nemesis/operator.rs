@@ -64,6 +64,8 @@ pub(crate) struct Operator<'a> {
     is_reconfigured: Mutex<bool>,
     /// The time that each kind last took to begin.
     durations: Mutex<BTreeMap<NemesisKind, Duration>>,
+    /// When a step last succeeded.
+    last_success: Mutex<Instant>,
     /// The last output of `prepare` for each machine.
     prepared: Mutex<BTreeMap<String, String>>,
 }
@@ -78,6 +80,7 @@ impl<'a> Operator<'a> {
             queued: Watched::default(),
             is_reconfigured: Mutex::default(),
             durations: Mutex::default(),
+            last_success: Mutex::new(Instant::now()),
             prepared: Mutex::default(),
         }
     }
@@ -170,12 +173,17 @@ impl<'a> Operator<'a> {
         *self.is_reconfigured.lock() = false;
     }
 
-    /// Ends all procedures, and waits for their remaining steps. Cancel safe.
-    pub(crate) async fn finish(&self) {
+    /// Ends all procedures, and waits for their remaining steps. Gives up if none succeeds for
+    /// `allowed`. Cancel safe.
+    pub(crate) async fn finish(&self, allowed: Duration) {
         for procedure in self.open.get() {
             procedure.end();
         }
-        self.open.wait_for(Vec::is_empty).await;
+        let mut left = allowed;
+        while !left.is_zero() && !self.is_idle() {
+            let _ = timeout(left, self.open.wait_for(Vec::is_empty)).await;
+            left = allowed.saturating_sub(self.last_success.lock().elapsed());
+        }
     }
 
     /// Returns the longest time that one attempt at a remaining step may take.
@@ -263,6 +271,10 @@ impl<'a> Operator<'a> {
             // A command that failed may still have had an effect.
             endings.push(self.end_operation(kind, steps));
         }
+        // A later write of the same key would hide one that the outage has lost.
+        if self.declared.is_outage(kind) {
+            self.pool.seal();
+        }
         self.count(procedure, &failed);
         if self.declared.is_outage(kind) || self.step(kind, StepName::End).is_some() {
             procedure.until_end().await;
@@ -274,7 +286,8 @@ impl<'a> Operator<'a> {
         steps.complete(StepName::End).await;
         if self.declared.is_outage(kind) {
             steps.start_server().await;
-            self.machines.expect_ends(steps.target, ExpectedEnds::None);
+            self.machines
+                .expect_ends(steps.target, ExpectedEnds::LateExits);
             self.machines.release(steps.target);
         }
     }

@@ -39,8 +39,8 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScheduleOutcome {
     Done,
-    /// No fault is in force, and the system must recover: it makes no progress, or a change of
-    /// members or versions is due while the previous one is not confirmed.
+    /// No fault is in force, and the system must recover: it makes no progress, or the next fault
+    /// must wait until an earlier operator fault is complete.
     Stalled,
     /// The run must end.
     Stopped,
@@ -296,6 +296,10 @@ impl<'a> Nemesis<'a> {
         }
         let mut fault = self.cast_next();
         if !self.retarget(&mut fault) {
+            // The remaining steps of an earlier burst may free its machine.
+            if self.active.is_empty() && !self.operator.is_idle() {
+                return Ok(Some(ScheduleOutcome::Stalled));
+            }
             self.queue.pop_front();
             self.note_skipped(&fault, "no machine was in the state for it");
             return Ok(None);

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures_util::future::join_all;
-use mvm_clock::{Instant, sleep, timeout};
+use mvm_clock::{Instant, sleep};
 use mvm_lab_core::{
     scenario::{Failure, Run},
     starvation::{HostLoad, LoadMeter},
@@ -194,17 +194,17 @@ impl<'a> Recovery<'a> {
         self.machines.heal().await?;
         self.pool.set_disturbed(Vec::new());
         self.healed = Instant::now();
-        if !self.operator.is_idle() {
-            self.finish_operations().await?;
-            self.healed = Instant::now();
-        }
-        let (healed, excused) = (self.healed, self.machines.damaged());
         let restart = 2 * self.machines.longest_restart();
         let allowed = self
             .allowed
             .max(restart)
             .max(2 * failovers.longest().unwrap_or_default());
         self.allowed = allowed;
+        if !self.operator.is_idle() {
+            self.finish_operations().await?;
+            self.healed = Instant::now();
+        }
+        let (healed, excused) = (self.healed, self.machines.damaged());
         let is_back = |state: &PoolState| {
             state.serves_all(healed, &excused) && state.makes_progress(healed, &[])
         };
@@ -285,7 +285,7 @@ impl<'a> Recovery<'a> {
     /// violation, since its command may be wrong.
     async fn finish_operations(&self) -> Result<(), PhaseError> {
         let restart = 2 * self.machines.longest_restart();
-        let allowed = self.allowed.max(restart) + 2 * self.operator.longest_timeout();
+        let allowed = self.allowed + 2 * self.operator.longest_timeout();
         let is_moot = async {
             self.pool.until(is_decided).await;
             sleep((3 * DECIDED_RECOVERY_TIMEOUT).max(restart)).await;
@@ -298,10 +298,10 @@ impl<'a> Recovery<'a> {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let finished = timeout(allowed, self.operator.finish());
+        let finished = self.operator.finish(allowed);
         tokio::select! {
             biased;
-            _ = with_wait_status(self.run, allowed, what, finished) => {}
+            () = with_wait_status(self.run, allowed, what, finished) => {}
             () = is_moot => {}
             never = self.supervise() => match never {},
         }

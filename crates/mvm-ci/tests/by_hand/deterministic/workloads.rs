@@ -49,3 +49,23 @@ fn a_script_that_skips_the_requested_workload_does_not_pass() {
         test.expect(line, 3, "did not call `workload.run()`");
     }
 }
+
+#[test]
+fn operations_replay_exactly_and_shrink_to_the_harmful_one() {
+    let faults = "['look', 'restart'], operations = { look.begin = 'true', \
+                  restart = { begin = 'kill -9 $MVM_SERVER_PID', end = 'true', outage = true } }";
+    let topology = TOPOLOGY.replace(r#"["kill"]"#, faults);
+    let test = Test::new(&[("topology.toml", &topology), ("client.sh", CLIENT)]);
+    let ran = test.expect(
+        "test . --deterministic --seed 1 --keep-going",
+        1,
+        "process ",
+    );
+    test.expect("replay", 1, EXACT);
+    let shrunk = test.expect(
+        &format!("shrink {}", ran.name()),
+        0,
+        "the smallest: 1 fault",
+    );
+    assert!(shrunk.said.contains("one: restart"), "{}", shrunk.said);
+}

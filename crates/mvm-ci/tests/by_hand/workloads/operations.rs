@@ -174,3 +174,39 @@ fn a_rollout_upgrades_every_machine() {
         assert_eq!(count("upgrade"), count("downgrade") + 1, "{said}");
     }
 }
+
+#[test]
+fn a_stopped_member_is_started_again_if_its_removal_needs_it() {
+    let remove = "remove = 'nc $MVM_TARGET_ADDRESS 80 </dev/null; ";
+    let steps = MEMBERS.replace("remove = '", remove);
+    let test = Test::new(&format!("{CLUSTER}{steps}timeout = '10s'"), "pass");
+    let mut replacement = fault(1, 500, "replace-member", &["n2"]);
+    replacement["while_down"] = true.into();
+    save(&test, &[replacement]);
+    let said = test.expect("replay .", 0, "passed");
+    assert_order(&said, "will retry: remove failed", "replace-member ended");
+}
+
+#[test]
+fn the_time_limit_of_a_recovery_applies_to_each_step() {
+    let steps = ["prepare", "remove", "wipe", "add", "join", "caught_up"];
+    let steps = steps.map(|step| format!("{step} = 'sleep 6'\n")).concat();
+    let faults = "[faults]\nrecovery = '1s'\n[faults.members]\ntimeout = '10s'\n";
+    let test = Test::new(&format!("{CLUSTER}{faults}{steps}"), "pass");
+    save(&test, &[fault(1, 500, "replace-member", &["n2"])]);
+    test.expect("replay .", 0, "n2: replace-member ended");
+}
+
+#[test]
+fn a_fault_waits_for_the_only_machine_until_an_outage_is_over() {
+    let test = with_operation("begin = 'kill $MVM_SERVER_PID', outage = true");
+    save(
+        &test,
+        &[
+            fault(1, 1, "operation", &["one"]),
+            fault(3, 500, "kill", &["one"]),
+        ],
+    );
+    let run = test.run_of(&test.expect("replay .", 0, "passed"));
+    assert_eq!(test.saved(&run)["faults"][1]["fault"], "kill");
+}

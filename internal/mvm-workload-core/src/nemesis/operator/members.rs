@@ -41,16 +41,17 @@ impl Operator<'_> {
         self.machines.expect_ends(steps.target, ExpectedEnds::Exits);
         steps.complete(StepName::Prepare).await;
         self.machines.expect_ends(steps.target, ExpectedEnds::All);
+        if steps.procedure.fault.while_down
+            && let Err(why) = self.machines.stop_server(steps.target).await
+        {
+            let note = format!("{} may still run during its removal: {why}", steps.target);
+            self.machines.run.note(note);
+        }
         steps.complete(StepName::Remove).await;
         // A later write of the same key would hide one that only this member had.
         self.pool.seal();
         steps.complete(StepName::Wipe).await;
-        // A late report of the old server's end must not count for the new one.
-        self.machines
-            .run
-            .machine(steps.target)
-            .sync_journal(JOURNAL_TIMEOUT)
-            .await;
+        self.await_reports(steps.target).await;
     }
 
     async fn join(&self, steps: &mut StepRunner<'_>) {
@@ -65,8 +66,15 @@ impl Operator<'_> {
             self.machines.release(name);
         }
         steps.complete(StepName::CaughtUp).await;
+        self.await_reports(name).await;
         self.machines.expect_ends(name, ExpectedEnds::None);
         self.pool.set_absent(name, false);
+    }
+
+    /// A late report of an expected end must not count once such ends are failures again.
+    async fn await_reports(&self, name: &str) {
+        let machine = self.machines.run.machine(name);
+        machine.sync_journal(JOURNAL_TIMEOUT).await;
     }
 
     fn is_spare(&self, name: &str) -> bool {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use mvm_clock::sleep;
+use mvm_clock::{Instant, sleep};
 use mvm_lab_core::{
     fault::NemesisKind,
     machine::{Machine, MachineError},
@@ -73,7 +73,7 @@ impl Operator<'_> {
 
 pub(super) struct StepRunner<'a> {
     operator: &'a Operator<'a>,
-    procedure: &'a Procedure,
+    pub(super) procedure: &'a Procedure,
     pub(super) target: &'a str,
     outputs: BTreeMap<StepName, String>,
 }
@@ -100,7 +100,7 @@ impl<'a> StepRunner<'a> {
         let (machines, kind) = (self.operator.machines, self.procedure.kind());
         let needs_server = matches!(name, StepName::Prepare | StepName::CaughtUp)
             || self.operator.declared.is_outage(kind);
-        let mut failures = 0;
+        let (began, mut failures) = (Instant::now(), 0);
         while let Err(why) = self.attempt(name, failures).await {
             if failures == 0 && name != StepName::CaughtUp {
                 machines
@@ -109,7 +109,10 @@ impl<'a> StepRunner<'a> {
             }
             failures += 1;
             sleep((RETRY_INTERVAL[0] * failures).min(RETRY_INTERVAL[1])).await;
-            if needs_server && !self.is_disturbed(self.target) {
+            // Some systems can remove a member only while it runs.
+            let is_stuck =
+                name == StepName::Remove && began.elapsed() > self.operator.declared.timeout(kind);
+            if (needs_server || is_stuck) && !self.is_disturbed(self.target) {
                 machines.revive(self.target).await;
             }
         }
@@ -138,6 +141,7 @@ impl<'a> StepRunner<'a> {
                 .insert(self.target.to_owned(), output.clone());
         }
         self.outputs.insert(name, output);
+        *operator.last_success.lock() = Instant::now();
         self.set_status(&format!("{} has succeeded", name.key()));
         Ok(())
     }
