@@ -379,6 +379,10 @@ impl ImageBuilder<'_> {
         let mut tree = Tree::default();
         skeleton(&mut tree);
         tree.file(INIT_PATH, 0o755, arch::guest_agent());
+        // For programs outside the guest's `PATH`. Any other command of that name takes precedence.
+        for (link, target) in self.program_links("/bin", shared)? {
+            tree.link(&link, &target);
+        }
         add_busybox(&mut tree, &busybox(cache)?)?;
         if shared.files.contains_key(TOOLS) {
             for tool in STATIC_TOOLS {
@@ -397,20 +401,30 @@ impl ImageBuilder<'_> {
         let mut tree = Tree::default();
         add_console(&mut tree);
         tree.file(INIT_PATH, 0o755, arch::guest_agent());
+        let first = self.program_links(FIRST_IN_PATH, shared)?;
+        let root = debian::plan(shared.links.clone().into_iter().chain(first));
+        self.add_plan(&mut tree, !shared.files.is_empty(), Some(root))?;
+        Ok(tree)
+    }
+
+    /// Returns a link in `folder` to each program that is elsewhere.
+    fn program_links(
+        &self,
+        folder: &str,
+        shared: &SharedContent,
+    ) -> Result<Vec<(String, String)>, ElfError> {
         let programs = self.programs.iter().map(|(name, guest)| match guest {
             Some(guest) => Ok(guest.clone()),
             None => Ok(text(&elf::find_program(name)?)),
         });
         let programs = programs.collect::<Result<Vec<_>, ElfError>>()?;
         // They point at the disk, because the root's own files take precedence over other links.
-        let first = programs.iter().filter_map(|guest| {
+        let links = programs.iter().filter_map(|guest| {
             let name = Path::new(guest).file_name()?.to_str()?;
-            let place = format!("{FIRST_IN_PATH}/{name}");
+            let place = format!("{folder}/{name}");
             (place != *guest).then_some((place, shared.target_of(Path::new(guest))?))
         });
-        let root = debian::plan(shared.links.clone().into_iter().chain(first));
-        self.add_plan(&mut tree, !shared.files.is_empty(), Some(root))?;
-        Ok(tree)
+        Ok(links.collect())
     }
 
     /// The agent, and links to the static programs that commands fall back on. It appears as a folder of the image later.

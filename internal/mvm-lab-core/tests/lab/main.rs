@@ -21,6 +21,7 @@ mod nat;
 mod network;
 mod pages;
 mod power;
+mod programs;
 mod public_network;
 mod scripts;
 mod segments;
