@@ -134,7 +134,10 @@ async fn work(
         .verdict;
     state.mark_final_reads().unwrap();
     let history = std::fs::read_to_string(folder.path().join(HISTORY_FILE)).unwrap();
-    assert_eq!(history.lines().count() as u64, state.checker.count());
+    // The file also has a response that the checker refused.
+    if state.broken.is_none() {
+        assert_eq!(history.lines().count() as u64, state.checker.count());
+    }
     let marked = history
         .lines()
         .filter(|line| serde_json::from_str::<Json>(line).unwrap()["final?"] == true);
