@@ -171,9 +171,9 @@ pub(crate) struct ClientConfig {
     #[serde(deserialize_with = "level")]
     pub(crate) consistency: Level,
     pub(crate) reads: Reads,
-    /// Whether polls may ask the server for progress marks.
-    #[serde(default = "enabled")]
-    pub(crate) request_progress: bool,
+    /// Whether polls may ask the server for progress marks. Only streams have this key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) request_progress: Option<bool>,
     /// The names of all accounts, which each have [`crate::generator::BALANCE`] at first. Empty for
     /// other workloads than a bank.
     pub(crate) accounts: Vec<String>,
@@ -183,10 +183,6 @@ pub(crate) struct ClientConfig {
     pub(crate) password: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) database: Option<String>,
-}
-
-const fn enabled() -> bool {
-    true
 }
 
 /// Parses the name of a workload kind.
@@ -218,7 +214,7 @@ impl ClientConfig {
             kind,
             consistency: Level::Linearizable,
             reads: Reads::Primary,
-            request_progress: true,
+            request_progress: None,
             user: None,
             password: None,
             database: None,

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use mvm_check_core::checkers::DataModel;
 use mvm_clock::Instant;
 use mvm_topology::ClientPlan;
 use serde_json::{Value as Json, json};
@@ -90,7 +91,8 @@ impl<'s> ClientLauncher<'s> {
             kind: section.kind,
             consistency: section.consistency,
             reads: section.reads,
-            request_progress: section.request_progress,
+            request_progress: (section.kind == DataModel::Stream)
+                .then_some(section.request_progress),
             accounts: Generator::accounts(section.kind),
             user: section.user.clone(),
             password: section.password.clone(),

@@ -73,7 +73,7 @@ impl Streams {
             channel: Channel::open(&config.address, token).await?,
             watches: VecDeque::new(),
             last_response: Instant::now(),
-            requests_progress: config.request_progress,
+            requests_progress: config.request_progress.unwrap_or(true),
         };
         streams.probe().await?;
         Ok(streams)
