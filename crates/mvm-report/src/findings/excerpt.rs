@@ -23,6 +23,8 @@ const NAME_COLUMNS_MAX: usize = 36;
 const CELL_COLUMNS_MAX: usize = 20;
 /// The checker writes fewer rows, and fewer cells in a row.
 const LENGTH_MAX: usize = 40;
+/// The place in a [`Column`] of the cell that stands for omitted events.
+const ELLIPSIS: u8 = 3;
 
 struct Row {
     name: Label,
@@ -113,7 +115,10 @@ fn columns(rows: &[Row], mut x: i32) -> BTreeMap<Column, Area> {
     areas.collect()
 }
 
-fn heading((offset, _): Column) -> Label {
+fn heading((offset, rank): Column) -> Label {
+    if rank == ELLIPSIS {
+        return Label::new("...", Font::Small, CELL_COLUMNS_MAX);
+    }
     Label::new(&offset.to_string(), Font::Small, CELL_COLUMNS_MAX)
 }
 
@@ -134,13 +139,34 @@ impl Row {
             }
         };
         let cells = elements(&value["cells"]).iter().take(LENGTH_MAX);
-        let row = Row {
+        let mut row = Row {
             name: Label::new(&name, Font::Normal, NAME_COLUMNS_MAX),
             description,
             is_operation: place.is_some(),
             cells: cells.filter_map(Cell::read).collect(),
         };
+        row.add_ellipsis(finding.skipped);
         (!row.cells.is_empty()).then_some(row)
+    }
+
+    /// The checker keeps the first and the last few of the skipped events.
+    fn add_ellipsis(&mut self, skipped: usize) {
+        let drawn = self.cells.iter().filter(|cell| cell.is_skipped).count();
+        if let Some(first) = self.cells.iter().position(|cell| cell.is_skipped)
+            && drawn < skipped
+        {
+            let (middle, text) = (
+                first + drawn.div_ceil(2),
+                format!("{} more", skipped - drawn),
+            );
+            let cell = Cell {
+                column: (self.cells[middle - 1].column.0, ELLIPSIS),
+                label: Label::new(&text, Font::Normal, CELL_COLUMNS_MAX),
+                is_culprit: true,
+                is_skipped: true,
+            };
+            self.cells.insert(middle, cell);
+        }
     }
 }
 
@@ -174,5 +200,23 @@ impl Cell {
             }
             svg.label("action", x, y, &self.label);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn skipped_events_that_are_not_drawn_are_counted() {
+        let rows = json!([{ "cells": [{ "offset": 1 }, { "offset": 25 }] }]);
+        let findings = json!([{ "name": "lost event", "count": 25, "excerpt": rows }]);
+        assert!(
+            figure(&Finding::all(&findings)[0])
+                .unwrap()
+                .contains("23 more")
+        );
     }
 }

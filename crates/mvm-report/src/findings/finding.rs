@@ -17,6 +17,8 @@ pub(crate) struct Finding<'a> {
     pub(super) cycle: Vec<Arrow<'a>>,
     /// The rows of a stream's picture, which [`super::excerpt`] reads.
     pub(super) excerpt: &'a [Value],
+    /// The number of events that a poll skipped, of which the excerpt may have only some.
+    pub(super) skipped: usize,
 }
 
 #[derive(Debug)]
@@ -112,6 +114,7 @@ impl<'a> Finding<'a> {
             conclusion: strings(&value["conclusion"]),
             cycle: cycle.collect(),
             excerpt: elements(&value["excerpt"]),
+            skipped: place(&value["count"]).unwrap_or(0),
             context: Operation::all(&value["context"], |_| Role::Context),
             operations,
         })
