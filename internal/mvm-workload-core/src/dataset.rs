@@ -106,10 +106,11 @@ impl Dataset {
         }
     }
 
-    /// Returns the next version to store, unless the budget is spent.
+    /// Returns the next version to store, unless the budget is spent. Records with even numbers
+    /// are never rewritten, because a rewrite would hide their loss.
     pub(crate) fn begin_rewrite(&mut self) -> Option<RecordVersion> {
         self.bytes_left = self.bytes_left.checked_sub(self.cost())?;
-        let record = self.random.u32(1..=self.size.records);
+        let record = 2 * self.random.u32(0..self.size.records.div_ceil(2)) + 1;
         self.rewrites += 1;
         let version = self.rewrites;
         self.uncertain.insert(version);
@@ -231,5 +232,19 @@ mod tests {
         let stored = data.begin_rewrite().unwrap();
         data.acknowledge(stored);
         assert_eq!(data.sample(2), [1_000_000, stored.record]);
+    }
+
+    #[test]
+    fn half_of_the_records_are_never_rewritten_and_a_short_sample_has_some() {
+        let mut data = dataset(1000, 4096);
+        while let Some(stored) = data.begin_rewrite() {
+            data.acknowledge(stored);
+        }
+        assert!(data.acknowledged.len() <= 500);
+        assert!(
+            data.sample(50)[1..]
+                .iter()
+                .any(|record| !data.acknowledged.contains_key(record))
+        );
     }
 }

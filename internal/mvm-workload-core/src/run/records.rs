@@ -1,6 +1,7 @@
 //! The steps of a run with `preload`: loading the records, and deciding what a wrong one means.
 
 use std::{
+    collections::BTreeSet,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
@@ -161,9 +162,16 @@ impl RunPhases<'_> {
         let doubt = overload(&meter.load(|_| true).await);
         let servers = Vec::from_iter(results.iter().flatten());
         self.report_records(dataset, &servers);
-        decide(self.spec, &servers, doubt)?;
+        // A server that was not compared may be the only one that is not delayed.
+        let is_complete =
+            servers.len() == results.len() && self.recovery.machines.damaged().is_empty();
+        decide(self.spec, &servers, is_complete, doubt)?;
+        let is_untested = !servers.is_empty() && servers.iter().all(|server| server.compared == 0);
         match results.into_iter().find_map(Result::err) {
             Some(failure) => Err(PhaseError::Unconfirmed(not_fetched(failure))),
+            None if is_untested => Err(PhaseError::Unconfirmed(
+                "could not compare any record: the client no longer supports fetch".to_owned(),
+            )),
             None => Ok(()),
         }
     }
@@ -173,7 +181,7 @@ impl RunPhases<'_> {
             0 => self.run.remark("no record was rewritten"),
             count => self.run.note(format!(
                 "{} succeeded",
-                counted(count, "rewrite", "rewrites")
+                counted(count, "rewrite of a record", "rewrites of records")
             )),
         }
         if servers.iter().all(|server| server.compared == 0) {
@@ -196,16 +204,19 @@ impl RunPhases<'_> {
 }
 
 /// Fails if a record is wrong. `doubt` is a reason why a server may only be late.
+/// `is_complete` says that `servers` has all members.
 fn decide(
     spec: &Spec,
     servers: &[&ServerRecords],
+    is_complete: bool,
     doubt: Option<String>,
 ) -> Result<(), PhaseError> {
+    let is_lost = is_complete && is_any_missing_everywhere(servers);
     let wrong = Vec::from_iter(
         servers
             .iter()
             .copied()
-            .filter(|server| has_violation(spec, server)),
+            .filter(|server| is_lost || has_violation(spec, server)),
     );
     if wrong.is_empty() {
         return Ok(());
@@ -221,6 +232,16 @@ fn decide(
             }),
         },
     )
+}
+
+fn is_any_missing_everywhere(servers: &[&ServerRecords]) -> bool {
+    let missing = servers.iter().map(|server| {
+        let wrong = server.wrong.iter();
+        BTreeSet::from_iter(wrong.filter(|(mismatch, _)| *mismatch == Mismatch::Missing))
+    });
+    missing
+        .reduce(|left, right| &left & &right)
+        .is_some_and(|common| !common.is_empty())
 }
 
 fn has_violation(spec: &Spec, server: &ServerRecords) -> bool {
@@ -284,6 +305,8 @@ mod tests {
         };
         check_first_sample(&spec, &[1, 0].map(server)).unwrap();
         check_first_sample(&spec, &[1, 1].map(server)).unwrap_err();
+        assert!(decide(&spec, &[&server(1), &server(0)], true, None).is_ok());
+        assert!(decide(&spec, &[&server(1), &server(1)], true, None).is_err());
     }
 
     #[test]
@@ -315,7 +338,7 @@ mod tests {
                     wrong: vec![(mismatch, 1)],
                     ..ServerRecords::default()
                 };
-                let error = decide(&spec, &[&server], doubt.map(str::to_owned)).err();
+                let error = decide(&spec, &[&server], false, doubt.map(str::to_owned)).err();
                 error.map(|error| error.failure().verdict)
             });
             assert_eq!(verdicts, expected, "{key} {doubt:?}");
