@@ -190,6 +190,7 @@ impl Plan {
             SpecError::Impossible(_)
             | SpecError::Servers(_)
             | SpecError::Faults(_)
+            | SpecError::PreloadSize(_)
             | SpecError::Records(_) => {
                 return Ok(Err(error));
             }

@@ -26,6 +26,9 @@ use crate::{
     hunt::Hunt,
 };
 
+/// The largest default size of a machine's private disk.
+const DEFAULT_DISK_MIB_MAX: u32 = 16384;
+
 /// Overrides of a topology's workload.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
@@ -115,6 +118,11 @@ pub enum SpecError {
     /// The built-in client cannot store records.
     #[error("could not use preload or value_bytes: the client {} does not support store", quoted(.0))]
     Records(String),
+    /// The records, of so many MiB, cannot fit into the machines.
+    #[error(
+        "could not preload {0} MiB: the machines cannot hold that; lower preload or value_bytes, or raise data_disk_mib"
+    )]
+    PreloadSize(u64),
     /// The workload cannot be checked for this level.
     #[error("could not check {kind} for {consistency}: it supports only {}", listed(.kind.levels()))]
     Consistency {
@@ -206,7 +214,7 @@ impl Spec {
             return Err(SpecError::Servers(section.servers));
         }
         let (kind, consistency) = (section.kind, section.consistency);
-        let clients = section.clients_among(machines.len());
+        let mut clients = section.clients_among(machines.len());
         if !(1..=100).contains(&clients) {
             return Err(SpecError::Clients(clients));
         }
@@ -228,7 +236,15 @@ impl Spec {
         }
         add_declarations(&mut faults, &section.client, declared)?;
         let (sites, left_out) = choose_kinds(&mut faults, &section, topology, &request.source)?;
+        if matches!(request.source, Source::Replay { .. }) {
+            // Shrinking must leave one client that does not use a spare.
+            let spares = machines
+                .iter()
+                .take_while(|name| sites.machine(name).is_some_and(|site| site.is_spare));
+            clients = clients.max(spares.count() as u16 + 1);
+        }
         check_spares(&sites, clients)?;
+        check_preload(&section, topology)?;
         let mut targets = topology
             .machines
             .iter()
@@ -340,6 +356,26 @@ fn add_declarations(
         .map_or(Ok(()), |why| Err(SpecError::Faults(why)))
 }
 
+/// Refuses records that would not fit even if they were compressed and spread over all machines.
+fn check_preload(section: &WorkloadSection, topology: &Topology) -> Result<(), SpecError> {
+    let Some(size) = section.preload else {
+        return Ok(());
+    };
+    let needed_mib = (u64::from(size.records) * u64::from(size.value_bytes)) >> 20;
+    let sizes = topology.machines.iter().flat_map(|machine| {
+        let private = machine.data_disk_mib.unwrap_or(DEFAULT_DISK_MIB_MAX);
+        machine
+            .disks_mib
+            .iter()
+            .copied()
+            .chain([private, machine.memory_mib])
+    });
+    if needed_mib > 2 * sizes.map(u64::from).sum::<u64>() {
+        return Err(SpecError::PreloadSize(needed_mib));
+    }
+    Ok(())
+}
+
 fn check_spares(sites: &Sites, clients: u16) -> Result<(), SpecError> {
     let servers = || sites.machines().filter(|site| site.is_server);
     let why = if sites.machines().all(|site| !site.is_spare) {
@@ -413,145 +449,4 @@ fn servers<'t>(topology: &'t Topology, section: &WorkloadSection) -> Vec<&'t Mac
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use std::path::Path;
-
-    use super::*;
-
-    pub(crate) fn spec_in(folder: &Path, text: &str, request: Request) -> Result<Spec, String> {
-        let topology = Topology::parse(text, &folder.join("topology.toml")).unwrap();
-        Spec::new(&topology, request).map_err(|error| error.to_string())
-    }
-
-    fn spec(machines: &str, workload: &str) -> Result<Spec, String> {
-        let text = format!("{machines}\n[workload]\nport = 1\n{workload}");
-        spec_in(Path::new(""), &text, Request::default())
-    }
-
-    #[test]
-    fn a_kind_that_cannot_happen_is_refused_if_named_and_noted_otherwise() {
-        let of = |machines, kinds: &str| {
-            spec(
-                machines,
-                &format!("kind = 'set'\nclient = 'etcd'\n[faults]\n{kinds}"),
-            )
-        };
-        let alone = of("machines.a = {}", "").unwrap();
-        assert_eq!(
-            listed(&alone.faults.kinds.kinds),
-            "client-cut, stop, pause, hang, clock, cpu"
-        );
-        assert_eq!(alone.left_out.len(), FaultChoice::default().kinds.len() - 6);
-        for (kinds, why) in [
-            (
-                "kinds = ['pause', 'power']",
-                "power: a has no disk (data_disk = true)",
-            ),
-            (
-                "kinds = ['partition']",
-                "partition: the topology has fewer than 2 machines",
-            ),
-        ] {
-            assert_eq!(
-                of("machines.a = {}", kinds).unwrap_err(),
-                format!("could not inject the fault {why}")
-            );
-        }
-        assert_eq!(
-            of("machines.a = {}", "kinds = ['kill']").unwrap().left_out,
-            []
-        );
-        let three = "machines = { a.data_disk = true, b.image = 'debian', c.disks_mib = [8] }";
-        assert_eq!(
-            of(three, "kinds = ['all']").unwrap().faults.kinds.kinds,
-            NemesisKind::ALL
-        );
-    }
-
-    #[test]
-    fn a_nat_router_is_no_server() {
-        let machines =
-            "machines.a = { segments = [2], data_disk = true }\nsegments.2.nat = 'symmetric'";
-        let of = |kind: &str| {
-            let workload = format!("kind = 'set'\nclient = 'etcd'\n[faults]\nkinds = ['{kind}']");
-            spec(machines, &workload)
-        };
-        assert_eq!(of("power").unwrap().machines, ["a"]);
-        assert_eq!(
-            of("partition").unwrap_err(),
-            "could not inject the fault partition: the topology has fewer than 2 machines"
-        );
-    }
-
-    #[test]
-    fn each_of_many_machines_gets_two_clients() {
-        let machines =
-            String::from_iter((1..=7).map(|number| format!("machines.n{number} = {{}}\n")));
-        assert_eq!(
-            spec(&machines, "kind = 'counter'\nclient = 'etcd'")
-                .unwrap()
-                .clients,
-            14
-        );
-        assert_eq!(
-            spec(&machines, "kind = 'set'\nclient = 'etcd'\nclients = 3")
-                .unwrap()
-                .clients,
-            3
-        );
-    }
-
-    #[test]
-    fn what_cannot_be_checked_is_refused() {
-        for (workload, why) in [
-            (
-                "kind = 'queue'\nclient = 'queue'\npreload = 1",
-                "does not support store",
-            ),
-            (
-                "kind = 'rw-register'\nclient = 'redis'",
-                "could not use the client \"redis\" for rw-register",
-            ),
-            (
-                "kind = 'lock'\nclient = 'etcd'\nconsistency = 'serializable'",
-                "it supports only linearizable",
-            ),
-            (
-                "kind = 'rw-register'\nclient = 'etcd'\nreads = 'local'",
-                "the kind must be register",
-            ),
-        ] {
-            let error = spec("machines.a = {}", workload).unwrap_err();
-            assert!(error.contains(why), "{error}");
-        }
-    }
-
-    #[test]
-    fn a_built_in_client_is_a_command_of_the_program() {
-        let text = "machines.a = {}\nworkload = { kind = 'set', client = 'etcd' }";
-        let request = Request {
-            program: "mvm-ci".into(),
-            ..Request::default()
-        };
-        let spec = spec_in(Path::new(""), text, request).unwrap();
-        assert_eq!(spec.command, ["mvm-ci", "client", "etcd"]);
-    }
-
-    #[test]
-    fn only_machines_with_disks_are_killed() {
-        use NemesisKind::{Crash, Pause, Power};
-        for (disk, expected) in [
-            ("", "pause"),
-            ("data_disk = true", "crash, power, pause"),
-            ("image = 'debian'", "crash, power, pause"),
-        ] {
-            let text = format!("[machines.n1]\n{disk}\n[workload]\nkind = 'set'\nclient = 'etcd'");
-            let request = Request {
-                faults: Some(FaultChoice::if_possible([Crash, Pause, Power])),
-                ..Request::default()
-            };
-            let spec = spec_in(Path::new(""), &text, request).unwrap();
-            assert_eq!(listed(spec.faults.kinds.kinds), expected, "{disk}");
-        }
-    }
-}
+pub(crate) mod tests;
