@@ -74,6 +74,10 @@ struct InjectorState {
     /// Machines whose known services are those of another version.
     outdated: BTreeSet<String>,
     version_change: Option<RecordedOperation>,
+    /// The version at which each machine's server was last examined, and its fingerprint.
+    fingerprints: BTreeMap<String, (usize, String)>,
+    /// Machines whose server had the same fingerprint in two versions.
+    unchanged: BTreeSet<String>,
     /// Damaged machines that cannot mount their disk any more, and stay off.
     unbootable: BTreeSet<String>,
     /// Machines whose server was not seen to listen after its last restart.

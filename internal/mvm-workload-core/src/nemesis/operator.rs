@@ -15,6 +15,7 @@ use mvm_lab_core::{fault::NemesisKind, operation::RecordedOperation};
 use mvm_topology::DeclaredFaults;
 use parking_lot::Mutex;
 
+pub(super) use self::steps::FIND_SERVER;
 use self::steps::{StepName, StepRunner};
 use super::FaultInjector;
 use crate::{

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use mvm_lab_core::fault::NemesisKind;
+use mvm_topology::OperationTarget;
 
 use super::{phases::RunPhases, recovery::PhaseError};
 use crate::{
@@ -203,6 +204,15 @@ impl RunPhases<'_> {
             } else if was_tried && (is_replay || kind.damages()) {
                 let reason = "its target was not running".to_owned();
                 state.coverage.leave_out(OmittedFault { kind, reason });
+            }
+        }
+        for &kind in &self.shape.kinds {
+            let operation = self.spec.faults.declared.operation(kind);
+            let targets = operation.and_then(|operation| operation.targets.as_deref());
+            if state.leader.is_none() && matches!(targets, Some([OperationTarget::Leader])) {
+                self.run.remark(format!(
+                    "{kind} could not aim at the leader, because the client named none"
+                ));
             }
         }
         if state.is_full() {

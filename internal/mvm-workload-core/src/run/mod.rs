@@ -2,6 +2,7 @@
 
 mod cluster;
 mod fault_phase;
+mod gaps;
 mod health;
 mod inputs;
 mod monitor;

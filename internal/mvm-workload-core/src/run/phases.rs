@@ -246,6 +246,7 @@ impl<'a> RunPhases<'a> {
             |state: &PoolState| state.coverage.missing_operations().is_empty() || is_decided(state);
         self.pool.within(SUCCESS_TIMEOUT, is_complete).await;
         if !is_decided(&self.pool.state()) {
+            self.recovery.machines.report_unchanged_servers().await;
             for remark in self.recovery.machines.missing_servers().await {
                 self.run.remark(remark);
             }

@@ -2,19 +2,23 @@
 
 use std::time::Duration;
 
-use mvm_check_core::checkers::Validity;
+use mvm_check_core::checkers::{DataModel, Validity};
 use mvm_lab_core::{
     event::milliseconds,
+    fault::NemesisKind,
     scenario::{Failure, Outcome, Run},
 };
 use mvm_text::{counted, listed};
 use mvm_topology::Reads;
 use serde_json::json;
 
-use super::{RunResult, monitor::IncidentReport, recovery::PhaseError, unknown, volatile_data};
+use super::{
+    RunResult, gaps::GapSummary, monitor::IncidentReport, recovery::PhaseError, unknown,
+    volatile_data,
+};
 use crate::{
     checker::{CheckResult, HistoryVerdict},
-    incidents,
+    incidents::{self, Incident, IncidentKind},
     nemesis::Nemesis,
     pool::{ClientPool, PoolState},
     record::{self, ViolationKind},
@@ -64,9 +68,23 @@ pub(super) async fn conclude(
     for remark in incidents::remarks(&record.exits) {
         run.remark(remark);
     }
+    let has_operation = record
+        .faults
+        .iter()
+        .any(|fault| matches!(fault.action.kind(), NemesisKind::Operation(_)));
     let mut end = Err(unknown("the history was not checked"));
     let step = async {
+        let gaps = (spec.section.kind == DataModel::Stream).then(|| {
+            let state = pool.state();
+            GapSummary::of(state.checker.events(), state.finals_from())
+        });
         let mut checked = check(pool, &ended).await;
+        if let Some(gaps) = gaps {
+            checked.remarks.extend(gaps.remark(has_operation));
+            checked
+                .hints
+                .extend(gaps.hint(&checked.findings, has_operation));
+        }
         if ended.is_ok() && spec.section.reads != Reads::Local {
             checked.require_durability();
         }
@@ -251,6 +269,10 @@ fn decide(
         }
         verdict.explanation.insert(0, failed.why.clone());
         verdict.reason.clone_from(&failed.why);
+        if let Some(exit) = last_exit(&report.incidents, &failed.why) {
+            verdict.reason += &format!("\n{}", exit.explanation().join("\n"));
+            verdict.explanation.extend(exit.explanation());
+        }
         return Ok(Some(failed.kind));
     } else if let Err(stopped) = ended {
         stopped.failure()
@@ -263,6 +285,14 @@ fn decide(
     };
     *checked = HistoryVerdict::unknown(doubt.message.clone()).into();
     Err(doubt)
+}
+
+/// Returns the latest exit on a machine that the message of a failed recovery names.
+fn last_exit<'a>(incidents: &'a [Incident], why: &str) -> Option<&'a Incident> {
+    incidents.iter().rfind(|incident| {
+        incident.kind == IncidentKind::Exit
+            && why.contains(&format!(" {} was unavailable", incident.machine))
+    })
 }
 
 /// Returns what a run lacks to be a pass.

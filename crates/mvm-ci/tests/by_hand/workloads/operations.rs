@@ -58,7 +58,9 @@ fn an_operation_is_covered_saved_and_replayed() {
     let test = with_operation(
         r#"begin = 'cat /proc/$MVM_SERVER_PID/comm', end = 'test "$MVM_BEGUN $MVM_TARGET" = "httpd one"'"#,
     );
-    let run = test.run_of(&test.expect("test . --seed 1", 0, "one: flush ended"));
+    let said = test.expect("test . --seed 1", 0, "one: flush ended");
+    assert!(said.contains("begin of flush printed: httpd"), "{said}");
+    let run = test.run_of(&said);
     assert_eq!(test.saved(&run)["faults"][0]["name"], "flush");
     let run = test.run_of(&test.expect(&format!("replay {run}"), 0, "one: flush ended"));
     let covered = &test.saved(&run)["coverage"]["faults"][0];
@@ -169,6 +171,7 @@ fn a_rollout_upgrades_every_machine() {
         0,
         "passed",
     );
+    assert!(said.contains("command line unchanged on n"), "{said}");
     for name in ["n1", "n2", "n3"] {
         let count = |kind: &str| said.matches(&format!("{name}: {kind} ended")).count();
         assert_eq!(count("upgrade"), count("downgrade") + 1, "{said}");

@@ -1,6 +1,6 @@
 //! Changes the versions of machines in a rolling order, and finds their services again.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use mvm_lab_core::{
@@ -8,9 +8,19 @@ use mvm_lab_core::{
     machine::{Machine, Server},
     operation::RecordedOperation,
 };
+use mvm_text::listed;
 
 use super::{FaultInjector, Injection, Services};
-use crate::faults::{PlannedFault, Site};
+use crate::{
+    faults::{PlannedFault, Site},
+    nemesis::operator::FIND_SERVER,
+};
+
+/// Reads only the start of the executable, which has its build ID: a whole one is slow under
+/// emulation. Process 1 may only hold the server's socket.
+const FINGERPRINT: &str = r#"test "$MVM_SERVER_PID" -gt 1 && cd "/proc/$MVM_SERVER_PID" &&
+stat -Lc %s exe && head -c 65536 exe | md5sum && cat cmdline"#;
+const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl FaultInjector<'_> {
     /// Returns the number of upgrades until each machine has its last version.
@@ -65,6 +75,7 @@ impl FaultInjector<'_> {
             .and_then(|site| self.next_version(kind, site));
         let version = version.ok_or("the machine has no such version")?;
         let machine = self.run.machine(name);
+        self.compare_server(name).await;
         let band = RecordedOperation::begin(machine.recorder(), kind.name(), &fault.machines);
         let stopped = machine.stop_for_version(version).await;
         if let Err(why) = stopped.map_err(|error| error.to_string()) {
@@ -78,6 +89,39 @@ impl FaultInjector<'_> {
         self.state.lock().outdated.insert(name.clone());
         self.state.lock().version_change = Some(band);
         Ok(Injection::default())
+    }
+
+    /// Compares a machine's server with that of its previous version, if both can be examined.
+    #[boxed]
+    async fn compare_server(&self, name: &str) -> Option<()> {
+        let (machine, port) = (self.run.machine(name), self.services(name).port?);
+        let script = format!("export MVM_PORT={port}\n{FIND_SERVER}{FINGERPRINT}");
+        let output = machine.execute_within(&script, FINGERPRINT_TIMEOUT).await;
+        let output = output.ok().filter(|output| output.success())?;
+        let new = String::from_utf8_lossy(&output.stdout).into_owned();
+        let mut state = self.state.lock();
+        let (version, old) = state
+            .fingerprints
+            .insert(name.to_owned(), (machine.version(), new.clone()))?;
+        if version != machine.version() && old == new {
+            state.unchanged.insert(name.to_owned());
+        }
+        Some(())
+    }
+
+    /// Names the servers that an upgrade may have missed. An interpreter rightly stays the same.
+    pub(crate) async fn report_unchanged_servers(&self) {
+        let examined = self.state.lock().fingerprints.clone();
+        for name in examined.keys() {
+            self.compare_server(name).await;
+        }
+        let unchanged = self.state.lock().unchanged.clone();
+        if !unchanged.is_empty() {
+            self.run.remark(format!(
+                "an upgrade left the server's executable and command line unchanged on {}",
+                listed(unchanged)
+            ));
+        }
     }
 
     pub(super) fn is_outdated(&self, machine: &str) -> bool {

@@ -20,7 +20,7 @@ const RETRY_INTERVAL: [Duration; 2] = [Duration::from_millis(250), Duration::fro
 /// Outputs become part of later commands, whose size the guest's kernel limits.
 const OUTPUT_CHARS_MAX: usize = 8192;
 /// Finds the lowest process that listens on the port. Process 1 comes last: it may be systemd.
-const FIND_SERVER: &str = r#"export MVM_SERVER_PID="$(
+pub(in crate::nemesis) const FIND_SERVER: &str = r#"export MVM_SERVER_PID="$(
 { cat /proc/net/tcp /proc/net/tcp6; ls -l /proc/[0-9]*/fd/; } 2>/dev/null | awk '
 $4 == "0A" && $2 ~ sprintf(":%04X$", ENVIRON["MVM_PORT"]) { sockets["socket:[" $10 "]"] = 1 }
 /^.proc/ { split($0, path, "/"); pid = path[3] + 0 }
@@ -132,6 +132,14 @@ impl<'a> StepRunner<'a> {
         let output = self.run(name, step, &machine).await;
         let output = output.map_err(|why| format!("{} failed on {machine}: {why}", name.key()));
         let output = output.inspect_err(|why| self.set_status(why))?;
+        // Some tools print an error and exit with 0.
+        if matches!(name, StepName::Begin | StepName::End)
+            && let Some(line) = output.trim().lines().next_back()
+        {
+            let (kind, line) = (self.procedure.kind(), line.replace(char::is_control, " "));
+            let note = format!("{machine}: {} of {kind} printed: {line:.200}", name.key());
+            operator.machines.run.note(note);
+        }
         let output =
             String::from_iter(output.trim().chars().take(OUTPUT_CHARS_MAX)).replace('\0', "");
         if name == StepName::Prepare {

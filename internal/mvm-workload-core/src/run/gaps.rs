@@ -1,0 +1,126 @@
+//! Says what the gaps of a stream have excused, and when a client may have failed to report one.
+
+use std::collections::{HashMap, HashSet};
+
+use mvm_check_core::operations::{Event, Function, Kind};
+use serde_json::Value as Json;
+
+use crate::stream::Item;
+
+const UNREPORTED: &str = "events are missing at the start of a poll, and the client never reported \
+                          a gap; if a named operation discards events, poll must report that";
+
+/// The gaps in the history of a stream workload.
+#[derive(Default)]
+pub(super) struct GapSummary {
+    has_gap: bool,
+    acknowledged: usize,
+    /// The acknowledged events that no final poll delivered because of a gap.
+    hidden: usize,
+}
+
+impl GapSummary {
+    pub(super) fn of<'a>(events: impl Iterator<Item = &'a Event>, finals_from: u64) -> GapSummary {
+        let mut summary = GapSummary::default();
+        let (mut sent, mut delivered, mut gaps) = (Vec::new(), HashSet::new(), HashMap::new());
+        for (event, place) in events
+            .zip(0_u64..)
+            .filter(|(event, _)| event.kind == Kind::Ok)
+        {
+            if event.function == Function::Append {
+                sent.push(event);
+                continue;
+            }
+            for item in Item::all(&event.value) {
+                summary.has_gap |= matches!(item, Item::Gap(_));
+                match item {
+                    _ if place < finals_from => {}
+                    Item::Event { value, .. } => _ = delivered.insert(value),
+                    Item::Gap(offset) => {
+                        let end = gaps.entry(&event.key).or_insert(offset);
+                        *end = offset.max(*end);
+                    }
+                    Item::Progress(_) => {}
+                }
+            }
+        }
+        summary.acknowledged = sent.len();
+        for send in sent {
+            let (offset, value) = match send.value.as_list() {
+                Some([offset, value]) => (offset.as_int().unwrap_or(0), value.as_int()),
+                _ => (0, send.value.as_int()),
+            };
+            let is_covered = gaps.get(&send.key).is_some_and(|end| offset < *end);
+            let is_missing = value.is_some_and(|value| !delivered.contains(&value));
+            summary.hidden += usize::from(is_covered && is_missing);
+        }
+        summary
+    }
+
+    /// Returns a clause for the verdict line of a pass.
+    pub(super) fn remark(&self, has_operation: bool) -> Option<String> {
+        let doubt = if has_operation {
+            ""
+        } else {
+            ", and no named operation ran that could explain it"
+        };
+        (self.hidden > 0).then(|| {
+            format!(
+                "gaps hid {} of {} acknowledged events from the final polls{doubt}",
+                self.hidden, self.acknowledged
+            )
+        })
+    }
+
+    /// Returns a hint for these findings of the checker.
+    pub(super) fn hint(&self, findings: &Json, has_operation: bool) -> Option<String> {
+        let starts_late = findings.as_array()?.iter().any(is_loss_at_start);
+        (starts_late && has_operation && !self.has_gap).then(|| UNREPORTED.to_owned())
+    }
+}
+
+fn is_loss_at_start(finding: &Json) -> bool {
+    let poll = &finding["operations"][finding["culprit"].as_u64().unwrap_or(0) as usize];
+    let first = &poll["result"][0][0];
+    finding["kind"] == "lost-event" && first.is_u64() && *first == finding["reached"]["offset"]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{checker::tests::event, protocol::value_of};
+
+    #[test]
+    fn an_event_behind_a_final_gap_counts_even_if_it_was_delivered_earlier() {
+        let events = [
+            (Function::Append, json!([1, 7])),
+            (Function::Append, json!([2, 8])),
+            (Function::Read, json!([[1, 7]])),
+            (Function::Read, json!([{ "gap": 2 }, [2, 8]])),
+        ];
+        let events = events.map(|(function, value)| Event {
+            function,
+            value: value_of(&value),
+            ..event(0, 0, Kind::Ok)
+        });
+        let remark = GapSummary::of(events.iter(), 3).remark(false).unwrap();
+        assert!(remark.contains("1 of 2") && remark.contains("no named operation"));
+        assert_eq!(GapSummary::of(events.iter(), 2).remark(false), None);
+    }
+
+    #[test]
+    fn only_a_loss_at_the_start_of_a_poll_after_an_operation_gets_the_hint() {
+        for (reached, has_operation, expected) in
+            [(3, true, true), (5, true, false), (3, false, false)]
+        {
+            let findings = json!([{
+                "kind": "lost-event", "culprit": 0, "reached": { "offset": reached },
+                "operations": [{ "result": [[3, 7], [5, 9]] }],
+            }]);
+            let hint = GapSummary::default().hint(&findings, has_operation);
+            assert_eq!(hint.is_some(), expected);
+        }
+    }
+}
