@@ -3,8 +3,6 @@
 //! Each address on the command line is a slot for one member at a time. No id is used twice, so a
 //! late or repeated change cannot remove or promote a successor. At most it adds a learner early.
 
-use crate::operation::Outcome;
-
 /// A founder's id is its slot. Each successor's id is greater by [`SLOTS_MAX`].
 pub(crate) type NodeId = usize;
 
@@ -57,13 +55,12 @@ impl Members {
         self.0.contains(&(id, Status::Voter))
     }
 
-    pub(crate) fn apply(&mut self, change: Change) -> Outcome {
+    /// Returns the latest id of the slot, or `None` if the change is refused.
+    pub(crate) fn apply(&mut self, change: Change) -> Option<NodeId> {
         let (Change::Add { slot: target } | Change::Promote(target) | Change::Remove(target)) =
             change;
         let is_last_voter = self.voters().eq([target]);
-        let Some((id, status)) = self.0.get_mut(slot(target)) else {
-            return Outcome::Mismatch(None);
-        };
+        let (id, status) = self.0.get_mut(slot(target))?;
         match (change, *status) {
             (Change::Add { .. }, Status::Removed) => {
                 (*id, *status) = (*id + SLOTS_MAX, Status::Learner)
@@ -74,9 +71,9 @@ impl Members {
             }
             (Change::Remove(_), _) if target == *id && !is_last_voter => *status = Status::Removed,
             (Change::Remove(_), _) if target < *id => {}
-            _ => return Outcome::Mismatch(None),
+            _ => return None,
         }
-        Outcome::Ok(matches!(change, Change::Add { .. }).then_some(*id as i64))
+        Some(*id)
     }
 
     pub(crate) fn words(&self) -> Vec<u64> {

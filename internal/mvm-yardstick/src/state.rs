@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::bug::Bug;
-use crate::members::Members;
+use crate::members::{Change, Members};
 use crate::operation::{Operation, Outcome};
 
 /// The most events that one poll returns.
@@ -55,7 +55,11 @@ impl State {
                 .streams
                 .values_mut()
                 .for_each(|stream| stream.compact(bug)),
-            Operation::Member(change) => return self.members.apply(change),
+            Operation::Member(change) => match (change, self.members.apply(change)) {
+                (_, None) => return Outcome::Mismatch(None),
+                (Change::Add { .. }, Some(id)) => return Outcome::Ok(Some(id as i64)),
+                (Change::Promote(_) | Change::Remove(_), Some(_)) => {}
+            },
         }
         Outcome::Ok(None)
     }
