@@ -191,6 +191,12 @@ fn every_scenario_is_the_same_through_the_released_types() {
         let mut compared = 0;
         for file in files.filter(|file| file.is_file()) {
             match (Topology::read(&file), mvm_topology::Topology::read(&file)) {
+                // The released types have no stream model.
+                (Ok(released), Ok(expected))
+                    if (expected.workload.iter()).any(|it| it.kind.to_string() == "stream") =>
+                {
+                    assert!(released.workload.is_none());
+                }
                 (Ok(released), Ok(expected)) => {
                     assert_same(&released, &expected);
                     compared += 1;
