@@ -208,9 +208,9 @@ impl Machine {
             .await?
     }
 
-    /// Stops a server gracefully, kills the processes that remain, and waits for their end. It stays
-    /// stopped, whatever its restart policy, until [`Machine::start_server`] or the machine's next
-    /// start. It may have stopped already.
+    /// Stops a server gracefully, kills the processes that remain, and waits for their end. It
+    /// stays stopped, whatever its restart policy, until [`Machine::start_server`] or the machine's
+    /// next start. It may have stopped already.
     ///
     /// # Errors
     ///

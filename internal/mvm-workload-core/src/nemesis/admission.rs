@@ -5,8 +5,8 @@ use super::Nemesis;
 use crate::faults::{Action, PlannedFault, Site, Target};
 
 impl Nemesis<'_> {
-    /// Takes a fault off the machines that it must not hit now. If none remains, it moves to another
-    /// machine. Returns false if there is none.
+    /// Takes a fault off the machines that it must not hit now. If none remains, it moves to
+    /// another machine. Returns false if there is none.
     pub(super) fn retarget(&self, fault: &mut PlannedFault) -> bool {
         let (sites, kind) = (&self.machines.sites, fault.action.kind());
         if kind.reconfigures() {

@@ -281,8 +281,8 @@ impl<'a> Recovery<'a> {
         )))
     }
 
-    /// Waits for the remaining steps of operations and member changes. One that never succeeds is no
-    /// violation, since its command may be wrong.
+    /// Waits for the remaining steps of operations and member changes. One that never succeeds is
+    /// no violation, since its command may be wrong.
     async fn finish_operations(&self) -> Result<(), PhaseError> {
         let restart = 2 * self.machines.longest_restart();
         let allowed = self.allowed + 2 * self.operator.longest_timeout();

@@ -3,7 +3,8 @@
 kind=$1 key=$2
 shift 2
 state=$disk/versions
-upper=$disk/root/upper
+overlay=$disk/root
+upper=$overlay/upper
 if [ "$kind" = container ]; then etc=$upper/etc; else etc=$disk/layers/etc/upper; fi
 
 # Lists the files whose user or group has another id in the image. Ids may be swapped, so no owner

@@ -175,7 +175,8 @@ impl<'a> StepRunner<'a> {
                     .await?
             }
         };
-        // A power loss must not undo these. After other steps, a flush would hide the server's bugs.
+        // A power loss must not undo these. After other steps, a flush would hide the server's
+        // bugs.
         if matches!(name, StepName::Wipe | StepName::Join) {
             execute(self.machine(machine), "sync", allowed).await?;
         }
