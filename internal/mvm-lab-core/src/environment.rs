@@ -23,7 +23,7 @@ use mvm_machine_core::{
     pool::Pool,
     snapshot::Unfrozen,
 };
-use mvm_topology::{ImageContents, ImageKind, Member, Topology, TopologyError};
+use mvm_topology::{ImageContents, ImageKind, Member, Topology, TopologyError, bad_upgrade};
 
 use crate::{
     container::images::{self, Freshness},
@@ -295,7 +295,7 @@ impl EnvironmentFiles {
             ));
             if content == previous {
                 let rule = "its image, programs and files are identical to the previous version's";
-                return Err(TopologyError::bad_upgrade(&member.config.name, name, rule).into());
+                return Err(bad_upgrade(&member.config.name, name, rule).into());
             }
             previous = content;
         }

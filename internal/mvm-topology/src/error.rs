@@ -172,21 +172,21 @@ pub enum TopologyError {
     },
 }
 
-impl TopologyError {
-    /// Returns the error for the upgrade of `machine` to `version`, which violates `rule`.
-    pub fn bad_upgrade(machine: &str, version: &str, rule: &'static str) -> TopologyError {
-        TopologyError::BadWord {
-            name: machine.to_owned(),
-            bad: Box::new(BadWord {
-                key: "upgrades",
-                what: "the version",
-                word: version.to_owned(),
-                rule,
-                meant: None,
-            }),
-        }
+/// Returns the error for the upgrade of `machine` to `version`, which violates `rule`.
+pub fn bad_upgrade(machine: &str, version: &str, rule: &'static str) -> TopologyError {
+    TopologyError::BadWord {
+        name: machine.to_owned(),
+        bad: Box::new(BadWord {
+            key: "upgrades",
+            what: "the version",
+            word: version.to_owned(),
+            rule,
+            meant: None,
+        }),
     }
+}
 
+impl TopologyError {
     /// Returns the key paths at which a topology file may have the invalid value. Each path starts
     /// at the outermost key, and identifies a list element by its value.
     pub(crate) fn places(&self) -> Vec<Vec<String>> {

@@ -45,7 +45,7 @@ pub use self::{
         Mount, Port, SharedMount,
     },
     definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
-    error::TopologyError,
+    error::{TopologyError, bad_upgrade},
     exits::{ExitPolicy, Exits},
     faults::{FaultMachines, FaultSection},
     file::{FileError, FilePlace, file_schema},

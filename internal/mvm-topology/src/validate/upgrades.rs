@@ -1,7 +1,7 @@
 //! Refuses upgrades that would have no effect. The lab also compares the content of their files.
 
 use crate::{
-    error::TopologyError,
+    error::{TopologyError, bad_upgrade},
     image::{ImageChanges, file_name, is_relative_path},
     machine::MachineConfig,
     member::Member,
@@ -18,7 +18,7 @@ pub(super) fn check(member: &Member) -> Result<(), TopologyError> {
             violated_rule(old, new, &member.config.upgrades[index].image)
         };
         if let Some(rule) = rule {
-            return Err(TopologyError::bad_upgrade(&member.config.name, name, rule));
+            return Err(bad_upgrade(&member.config.name, name, rule));
         }
     }
     Ok(())
