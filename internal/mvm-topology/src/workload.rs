@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{exits::Exits, log_pattern::LogPattern, machine::MachineConfig};
 
 /// The models that workloads have, in the order of [`WorkloadSection::KIND_NAMES`].
-const KINDS: [DataModel; 13] = [
+const KINDS: [DataModel; 14] = [
     DataModel::Register,
     DataModel::Set,
     DataModel::Append,
@@ -23,6 +23,7 @@ const KINDS: [DataModel; 13] = [
     DataModel::Mutex,
     DataModel::UniqueIds,
     DataModel::Stream,
+    DataModel::IncreasingIds,
 ];
 pub(crate) const CLIENTS: RangeInclusive<u16> = 1..=100;
 
@@ -137,6 +138,7 @@ impl WorkloadSection {
         "mutex",
         "unique-ids",
         "stream",
+        "increasing-ids",
     ];
 
     /// Returns the workload with this name.

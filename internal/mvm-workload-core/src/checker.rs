@@ -131,16 +131,19 @@ impl HistoryChecker {
 
     /// Like [`is_change`], but knows that generating an id changes the system.
     pub(crate) fn is_change(&self, event: &Event) -> bool {
-        self.settings.model == DataModel::UniqueIds || is_change(event)
+        matches!(
+            self.settings.model,
+            DataModel::UniqueIds | DataModel::IncreasingIds
+        ) || is_change(event)
     }
 
     /// Returns whether a process must stand for one session, because the order of its operations
     /// counts for the verdict or for the weakest violated level.
     pub(crate) fn has_sessions(&self) -> bool {
-        use DataModel::{Append, Kv, Register, RwRegister, Stream};
+        use DataModel::{Append, IncreasingIds, Kv, Register, RwRegister, Stream};
         matches!(
             self.settings.model,
-            Register | Kv | Append | RwRegister | Stream
+            Register | Kv | Append | RwRegister | Stream | IncreasingIds
         ) && self.settings.level != Level::Linearizable
     }
 
@@ -185,8 +188,8 @@ impl HistoryChecker {
     /// Returns a snapshot for the next round; `None` if a check could find nothing new.
     pub fn round_snapshot(&mut self) -> Option<HistorySnapshot> {
         // Without real time, a write that is still to come may explain any read of a register.
-        let is_premature =
-            self.settings.level == Level::Sequential && self.settings.model != DataModel::Stream;
+        let is_premature = self.settings.level == Level::Sequential
+            && matches!(self.settings.model, DataModel::Register | DataModel::Kv);
         if is_premature || self.online.is_some() || self.has_violation() || self.new.is_empty() {
             return None;
         }

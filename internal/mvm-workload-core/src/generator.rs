@@ -161,7 +161,7 @@ impl Generator {
             DataModel::Queue | DataModel::FifoQueue => &[Function::Enqueue, Function::Dequeue],
             DataModel::Lock | DataModel::Mutex => &[Function::Acquire, Function::Release],
             DataModel::Kv => &[Function::Get, Function::Put, Function::Append],
-            DataModel::UniqueIds => &[Function::Read],
+            DataModel::UniqueIds | DataModel::IncreasingIds => &[Function::Read],
             DataModel::Stream => &[Function::Read, Function::Append],
             _ => &[Function::Txn],
         }
@@ -227,7 +227,9 @@ impl Generator {
             DataModel::Register => self.register(),
             DataModel::Kv => self.string(),
             DataModel::Stream => self.send_or_poll(client),
-            DataModel::UniqueIds => Invocation::new(Function::Read, None, Value::Nil),
+            DataModel::UniqueIds | DataModel::IncreasingIds => {
+                Invocation::new(Function::Read, None, Value::Nil)
+            }
             DataModel::Set | DataModel::Counter => {
                 let key = Some(self.use_key());
                 match (self.random.u32(0..10), self.kind) {

@@ -233,6 +233,8 @@ pub(crate) fn value_of(json: &Json) -> Value {
         Json::Bool(value) => Value::Bool(*value),
         Json::Number(number) => match number.as_i64() {
             Some(whole) => Value::Int(whole),
+            // As in the readers of histories: a float would equal its neighbours.
+            None if number.is_u64() => Value::text(number.to_string()),
             None => Value::real(number.as_f64().unwrap_or(f64::NAN)),
         },
         Json::String(text) => Value::text(text.as_str()),

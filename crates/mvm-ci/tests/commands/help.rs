@@ -288,7 +288,7 @@ fn help_tells_every_flag() {
                   --model <MODEL>        Data model; the names in Jepsen, Maelstrom and elle-cli work too
                                          [default: the only one that fits] [possible values: register, kv,
                                          append, rw-register, set, queue, fifo-queue, lock, mutex, bank,
-                                         counter, unique-ids, stream]
+                                         counter, unique-ids, stream, increasing-ids]
                   --consistency <LEVEL>  Consistency level to check for [default: linearizable] [possible
                                          values: linearizable, sequential, strong-session-serializable,
                                          serializable, strong-snapshot-isolation,

@@ -15,9 +15,11 @@ pub(super) fn run(
     let mut analysis = match settings.model {
         DataModel::Register | DataModel::Kv => registers::check(history, settings, limits),
         DataModel::Append | DataModel::RwRegister => transactions::check(history, settings, limits),
-        DataModel::Set | DataModel::UniqueIds | DataModel::Queue | DataModel::FifoQueue => {
-            collections::check(history, settings, limits)
-        }
+        DataModel::Set
+        | DataModel::UniqueIds
+        | DataModel::IncreasingIds
+        | DataModel::Queue
+        | DataModel::FifoQueue => collections::check(history, settings, limits),
         DataModel::Stream => collections::stream::check(history, settings, limits),
         DataModel::Lock | DataModel::Mutex => locks::check(history, settings, limits),
         DataModel::Bank | DataModel::Counter => sums::check(history, settings, limits),

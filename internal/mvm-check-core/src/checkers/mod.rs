@@ -65,6 +65,7 @@ mod tests;
 pub use self::{
     analysis::Analysis,
     analyze::{AnalysisError, analyze, analyze_unvalidated},
+    collections::ids::integer_id,
     error::CheckError,
     limits::Limits,
     names::NameError,

@@ -108,6 +108,8 @@ named! {
         UniqueIds = "unique-ids",
         /// Ordered streams with send and poll: logs, watches and change feeds
         Stream = "stream",
+        /// A generator of integers that only increase: timestamp oracles and sequencers
+        IncreasingIds = "increasing-ids",
     }
 }
 
@@ -145,7 +147,7 @@ impl DataModel {
     /// The levels that a history of this model can be checked for.
     pub const fn levels(self) -> &'static [Level] {
         match self {
-            DataModel::Register | DataModel::Kv | DataModel::Stream => {
+            DataModel::Register | DataModel::Kv | DataModel::Stream | DataModel::IncreasingIds => {
                 &[Level::Linearizable, Level::Sequential]
             }
             DataModel::Append | DataModel::RwRegister => &[

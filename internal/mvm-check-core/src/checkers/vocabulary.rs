@@ -23,7 +23,7 @@ pub fn operation_names(history: &History) -> BTreeSet<&str> {
 /// Returns the `f` that stands for a function in a history of this model.
 pub const fn function_name(model: DataModel, function: Function) -> &'static str {
     match (model, function) {
-        (DataModel::UniqueIds, Function::Read) => "generate",
+        (DataModel::UniqueIds | DataModel::IncreasingIds, Function::Read) => "generate",
         (DataModel::Stream, Function::Append) => "send",
         (DataModel::Stream, Function::Read) => "poll",
         _ => function.as_str(),
@@ -39,7 +39,7 @@ impl DataModel {
                 Model::Register | Model::Set | Model::Bank | Model::Counter,
                 "read" | "final-read" | "strong-read",
             )
-            | (Model::UniqueIds, "generate") => Function::Read,
+            | (Model::UniqueIds | Model::IncreasingIds, "generate") => Function::Read,
             (Model::Register, "write") => Function::Write,
             (Model::Register, "cas") => Function::Cas,
             (Model::Kv, "get") => Function::Get,
@@ -94,7 +94,8 @@ impl DataModel {
             | DataModel::FifoQueue
             | DataModel::Lock
             | DataModel::Mutex
-            | DataModel::UniqueIds => true,
+            | DataModel::UniqueIds
+            | DataModel::IncreasingIds => true,
         }
     }
 }
@@ -148,9 +149,15 @@ pub(super) fn fitting(history: &History) -> Vec<DataModel> {
 impl Settings {
     /// The settings of the one model that fits a history.
     pub fn detect(history: &History) -> Result<Settings, AnalysisError> {
-        let mut models = fitting(history);
+        let candidates = |history: &History| {
+            let mut models = fitting(history);
+            // A history does not show whether its ids must increase, only that they must be unique.
+            models.retain(|model| *model != DataModel::IncreasingIds);
+            models
+        };
+        let mut models = candidates(history);
         if models.len() != 1 && history.may_have_keys {
-            models = fitting(&history.with_keys());
+            models = candidates(&history.with_keys());
         }
         let [model] = models[..] else {
             return Err(AnalysisError::Undetected { models });

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use mvm_check_core::{
-    checkers::{DataModel, function_name},
+    checkers::{DataModel, function_name, integer_id},
     operations::{Event, Function, Kind, Value},
 };
 
@@ -23,7 +23,8 @@ impl ResultValidator {
             let function = function_name(model, event.function);
             let rule = match model {
                 DataModel::Kv => "only strings were written",
-                DataModel::UniqueIds => "an id must be a string or a signed 64-bit integer",
+                DataModel::UniqueIds => "an id must be a string or a 64-bit integer",
+                DataModel::IncreasingIds => "an id must be a 64-bit integer",
                 DataModel::Stream if event.function == Function::Append => {
                     "an offset must be an integer from 0, or null"
                 }
@@ -102,6 +103,7 @@ fn unexpected_value(model: DataModel, event: &Event) -> Option<&Value> {
         (DataModel::UniqueIds, _) => {
             Some(value).filter(|id| !matches!(id, Value::Int(_) | Value::Text(_)))
         }
+        (DataModel::IncreasingIds, _) => integer_id(value).is_none().then_some(value),
         (DataModel::RwRegister, Function::Txn) => {
             let parts = value.as_list()?.iter();
             parts

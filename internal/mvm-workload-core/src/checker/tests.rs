@@ -36,6 +36,7 @@ fn a_client_that_answers_texts_convicts_nobody() {
         (DataModel::FifoQueue, Function::Dequeue, text(), false),
         (DataModel::Kv, Function::Get, text(), true),
         (DataModel::Kv, Function::Get, Value::Int(7), false),
+        (DataModel::IncreasingIds, Function::Read, text(), false),
         (DataModel::UniqueIds, Function::Read, text(), true),
         (
             DataModel::UniqueIds,
@@ -214,5 +215,28 @@ fn a_transaction_must_return_its_own_parts() {
             expected,
             "{result}"
         );
+    }
+}
+
+#[test]
+fn increasing_ids_are_checked_exactly_during_the_run() {
+    for &level in DataModel::IncreasingIds.levels() {
+        let mut settings = settings(DataModel::IncreasingIds);
+        settings.level = level;
+        let mut checker = HistoryChecker::new(settings);
+        for (id, expected) in [
+            (u64::MAX - 2, Validity::Valid),
+            (u64::MAX, Validity::Valid),
+            (u64::MAX - 1, Validity::Invalid),
+        ] {
+            let completion = Event {
+                value: crate::protocol::value_of(&serde_json::json!(id)),
+                ..event(1, 1, Kind::Ok)
+            };
+            checker.push(event(1, 1, Kind::Invoke)).unwrap();
+            checker.push(completion).unwrap();
+            let verdict = checker.round_snapshot().unwrap().verdict(Duration::MAX);
+            assert_eq!(verdict.validity, expected, "{level}: {}", verdict.reason);
+        }
     }
 }

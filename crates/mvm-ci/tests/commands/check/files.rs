@@ -186,3 +186,35 @@ fn a_detected_model_convicts_only_beyond_doubt() {
         assert!(found == Some(code) && output.contains(words), "{output}");
     }
 }
+
+#[test]
+fn increasing_ids_are_explained_and_drawn_with_all_digits() {
+    let history = r#"{"process":2,"type":"invoke","f":"generate"}
+{"process":0,"type":"invoke","f":"generate"}
+{"process":0,"type":"ok","f":"generate","value":576460752303423490,"node":"tso1"}
+{"process":1,"type":"invoke","f":"generate"}
+{"process":1,"type":"ok","f":"generate","value":576460752303423489,"node":"tso2"}
+{"process":2,"type":"ok","f":"generate","value":576460752303423491,"node":"tso1"}
+"#;
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    fs::write(directory.join("a.jsonl"), history).unwrap();
+    assert_eq!(check_in(directory, &["a.jsonl"]).0, Some(0));
+    let arguments = ["a.jsonl", "--model", "increasing-ids", "--html", "a.html"];
+    let (code, output) = check_in(directory, &arguments);
+    assert_eq!(code, Some(1), "{output}");
+    for part in [
+        "process 0 generated 576460752303423490",
+        "process 1 then generated 576460752303423489",
+        "tso1",
+        "tso2",
+        "1 of 3 ids went back",
+    ] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
+    let page = fs::read_to_string(directory.join("a.html")).unwrap();
+    for end in [489, 490, 491] {
+        let label = format!("generated 576460752303423{end}</text>");
+        assert!(page.contains(&label), "{label}: {page}");
+    }
+}

@@ -22,7 +22,8 @@ const GAP: i32 = 10;
 const WIDTH_GOAL: i32 = 1020;
 /// More bars of the finding, or of its context, are not legible.
 const BARS_MAX: usize = 40;
-const CONTEXT_COLUMNS_MAX: usize = 26;
+/// Enough for `generated` with any 64-bit id; ids differ in their last digits.
+const CONTEXT_COLUMNS_MAX: usize = 32;
 
 /// An event's order, and whether it is a completion. Operations that only touch count as concurrent.
 type Rank = (u64, bool);

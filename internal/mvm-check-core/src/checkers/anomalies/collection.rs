@@ -95,6 +95,15 @@ pub(in crate::checkers) enum CollectionAnomaly {
     },
     /// Several operations generated the same id.
     DuplicateId { id: Value, count: usize },
+    /// An id is below one that was returned before its invocation.
+    DecreasingId {
+        id: Value,
+        earlier: Value,
+        /// The number of such ids of this key.
+        count: usize,
+        /// The number of all ids of this key.
+        generated: usize,
+    },
 }
 
 /// Why an element cannot have been where it was seen.

@@ -1,7 +1,7 @@
 //! Sets, queues, streams and unique ids: the entry, and the helpers that they share. Each key is
 //! checked by itself.
 
-mod ids;
+pub(super) mod ids;
 mod queue;
 mod set;
 pub(super) mod stream;
@@ -32,7 +32,9 @@ pub(super) fn check(
         .collect();
     match settings.model {
         DataModel::Set => set::check(history, &objects, settings, limits, &mut analysis),
-        DataModel::UniqueIds => ids::check(&objects, settings, &mut analysis),
+        DataModel::UniqueIds | DataModel::IncreasingIds => {
+            ids::check(&objects, settings, &mut analysis)
+        }
         _ => queue::check(&objects, settings, limits, &mut analysis),
     }?;
     Ok(analysis)

@@ -21,6 +21,7 @@ pub(super) fn name(detail: &CollectionAnomaly) -> Name {
         FalseEmpty { .. } => ("false empty", "false empty results"),
         NotLinearizable { .. } => ("not linearizable", "queues that are not linearizable"),
         DuplicateId { .. } => ("duplicate id", "duplicate ids"),
+        DecreasingId { .. } => ("decreasing id", "decreasing ids"),
     };
     Name { one, several }
 }
@@ -52,7 +53,10 @@ fn culprit(detail: &CollectionAnomaly, last: usize) -> Option<usize> {
         | ReorderedDelivery { at, .. }
         | FalseEmpty { at, .. }
         | NotLinearizable { at } => Some(*at),
-        DuplicateElement { .. } | LostFromQueue { .. } | DuplicateId { .. } => Some(last),
+        DuplicateElement { .. }
+        | LostFromQueue { .. }
+        | DuplicateId { .. }
+        | DecreasingId { .. } => Some(last),
         IncompatibleReads { .. } => None,
     }
 }
@@ -147,6 +151,18 @@ fn conclusion(detail: &CollectionAnomaly, function: Function) -> String {
         DuplicateId { id, count } => {
             format!("the id {} was generated {}", short(id), times(*count))
         }
+        DecreasingId {
+            id,
+            earlier,
+            count,
+            generated,
+        } => format!(
+            "the id {} was requested after {} had been returned; {} of {} ids went back",
+            short(id),
+            short(earlier),
+            grouped(*count),
+            grouped(*generated)
+        ),
     }
 }
 

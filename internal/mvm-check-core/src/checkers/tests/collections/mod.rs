@@ -1,6 +1,7 @@
 //! Sets, queues and unique ids: the notation of their tables, and the tests of ids.
 
 mod agreement;
+mod increasing_ids;
 mod late;
 mod oracle;
 mod queues;
