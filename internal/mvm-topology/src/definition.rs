@@ -13,6 +13,9 @@ pub const TOPOLOGY_FILE: &str = "topology.toml";
 /// The name of the script in a test folder.
 pub const SCRIPT_FILE: &str = "test.py";
 
+/// The name that selects a topology without any of its variants.
+pub(crate) const DEFAULT_VARIANT: &str = "default";
+
 /// Command-line options that modify the test at a path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,6 +31,9 @@ pub struct Selection {
     pub services: Vec<String>,
     /// The services to leave out.
     pub without: Vec<String>,
+    /// The variant of the topology.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variant: Option<String>,
     /// Overrides the memory of all machines but NAT routers.
     pub memory_mib: Option<u32>,
     /// Sets [`Container::skips_flush`](crate::Container::skips_flush) of all containers.
@@ -47,6 +53,15 @@ pub struct Selection {
     pub password: Option<String>,
     /// Overrides the workload's database.
     pub database: Option<String>,
+}
+
+impl Selection {
+    /// Returns the variant, unless it is the default.
+    pub fn named_variant(&self) -> Option<&str> {
+        self.variant
+            .as_deref()
+            .filter(|name| *name != DEFAULT_VARIANT)
+    }
 }
 
 /// A test as its files define it.

@@ -3,7 +3,9 @@
 //!
 //! This module checks the file's structure, then calls [`Topology::members`] for validation.
 
+mod command;
 mod container;
+mod document;
 mod host_files;
 mod literal;
 mod machine;
@@ -29,12 +31,13 @@ use schemars::{JsonSchema, Schema, schema_for};
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use self::{
+    document::Document,
     machine::{KindWord, MachineTable},
     nat::NatWord,
     template::{TableMachines, TemplateError},
 };
 use crate::{
-    definition::Selection,
+    definition::{DEFAULT_VARIANT, Selection},
     error::TopologyError,
     file::workload::{FaultTable, WorkloadTable},
     image::ImageContents,
@@ -122,33 +125,16 @@ impl Topology {
     fn parse_toml(text: &str, path: &Path, selection: &Selection) -> Result<Topology, FileError> {
         // The parser would keep CRLF in multi-line strings.
         let text = &text.replace("\r\n", "\n");
-        let deserializer = toml::Deserializer::parse(text)
-            .map_err(|error| form_error(text, path, String::new(), &error))?;
-        let mut file: TopologyFile =
-            serde_path_to_error::deserialize(deserializer).map_err(|error| {
-                let key = match error.path().to_string() {
-                    root if root == "." => String::new(),
-                    key => key,
-                };
-                form_error(text, path, key, error.inner())
-            })?;
+        let document = Document::parse(text, path, selection.named_variant())?;
+        let mut file: TopologyFile = document.read()?;
         let folder = path.parent().unwrap_or(Path::new(""));
-        let refused_at = |keys: &[&str], problem: String| FileError::Form {
-            place: FilePlace::of(
-                text,
-                path,
-                &[keys.iter().map(ToString::to_string).collect()],
-            ),
-            problem,
-            suggestion: None,
-        };
         for (name, table) in &file.machines {
             if let Some((key, problem)) = table.ineffective_key() {
-                return Err(refused_at(&["machines", name, key], problem.to_owned()));
+                return Err(document.refused(&["machines", name, key], problem.to_owned()));
             }
         }
         let workload = WorkloadTable::section(file.workload.take(), selection, folder);
-        let workload = workload.map_err(|problem| refused_at(&["workload"], problem))?;
+        let workload = workload.map_err(|problem| document.refused(&["workload"], problem))?;
         let (tables, nat_keys) = (file.tables(), file.nat_keys());
         let mut topology = Topology::from(file);
         for machine in topology
@@ -160,28 +146,30 @@ impl Topology {
         }
         topology.change_containers(|container| container.skips_flush |= selection.no_flush);
         for keys in nat_keys {
-            topology = keys.apply(topology, text, path)?;
+            topology = keys.apply(topology, &document)?;
         }
         let refused = |source: TopologyError| FileError::Topology {
-            place: FilePlace::of(text, path, &source.places()),
+            place: document.place(&source.places()),
             suggestion: source.suggestion(),
             source: Box::new(source),
         };
         let members = topology.members().map_err(refused)?;
-        let rendered = template::render(&tables, &mut topology.machines, &members);
+        let variant = selection.named_variant().unwrap_or(DEFAULT_VARIANT);
+        let rendered = template::render(&tables, &mut topology.machines, &members, variant);
         let rendered = rendered.map_err(|TemplateError { keys, problem }| FileError::Form {
-            place: FilePlace::of(text, path, &[keys]),
+            place: document.place(&[keys]),
             problem,
             suggestion: None,
         })?;
-        topology.warnings = literal::warnings(text, path, &rendered);
+        command::split_all(&mut topology.machines, &document)?;
+        topology.warnings = literal::warnings(&document, &rendered);
         topology.find_host_files(folder);
         topology
             .set_workload(workload)
-            .map_err(|bad| refused_at(&bad.keys, bad.problem))?;
+            .map_err(|bad| document.refused(&bad.keys, bad.problem))?;
         topology.members().map_err(refused)?;
-        host_files::check(&topology, text, path)?;
-        programs::add_to_image(&mut topology, text, path);
+        host_files::check(&topology, &document)?;
+        programs::add_to_image(&mut topology, &document);
         Ok(topology)
     }
 }
@@ -252,6 +240,10 @@ struct TopologyFile {
     /// The faults to inject during the workload.
     #[serde(default)]
     faults: FaultTable,
+    /// Variants by name. Each has top-level keys, which `--variant NAME` merges over the topology.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, BTreeMap<String, serde_json::Value>>")]
+    variants: BTreeMap<String, toml::Table>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

@@ -46,16 +46,19 @@ impl Definition {
             files.extend_from_slice(&selection.files);
         }
         if !files.is_empty() {
+            if selection.named_variant().is_some() {
+                return Err(FileError::Form {
+                    place: FilePlace::whole(&files[0]),
+                    problem: "a compose file has no variants; use --file for overrides".to_owned(),
+                    suggestion: None,
+                });
+            }
             return compose::read(files, selection);
         }
         let topology = Topology::read_toml(&file, selection)?;
         if has_flags {
             return Err(FileError::Form {
-                place: FilePlace {
-                    path: file,
-                    line: 0,
-                    key: String::new(),
-                },
+                place: FilePlace::whole(&file),
                 problem: "--service, --without, --file, --profile and --env-file are only for compose files".to_owned(),
                 suggestion: None,
             });

@@ -29,6 +29,9 @@ pub struct ComposeArgs {
     /// Services to leave out, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub without: Vec<String>,
+    /// Variant of the topology to use, from its table `variants`
+    #[arg(long, value_name = "NAME", help_heading = None)]
+    pub variant: Option<String>,
     /// Memory of each machine in MiB; overrides the topology or compose file
     #[arg(long, value_name = "MIB", help_heading = None, value_parser = clap::value_parser!(u32).range(i64::from(MEMORY_MIB_MIN)..))]
     pub memory_mib: Option<u32>,
@@ -46,6 +49,7 @@ impl ComposeArgs {
             env_files: self.env_files.clone(),
             services: self.services.clone(),
             without: self.without.clone(),
+            variant: self.variant.clone(),
             memory_mib: self.memory_mib,
             no_flush: self.no_flush,
             ..Selection::default()
@@ -78,6 +82,9 @@ impl ComposeArgs {
             if !names.is_empty() {
                 words.extend([flag.to_owned(), names.join(",")]);
             }
+        }
+        if let Some(name) = self.selection().named_variant() {
+            words.extend(["--variant".to_owned(), name.to_owned()]);
         }
         if let Some(mib) = self.memory_mib {
             words.extend(["--memory-mib".to_owned(), mib.to_string()]);

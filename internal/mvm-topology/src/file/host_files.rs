@@ -3,13 +3,12 @@
 
 use std::{io, path::Path};
 
-use super::{FileError, FilePlace};
+use super::{FileError, document::Document};
 use crate::{suggestion::nearest, topology::Topology};
 
-/// Fails if a host file is unreadable. `text` and `path` are those of the topology file, and serve
-/// to locate the error.
-pub(super) fn check(topology: &Topology, text: &str, path: &Path) -> Result<(), FileError> {
-    let folder = path.parent().unwrap_or(Path::new(""));
+/// Fails if a host file is unreadable.
+pub(super) fn check(topology: &Topology, document: &Document<'_>) -> Result<(), FileError> {
+    let folder = document.path.parent().unwrap_or(Path::new(""));
     let files = topology.host_files().map(|(machine, guest, host)| {
         let keys = ["machines", machine, "files", guest, "host"];
         (keys.map(str::to_owned).to_vec(), host)
@@ -36,7 +35,7 @@ pub(super) fn check(topology: &Topology, text: &str, path: &Path) -> Result<(), 
     });
     for (keys, host) in files.chain(programs).chain(later) {
         check_readable(host).map_err(|source| FileError::HostFile {
-            place: FilePlace::of(text, path, &[keys]),
+            place: document.place(&[keys]),
             path: host.to_owned(),
             source,
             suggestion: similar_file(host, folder),

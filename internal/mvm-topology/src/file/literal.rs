@@ -1,25 +1,27 @@
 //! Warns about templates in the parts of a topology file where none is filled in.
 
-use std::{collections::BTreeSet, path::Path, sync::LazyLock};
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use mvm_text::quoted;
 use regex::Regex;
 use toml::Value;
 
-use super::FilePlace;
+use super::document::Document;
 
 /// A tag that uses one of our variables. Those of Go's templates, such as `{{ .name }}`, differ.
 static TAG: LazyLock<Regex> = LazyLock::new(|| {
-    let variables = "name|number|address|members|peers|machines|groups";
+    let variables = "name|number|address|members|peers|machines|groups|variant";
     let tag = format!(r"\{{[{{%]-?([^{{}}]*[ (\[,])?({variables})\b.*?[}}%]\}}");
     Regex::new(&tag).expect("the pattern is valid")
 });
 
 /// Returns a warning for each key or string with a template, outside the key paths of `rendered`.
-pub(super) fn warnings(text: &str, path: &Path, rendered: &BTreeSet<Vec<String>>) -> Vec<String> {
-    let Ok(root) = text.parse().map(Value::Table) else {
+pub(super) fn warnings(document: &Document<'_>, rendered: &BTreeSet<Vec<String>>) -> Vec<String> {
+    let Ok(mut root) = document.read::<toml::Table>() else {
         return Vec::new();
     };
+    root.remove("variants");
+    let root = Value::Table(root);
     let mut found = Vec::new();
     find_tags(&root, &[], rendered, &mut found);
     let warnings = found.into_iter().filter_map(|(keys, tag)| {
@@ -33,7 +35,7 @@ pub(super) fn warnings(text: &str, path: &Path, rendered: &BTreeSet<Vec<String>>
             }
             _ => "only a machine's commands, variables, units and file contents are filled in",
         };
-        let (place, tag) = (FilePlace::of(text, path, &[keys]), quoted(tag));
+        let (place, tag) = (document.place(&[keys]), quoted(tag));
         Some(format!("{place}: the template {tag} stays as it is: {why}"))
     });
     warnings.collect()

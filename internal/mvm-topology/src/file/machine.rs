@@ -148,10 +148,13 @@ impl From<KindWord> for ImageKind {
 #[serde(deny_unknown_fields)]
 #[serde(expecting = "a table such as { command = [\"httpd\", \"-f\"] }")]
 struct ServiceTable {
-    /// The program and its arguments.
+    /// The program and its arguments: a list, or a string with the quoting rules of a shell.
+    #[serde(deserialize_with = "super::command::read")]
+    #[schemars(extend("type" = ["array", "string"]))]
     command: Vec<String>,
     /// Replaces `command` at the machine's first start.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "super::command::read")]
+    #[schemars(extend("type" = ["array", "string"]))]
     first_command: Vec<String>,
     /// Environment variables, in addition to the machine's.
     #[serde(default)]

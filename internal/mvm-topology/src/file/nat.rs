@@ -1,11 +1,9 @@
 //! The keys `nat` and `outer_segment` of a segment's table, and the locations of their errors.
 
-use std::path::Path;
-
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{FileError, FilePlace, TopologyFile};
+use super::{FileError, TopologyFile, document::Document};
 use crate::{
     limits::SEGMENT_DEFAULT,
     nat::{NatError, NatKind},
@@ -49,16 +47,10 @@ impl NatKeys {
     pub(super) fn apply(
         &self,
         topology: Topology,
-        text: &str,
-        path: &Path,
+        document: &Document<'_>,
     ) -> Result<Topology, FileError> {
         let refused = |key: &str, problem: String| {
-            let keys = ["segments", &self.segment.to_string(), key].map(str::to_owned);
-            FileError::Form {
-                place: FilePlace::of(text, path, &[keys.into()]),
-                problem,
-                suggestion: None,
-            }
+            document.refused(&["segments", &self.segment.to_string(), key], problem)
         };
         let kind = match (self.nat, self.outer_segment) {
             (Some(NatWord::EndpointIndependent), _) => NatKind::EndpointIndependent,

@@ -5,10 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use toml::{
-    Spanned,
-    de::{DeTable, DeValue},
-};
+use toml::{Spanned, de::DeValue};
 
 /// The location of an error in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +33,15 @@ impl fmt::Display for FilePlace {
 }
 
 impl FilePlace {
+    /// Returns the location of an error that concerns the whole file.
+    pub(crate) fn whole(path: &Path) -> FilePlace {
+        FilePlace {
+            path: path.to_owned(),
+            line: 0,
+            key: String::new(),
+        }
+    }
+
     /// Returns the location of a key that begins at byte offset `start`.
     pub(super) fn at(text: &str, path: &Path, start: usize, key: String) -> FilePlace {
         let before = text.as_bytes().iter().take(start);
@@ -48,12 +54,13 @@ impl FilePlace {
 
     /// Locates the key path in `places` that the file matches best. List elements are matched by
     /// value; of several equal ones, the last is reported as the duplicate.
-    pub(super) fn of(text: &str, path: &Path, places: &[Vec<String>]) -> FilePlace {
-        let Ok(root) = DeTable::parse(text) else {
-            return FilePlace::at(text, path, 0, String::new());
-        };
-        let root = DeValue::Table(root.into_inner());
-        let found = places.iter().map(|keys| match_keys(&root, keys));
+    pub(super) fn of(
+        text: &str,
+        path: &Path,
+        root: &DeValue<'_>,
+        places: &[Vec<String>],
+    ) -> FilePlace {
+        let found = places.iter().map(|keys| match_keys(root, keys));
         let found = found.min_by_key(|found| found.unmatched);
         let KeyMatch { start, key, .. } = found.unwrap_or_default();
         FilePlace::at(text, path, start, key)

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use mvm_text::quoted;
 
-use super::FilePlace;
+use super::document::Document;
 use crate::{image::is_relative_path, machine::MachineConfig, topology::Topology};
 
-/// Points the commands at the guest's copies. `text` and `path` are those of the topology file.
+/// Points the commands at the guest's copies.
 ///
 /// A program that the host lacks only gets a warning, because the path may exist in the machine.
-pub(super) fn add_to_image(topology: &mut Topology, text: &str, path: &Path) {
-    let folder = path.parent().unwrap_or(Path::new(""));
+pub(super) fn add_to_image(topology: &mut Topology, document: &Document<'_>) {
+    let folder = document.path.parent().unwrap_or(Path::new(""));
     let mut add = |machine: &mut MachineConfig| {
         let services = machine.services.iter_mut();
         let commands = services.map(|service| (&service.name, &mut service.command));
@@ -35,7 +35,7 @@ pub(super) fn add_to_image(topology: &mut Topology, text: &str, path: &Path) {
             let keys = ["machines", &machine.name, "services", service].map(str::to_owned);
             let warning = format!(
                 "{}: the host has no program {}, so the service starts only if its machine has it",
-                FilePlace::of(text, path, &[keys.into()]),
+                document.place(&[keys.into()]),
                 quoted(&program)
             );
             if !topology.warnings.contains(&warning) {

@@ -64,6 +64,7 @@ pub(super) fn render(
     tables: &[TableMachines],
     machines: &mut [MachineConfig],
     members: &BTreeMap<String, Member>,
+    variant: &str,
 ) -> Result<BTreeSet<Vec<String>>, TemplateError> {
     let describe = |name: &str, number| {
         let address = members[name]
@@ -89,6 +90,7 @@ pub(super) fn render(
         }
     }
     let mut engine = engine();
+    engine.add_global("variant", Value::from(variant));
     engine.add_global("machines", Value::from_serialize(&by_name));
     engine.add_global("groups", Value::from_serialize(&groups));
 

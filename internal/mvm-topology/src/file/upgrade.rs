@@ -65,6 +65,8 @@ struct ContainerChanges {
 #[serde(expecting = "a table such as { command = [\"new/httpd\", \"-f\"] }")]
 struct ServiceChanges {
     /// Replaces the program and its arguments.
+    #[serde(default, deserialize_with = "super::command::read")]
+    #[schemars(extend("type" = ["array", "string", "null"]))]
     command: Option<Vec<String>>,
     /// Environment variables to add or replace.
     #[serde(default)]
@@ -142,7 +144,8 @@ impl ServiceChanges {
             return;
         };
         if let Some(command) = self.command {
-            if let Some(program) = command.first().filter(|word| is_relative_path(word)) {
+            let program = super::command::program(&command);
+            if let Some(program) = program.as_deref().filter(|word| is_relative_path(word)) {
                 // The program of an earlier upgrade would replace this one too.
                 image.programs.remove(file_name(program));
             }

@@ -188,7 +188,8 @@ impl Documents<'_> {
         // It stands beside a reference.
         let mut lost = Vec::from_iter(changed("default", then, now));
         let (then, now) = (resolved(self.then, then), resolved(self.now, now));
-        lost.extend(changed("type", then, now));
+        let takes_more = matches!(writer, Writer::User) && has(&now["type"], &then["type"]);
+        lost.extend(changed("type", then, now).filter(|_| !takes_more));
         lost.extend(changed("const", then, now));
         for value in list(&then["enum"]).filter(|value| !has(&now["enum"], value)) {
             lost.push(format!("{place} is no more {value}"));

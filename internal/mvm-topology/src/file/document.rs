@@ -1,0 +1,232 @@
+//! The TOML of a topology file, with one of its variants merged over it.
+//!
+//! Merged keys keep their positions in the file, so errors have the right line.
+
+use std::path::Path;
+
+use mvm_text::{listed, quoted};
+use serde::de::DeserializeOwned;
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue},
+};
+
+use super::{FileError, FilePlace, TopologyFile, form_error};
+use crate::{definition::DEFAULT_VARIANT, suggestion::nearest};
+
+#[derive(Clone)]
+pub(super) struct Document<'a> {
+    text: &'a str,
+    pub(super) path: &'a Path,
+    root: Spanned<DeTable<'a>>,
+    variant: Option<String>,
+}
+
+impl<'a> Document<'a> {
+    /// Parses the file, checks the keys of all its variants, and applies the `wanted` one.
+    pub(super) fn parse(
+        text: &'a str,
+        path: &'a Path,
+        wanted: Option<&str>,
+    ) -> Result<Document<'a>, FileError> {
+        let root =
+            DeTable::parse(text).map_err(|error| form_error(text, path, String::new(), &error))?;
+        let base = Document {
+            text,
+            path,
+            root,
+            variant: None,
+        };
+        let variants = base.read::<TopologyFile>()?.variants;
+        for (name, keys) in &variants {
+            if let Some(rule) = violated_rule(name, keys) {
+                return Err(base.refused(&["variants", name], rule.to_owned()));
+            }
+            base.with_variant(name).read::<TopologyFile>()?;
+        }
+        let names = || {
+            [DEFAULT_VARIANT]
+                .into_iter()
+                .chain(variants.keys().map(String::as_str))
+        };
+        match wanted {
+            None => Ok(base),
+            Some(name) if variants.contains_key(name) => Ok(base.with_variant(name)),
+            Some(name) => Err(FileError::Form {
+                place: FilePlace::whole(path),
+                problem: format!(
+                    "there is no variant {}, only {}",
+                    quoted(name),
+                    listed(names())
+                ),
+                suggestion: nearest(name, names()),
+            }),
+        }
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, FileError> {
+        let deserializer = toml::Deserializer::from(self.root.clone());
+        serde_path_to_error::deserialize(deserializer).map_err(|error| {
+            let key = match error.path().to_string() {
+                root if root == "." => String::new(),
+                key => key,
+            };
+            form_error(self.text, self.path, self.label(key), error.inner())
+        })
+    }
+
+    /// Locates the key path in `places` that the document matches best.
+    pub(super) fn place(&self, places: &[Vec<String>]) -> FilePlace {
+        let root = DeValue::Table(self.root.get_ref().clone());
+        let mut place = FilePlace::of(self.text, self.path, &root, places);
+        place.key = self.label(place.key);
+        place
+    }
+
+    /// Returns an error at a key path.
+    pub(super) fn refused(&self, keys: &[&str], problem: String) -> FileError {
+        FileError::Form {
+            place: self.place(&[keys.iter().map(ToString::to_string).collect()]),
+            problem,
+            suggestion: None,
+        }
+    }
+
+    /// Adds the variant's name to any key, since a variant can also invalidate those that it keeps.
+    fn label(&self, key: String) -> String {
+        match &self.variant {
+            Some(name) if key.is_empty() => format!("variant {name}"),
+            Some(name) => format!("{key} (variant {name})"),
+            None => key,
+        }
+    }
+
+    fn with_variant(&self, name: &str) -> Document<'a> {
+        let mut merged = self.clone();
+        merged.variant = Some(name.to_owned());
+        let variants = self.root.get_ref().get("variants");
+        let variant = variants.and_then(|all| all.get_ref().get(name));
+        if let Some(changes) = variant.and_then(|table| table.get_ref().as_table()) {
+            merge(merged.root.get_mut(), changes);
+        }
+        merged
+    }
+}
+
+fn violated_rule(name: &str, keys: &toml::Table) -> Option<&'static str> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    if name == DEFAULT_VARIANT {
+        Some("this name means the topology without a variant; choose another")
+    } else if !name.starts_with(char::is_alphanumeric) || !name.chars().all(is_plain) {
+        Some("a name must have only letters, digits, ., _ and -, with a letter or digit first")
+    } else if keys.contains_key("variants") {
+        Some("a variant cannot have variants")
+    } else {
+        None
+    }
+}
+
+fn merge<'a>(table: &mut DeTable<'a>, changes: &DeTable<'a>) {
+    for (key, value) in changes {
+        match (table.get_mut(key).map(Spanned::get_mut), value.get_ref()) {
+            (Some(DeValue::Table(old)), DeValue::Table(new)) => merge(old, new),
+            _ => {
+                // An insertion alone would keep the position of the old key.
+                table.remove(key);
+                table.insert(key.clone(), value.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Definition, Selection, Topology};
+
+    const BASE: &str = "[machines.n]
+        count = 1
+        memory_mib = 200
+        users = ['a']
+        environment = { A = '{{ variant }}', B = 'b' }\n";
+
+    fn select(variant: &str) -> Selection {
+        Selection {
+            variant: Some(variant.to_owned()),
+            ..Selection::default()
+        }
+    }
+
+    fn parse(variants: &str, selection: &Selection) -> Result<Topology, String> {
+        Topology::parse_toml(&format!("{BASE}{variants}"), "t.toml".as_ref(), selection)
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn tables_merge_and_other_values_replace() {
+        let variants = "[variants]
+            empty = {}
+            safe.machines.n = { memory_mib = 300, users = ['b'], environment.B = '{{ name }}' }";
+        let with_flag = Selection {
+            memory_mib: Some(400),
+            ..select("safe")
+        };
+        for (selection, expected) in [
+            (Selection::default(), "200 a default b"),
+            (select("default"), "200 a default b"),
+            (select("empty"), "200 a empty b"),
+            (select("safe"), "300 b safe n1"),
+            (with_flag, "400 b safe n1"),
+        ] {
+            // A replay reads the selection from the run's record.
+            let record = serde_json::to_string(&selection).unwrap();
+            let topology = parse(variants, &serde_json::from_str(&record).unwrap()).unwrap();
+            assert_eq!(topology.warnings, [""; 0]);
+            let machine = &topology.machines[0];
+            let (mib, users) = (machine.memory_mib, machine.provision.users.concat());
+            let variables = &machine.provision.environment;
+            assert_eq!(
+                format!("{mib} {users} {} {}", variables["A"], variables["B"]),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn mistakes_name_the_variant_and_the_key() {
+        for (line, name, expected) in [
+            (
+                "safe.machines.n.cpu = 2",
+                "default",
+                ":7: machines.n.cpu (variant safe): unknown field",
+            ),
+            (
+                "safe.machines.n.memory_mib = 1",
+                "safe",
+                ":7: machines.n.memory_mib (variant safe): machine n1",
+            ),
+            (
+                "safe = {}",
+                "save",
+                "no variant \"save\", only default, safe",
+            ),
+            ("", "safe", "no variant \"safe\", only default"),
+            ("safe = 1", "safe", ":7: variants.safe: invalid type"),
+            ("safe.variants.a = {}", "safe", "cannot have variants"),
+            ("default = {}", "default", ":7: variants.default: this name"),
+            ("-a = {}", "default", ":7: variants.-a: a name must"),
+        ] {
+            let error = parse(&format!("[variants]\n{line}"), &select(name)).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_compose_file_has_no_variants() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a.yaml");
+        std::fs::write(&path, "name: a\nservices: { a: { image: a } }").unwrap();
+        Definition::read(&path, &select("default")).unwrap();
+        let error = Definition::read(&path, &select("safe")).unwrap_err();
+        assert!(error.to_string().contains("no variants"), "{error}");
+    }
+}
