@@ -27,6 +27,7 @@ use mvm_topology::{ImageContents, ImageKind, Member, Topology, TopologyError, ba
 
 use crate::{
     container::images::{self, Freshness},
+    host_build::build_missing,
     machine_key::software_key,
 };
 
@@ -78,7 +79,7 @@ pub enum UnfitError {
     /// The topology is invalid.
     #[error("could not build the topology: {0}")]
     Topology(#[from] TopologyError),
-    /// A container image could not be obtained, or the preparing thread failed.
+    /// A container image could not be obtained, or a build or the preparing thread failed.
     #[error("could not prepare the environment: {0}")]
     Thread(#[source] io::Error),
 }
@@ -121,6 +122,9 @@ impl Environment {
         scratch: &Path,
     ) -> Result<Environment, UnfitError> {
         let members = topology.members()?;
+        build_missing(&topology.builds)
+            .await
+            .map_err(UnfitError::Thread)?;
         let contents: BTreeSet<_> = members
             .values()
             .flat_map(Member::versions)
@@ -371,7 +375,7 @@ pub struct ReadyImage {
 /// Builds or finds the images of a topology's machines, each of them once, for runs with the
 /// distribution's kernel.
 ///
-/// Dropping the future does not cancel the builds.
+/// Dropping the future does not cancel the builds of images.
 #[boxed]
 pub async fn build_images(topology: &Topology) -> Result<Vec<ReadyImage>, UnfitError> {
     let mut machines = BTreeMap::<ImageContents, Vec<String>>::new();
@@ -383,6 +387,9 @@ pub async fn build_images(topology: &Topology) -> Result<Vec<ReadyImage>, UnfitE
                 .push(name.clone());
         }
     }
+    build_missing(&topology.builds)
+        .await
+        .map_err(UnfitError::Thread)?;
     let boot_timeout = topology.boot_timeout;
     let built = mvm_clock::blocking(move || build_each(machines, boot_timeout)).await;
     built.map_err(|error| UnfitError::Thread(io::Error::other(error)))?

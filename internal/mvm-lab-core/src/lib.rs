@@ -46,6 +46,7 @@ mod checkpoint_format;
 mod cluster_test;
 mod failure;
 mod formation;
+mod host_build;
 mod host_memory;
 mod journal;
 mod ledger;

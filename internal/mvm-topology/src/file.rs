@@ -40,10 +40,11 @@ use crate::{
     definition::{DEFAULT_VARIANT, Selection},
     error::TopologyError,
     file::workload::{FaultTable, WorkloadTable},
+    host_build::HostBuild,
     image::ImageContents,
     links::{LinkPlan, Region, Regions},
     suggestion::nearest,
-    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
+    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, absolute},
 };
 
 pub use self::place::FilePlace;
@@ -136,7 +137,13 @@ impl Topology {
         let workload = WorkloadTable::section(file.workload.take(), selection, folder);
         let workload = workload.map_err(|problem| document.refused(&["workload"], problem))?;
         let (tables, nat_keys) = (file.tables(), file.nat_keys());
+        let builds = std::mem::take(&mut file.build);
         let mut topology = Topology::from(file);
+        for (name, commands) in &builds {
+            let build = HostBuild::new(&absolute(folder), name, commands)
+                .map_err(|problem| refused_at(&["build", name], problem.to_owned()))?;
+            topology.builds.push(build);
+        }
         for machine in topology
             .machines
             .iter_mut()
@@ -224,6 +231,9 @@ struct TopologyFile {
     /// The image that machines boot.
     #[serde(default)]
     image: ImageTable,
+    /// Shell commands by the path that they create, relative to this file. They run on the host if the path is missing.
+    #[serde(default)]
+    build: BTreeMap<String, String>,
     /// Whether machines share memory pages.
     #[serde(default)]
     memory: MemoryWord,

@@ -16,6 +16,7 @@ mod error;
 mod exits;
 mod faults;
 mod file;
+mod host_build;
 mod hosts;
 mod image;
 mod limits;
@@ -49,6 +50,7 @@ pub use self::{
     exits::{ExitPolicy, Exits},
     faults::{FaultMachines, FaultSection},
     file::{FileError, FilePlace, file_schema},
+    host_build::HostBuild,
     hosts::{hosts, shared_names},
     image::{ImageContents, ImageKind},
     limits::MEMORY_MIB_MIN,

@@ -11,6 +11,7 @@ use mvm_machine_core::machine::Mtu;
 use crate::{
     container::Container,
     faults::FaultSection,
+    host_build::HostBuild,
     image::{ImageContents, is_relative_path},
     limits::{DEFAULT_SCRIPT_TIMEOUT, SEGMENT_DEFAULT},
     links::LinkPlan,
@@ -39,6 +40,8 @@ pub struct Topology {
     pub workload: Option<WorkloadSection>,
     /// The faults to inject during the workload.
     pub faults: FaultSection,
+    /// The paths of the host to create before images are built.
+    pub builds: Vec<HostBuild>,
     /// Likely mistakes in its file, until a [`crate::Definition`] takes them over.
     pub warnings: Vec<String>,
 }
@@ -93,6 +96,7 @@ impl Topology {
             script: ScriptPlan::default(),
             workload: None,
             faults: FaultSection::default(),
+            builds: Vec::new(),
             warnings: Vec::new(),
         }
     }

@@ -159,6 +159,7 @@ impl From<Topology> for internal::Topology {
             script: topology.script,
             workload: topology.workload.map(Into::into),
             faults: topology.faults.into(),
+            builds: Vec::new(),
             warnings: Vec::new(),
         };
         if let Some(extras) = extras {

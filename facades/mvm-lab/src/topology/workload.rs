@@ -158,6 +158,7 @@ pub(super) struct WorkloadExtras {
     only: BTreeMap<String, Vec<NemesisKind>>,
     failover: Option<Duration>,
     declared: internal::DeclaredFaults,
+    builds: Vec<internal::HostBuild>,
     /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
     clients: Option<u16>,
     /// The chosen kinds and the named ones, unless they follow from [`FaultPlan::kinds`].
@@ -171,6 +172,7 @@ impl WorkloadExtras {
             only: topology.faults.only.clone(),
             failover: topology.faults.failover,
             declared: topology.faults.declared.clone(),
+            builds: topology.builds.clone(),
             ..WorkloadExtras::default()
         };
         if let Some(section) = &topology.workload {
@@ -210,6 +212,7 @@ impl WorkloadExtras {
         topology.faults.only = self.only;
         topology.faults.failover = self.failover;
         topology.faults.declared = self.declared;
+        topology.builds = self.builds;
         let Some((kinds, named)) = self.faults else {
             return;
         };

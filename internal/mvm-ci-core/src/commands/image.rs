@@ -9,7 +9,9 @@ use std::{
 use mvm_lab_core::{
     container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
+    interrupts::Interrupts,
     storage,
+    verdict::Verdict,
 };
 use mvm_machine_core::cache::{Cache, Entry, Freed};
 use mvm_text::counted;
@@ -40,7 +42,11 @@ pub(super) async fn image(command: ImageCommand) -> CommandResult<ExitCode> {
 
 async fn build(arguments: &ImageBuildArgs) -> CommandResult<ExitCode> {
     let topology = workload::read(&arguments.topology, &arguments.compose.selection())?.topology;
-    let images = build_images(&topology).await?;
+    let mut interrupts = Interrupts::listen()?;
+    let images = tokio::select! {
+        images = build_images(&topology) => images?,
+        _ = interrupts.next() => return Ok(ExitCode::from(Verdict::Interrupted.exit_code())),
+    };
     let mut output = std::io::stdout().lock();
     for image in &images {
         writeln!(output, "{}", ready(image))?;

@@ -200,6 +200,11 @@ impl Test {
         let Some(spec) = &self.workload else {
             return Ok(());
         };
+        // The client may need a path that the run has yet to build.
+        let builds = &self.scenario.topology.builds;
+        if builds.iter().any(|build| !build.is_built()) {
+            return Ok(());
+        }
         let tried = self.tried.get_or_init(async || {
             if let Some(why) = mvm_workload_core::try_client(spec).await? {
                 tracing::warn!(

@@ -1,10 +1,11 @@
-//! Explains why a file of the topology cannot be a service's program. The kernel only reports "no
-//! such file" or "permission denied".
+//! Explains why a file of the topology or the host cannot be a service's program. The kernel only
+//! reports "no such file" or "permission denied".
 
-use std::{fs::File, io::Read as _};
+use std::{fs::File, io::Read as _, path::Path};
 
-use mvm_agent::client::AgentError;
-use mvm_topology::{GuestContent, GuestFile, ServiceSpec};
+use mvm_agent::{client::AgentError, protocol::Cause};
+use mvm_topology::{GuestContent, GuestFile, ImageContents, ServiceSpec};
+use rustix::io::Errno;
 
 use super::{Machine, MachineError};
 use crate::service::ServiceError;
@@ -16,17 +17,29 @@ impl Machine {
     pub(super) fn start_error(&self, spec: &ServiceSpec, source: ServiceError) -> MachineError {
         let files = &self.member().config.provision.files;
         if let ServiceError::Start {
-            source: AgentError::Guest { .. },
+            source: AgentError::Guest { cause, .. },
             ..
         } = &source
             && let Some(program) = spec.command.first()
-            && let Some(defect) = files.get(program).and_then(defect)
+            && let Some(defect) = files.get(program).map_or_else(
+                || only_on_host(program, cause, &self.member().image),
+                defect,
+            )
         {
             let why = format!("{program}, the program of {}, {defect}", spec.name);
             return self.impossible("start a service on", why);
         }
         self.service_error(source)
     }
+}
+
+fn only_on_host(program: &str, cause: &Cause, image: &ImageContents) -> Option<&'static str> {
+    let is_unlisted = *cause == Cause::Os(Errno::NOENT.raw_os_error())
+        && image.container.is_none()
+        && image.programs.iter().all(|listed| listed != program)
+        && program.starts_with('/')
+        && Path::new(program).is_file();
+    is_unlisted.then_some("is on the host but not in the machine; list it in `programs` of [image]")
 }
 
 fn defect(file: &GuestFile) -> Option<&'static str> {
@@ -52,6 +65,16 @@ fn defect(file: &GuestFile) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_unlisted_program_of_the_host_gets_the_hint() {
+        let (mut image, missing) = (ImageContents::default(), Cause::Os(2));
+        assert!(only_on_host("/bin/sh", &missing, &image).is_some());
+        assert!(only_on_host("/bin/sh", &Cause::Os(13), &image).is_none());
+        assert!(only_on_host("/nowhere/sh", &missing, &image).is_none());
+        image.programs.push("/bin/sh".to_owned());
+        assert!(only_on_host("/bin/sh", &missing, &image).is_none());
+    }
 
     #[test]
     fn only_real_defects_are_named() {

@@ -4,7 +4,7 @@
 use std::{io, path::Path};
 
 use super::{FileError, document::Document};
-use crate::{suggestion::nearest, topology::Topology};
+use crate::{host_build::is_pending, suggestion::nearest, topology::Topology};
 
 /// Fails if a host file is unreadable.
 pub(super) fn check(topology: &Topology, document: &Document<'_>) -> Result<(), FileError> {
@@ -34,6 +34,9 @@ pub(super) fn check(topology: &Topology, document: &Document<'_>) -> Result<(), 
         paths.map(move |host| (keys.map(str::to_owned).to_vec(), host.as_path()))
     });
     for (keys, host) in files.chain(programs).chain(later) {
+        if is_pending(&topology.builds, host) {
+            continue;
+        }
         check_readable(host).map_err(|source| FileError::HostFile {
             place: document.place(&[keys]),
             path: host.to_owned(),

@@ -5,7 +5,9 @@ use std::path::Path;
 use mvm_text::quoted;
 
 use super::document::Document;
-use crate::{image::is_relative_path, machine::MachineConfig, topology::Topology};
+use crate::{
+    host_build::is_pending, image::is_relative_path, machine::MachineConfig, topology::Topology,
+};
 
 /// Points the commands at the guest's copies.
 ///
@@ -28,7 +30,7 @@ pub(super) fn add_to_image(topology: &mut Topology, document: &Document<'_>) {
             {
                 continue;
             }
-            if host.is_file() {
+            if is_pending(&topology.builds, &host) || host.is_file() {
                 *program = topology.image.add_program(&host);
                 continue;
             }
