@@ -141,7 +141,7 @@ impl Topology {
         let mut topology = Topology::from(file);
         for (name, commands) in &builds {
             let build = HostBuild::new(&absolute(folder), name, commands)
-                .map_err(|problem| refused_at(&["build", name], problem.to_owned()))?;
+                .map_err(|problem| document.refused(&["build", name], problem.to_owned()))?;
             topology.builds.push(build);
         }
         for machine in topology
