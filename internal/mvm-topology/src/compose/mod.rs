@@ -91,6 +91,12 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     for service in &project.services {
         check_platform(service)?;
         let mut size: ServiceExtension = extension::read(service.extension.as_ref())?;
+        if let Some(extension) = &service.extension
+            && size.upgrades.iter().any(|it| it.has_string_command())
+        {
+            let problem = "x-mvm-ci.upgrades: a command must be a list of strings";
+            return Err(extension.place.problem(problem).into());
+        }
         size.memory_mib = selection.memory_mib.or(size.memory_mib);
         let of_service =
             service::machines(project, service, &size, &settings, &machines, &networks);

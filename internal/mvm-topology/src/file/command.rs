@@ -76,7 +76,7 @@ fn split_version(
     Ok(())
 }
 
-fn unsplit(command: &[String]) -> Option<String> {
+pub(super) fn unsplit(command: &[String]) -> Option<String> {
     let (first, rest) = command.split_first()?;
     (first == UNSPLIT).then(|| rest.concat())
 }

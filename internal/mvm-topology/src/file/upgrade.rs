@@ -78,6 +78,11 @@ impl UpgradeTable {
         self.image.is_some() || self.container.is_some()
     }
 
+    pub(crate) fn has_string_command(&self) -> bool {
+        let mut commands = self.services.values().flat_map(|service| &service.command);
+        commands.any(|command| super::command::unsplit(command).is_some())
+    }
+
     /// Appends this version to those of `machine`.
     pub(crate) fn add_to(self, machine: &mut MachineConfig) {
         let (mut config, mut image) = match machine.upgrades.last() {
