@@ -16,7 +16,7 @@ mod words;
 
 pub use self::{
     fault::{Fault, FaultId, PowerLoss},
-    nemesis::{FaultChoice, NemesisKind, OperationName, UnknownKind},
+    nemesis::{ChoiceError, FaultChoice, NemesisKind, OperationName, UnknownKind},
     network::{Directions, JitterShape, NetworkFault},
     range::{FLAP_PHASE_MIN, InvalidFault, MTU_BYTES},
 };

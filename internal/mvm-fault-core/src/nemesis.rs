@@ -231,12 +231,26 @@ impl<'de> Deserialize<'de> for OperationName {
 }
 
 /// The fault kinds that a topology or a flag selects.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultChoice {
     /// All selected kinds, in the order of the manual.
     pub kinds: Vec<NemesisKind>,
     /// The kinds that were selected by name. It is an error if one of them cannot be injected.
     pub named: Vec<NemesisKind>,
+    /// The subtracted kinds. If there are no others, [`FaultChoice::applied_to`] supplies them.
+    #[serde(default)]
+    pub subtracted: Vec<NemesisKind>,
+}
+
+/// A list of fault kinds is not valid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChoiceError {
+    /// A word is not a fault kind.
+    #[error(transparent)]
+    Unknown(#[from] UnknownKind),
+    /// Its subtractions leave no kind.
+    #[error("the list subtracts every fault kind; for no faults, use [] or --faults none")]
+    NothingLeft,
 }
 
 /// A word is not a fault kind.
@@ -245,14 +259,22 @@ pub struct FaultChoice {
 pub struct UnknownKind(pub String);
 
 impl FaultChoice {
-    /// Parses names of kinds, `default` and `all`, which may have spaces around them.
+    /// Parses names of kinds, `default`, `all` and subtractions such as `-power`, in any order.
+    /// They may have spaces around them.
     ///
     /// # Errors
     ///
-    /// Returns the first word that cannot name a kind. Whether an operation is declared is checked
-    /// later, since a client may declare it.
-    pub fn parse(words: &[impl AsRef<str>]) -> Result<FaultChoice, UnknownKind> {
-        let words: Vec<&str> = words.iter().map(|word| word.as_ref().trim()).collect();
+    /// If a word cannot name a kind, or all kinds are subtracted. Whether an operation is declared
+    /// is checked later, since a client may declare it.
+    pub fn parse(words: &[impl AsRef<str>]) -> Result<FaultChoice, ChoiceError> {
+        let (subtractions, words): (Vec<&str>, Vec<&str>) = words
+            .iter()
+            .map(|word| word.as_ref().trim())
+            .partition(|word| word.starts_with('-'));
+        let subtracted: BTreeSet<NemesisKind> = subtractions
+            .into_iter()
+            .map(|word| NemesisKind::from_str(&word[1..]).map_err(|_| UnknownKind(word.to_owned())))
+            .collect::<Result<_, UnknownKind>>()?;
         let names = words.iter().filter(|word| ![DEFAULT, ALL].contains(*word));
         let named: BTreeSet<NemesisKind> = names
             .map(|word| NemesisKind::from_str(word))
@@ -262,10 +284,67 @@ impl FaultChoice {
         };
         let mut kinds = named.clone();
         kinds.extend(NemesisKind::ALL.iter().filter(is_in_group));
-        Ok(FaultChoice {
-            kinds: Vec::from_iter(kinds),
+        let subtraction = FaultChoice {
+            kinds: Vec::new(),
+            named: Vec::new(),
+            subtracted: Vec::from_iter(subtracted),
+        };
+        if words.is_empty() {
+            return Ok(subtraction);
+        }
+        subtraction.subtract_from(FaultChoice {
             named: Vec::from_iter(named),
+            ..FaultChoice::if_possible(kinds)
         })
+    }
+
+    /// Returns this choice, or the rest of `base` if this one only subtracts.
+    ///
+    /// # Errors
+    ///
+    /// If it subtracts all of `base`.
+    pub fn applied_to(&self, base: &FaultChoice) -> Result<FaultChoice, ChoiceError> {
+        if self.only_subtracts() {
+            self.subtract_from(base.clone())
+        } else {
+            Ok(self.clone())
+        }
+    }
+
+    /// Returns whether a kind passes this choice as a filter.
+    pub fn allows(&self, kind: NemesisKind) -> bool {
+        self.kinds.contains(&kind) || self.only_subtracts() && !self.subtracted.contains(&kind)
+    }
+
+    /// Returns the selected kinds and the subtracted ones.
+    pub fn mentioned(&self) -> impl Iterator<Item = NemesisKind> {
+        self.kinds.iter().chain(&self.subtracted).copied()
+    }
+
+    /// Returns whether it had every kind of `all` before its subtractions.
+    pub fn starts_from_all(&self) -> bool {
+        NemesisKind::ALL
+            .iter()
+            .all(|kind| self.mentioned().any(|other| other == *kind))
+    }
+
+    fn only_subtracts(&self) -> bool {
+        self.kinds.is_empty() && !self.subtracted.is_empty()
+    }
+
+    fn subtract_from(&self, mut base: FaultChoice) -> Result<FaultChoice, ChoiceError> {
+        for kind in &self.subtracted {
+            // An operation may be a misspelt kind, so it is kept for the check of declarations.
+            if base.kinds.contains(kind) || matches!(kind, NemesisKind::Operation(_)) {
+                base.subtracted.push(*kind);
+            }
+            base.kinds.retain(|other| other != kind);
+            base.named.retain(|other| other != kind);
+        }
+        if base.kinds.is_empty() {
+            return Err(ChoiceError::NothingLeft);
+        }
+        Ok(base)
     }
 
     /// Selects `kinds` without requiring them, so a kind that cannot be injected is skipped.
@@ -273,8 +352,11 @@ impl FaultChoice {
         let mut kinds = Vec::from_iter(kinds);
         kinds.sort();
         kinds.dedup();
-        let named = Vec::new();
-        FaultChoice { kinds, named }
+        FaultChoice {
+            kinds,
+            named: Vec::new(),
+            subtracted: Vec::new(),
+        }
     }
 }
 
@@ -298,7 +380,40 @@ mod tests {
         let more = parse("corrupt , default").unwrap();
         assert_eq!(more.kinds.len(), FaultChoice::default().kinds.len() + 1);
         assert_eq!(more.named, [NemesisKind::Corrupt]);
-        assert_eq!(parse("kill,Fire"), Err(UnknownKind("Fire".to_owned())));
+        assert_eq!(
+            parse("kill,Fire"),
+            Err(ChoiceError::Unknown(UnknownKind("Fire".to_owned())))
+        );
+    }
+
+    #[test]
+    fn a_list_subtracts_in_any_order() {
+        let parse = |list: &str| FaultChoice::parse(&Vec::from_iter(list.split(',')));
+        let (rest, default) = (
+            parse("default,-power,-crash").unwrap(),
+            FaultChoice::default(),
+        );
+        assert_eq!(rest.kinds.len(), default.kinds.len() - 2);
+        assert!(rest.named.is_empty() && !rest.allows(NemesisKind::Power));
+        assert_eq!(parse("-crash, -power,power,default").unwrap(), rest);
+        assert_eq!(
+            parse("-power,-crash").unwrap().applied_to(&default),
+            Ok(rest)
+        );
+        assert!(parse("-power").unwrap().allows(NemesisKind::Upgrade));
+        assert_eq!(parse("kill,-kill"), Err(ChoiceError::NothingLeft));
+        for word in ["-", "--time", "-all"] {
+            assert!(
+                matches!(parse(word), Err(ChoiceError::Unknown(_))),
+                "{word}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_choice_is_read_from_the_pair_that_older_runs_recorded() {
+        let read: FaultChoice = serde_json::from_str(r#"[["kill"],["kill"]]"#).unwrap();
+        assert_eq!(read, FaultChoice::parse(&["kill"]).unwrap());
     }
 
     #[test]

@@ -29,7 +29,8 @@ use crate::{
 };
 
 pub use mvm_fault_core::{
-    Directions, Fault, FaultChoice, FaultId, InvalidFault, JitterShape, NemesisKind, NetworkFault,
+    ChoiceError, Directions, Fault, FaultChoice, FaultId, InvalidFault, JitterShape, NemesisKind,
+    NetworkFault,
 };
 
 pub use crate::event::InjectedFault;

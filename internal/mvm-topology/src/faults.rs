@@ -23,7 +23,7 @@ pub struct FaultSection {
     /// The machines that faults hit.
     pub machines: FaultMachines,
     /// The only kinds that may hit a group, machine, service or unit, by its name.
-    pub only: BTreeMap<String, Vec<NemesisKind>>,
+    pub only: BTreeMap<String, FaultChoice>,
     /// The longest wait for the system's reaction to a fault, if the topology sets it.
     pub failover: Option<Duration>,
     /// The named operations, and the steps of member changes.
@@ -72,8 +72,9 @@ impl FaultSection {
                 listed(steps)
             ));
         }
-        let mut kinds = self.kinds.kinds.iter().chain(self.only.values().flatten());
-        kinds.find_map(|kind| self.declared.missing_operation(*kind))
+        let limits = self.only.values().flat_map(FaultChoice::mentioned);
+        let mut kinds = self.kinds.mentioned().chain(limits);
+        kinds.find_map(|kind| self.declared.missing_operation(kind))
     }
 
     /// Returns whether a machine is a target of faults.
@@ -88,12 +89,12 @@ impl FaultSection {
     /// Returns whether the limits of a machine and of its group allow a kind.
     pub fn allows(&self, kind: NemesisKind, machine: &MachineConfig) -> bool {
         let mut limits = self.only.iter();
-        limits.all(|(name, kinds)| !machine.is_named(name) || kinds.contains(&kind))
+        limits.all(|(name, kinds)| !machine.is_named(name) || kinds.allows(kind))
     }
 
     /// Returns whether the limit of a service or unit allows a kind.
     pub fn allows_service(&self, kind: NemesisKind, service: &str) -> bool {
         let mut limits = self.only.iter();
-        limits.all(|(name, kinds)| !is_same_service(name, service) || kinds.contains(&kind))
+        limits.all(|(name, kinds)| !is_same_service(name, service) || kinds.allows(kind))
     }
 }

@@ -118,7 +118,7 @@ impl Topology {
         for (name, kinds) in &self.faults.only {
             self.check_name(name)?;
             if let Some(workload) = &self.workload
-                && !kinds.is_empty()
+                && kinds.mentioned().next().is_some()
                 && !self
                     .machines_of(name)
                     .any(|machine| self.faults.hits(machine, workload))
@@ -207,6 +207,10 @@ mod tests {
             ),
             ("faults.machines = ['db2', 'web']", "db2, web"),
             ("faults.only.db = ['pause']", "web"),
+            (
+                "faults.only = { db = ['-power'], db1 = ['-kill'] }",
+                "db2, web",
+            ),
             ("faults.only = { db = ['kill'], db1 = [] }", "db2, web"),
         ] {
             let Topology {
@@ -243,6 +247,7 @@ mod tests {
     fn a_setting_that_would_do_nothing_or_fail_every_run_is_refused() {
         for (keys, expected) in [
             ("faults.machines = ['router2']", "they can hit db, web"),
+            ("faults.only.db = ['kill', '-kill']", "subtracts every"),
             ("faults.machines = []", "set kinds = []"),
             ("faults.machines = 'db'", "or a list of groups and machines"),
             ("faults.only.nginx = []", "write \"nginx.service\""),

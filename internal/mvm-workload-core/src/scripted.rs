@@ -66,15 +66,15 @@ impl ScriptWorkload {
         });
         let faults = given
             .faults
-            .map(|words| FaultChoice::parse(&words))
-            .transpose();
+            .map(|words| FaultChoice::parse(&words)?.applied_to(&self.topology.faults.kinds));
+        let faults = match (&self.request.faults, faults) {
+            (Some(flag), Some(Ok(own))) => Some(flag.applied_to(&own)),
+            (Some(flag), None) => Some(Ok(flag.clone())),
+            (_, own) => own,
+        };
         let request = Request {
             kind: self.request.kind.or(kind.transpose()?),
-            faults: self
-                .request
-                .faults
-                .clone()
-                .or(faults.map_err(|error| error.to_string())?),
+            faults: faults.transpose().map_err(|error| error.to_string())?,
             time: self.request.time.or(time),
             clients: self.request.clients.or(given.clients),
             has_script: true,

@@ -148,7 +148,7 @@ pub enum SpecError {
     /// A fault kind that was requested by name cannot happen.
     #[error("could not inject the fault {}: {}", .0.kind, .0.reason)]
     Impossible(OmittedFault),
-    /// An operation or a change of members is not declared, or does not fit the workload.
+    /// No kind is left, or an operator fault is not declared or does not fit the workload.
     #[error("could not use the faults: {0}")]
     Faults(String),
 }
@@ -196,7 +196,11 @@ impl Spec {
     ) -> Result<Spec, SpecError> {
         let section = topology.workload.as_ref().ok_or(SpecError::NoWorkload)?;
         let mut faults = topology.faults.clone();
-        faults.kinds = request.faults.clone().unwrap_or(faults.kinds);
+        if let Some(choice) = &request.faults {
+            faults.kinds = choice
+                .applied_to(&faults.kinds)
+                .map_err(|error| SpecError::Faults(error.to_string()))?;
+        }
         let mut section = WorkloadSection {
             kind: request.kind.unwrap_or(section.kind),
             time: request.time.unwrap_or(section.time),

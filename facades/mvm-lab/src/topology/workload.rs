@@ -155,14 +155,14 @@ pub(super) struct WorkloadExtras {
     omits_progress_requests: bool,
     preload: Option<internal::Preload>,
     machines: internal::FaultMachines,
-    only: BTreeMap<String, Vec<NemesisKind>>,
+    only: BTreeMap<String, FaultChoice>,
     failover: Option<Duration>,
     declared: internal::DeclaredFaults,
     builds: Vec<internal::HostBuild>,
     /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
     clients: Option<u16>,
     /// The chosen kinds and the named ones, unless they follow from [`FaultPlan::kinds`].
-    faults: Option<(Vec<NemesisKind>, Vec<NemesisKind>)>,
+    faults: Option<FaultChoice>,
 }
 
 impl WorkloadExtras {
@@ -188,7 +188,7 @@ impl WorkloadExtras {
         }
         let choice = &topology.faults.kinds;
         if widen_kinds(&narrow_kinds(choice)) != *choice {
-            extras.faults = Some((choice.kinds.clone(), choice.named.clone()));
+            extras.faults = Some(choice.clone());
         }
         (extras != WorkloadExtras::default()).then_some(extras)
     }
@@ -213,10 +213,10 @@ impl WorkloadExtras {
         topology.faults.failover = self.failover;
         topology.faults.declared = self.declared;
         topology.builds = self.builds;
-        let Some((kinds, named)) = self.faults else {
+        let Some(original) = self.faults else {
             return;
         };
-        let (original, choice) = (FaultChoice { kinds, named }, &mut topology.faults.kinds);
+        let choice = &mut topology.faults.kinds;
         if widen_kinds(&narrow_kinds(&original)) == *choice {
             *choice = original;
         } else if !choice.kinds.is_empty() {

@@ -7,7 +7,7 @@ use clap::{
     builder::{PossibleValue, PossibleValuesParser},
 };
 use mvm_check_core::checkers::DataModel;
-use mvm_lab_core::fault::{FaultChoice, NemesisKind};
+use mvm_lab_core::fault::{ChoiceError, FaultChoice, NemesisKind};
 use mvm_text::{
     duration::{self, DurationError},
     listed, quoted,
@@ -47,8 +47,9 @@ pub struct WorkloadArgs {
     /// Database that clients use, by name or number
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// Fault kinds and declared operations to inject, separated by commas; each occurs in the run
-    #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1)]
+    /// Fault kinds and declared operations to inject, separated by commas; each occurs in the run.
+    /// `default,-power` subtracts a kind; `-power` alone subtracts it from the topology's kinds
+    #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1, allow_hyphen_values = true)]
     pub faults: Vec<String>,
     /// Duration of the fault phase, 1s to 1d; waiting for the system does not count
     #[arg(long, value_name = "DURATION", value_parser = time)]
@@ -68,15 +69,18 @@ impl WorkloadArgs {
         !self.words().is_empty() || self.hunt.is_some()
     }
 
-    /// Returns the value of `--faults`, if given. Rejects `none` combined with a fault kind, which
+    /// Returns the value of `--faults`, if given. Rejects words that contradict each other, which
     /// clap cannot detect because it parses each value separately.
     pub(crate) fn choice(&self) -> Result<Option<FaultChoice>, FaultsConflict> {
         let kinds = Vec::from_iter(self.faults.iter().filter(|word| *word != NO_FAULTS));
         match kinds.first() {
-            Some(kind) if kinds.len() < self.faults.len() => Err(FaultsConflict((*kind).clone())),
-            _ => Ok(FaultChoice::parse(&kinds)
-                .ok()
-                .filter(|_| !self.faults.is_empty())),
+            Some(kind) if kinds.len() < self.faults.len() => {
+                Err(FaultsConflict::NoneWith((*kind).clone()))
+            }
+            _ if self.faults.is_empty() => Ok(None),
+            _ => FaultChoice::parse(&kinds)
+                .map(Some)
+                .map_err(FaultsConflict::List),
         }
     }
 
@@ -164,10 +168,14 @@ fn faults() -> Choice<String> {
     }
 }
 
-/// `--faults` has `none` and a fault kind.
+/// The words of `--faults` contradict each other.
 #[derive(Debug, thiserror::Error)]
-#[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
-pub(crate) struct FaultsConflict(String);
+pub(crate) enum FaultsConflict {
+    #[error("could not use --faults: {NO_FAULTS} cannot be combined with {0}")]
+    NoneWith(String),
+    #[error("could not use --faults: {0}")]
+    List(ChoiceError),
+}
 
 exit_code!(USAGE for FaultsConflict);
 
@@ -267,6 +275,19 @@ mod tests {
                 kind
             );
         }
+    }
+
+    #[test]
+    fn a_list_of_faults_may_begin_with_a_subtraction() {
+        let of = |list| Line::parse_from(["x", "--faults", list, "--keep-going"]).workload;
+        let flags = of("-hang,-power");
+        assert_eq!(flags.words(), ["--faults", "-hang,-power", "--keep-going"]);
+        assert_eq!(
+            listed(flags.choice().unwrap().unwrap().subtracted),
+            "power, hang"
+        );
+        assert!(of("-kill,kill").choice().is_err());
+        assert!(Line::try_parse_from(["x", "--faults", "--keep-going"]).is_err());
     }
 
     #[test]

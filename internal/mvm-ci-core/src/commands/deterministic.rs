@@ -57,8 +57,7 @@ pub(super) struct RunRecipe {
     path: PathBuf,
     selection: Selection,
     workload: Option<String>,
-    /// All fault kinds, and the subset that was named explicitly.
-    faults: Option<(Vec<NemesisKind>, Vec<NemesisKind>)>,
+    faults: Option<FaultChoice>,
     time: Option<Duration>,
     clients: Option<u16>,
     keep_going: bool,
@@ -74,10 +73,7 @@ impl RunRecipe {
             path: absolute(path),
             selection: request.selection.clone(),
             workload: request.kind.as_ref().map(DataModel::to_string),
-            faults: request
-                .faults
-                .clone()
-                .map(|choice| (choice.kinds, choice.named)),
+            faults: request.faults.clone(),
             time: request.time,
             clients: request.clients,
             keep_going: request.keep_going,
@@ -116,10 +112,7 @@ impl RunRecipe {
                 ..self.selection.clone()
             },
             kind,
-            faults: self
-                .faults
-                .clone()
-                .map(|(kinds, named)| FaultChoice { kinds, named }),
+            faults: self.faults.clone(),
             time: self.time,
             clients: self.clients,
             keep_going: self.keep_going,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, path::Path, time::Duration};
 
 use mvm_check_core::checkers::{DataModel, Level};
-use mvm_fault_core::{FaultChoice, NemesisKind, OperationName, UnknownKind};
+use mvm_fault_core::{ChoiceError, FaultChoice, NemesisKind, OperationName, UnknownKind};
 use mvm_text::duration::within;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -39,7 +39,8 @@ const FAULT_INTERVAL_RANGE: RangeInclusive<Duration> =
 #[serde(deny_unknown_fields, default)]
 #[serde(expecting = "a table such as { kinds = [\"partition\"], every = \"5s\" }")]
 pub(crate) struct FaultTable {
-    /// The fault kinds to inject; [] for none. Default: ["default"].
+    /// The fault kinds to inject; "-power" subtracts one; [] for none. Default: ["default"].
+    #[serde(deserialize_with = "fault_kinds")]
     #[schemars(with = "Option<Vec<KindWord>>")]
     kinds: Option<KindList>,
     /// The average time from one burst of faults to the next. Default: 5s.
@@ -88,19 +89,29 @@ struct KindList(FaultChoice);
 impl<'de> Deserialize<'de> for KindList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<KindList, D::Error> {
         let choice = FaultChoice::parse(&Vec::<String>::deserialize(deserializer)?);
-        let unknown = |UnknownKind(word)| D::Error::unknown_variant(&word, FaultChoice::WORDS);
-        choice.map(KindList).map_err(unknown)
+        choice.map(KindList).map_err(|error| match &error {
+            ChoiceError::Unknown(UnknownKind(word)) => {
+                D::Error::unknown_variant(word, FaultChoice::WORDS)
+            }
+            ChoiceError::NothingLeft => D::Error::custom(error),
+        })
     }
 }
 
-/// A fault kind, a group of them, or the name of an operation.
+fn fault_kinds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<KindList>, D::Error> {
+    let list = Option::<KindList>::deserialize(deserializer)?;
+    let list = list.map(|list| list.0.applied_to(&FaultChoice::default()).map(KindList));
+    list.transpose().map_err(D::Error::custom)
+}
+
+/// A fault kind, a group of them, the name of an operation, or a subtraction such as "-power".
 #[derive(JsonSchema)]
 #[schemars(untagged)]
 #[expect(dead_code, reason = "it only describes the schema")]
 enum KindWord {
     Kind(NemesisKind),
     Group(#[schemars(extend("enum" = ["default", "all"]))] String),
-    Operation(#[schemars(extend("pattern" = "^[a-z][a-z0-9_-]*$"))] String),
+    Operation(#[schemars(extend("pattern" = "^-?[a-z][a-z0-9_-]*$"))] String),
 }
 
 impl From<&FaultTable> for FaultSection {
@@ -122,7 +133,7 @@ impl From<&FaultTable> for FaultSection {
             only: table
                 .only
                 .iter()
-                .map(|(name, list)| (name.clone(), list.0.kinds.clone()))
+                .map(|(name, list)| (name.clone(), list.0.clone()))
                 .collect(),
             failover: table.failover,
             declared: DeclaredFaults {

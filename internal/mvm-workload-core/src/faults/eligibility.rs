@@ -140,7 +140,7 @@ impl System<'_> {
         let lacks = format!("{name} has no disk (data_disk = true)");
         match (kind, self.has_disk(machine)) {
             (ClientCut | Stop | Pause | Hang | Clock | Cpu, _) => None,
-            (Kill, _) if is_named || choice.kinds.starts_with(NemesisKind::ALL) => None,
+            (Kill, _) if is_named || choice.starts_from_all() => None,
             // Files in memory survive a kill, but a server without a disk may not be meant to keep
             // anything.
             (Kill, false) => Some(format!("{lacks}; name kill to inject it anyway")),

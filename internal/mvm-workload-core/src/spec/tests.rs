@@ -158,3 +158,37 @@ fn a_shrunk_run_keeps_a_client_that_uses_no_spare() {
     };
     assert_eq!(spec_in(Path::new(""), text, request).unwrap().clients, 2);
 }
+
+#[test]
+fn a_flag_subtracts_from_the_kinds_of_the_topology() {
+    let of = |keys: &str, flag: &str| {
+        let text =
+            format!("[machines.a]\n[workload]\nkind = 'set'\nclient = 'etcd'\n[faults]\n{keys}");
+        let request = Request {
+            faults: Some(FaultChoice::parse(&[flag]).unwrap()),
+            ..Request::default()
+        };
+        // Windows, probes and changes of the leader take their kinds from the sites.
+        spec_in(Path::new(""), &text, request).map(|spec| listed(&spec.sites.0[0].kinds))
+    };
+    for (keys, expected) in [
+        ("kinds = ['hang', 'cpu']", "cpu"),
+        ("kinds = ['-stop']", "client-cut, pause, clock, cpu"),
+        ("only.a = ['-stop']", "client-cut, pause, clock, cpu"),
+        (
+            "kinds = ['all']",
+            "client-cut, kill, stop, pause, clock, cpu",
+        ),
+    ] {
+        assert_eq!(of(keys, "-hang").unwrap(), expected, "{keys}");
+    }
+    for (keys, flag, why) in [
+        ("kinds = ['hang']", "-hang", "subtracts every fault kind"),
+        ("", "-powr", "is not a fault kind"),
+        ("kinds = ['-powr']", "-hang", "is not a fault kind"),
+        ("only.a = ['-powr']", "-hang", "is not a fault kind"),
+    ] {
+        let error = of(keys, flag).unwrap_err();
+        assert!(error.contains(why), "{error}");
+    }
+}
