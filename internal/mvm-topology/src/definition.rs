@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use mvm_check_core::checkers::DataModel;
-use serde::{Deserialize, Serialize};
+use mvm_check_core::checkers::{DataModel, Level};
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
 use crate::topology::Topology;
 
@@ -41,6 +41,12 @@ pub struct Selection {
     /// Overrides the workload's kind.
     #[serde(skip)]
     pub kind: Option<DataModel>,
+    /// Overrides the workload's consistency level.
+    #[serde(
+        deserialize_with = "consistency",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub consistency: Option<Level>,
     /// Overrides the workload's client.
     pub client: Option<String>,
     /// Overrides the workload's port.
@@ -62,6 +68,13 @@ impl Selection {
             .as_deref()
             .filter(|name| *name != DEFAULT_VARIANT)
     }
+}
+
+pub(crate) fn consistency<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Level>, D::Error> {
+    let level = Level::named(&String::deserialize(deserializer)?);
+    level.map(Some).map_err(D::Error::custom)
 }
 
 /// A test as its files define it.

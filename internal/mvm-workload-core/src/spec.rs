@@ -124,7 +124,7 @@ pub enum SpecError {
     )]
     PreloadSize(u64),
     /// The workload cannot be checked for this level.
-    #[error("could not check {kind} for {consistency}: it supports only {}", listed(.kind.levels()))]
+    #[error("could not check {kind} for {consistency}: it supports only {}; set consistency or --consistency", listed(.kind.levels()))]
     Consistency {
         /// The workload.
         kind: DataModel,

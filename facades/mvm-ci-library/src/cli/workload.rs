@@ -116,6 +116,7 @@ impl FromArgMatches for WorkloadArgs {
 fn to_released(flags: internal::WorkloadArgs) -> Option<WorkloadArgs> {
     let internal::WorkloadArgs {
         workload,
+        consistency: None,
         client: None,
         port: None,
         servers,

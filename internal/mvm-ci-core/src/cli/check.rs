@@ -71,7 +71,7 @@ pub struct CheckArgs {
 }
 
 /// Lists the values of `E` in the help, and parses with a function that knows their other names.
-fn choice<E: ValueEnum, T>(parse: fn(&str) -> Result<T, String>) -> Choice<T> {
+pub(super) fn choice<E: ValueEnum, T>(parse: fn(&str) -> Result<T, String>) -> Choice<T> {
     let values = E::value_variants().iter().filter_map(E::to_possible_value);
     Choice {
         values: values.collect(),

@@ -6,7 +6,7 @@ use clap::{
     Args, ValueEnum,
     builder::{PossibleValue, PossibleValuesParser},
 };
-use mvm_check_core::checkers::DataModel;
+use mvm_check_core::checkers::{DataModel, Level};
 use mvm_lab_core::fault::{ChoiceError, FaultChoice, NemesisKind};
 use mvm_text::{
     duration::{self, DurationError},
@@ -15,7 +15,7 @@ use mvm_text::{
 use mvm_topology::WorkloadSection;
 use mvm_workload_core::clients;
 
-use super::{RunArgs, value::Choice};
+use super::{RunArgs, check::choice, value::Choice};
 use crate::{command_error::exit_code, exit_codes::SHRINK_EXIT_CODES};
 
 const NO_FAULTS: &str = "none";
@@ -27,6 +27,9 @@ pub struct WorkloadArgs {
     /// Workload to run; overrides the topology
     #[arg(long, value_parser = kinds(), value_name = "KIND")]
     pub workload: Option<DataModel>,
+    /// Consistency level that the history is checked for; overrides the topology
+    #[arg(long, value_name = "LEVEL", value_parser = choice::<Level, _>(|name| Level::named(name).map_err(|error| error.to_string())))]
+    pub consistency: Option<Level>,
     /// Built-in client of the workload: etcd, redis, postgres, mysql or queue
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(clients::NAMES), hide_possible_values = true)]
     pub client: Option<String>,
@@ -89,6 +92,9 @@ impl WorkloadArgs {
         let mut words = Vec::new();
         if let Some(kind) = self.workload {
             words.extend(["--workload".to_owned(), kind.to_string()]);
+        }
+        if let Some(level) = self.consistency {
+            words.extend(["--consistency".to_owned(), level.to_string()]);
         }
         if let Some(client) = &self.client {
             words.extend(["--client".to_owned(), client.clone()]);
@@ -288,6 +294,12 @@ mod tests {
         );
         assert!(of("-kill,kill").choice().is_err());
         assert!(Line::try_parse_from(["x", "--faults", "--keep-going"]).is_err());
+    }
+
+    #[test]
+    fn a_repeated_run_keeps_its_consistency() {
+        let line = Line::parse_from(["x", "--consistency", "strict-serializable"]);
+        assert_eq!(line.workload.words(), ["--consistency", "linearizable"]);
     }
 
     #[test]

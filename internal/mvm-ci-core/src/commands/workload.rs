@@ -174,6 +174,7 @@ impl Test {
                 || request.faults.is_some()
                 || request.time.is_some()
                 || request.kind.is_some()
+                || request.selection.consistency.is_some()
                 || request.clients.is_some();
             let workload: Arc<dyn Workload> =
                 Arc::new(ScriptWorkload::new(topology.clone(), request));
@@ -240,6 +241,7 @@ pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> CommandRes
     Ok(Request {
         selection: Selection {
             kind: flags.workload,
+            consistency: flags.consistency,
             client: flags.client.clone(),
             port: flags.port,
             servers: flags.servers.clone(),

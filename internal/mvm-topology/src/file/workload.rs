@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::duration;
 use crate::{
-    definition::Selection,
+    definition::{Selection, consistency},
     exits::Exits,
     faults::{FaultMachines, FaultSection},
     log_pattern::LogPattern,
@@ -281,7 +281,10 @@ impl WorkloadTable {
             )),
             exits: table.exits,
             forbidden_logs: table.forbidden_logs,
-            consistency: table.consistency.unwrap_or(Level::Linearizable),
+            consistency: selection
+                .consistency
+                .or(table.consistency)
+                .unwrap_or(Level::Linearizable),
             reads: table.reads,
             at_least_once: table.at_least_once,
             request_progress: table.request_progress.unwrap_or(true),
@@ -377,11 +380,6 @@ enum LevelWord {
     Eventual,
 }
 
-fn consistency<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Level>, D::Error> {
-    let level = Level::named(&String::deserialize(deserializer)?);
-    level.map(Some).map_err(D::Error::custom)
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -406,6 +404,25 @@ mod tests {
         assert_eq!(plan.client, ClientPlan::BuiltIn("etcd".to_owned()));
         assert_eq!(plan.folder, Path::new("t"));
         assert_eq!(topology.faults, FaultSection::default());
+    }
+
+    #[test]
+    fn a_recorded_selection_overrides_the_consistency() {
+        let selection = Selection {
+            consistency: Some(Level::Serializable),
+            ..Selection::default()
+        };
+        let recorded = serde_json::to_string(&selection).unwrap();
+        for (json, expected) in [
+            (recorded.as_str(), Level::Serializable),
+            ("{}", Level::Eventual),
+        ] {
+            let selection: Selection = serde_json::from_str(json).unwrap();
+            let text = "kind = 'set'\nclient = 'etcd'\nconsistency = 'eventual'";
+            let table: WorkloadTable = toml::from_str(text).unwrap();
+            let section = WorkloadTable::section(Some(table), &selection, Path::new(""));
+            assert_eq!(section.unwrap().unwrap().consistency, expected);
+        }
     }
 
     #[test]
