@@ -1,4 +1,4 @@
-//! The regular expressions of `workload.forbidden_logs`.
+//! The regular expressions of `workload.forbidden_logs` and `workload.expected_crashes`.
 
 use std::{fmt, str::FromStr};
 
@@ -31,7 +31,7 @@ impl FromStr for LogPattern {
                 .trim_start_matches("error: ");
             format!("{} is not a regular expression: {why}", quoted(text))
         })?;
-        // A slip such as `panic|` would fail every run.
+        // A slip such as `panic|` would fail every run, or excuse every crash.
         if regex.is_match("") {
             return Err(format!("{} matches even an empty line", quoted(text)));
         }

@@ -64,6 +64,8 @@ pub struct WorkloadSection {
     pub exits: Exits,
     /// A line of a log that matches one of these fails the run.
     pub forbidden_logs: Vec<LogPattern>,
+    /// A crash is only listed if one of these matches a line of the last output before it.
+    pub expected_crashes: Vec<LogPattern>,
     /// The consistency level that the history is checked against.
     pub consistency: Level,
     /// Which server answers reads.

@@ -98,7 +98,7 @@ impl ViolationKind {
     /// Returns the violation that an incident is, if it fails the run.
     pub(crate) fn of(incident: &Incident) -> Option<ViolationKind> {
         match incident.kind {
-            IncidentKind::Crash => Some(ViolationKind::Crash),
+            IncidentKind::Crash => incident.fails.then_some(ViolationKind::Crash),
             IncidentKind::Exit => incident.fails.then_some(ViolationKind::Exit),
             IncidentKind::ForbiddenLog => Some(ViolationKind::ForbiddenLog),
             IncidentKind::Panic

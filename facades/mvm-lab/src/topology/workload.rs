@@ -101,6 +101,7 @@ impl From<WorkloadPlan> for internal::WorkloadSection {
             database: None,
             exits: internal::Exits::default(),
             forbidden_logs: Vec::new(),
+            expected_crashes: Vec::new(),
             request_progress: true,
             preload: None,
         }
@@ -152,6 +153,7 @@ pub(super) struct WorkloadExtras {
     database: Option<String>,
     exits: internal::Exits,
     forbidden_logs: Vec<internal::LogPattern>,
+    expected_crashes: Vec<internal::LogPattern>,
     omits_progress_requests: bool,
     preload: Option<internal::Preload>,
     machines: internal::FaultMachines,
@@ -182,6 +184,9 @@ impl WorkloadExtras {
             extras.database.clone_from(&section.database);
             extras.exits.clone_from(&section.exits);
             extras.forbidden_logs.clone_from(&section.forbidden_logs);
+            extras
+                .expected_crashes
+                .clone_from(&section.expected_crashes);
             extras.omits_progress_requests = !section.request_progress;
             extras.preload = section.preload;
             extras.clients = section.clients.filter(|count| *count == CLIENTS_DEFAULT);
@@ -204,6 +209,7 @@ impl WorkloadExtras {
             section.database = self.database;
             section.exits = self.exits;
             section.forbidden_logs = self.forbidden_logs;
+            section.expected_crashes = self.expected_crashes;
             section.request_progress = !self.omits_progress_requests;
             section.preload = self.preload;
             section.clients = section.clients.or(self.clients);

@@ -211,6 +211,10 @@ pub(crate) struct WorkloadTable {
     #[serde(default)]
     #[schemars(with = "Vec<String>")]
     forbidden_logs: Vec<LogPattern>,
+    /// Regular expressions. A crash is only listed if one matches a line of the service's last output.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>")]
+    expected_crashes: Vec<LogPattern>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -281,6 +285,7 @@ impl WorkloadTable {
             )),
             exits: table.exits,
             forbidden_logs: table.forbidden_logs,
+            expected_crashes: table.expected_crashes,
             consistency: selection
                 .consistency
                 .or(table.consistency)

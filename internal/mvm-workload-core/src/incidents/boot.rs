@@ -42,6 +42,8 @@ pub(super) struct PendingExit {
     pub(super) at: Duration,
     pub(super) status: ExitStatus,
     pub(super) origin: ExitOrigin,
+    /// When the previous life of the service or machine ended.
+    pub(super) previous_end: Option<Duration>,
 }
 
 pub(super) enum ExitOrigin {
@@ -55,13 +57,32 @@ pub(super) enum ExitOrigin {
 }
 
 impl PendingExit {
-    pub(super) fn of(at: Duration, machine: &str, report: CrashReport<'_>) -> PendingExit {
+    pub(super) fn of(
+        at: Duration,
+        machine: &str,
+        report: CrashReport<'_>,
+        previous_end: Option<Duration>,
+    ) -> PendingExit {
         PendingExit {
             machine: machine.to_owned(),
             service: shortened(report.unit.unwrap_or(report.program)),
             at,
             status: ExitStatus::Signal(report.signal),
             origin: ExitOrigin::Kernel(shortened(report.program)),
+            previous_end,
+        }
+    }
+
+    pub(super) const fn is_report(&self) -> bool {
+        matches!(self.origin, ExitOrigin::Kernel(_))
+    }
+
+    /// Returns its unit of systemd, whose output is in the journal.
+    pub(super) fn unit(&self) -> Option<&str> {
+        match &self.origin {
+            ExitOrigin::Service(_) => None,
+            ExitOrigin::Kernel(program) if *program == self.service => None,
+            _ => Some(self.service.as_str()),
         }
     }
 }
@@ -95,9 +116,18 @@ impl BootState {
         }
     }
 
-    pub(super) fn push_journal(&mut self, now: Duration, process: &str, message: &str) {
+    /// Returns whether a process that is named like the unit wrote shortly before its exit.
+    pub(super) fn has_namesake(&self, exit: &PendingExit) -> bool {
+        self.journal.iter().any(|(process, (_, output))| {
+            is_named_like(process, &exit.service) && output.is_recent(exit.at)
+        })
+    }
+
+    /// Returns when the output of the process began.
+    pub(super) fn push_journal(&mut self, now: Duration, process: &str, message: &str) -> Duration {
         let entry = self.journal.entry(process.to_owned());
-        let (_, output) = entry.or_insert_with(|| (now, OutputTail::default()));
+        let (began, output) = entry.or_insert_with(|| (now, OutputTail::default()));
+        let began = *began;
         output.push(now, message);
         if self.journal.len() > ENTRIES_MAX {
             let oldest = self
@@ -107,6 +137,7 @@ impl BootState {
             let oldest = oldest.map(|(process, _)| process.clone());
             self.journal.remove(&oldest.unwrap_or_default());
         }
+        began
     }
 
     /// The journal's lines name their process, but not its unit. This prefers a process that is
@@ -117,11 +148,13 @@ impl BootState {
             .journal
             .iter()
             .filter_map(|(process, (began, output))| {
-                let program = process.split('[').next()?;
-                let is_named_like =
-                    |unit: &String| unit.starts_with(program) || program.starts_with(stem(unit));
-                let is_namesake = is_named_like(&exit.service);
-                if !is_namesake && self.known_units.iter().any(is_named_like) {
+                let is_namesake = is_named_like(process, &exit.service);
+                if !is_namesake
+                    && self
+                        .known_units
+                        .iter()
+                        .any(|unit| is_named_like(process, unit))
+                {
                     return None;
                 }
                 let is_recent = output.is_recent(exit.at);
@@ -133,17 +166,26 @@ impl BootState {
                     *began <= exit.at,
                     output.last_at,
                 );
-                (is_namesake || is_recent).then(|| (rank, process.clone(), cause, lines))
+                ((is_namesake || is_recent) && !lines.is_empty())
+                    .then(|| (rank, process.clone(), cause, lines))
             });
         let Some((_, process, cause, lines)) = candidates.max_by_key(|(rank, ..)| *rank) else {
             return OutputTail::default().diagnose(exit.at, exit.status);
         };
-        // A report must not explain a second exit.
-        if cause != Cause::Error {
-            self.journal.remove(&process);
+        // A report must not explain a second exit. The entry stays, as it dates late lines.
+        if cause != Cause::Error
+            && let Some((_, output)) = self.journal.get_mut(&process)
+        {
+            output.clear();
         }
         (cause, prefixed(&process, &lines))
     }
+}
+
+/// Compares a process of the journal, such as `etcd[412]`, with a unit.
+pub(super) fn is_named_like(process: &str, unit: &str) -> bool {
+    let program = process.split('[').next().unwrap_or(process);
+    unit.starts_with(program) || program.starts_with(stem(unit))
 }
 
 fn prefixed(source: &str, lines: &[String]) -> Vec<String> {

@@ -106,7 +106,14 @@ fn parse_systemd(message: &str) -> Option<ConsoleLine<'_>> {
     if starts_with_any(message, &["Watchdog timeout", "Watchdog request"]) {
         return Some(ConsoleLine::WatchdogTimeout(unit));
     }
-    if starts_with_any(message, &["Deactivated successfully", "Failed with result"]) {
+    if starts_with_any(
+        message,
+        &[
+            "Deactivated successfully",
+            "Failed with result",
+            "Scheduled restart job",
+        ],
+    ) {
         return Some(ConsoleLine::UnitStopped(unit));
     }
     let (process, result) = message.split_once(" process exited, code=")?;

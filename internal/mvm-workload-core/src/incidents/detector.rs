@@ -13,6 +13,7 @@ use super::{
     Incident, IncidentKind,
     boot::{BootState, ENTRIES_MAX, ExitOrigin, PendingExit, SETTLING_TIME, stem},
     console::{self, ConsoleLine},
+    expected::ExpectedCrashes,
     output::{Cause, SIGKILL, is_panic, shortened, signal_of},
 };
 
@@ -39,6 +40,7 @@ pub(crate) struct IncidentDetector {
     machines: BTreeMap<String, WatchedMachine>,
     policies: Exits,
     forbidden: Vec<LogPattern>,
+    expected_crashes: Vec<LogPattern>,
     pending: VecDeque<PendingExit>,
     incidents: Vec<Incident>,
 }
@@ -53,6 +55,7 @@ struct WatchedMachine {
     /// The programs that ran when the clients began.
     programs: BTreeSet<String>,
     boot: BootState,
+    crashes: ExpectedCrashes,
 }
 
 impl IncidentDetector {
@@ -69,6 +72,7 @@ impl IncidentDetector {
                 exits_expected_until: Duration::ZERO,
                 programs: BTreeSet::new(),
                 boot: BootState::default(),
+                crashes: ExpectedCrashes::default(),
             };
             (config.name.clone(), machine)
         });
@@ -76,6 +80,7 @@ impl IncidentDetector {
             machines: machines.collect(),
             policies: section.exits.clone(),
             forbidden: section.forbidden_logs.clone(),
+            expected_crashes: section.expected_crashes.clone(),
             pending: VecDeque::new(),
             incidents: Vec::new(),
         }
@@ -114,6 +119,9 @@ impl IncidentDetector {
     /// Forgets what has happened so far, except the incidents of one kind.
     pub(crate) fn forget_all_but(&mut self, kept: Option<IncidentKind>) {
         self.pending.clear();
+        for machine in self.machines.values_mut() {
+            machine.crashes.settle(Duration::MAX);
+        }
         self.incidents
             .retain(|incident| Some(incident.kind) == kept);
     }
@@ -125,7 +133,10 @@ impl IncidentDetector {
         };
         let boot = &mut machine.boot;
         match activity {
-            Activity::Connected => *boot = BootState::default(),
+            Activity::Connected => {
+                *boot = BootState::default();
+                machine.crashes.note_boot(now);
+            }
             Activity::ConsoleLine(line) => self.console_line(now, name, line),
             Activity::ServiceStarting(service) => _ = boot.killed.remove(stem(service)),
             Activity::ServiceLine(service, line) => {
@@ -135,6 +146,8 @@ impl IncidentDetector {
                     .entry(service.to_owned())
                     .or_default()
                     .push(now, line);
+                let matched = find_match(&self.expected_crashes, line, line).and(Some(line));
+                machine.crashes.note_line(now, service, None, matched);
                 self.check_line(now, name, Some(service), line, line);
                 self.check_panic(now, name, service, line);
                 if let Some((_, status)) = restart {
@@ -182,13 +195,26 @@ impl IncidentDetector {
             .front()
             .is_some_and(|exit| exit.at + SETTLING_TIME <= now)
         {
-            if let Some(incident) = self
-                .pending
-                .pop_front()
-                .and_then(|exit| self.classify(exit))
-            {
-                self.add(incident);
+            if let Some(exit) = self.pending.pop_front() {
+                self.settle_exit(exit);
             }
+        }
+        let machines = self.machines.values_mut();
+        let crashes = Vec::from_iter(machines.flat_map(|machine| machine.crashes.settle(now)));
+        for crash in crashes {
+            self.add(crash);
+        }
+    }
+
+    fn settle_exit(&mut self, exit: PendingExit) {
+        let Some(incident) = self.classify(&exit) else {
+            return;
+        };
+        if incident.kind != IncidentKind::Crash || self.expected_crashes.is_empty() {
+            self.add(incident);
+        } else if let Some(machine) = self.machines.get_mut(&exit.machine) {
+            let has_namesake = machine.boot.has_namesake(&exit);
+            machine.crashes.hold(exit, incident, has_namesake);
         }
     }
 
@@ -221,13 +247,19 @@ impl IncidentDetector {
                 };
                 self.exited(now, name, unit, status, origin);
             }
-            ConsoleLine::UnitStopped(unit) => _ = machine.boot.killed.remove(stem(unit)),
+            ConsoleLine::UnitStopped(unit) => {
+                machine.boot.killed.remove(stem(unit));
+                machine.crashes.note_end(now, unit);
+            }
             ConsoleLine::ProcessCrashed(report) => {
                 let was_killed = report
                     .unit
                     .is_some_and(|unit| machine.boot.killed.contains(stem(unit)));
                 if !was_killed && !machine.is_excused(now) && self.pending.len() < ENTRIES_MAX {
-                    self.pending.push_back(PendingExit::of(now, name, report));
+                    machine.crashes.last_report = Some(now);
+                    let previous_end = machine.crashes.previous_end(report.unit);
+                    self.pending
+                        .push_back(PendingExit::of(now, name, report, previous_end));
                 }
             }
             ConsoleLine::WatchdogTimeout(unit) if machine.boot.timed_out.len() < ENTRIES_MAX => {
@@ -235,7 +267,11 @@ impl IncidentDetector {
                 machine.boot.timed_out.insert(unit.to_owned());
             }
             ConsoleLine::Output(process) => {
-                machine.boot.push_journal(now, process, message);
+                let began = machine.boot.push_journal(now, process, message);
+                let matched = find_match(&self.expected_crashes, line, message).and(Some(message));
+                machine
+                    .crashes
+                    .note_line(now, process, Some(began), matched);
                 self.check_panic(
                     now,
                     name,
@@ -247,7 +283,6 @@ impl IncidentDetector {
         }
     }
 
-    /// `message` is `line` without the journal's prefix, so that `^` works on all machines.
     fn check_line(
         &mut self,
         now: Duration,
@@ -256,10 +291,7 @@ impl IncidentDetector {
         line: &str,
         message: &str,
     ) {
-        let matches = |pattern: &&LogPattern| {
-            pattern.is_match(message) || line != message && pattern.is_match(line)
-        };
-        if let Some(pattern) = self.forbidden.iter().find(matches) {
+        if let Some(pattern) = find_match(&self.forbidden, line, message) {
             let pattern = quoted(pattern).to_string();
             self.add(Incident {
                 service: service.map(str::to_owned),
@@ -300,6 +332,10 @@ impl IncidentDetector {
         if let Some(signal @ 1..32) = signal_of(status) {
             machine.boot.last_signals.insert(signal, at);
         }
+        let previous_end = machine.crashes.previous_end(Some(service));
+        if !matches!(origin, ExitOrigin::ControlProcess) {
+            machine.crashes.note_end(at, service);
+        }
         // A parent may see its child die, and end in any way just before its own signal arrives.
         let was_target = machine.boot.killed.remove(stem(service));
         let was_killed = (was_target || signal_of(status) == Some(SIGKILL))
@@ -316,11 +352,12 @@ impl IncidentDetector {
                 at,
                 status,
                 origin,
+                previous_end,
             });
         }
     }
 
-    fn classify(&mut self, exit: PendingExit) -> Option<Incident> {
+    fn classify(&mut self, exit: &PendingExit) -> Option<Incident> {
         let machine = self.machines.get_mut(&exit.machine)?;
         let mut policy = self.policies.policy(&machine.config, &exit.service);
         // The kernel reports only crashes.
@@ -329,7 +366,7 @@ impl IncidentDetector {
         }
         let (cause, lines) = match &exit.origin {
             ExitOrigin::Service(output) => output.diagnose(exit.at, exit.status),
-            ExitOrigin::Kernel(_) if machine.boot.explains(&exit) => return None,
+            ExitOrigin::Kernel(_) if machine.boot.explains(exit) => return None,
             ExitOrigin::Kernel(program) if *program == exit.service => {
                 let config = &machine.config;
                 let mut policies = config
@@ -339,9 +376,9 @@ impl IncidentDetector {
                 policy = policies
                     .find(|one| *one == ExitPolicy::Expected)
                     .unwrap_or(policy);
-                machine.boot.diagnose_process(&exit)
+                machine.boot.diagnose_process(exit)
             }
-            _ => machine.boot.diagnose_unit(&exit),
+            _ => machine.boot.diagnose_unit(exit),
         };
         let (kind, detail) = match (&exit.origin, cause) {
             // A pipeline, or a main thread that outlives the others, exits with 0 after a panic.
@@ -378,9 +415,9 @@ impl IncidentDetector {
             Some(detail) => format!("{}, {detail}", exit.status),
             None => exit.status.to_string(),
         };
-        let service = match exit.origin {
+        let service = match &exit.origin {
             ExitOrigin::Kernel(program) => format!("process {program}"),
-            _ => exit.service,
+            _ => exit.service.clone(),
         };
         Some(Incident {
             service: Some(service),
@@ -396,8 +433,12 @@ impl IncidentDetector {
             return;
         }
         if new.kind == IncidentKind::Crash {
-            self.incidents
-                .retain(|old| old.kind != IncidentKind::Panic || old.machine != new.machine);
+            // An expected crash must not hide other panics.
+            let is_shown = |panic: &String| new.lines.iter().any(|line| line.ends_with(panic));
+            self.incidents.retain(|old| {
+                let is_replaced = new.fails || old.lines.iter().any(is_shown);
+                old.kind != IncidentKind::Panic || old.machine != new.machine || !is_replaced
+            });
         }
         let is_same = |old: &&mut Incident| {
             (&old.machine, &old.service, old.kind, &old.status)
@@ -425,6 +466,13 @@ impl WatchedMachine {
     fn expects_exit(&self, at: Duration) -> bool {
         at < self.exits_expected_until
     }
+}
+
+/// `message` is `line` without the journal's prefix, so that `^` works on all machines.
+fn find_match<'p>(patterns: &'p [LogPattern], line: &str, message: &str) -> Option<&'p LogPattern> {
+    patterns
+        .iter()
+        .find(|pattern| pattern.is_match(message) || line != message && pattern.is_match(line))
 }
 
 /// Returns an incident of a whole machine that does not fail the run.

@@ -7,6 +7,7 @@
 mod boot;
 mod console;
 mod detector;
+mod expected;
 mod output;
 #[cfg(test)]
 mod tests;
@@ -118,12 +119,13 @@ impl fmt::Display for Incident {
     }
 }
 
-/// Describes the exits and panics that fail no run, in one remark for each service.
+/// Describes the exits, crashes and panics that fail no run, in one remark for each service.
 pub fn remarks(incidents: &[Incident]) -> Vec<String> {
     let mut by_service = BTreeMap::<_, Vec<_>>::new();
     for exit in incidents {
         let is_panic = exit.kind == IncidentKind::Panic;
-        if is_panic || exit.kind == IncidentKind::Exit && !exit.fails {
+        if is_panic || matches!(exit.kind, IncidentKind::Exit | IncidentKind::Crash) && !exit.fails
+        {
             by_service
                 .entry((&exit.service, is_panic))
                 .or_default()

@@ -85,6 +85,11 @@ impl OutputTail {
         self.last_at = now;
     }
 
+    pub(super) fn clear(&mut self) {
+        self.lines.clear();
+        self.report = None;
+    }
+
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         now <= self.last_at + RECENT
     }

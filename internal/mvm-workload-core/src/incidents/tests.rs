@@ -267,3 +267,82 @@ fn an_operator_fault_explains_exits_and_only_a_removal_explains_crashes() {
         assert_eq!(fails, expected);
     }
 }
+
+const EXPECTED: &str = "expected_crashes = ['^Need to abort', 'no quorum']";
+const REASON: Activity<'_> = ServiceLine("db", "Need to abort");
+
+#[test]
+fn an_expected_crash_of_a_service_is_only_listed() {
+    let listed =
+        "db on a exited by itself 2 times (killed by signal 6, SIGABRT, an expected crash)";
+    assert_eq!(
+        remarks(&detect(EXPECTED, &[REASON, ABORT, REASON, ABORT])),
+        [listed]
+    );
+    check(EXPECTED, &[REASON, ABORT, ABORT], "Crash Crash!");
+    check(EXPECTED, &[ABORT, REASON], "Crash!");
+    check(
+        EXPECTED,
+        &[REASON, ServiceExited("db", Code(0)), ABORT],
+        "Crash!",
+    );
+    check(EXPECTED, &[REASON, Connected, ABORT], "Crash!");
+    check(
+        EXPECTED,
+        &[REASON, ServiceExited("web", Signal(6))],
+        "Crash!",
+    );
+    check(EXPECTED, &ending(RUST, Code(101)), "Crash");
+    for (start, lines, status, expected) in [
+        ("Need to abort", 49, Signal(6), "Crash"),
+        ("Need to abort", 50, Signal(6), "Crash!"),
+        (GO, 1000, Code(2), "Crash"),
+    ] {
+        let output = start.to_owned() + &"\nmain.f()".repeat(lines);
+        check(EXPECTED, &ending(&output, status), expected);
+    }
+}
+
+#[test]
+fn an_expected_crash_that_is_seen_twice_counts_once() {
+    let report = ConsoleLine("[  9.1] mvm-ci: fatal signal 6 in 0::/: db");
+    for (first, second) in [(report, ABORT), (ABORT, report)] {
+        for steps in [0, 100] {
+            let mut activities = vec![REASON, first];
+            activities.extend(std::iter::repeat_n(ConsoleLine(""), steps));
+            activities.push(second);
+            check(EXPECTED, &activities, "Crash");
+            activities.extend([ConsoleLine(""); 20]);
+            activities.push(report);
+            check(EXPECTED, &activities, "Crash Crash!");
+        }
+    }
+    check(EXPECTED, &[REASON, report, report], "Crash Crash!");
+    check(
+        EXPECTED,
+        &[REASON, ServiceExited("db", Code(0)), report],
+        "Crash",
+    );
+}
+
+#[test]
+fn an_expected_crash_of_a_unit_needs_a_line_of_the_same_life() {
+    let abort = "systemd[1]: db.service: Main process exited, code=dumped, status=6/ABRT";
+    let report = "mvm-ci: fatal signal 6 in 0::/system.slice/db.service: db";
+    let stop = "systemd[1]: db.service: Deactivated successfully.";
+    let (ready, reason) = ("db[7]: ready", "db[7]: Need to abort");
+    let lag = "\n".repeat(30);
+    let lag = lag.as_str();
+    for (journal, expected) in [
+        (vec![reason, "db[8]: parent is gone", abort], "Crash"),
+        (vec![reason, report, lag, abort], "Crash"),
+        (vec![ready, report, abort, lag, reason], "Crash"),
+        (vec!["sh[7]: Need to abort", abort], "Crash"),
+        (vec![ready, "web[8]: Need to abort", abort], "Crash!"),
+        (vec![abort, reason, abort], "Crash Crash!"),
+        (vec![ready, stop, reason, abort], "Crash!"),
+        (vec![ready, abort, lag, "db[9]: Need to abort"], "Crash!"),
+    ] {
+        check(EXPECTED, &console(&journal.join("\n")), expected);
+    }
+}

@@ -290,7 +290,7 @@ fn decide(
 /// Returns the latest exit on a machine that the message of a failed recovery names.
 fn last_exit<'a>(incidents: &'a [Incident], why: &str) -> Option<&'a Incident> {
     incidents.iter().rfind(|incident| {
-        incident.kind == IncidentKind::Exit
+        matches!(incident.kind, IncidentKind::Exit | IncidentKind::Crash)
             && why.contains(&format!(" {} was unavailable", incident.machine))
     })
 }
