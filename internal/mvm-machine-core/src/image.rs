@@ -6,13 +6,13 @@
 //! [`crate::kernel`]'s; private disks are [`crate::data_disk`]'s. The root of a Debian image, to which a small initramfs
 //! leads, is [`crate::debian`]'s, and that of a container image [`crate::container`]'s.
 
+mod packages;
 mod programs;
 mod shared;
 
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    process::Command,
     time::Duration,
 };
 
@@ -361,7 +361,7 @@ impl ImageBuilder<'_> {
         let mut packaged = Vec::new();
         if let Base::Minimal = self.base {
             for package in &self.packages {
-                packaged.extend(package_files(package)?);
+                packaged.extend(packages::package_files(package)?);
             }
         }
         let mut content = SharedContent::of(&programs, &packaged)?;
@@ -585,32 +585,6 @@ fn add_busybox(tree: &mut Tree, path: &Path) -> Result<(), ImageError> {
         tree.link(&format!("/bin/{command}"), "busybox");
     }
     Ok(())
-}
-
-/// Lists an installed package's files, without its documentation.
-fn package_files(package: &str) -> Result<Vec<PathBuf>, ImageError> {
-    let output = Command::new("dpkg").args(["-L", "--", package]).output();
-    let output = output.map_err(|error| ImageError::Package {
-        package: package.to_owned(),
-        evidence: format!(
-            "dpkg does not start ({error}); without dpkg, list the host's `programs` in the topology"
-        ),
-    })?;
-    if !output.status.success() {
-        let evidence = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(ImageError::Package {
-            package: package.to_owned(),
-            evidence,
-        });
-    }
-    let listed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let files = listed
-        .lines()
-        .map(PathBuf::from)
-        .filter(|path| path.is_file());
-    Ok(files
-        .filter(|path| !path.starts_with("/usr/share/doc") && !path.starts_with("/usr/share/man"))
-        .collect())
 }
 
 fn text(path: &Path) -> String {

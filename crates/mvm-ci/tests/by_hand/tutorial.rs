@@ -36,7 +36,7 @@ fn the_excerpts_of_the_tutorial_are_in_the_template() {
 
 /// Each line of an `sh` block is one command. It must succeed, unless it ends with `# exit code N`.
 #[test]
-#[ignore = "builds a Debian image, and runs workloads for about a quarter of an hour"]
+#[ignore = "runs workloads for about a quarter of an hour"]
 fn the_commands_of_the_tutorial_find_and_fix_a_bug() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_mvm-ci")).parent().unwrap();
@@ -56,6 +56,9 @@ fn the_commands_of_the_tutorial_find_and_fix_a_bug() {
         let printed = [output.stdout, output.stderr].concat();
         let printed = String::from_utf8_lossy(&printed);
         assert_eq!(output.status.code(), Some(code), "{line}\n{printed}");
+        if line.starts_with("mvm-ci replay") {
+            assert!(printed.contains("the replay is exact"), "{printed}");
+        }
     }
     assert!(folder.path().join("junit.xml").is_file());
 }
