@@ -100,6 +100,8 @@ const GUEST_PROGRAMS: &str = "/usr/local/bin";
 
 /// The guest folder for programs whose name is taken, such as a second version of a server.
 const GUEST_NAMESAKES: &str = "/usr/local/libexec";
+/// Stands for the program of a command that is still one string. No program can have this name.
+pub(crate) const UNSPLIT: &str = "\0";
 
 /// The kernel modules that iptables, nft and tc need.
 const FIREWALL_MODULES: &[&str] = &[

@@ -7,10 +7,7 @@ use mvm_text::quoted;
 use serde::{Deserialize, Deserializer};
 
 use super::{FileError, document::Document};
-use crate::machine::MachineConfig;
-
-/// No program can have this name.
-const UNSPLIT: &str = "\0";
+use crate::{image::UNSPLIT, machine::MachineConfig};
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a command is a string, or a list of strings")]
@@ -30,10 +27,13 @@ pub(super) fn read<'de, D: Deserializer<'de>, T: From<Vec<String>>>(
 
 /// Returns the first word of a command that may not be split yet.
 pub(super) fn program(command: &[String]) -> Option<String> {
-    match unsplit(command) {
-        Some(line) => shlex::Shlex::new(&line).next(),
-        None => command.first().cloned(),
-    }
+    let Some(line) = unsplit(command) else {
+        return command.first().cloned();
+    };
+    // The spaces of `{{ variant }}/serve` do not end the word.
+    let parts = line.split("{{").filter_map(|part| part.rsplit("}}").next());
+    let line = Vec::from_iter(parts).join("_");
+    shlex::Shlex::new(&line).next()
 }
 
 /// Splits the commands of all versions of the machines.
@@ -146,6 +146,28 @@ mod tests {
         let later = &machines[1].upgrades[0].config.services;
         assert_eq!(later[0].command, ["a"]);
         assert_eq!(later[1].command, ["b", "n2"]);
+    }
+
+    #[test]
+    fn an_upgrade_replaces_the_program_of_a_string() {
+        let directory = tempfile::tempdir().unwrap();
+        let parse = |command: &str| {
+            let text = format!(
+                "build = {{ default = 'x', new = 'x' }}
+                [machines.n]
+                services.kv.command = '{command}'
+                upgrades = [{{ version = '2', programs = ['new/kv'] }}]"
+            );
+            Topology::parse(&text, &directory.path().join("t.toml"))
+        };
+        let line = "{{ variant }}/kv --id 1";
+        parse(line).unwrap();
+        let error = parse("default/other --id 1").unwrap_err().to_string();
+        assert!(error.contains("replace none"), "{error}");
+        assert_eq!(
+            program(&[UNSPLIT, line].map(str::to_owned)).unwrap(),
+            "_/kv"
+        );
     }
 
     #[test]

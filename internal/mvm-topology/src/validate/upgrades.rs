@@ -2,7 +2,7 @@
 
 use crate::{
     error::{TopologyError, bad_upgrade},
-    image::{ImageChanges, file_name, is_relative_path},
+    image::{ImageChanges, UNSPLIT, file_name, is_relative_path},
     machine::MachineConfig,
     member::Member,
     provision::GuestFile,
@@ -63,6 +63,10 @@ fn has_same_settings(old: &Member, new: &Member) -> bool {
 fn has_program(member: &Member, name: &str) -> bool {
     let services = member.config.services.iter();
     let commands = services.filter_map(|service| service.command.first());
+    // The topology is checked again once its commands are split.
+    if commands.clone().any(|program| program == UNSPLIT) {
+        return true;
+    }
     commands
         .filter(|program| *program == name || is_relative_path(program))
         .chain(&member.image.programs)
