@@ -31,7 +31,7 @@ async fn build_if_missing(build: &HostBuild) -> io::Result<()> {
     if build.is_built() {
         return Ok(());
     }
-    let _lock = lock(build.directory()).await?;
+    let _lock = lock(&build.base()).await?;
     if build.is_built() {
         return Ok(());
     }
@@ -136,12 +136,16 @@ mod tests {
     #[tokio::test]
     async fn parallel_runs_wait_for_one_build() {
         let (directory, topology) = building("touch out; sleep 0.3; echo ran >> log");
-        let run = async || {
+        let other = directory.path().join("other");
+        fs::create_dir(&other).unwrap();
+        let text = "build.'../out' = 'false'\n[machines.n]";
+        let other = Topology::parse(text, &other.join("t.toml")).unwrap();
+        let run = async |topology: &Topology| {
             build_missing(&topology.builds).await.unwrap();
             assert_eq!(fs::read(directory.path().join("log")).unwrap(), b"ran\n");
         };
-        tokio::join!(run(), run());
-        run().await;
+        tokio::join!(run(&topology), run(&topology), run(&other));
+        run(&topology).await;
     }
 
     #[tokio::test]

@@ -51,10 +51,19 @@ impl HostBuild {
         self.directory().join(&self.name).components().collect()
     }
 
+    /// Returns the directory after the path's leading `..`. It has the lock and the marker, so that
+    /// sibling tests can share `../bin`.
+    pub fn base(&self) -> PathBuf {
+        let mut base = self.directory().to_owned();
+        base.extend(self.name.split('/').filter(|part| *part == ".."));
+        base
+    }
+
     /// Returns the file that exists while the path may be incomplete, also after a killed run.
     pub fn marker(&self) -> PathBuf {
-        let name = self.name.replace('/', "%");
-        self.directory().join(format!(".mvm-ci-building-{name}"))
+        let parts = self.name.split('/');
+        let name = Vec::from_iter(parts.filter(|part| !matches!(*part, "" | "." | ".."))).join("%");
+        self.base().join(format!(".mvm-ci-building-{name}"))
     }
 
     /// Returns whether the path exists and is complete.
