@@ -199,6 +199,10 @@ impl IncidentDetector {
                 self.settle_exit(exit);
             }
         }
+        self.settle_crashes(now);
+    }
+
+    fn settle_crashes(&mut self, now: Duration) {
         let machines = self.machines.values_mut();
         let crashes = Vec::from_iter(machines.flat_map(|machine| machine.crashes.settle(now)));
         for crash in crashes {
@@ -428,6 +432,10 @@ impl IncidentDetector {
     }
 
     fn add(&mut self, new: Incident) {
+        // Crashes that still wait for their lines came before this trouble.
+        if new.kind.remedy().is_some() {
+            self.settle_crashes(Duration::MAX);
+        }
         // All that follows trouble may be its consequence.
         if self.trouble().is_some() {
             return;

@@ -16,8 +16,6 @@ use super::{
 
 /// The length of the last output. A server may log its whole shutdown after the reason.
 const LAST_LINES: usize = 50;
-/// The time for which a crash waits for its last lines.
-const LATE_LINES: Duration = Duration::from_secs(5);
 /// A lagging journal or a core dump may separate the signs of one crash by this time.
 const LAG: Duration = Duration::from_secs(30);
 
@@ -119,12 +117,9 @@ impl ExpectedCrashes {
     /// Returns the crashes that are old enough at the time `now`. Expected ones no longer fail.
     pub(super) fn settle(&mut self, now: Duration) -> Vec<Incident> {
         let mut incidents = Vec::new();
-        while self
-            .waiting
-            .front()
-            .is_some_and(|crash| crash.exit.at + LATE_LINES <= now)
-            && let Some(mut crash) = self.waiting.pop_front()
-        {
+        // Only the lines of units pass through the journal, and may be late.
+        let is_due = |exit: &PendingExit| exit.unit().is_none() || exit.at + LAG <= now;
+        while let Some(mut crash) = self.waiting.pop_front_if(|crash| is_due(&crash.exit)) {
             self.excused.retain(|first| crash.exit.at <= first.at + LAG);
             if let Some(index) = self.excused.iter().position(|first| crash.repeats(first)) {
                 self.excused.remove(index);

@@ -331,7 +331,8 @@ fn an_expected_crash_of_a_unit_needs_a_line_of_the_same_life() {
     let report = "mvm-ci: fatal signal 6 in 0::/system.slice/db.service: db";
     let stop = "systemd[1]: db.service: Deactivated successfully.";
     let (ready, reason) = ("db[7]: ready", "db[7]: Need to abort");
-    let lag = "\n".repeat(30);
+    let memory = "[    9.1] Out of memory: Killed process 90 (db)";
+    let lag = "\n".repeat(200);
     let lag = lag.as_str();
     for (journal, expected) in [
         (vec![reason, "db[8]: parent is gone", abort], "Crash"),
@@ -339,6 +340,7 @@ fn an_expected_crash_of_a_unit_needs_a_line_of_the_same_life() {
         (vec![ready, report, abort, lag, reason], "Crash"),
         (vec!["sh[7]: Need to abort", abort], "Crash"),
         (vec![ready, "web[8]: Need to abort", abort], "Crash!"),
+        (vec![ready, abort, lag, memory], "Crash! OutOfMemory"),
         (vec![abort, reason, abort], "Crash Crash!"),
         (vec![ready, stop, reason, abort], "Crash!"),
         (vec![ready, abort, lag, "db[9]: Need to abort"], "Crash!"),

@@ -67,7 +67,7 @@ mod tests {
     fn exits_and_remarks_of_all_episodes_add_up() {
         let episodes = ["exit", "exit", "crash"].map(|kind| {
             let exit = json!({"machine": "n1", "service": "db", "kind": kind, "at_ms": 1,
-                "status": "exit code 1", "fails": false, "count": 1, "lines": []});
+                "status": "exit code 1", "fails": kind == "crash", "count": 1, "lines": []});
             let file = json!({"exits": [exit], "remarks": ["spared", kind]});
             serde_json::from_value(file).unwrap()
         });
