@@ -46,6 +46,19 @@ pub(crate) fn level(kind: DataModel, consistency: Level) -> Option<Level> {
     }
 }
 
+/// Returns how the history of a workload is checked.
+pub(crate) fn run_settings(kind: DataModel, level: Level, at_least_once: bool) -> Settings {
+    let mut settings = Settings::new(kind);
+    settings.level = level;
+    settings.at_least_once = at_least_once;
+    settings.initial = match kind {
+        DataModel::Register => Some(Value::Nil),
+        DataModel::Counter => Some(Value::Int(0)),
+        _ => None,
+    };
+    settings
+}
+
 /// Collects the events of a run and checks them.
 pub struct HistoryChecker {
     settings: Settings,

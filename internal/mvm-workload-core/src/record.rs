@@ -5,14 +5,14 @@
 
 use std::{collections::BTreeMap, io, path::Path};
 
-use mvm_check_core::checkers::{DataModel, Validity};
+use mvm_check_core::checkers::{DataModel, Level, Settings, Validity};
 use mvm_lab_core::{container::images, fault::NemesisKind};
 use mvm_topology::{Selection, WorkloadSection};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Value, json};
 
 use crate::{
-    checker::HistoryVerdict,
+    checker::{HistoryVerdict, run_settings},
     coverage::Coverage,
     faults::{PlannedFault, Target},
     incidents::{Incident, IncidentKind},
@@ -45,6 +45,12 @@ pub struct Record {
     /// The workload.
     #[serde(deserialize_with = "kind")]
     pub kind: DataModel,
+    /// The name of the level that the history is checked for. Older records lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<String>,
+    /// Whether an element may be delivered more than once.
+    #[serde(default)]
+    pub at_least_once: bool,
     /// The number of clients.
     pub clients: u16,
     /// The duration of the fault phase, on the schedule's clock.
@@ -158,6 +164,12 @@ impl Record {
             why: error.to_string(),
         })?;
         Ok(Record { digests, ..record })
+    }
+
+    /// Returns how the run checked its history, if the record has that.
+    pub fn settings(&self) -> Option<Settings> {
+        let level = Level::named(self.consistency.as_deref()?).ok()?;
+        Some(run_settings(self.kind, level, self.at_least_once))
     }
 
     /// Returns whether this run has the violation of `original`. An incident must be of the same

@@ -3,10 +3,7 @@
 
 use std::{ffi::OsString, path::PathBuf, sync::Arc, time::Duration};
 
-use mvm_check_core::{
-    checkers::{DataModel, Level, Settings},
-    operations::Value,
-};
+use mvm_check_core::checkers::{DataModel, Level, Settings};
 use mvm_lab_core::{
     fault::{FaultChoice, NemesisKind},
     machine::Machine,
@@ -19,7 +16,7 @@ use mvm_topology::{
 };
 
 use crate::{
-    checker::level,
+    checker::{level, run_settings},
     clients,
     coverage::OmittedFault,
     faults::{PlannedFault, Shape, Sites, has_root_disk},
@@ -295,15 +292,7 @@ impl Spec {
 
     /// Returns how the history is checked.
     pub fn settings(&self) -> Settings {
-        let mut settings = Settings::new(self.section.kind);
-        settings.level = self.level;
-        settings.at_least_once = self.section.at_least_once;
-        settings.initial = match self.section.kind {
-            DataModel::Register => Some(Value::Nil),
-            DataModel::Counter => Some(Value::Int(0)),
-            _ => None,
-        };
-        settings
+        run_settings(self.section.kind, self.level, self.section.at_least_once)
     }
 
     /// Returns the planner's input for these fault kinds.

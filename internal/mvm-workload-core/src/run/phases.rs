@@ -74,6 +74,8 @@ impl<'a> RunPhases<'a> {
             digests: BTreeMap::new(),
             seed: run.network().seed().0,
             kind: section.kind,
+            consistency: Some(spec.level.to_string()),
+            at_least_once: section.at_least_once,
             clients: spec.clients,
             time_ms: u64::try_from(section.time.as_millis()).unwrap_or(u64::MAX),
             keep_going: spec.request.keep_going,

@@ -218,3 +218,34 @@ fn increasing_ids_are_explained_and_drawn_with_all_digits() {
         assert!(page.contains(&label), "{label}: {page}");
     }
 }
+
+#[test]
+fn a_run_directory_is_checked_as_its_workload_was() {
+    let ids = sequence(&[(0, "generate", "null", "2"), (1, "generate", "null", "1")]);
+    let delivery = (1, "dequeue", "null", "1");
+    let twice = sequence(&[(0, "enqueue", "1", "1"), delivery, delivery]);
+    let unwritten = sequence(&[(0, "read", "null", "7"), (0, "write", "1", "1")]);
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (increasing, strong, weak) = ("increasing-ids", Some("linearizable"), Some("sequential"));
+    for (history, kind, level, line, code) in [
+        (&ids, increasing, strong, ".", 1),
+        (&ids, increasing, strong, "history.jsonl", 1),
+        (&ids, increasing, strong, ". --model unique-ids", 0),
+        (&ids, increasing, weak, ". --model increasing-ids", 0),
+        (&ids, increasing, weak, ". --consistency linearizable", 1),
+        (&ids, "unique-ids", None, ".", 0),
+        (&twice, "queue", strong, ".", 0),
+        (&unwritten, "register", strong, ".", 1),
+    ] {
+        let record = serde_json::json!({"version": 2, "test": "t", "seed": 1, "kind": kind,
+            "consistency": level, "at_least_once": true, "clients": 2, "time_ms": 1, "faults": []});
+        fs::write(directory.join("workload.json"), record.to_string()).unwrap();
+        fs::write(directory.join("history.jsonl"), history).unwrap();
+        let (found, output) = check_in(directory, &Vec::from_iter(line.split(' ')));
+        assert_eq!(found, Some(code), "{record} {line}: {output}");
+    }
+    fs::write(directory.join("workload.json"), "{").unwrap();
+    let (_, output) = check_in(directory, &["."]);
+    assert!(output.contains("settings are not used"), "{output}");
+}

@@ -12,12 +12,13 @@ use std::{
 
 use mvm_check_core::{
     checkers::{
-        Analysis, AnalysisError, DataModel, Limits, Settings, Validity, analyze,
+        Analysis, AnalysisError, DataModel, Level, Limits, Settings, Validity, analyze,
         doubt_detected_level, operation_names, wrong_fail_hint,
     },
     operations::{CutOff, History, ReadOptions},
 };
 use mvm_text::{counted, listed, quoted};
+use mvm_workload_core::record::{HISTORY_FILE, RECORD_FILE, Record, RecordError};
 use serde_json::{Value, json};
 
 use super::{connect::InputError, output};
@@ -139,7 +140,18 @@ fn check_file(path: &Path, flags: &CheckArgs) -> Result<(Analysis, Option<CutOff
             error => CheckError::Analysis { path, error },
         }
     };
-    let mut settings = settings(flags, &history).map_err(refused)?;
+    let (recorded, record_note) = match recorded_settings(path, flags) {
+        Ok(None) | Err(RecordError::Read { .. }) => (None, None),
+        Ok(recorded) => {
+            let note = format!("settings without a flag are from the run's {RECORD_FILE}");
+            (recorded, Some(note))
+        }
+        Err(error) => (
+            None,
+            Some(format!("the run's settings are not used: {error}")),
+        ),
+    };
+    let mut settings = settings(flags, recorded, &history).map_err(refused)?;
     settings.has_ended = cut_off.is_none();
     if let Some((flag, models)) = inapplicable_flag(flags, settings.model) {
         return Err(CheckError::Flag {
@@ -154,7 +166,7 @@ fn check_file(path: &Path, flags: &CheckArgs) -> Result<(Analysis, Option<CutOff
         None => logged_level::adopt(path, &mut settings),
     };
     let mut analysis = analyze_with_hint(&history, &settings, flags).map_err(refused)?;
-    if let Some(note) = level_note {
+    for note in record_note.into_iter().chain(level_note) {
         analysis.note(note);
     }
     if let Some(cut_off) = cut_off {
@@ -183,13 +195,34 @@ fn analyze_with_hint(
     Ok(analysis)
 }
 
-fn settings(flags: &CheckArgs, history: &History) -> Result<Settings, AnalysisError> {
-    let mut settings = match &flags.model {
-        Some(named) => named.clone(),
+/// Returns the settings of the workload that wrote a history, unless `--model` asks for others.
+fn recorded_settings(path: &Path, flags: &CheckArgs) -> Result<Option<Settings>, RecordError> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if name.trim_end_matches(".gz") != HISTORY_FILE {
+        return Ok(None);
+    }
+    let recorded = Record::read(&path.with_file_name(""))?.settings();
+    // A name such as `g-set` or `total-queue` implies settings of its own.
+    Ok(recorded.filter(|recorded| {
+        flags.model.as_ref().is_none_or(|named| {
+            named.model == recorded.model
+                && named.level == Level::Linearizable
+                && !named.at_least_once
+        })
+    }))
+}
+
+fn settings(
+    flags: &CheckArgs,
+    recorded: Option<Settings>,
+    history: &History,
+) -> Result<Settings, AnalysisError> {
+    let mut settings = match recorded.or_else(|| flags.model.clone()) {
+        Some(known) => known,
         None => Settings::detect(history)?,
     };
     settings.level = flags.consistency.unwrap_or(settings.level);
-    settings.initial = flags.initial.clone();
+    settings.initial = flags.initial.clone().or(settings.initial.take());
     settings.total = flags.total.clone();
     settings.at_least_once |= flags.at_least_once;
     settings.may_be_negative = flags.allow_negative;
