@@ -120,6 +120,31 @@ fn a_run_of_another_host_is_told_the_flag_that_names_its_test() {
     }
 }
 
+/// The build fails before any machine starts, and its exit code shows the variant.
+#[test]
+fn a_variant_is_named_and_reaches_repeated_runs() {
+    let topology = "build.out = 'exit 7'
+        variants.safe.build.out = 'exit 8'
+        workload = { kind = 'set', client = 'etcd' }
+        [machines.n]";
+    let saved = r#"{"version": 2, "test": "kv.toml", "selection": {"variant": "safe"}, "seed": 1,
+        "kind": "set", "clients": 1, "time_ms": 1000, "faults": []}"#;
+    let case = |line: &str| {
+        let case = Case::new(&Vec::from_iter(line.split(' ')));
+        fs::write(case.path().join("kv.toml"), topology).unwrap();
+        fs::write(case.path().join("workload.json"), saved).unwrap();
+        case
+    };
+    let said = case("test kv.toml").check(UNFIT, &["exit code 7"]);
+    assert!(!said.contains("using the variant"), "{said}");
+    let safe = ["using the variant safe of kv", "exit code 8"];
+    let said = case("test kv.toml --variant safe --json").check(UNFIT, &safe);
+    assert!(said.contains(r#""--variant","safe""#), "{said}");
+    case("replay .").check(UNFIT, &safe);
+    case("test kv.toml --variant save").check(USAGE, &["no variant"]);
+    case("test cluster --variant safe").check(USAGE, &["--variant"]);
+}
+
 #[test]
 fn images_are_built_of_nothing_but_a_topology() {
     Case::new(&["image", "build", "none"]).check(USAGE, &["could not read the topology", "none"]);

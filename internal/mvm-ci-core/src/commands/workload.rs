@@ -25,7 +25,7 @@ use mvm_workload_core::{
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::deterministic::RunRecipe;
+use super::{deterministic::RunRecipe, output};
 use crate::{
     cli::{ClientArgs, ComposeArgs, WorkloadArgs},
     command_error::{CommandError, CommandResult, ErrorContext as _, exit_code},
@@ -218,11 +218,18 @@ impl Test {
     }
 }
 
-/// Reads the files of a test, prints their warnings, and gives its machines this program if they
-/// ask for it.
+/// Reads the files of a test, prints their variant and warnings, and gives its machines this
+/// program if they ask for it.
 pub(super) fn read(path: &Path, selection: &Selection) -> CommandResult<Definition> {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut test = Definition::read(path, selection)?;
+    if let Some(variant) = selection.named_variant() {
+        let notice = format!("using the variant {variant} of {}", test.name);
+        if PRINTED.lock().insert(notice.clone()) {
+            // Standard error may be closed.
+            let _ = output::print_notice(&notice);
+        }
+    }
     for warning in &test.warnings {
         // A shrink reads the files for each of its runs.
         if PRINTED.lock().insert(warning.clone()) {
