@@ -51,7 +51,7 @@ async fn build_if_missing(build: &HostBuild) -> io::Result<()> {
         .current_dir(build.directory())
         .stdin(Stdio::null())
         .stdout(io::stderr());
-    // Declared last, so that its processes are killed before the cleanup, and that is under the lock.
+    // Declared last, so that its processes are killed before the cleanup, under the lock.
     let child = Keeper::get()
         .and_then(|keeper| keeper.spawn(command, Vec::new()))
         .map_err(io::Error::other)?;
