@@ -59,7 +59,7 @@ pub(crate) const REDIS: EmbeddedTest = shipped!(
 );
 
 /// The folders of `scenarios/` that run by name.
-pub(crate) const SCENARIOS: [EmbeddedTest; 9] = [
+pub(crate) const SCENARIOS: [EmbeddedTest; 17] = [
     REDIS,
     ETCD,
     POSTGRESQL,
@@ -68,6 +68,54 @@ pub(crate) const SCENARIOS: [EmbeddedTest; 9] = [
         "mvm-ci-workload",
         ["topology.toml"],
         "mvm-ci's own job queue loses nothing under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "etcd-single",
+        ["topology.toml"],
+        "the watches of the host's etcd, on one server"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "etcd-cluster",
+        ["topology.toml"],
+        "the watches of the host's etcd, while members change"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "galera",
+        ["topology.toml"],
+        "the commits of MariaDB with Galera under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "hiqlite-workload",
+        ["topology.toml", "client.py", "build.sh"],
+        "the consistent reads of hiqlite under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "nats",
+        ["topology.toml", "client.py"],
+        "the streams of NATS JetStream under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "patroni",
+        ["topology.toml"],
+        "the commits of PostgreSQL with Patroni under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "tsoracle",
+        ["topology.toml", "client.py"],
+        "the timestamps of tsoracle under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "ursula",
+        ["topology.toml", "client.py"],
+        "the streams of Ursula under faults"
     ),
     shipped!(
         "../../../scenarios",

@@ -124,14 +124,18 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
     let mut test = match build {
         Build::Containers => with_registry(program),
         Build::Etcd(_) => with_servers(program),
-        Build::Nothing | Build::Script(_) | Build::P2p | Build::Packages => in_root(program),
+        _ => in_root(program),
     };
     // With more jobs, which are the default on large hosts, lines may have a prefix before the verdict.
     test.args(["test", name, "--jobs", "1", "--runs"]).arg(runs);
     if let Build::Etcd(workload) = build {
         test.args(["--workload", workload]);
     }
+    if let Build::Analysis = build {
+        test.args(["--faults", "none", "--time", "10s"]);
+    }
     let (builds, limit) = match build {
+        Build::Itself | Build::Analysis => (Vec::new(), LONG_LIMIT),
         Build::Nothing | Build::Etcd(_) => (Vec::new(), TEST_LIMIT),
         Build::Containers => (vec![images()], TEST_LIMIT),
         Build::Script(path) => (vec![script(path)], LONG_LIMIT),

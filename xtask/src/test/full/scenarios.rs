@@ -4,6 +4,11 @@
 #[derive(Clone, Copy)]
 pub(super) enum Build {
     Nothing,
+    /// The topology builds its server.
+    Itself,
+    /// The same, for an example of `docs/analyses`. Its verdict under faults is a matter of chance,
+    /// so it runs without any.
+    Analysis,
     /// Container images, which a registry on loopback serves during the test.
     Containers,
     /// Nothing, but the test needs the program `etcd`, and runs this workload.
@@ -14,8 +19,6 @@ pub(super) enum Build {
     P2p,
     Packages,
 }
-
-const HIQLITE: &str = "xtask/src/test/full/hiqlite.sh";
 
 /// The folders of `scenarios/`, each with the verdict that `mvm-ci test` must print. Those with long builds come last.
 pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
@@ -37,7 +40,13 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("containers/etcd", "passed", Build::Containers),
     ("containers/postgres-java", "passed", Build::Containers),
     ("containers/redis", "failed", Build::Containers),
-    ("hiqlite", "passed", Build::Script(HIQLITE)),
+    ("nats", "passed", Build::Analysis),
+    ("galera", "passed", Build::Analysis),
+    ("patroni", "passed", Build::Analysis),
+    ("tsoracle", "passed", Build::Analysis),
+    ("ursula", "passed", Build::Analysis),
+    ("hiqlite-workload", "passed", Build::Analysis),
+    ("hiqlite", "passed", Build::Itself),
     ("p2p", "passed", Build::P2p),
     (
         "docker",

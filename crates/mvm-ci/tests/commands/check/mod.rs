@@ -1,5 +1,6 @@
 //! `mvm-ci check`: forms of input, and exit codes.
 
+mod analyses;
 mod files;
 mod recorded;
 
