@@ -2,10 +2,10 @@
 
 import hashlib
 import json
+import random
 import socket
 import struct
 import sys
-from itertools import takewhile
 
 UPGRADE = b"Connection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: " + b"A" * 22
 EXECUTE, CONSISTENT, LOCAL = 0, 3, 8
@@ -30,12 +30,12 @@ def exchange(message: bytes) -> bytes:
 
 def query(kind: int, sql: str) -> tuple[int, int]:
     reply = exchange(struct.pack("<QIQ", 1, kind, len(sql)) + sql.encode() + bytes(8))
-    assert reply[12:16] == bytes(4), reply[16:]
-    return int.from_bytes(reply[16:24], "little"), int.from_bytes(reply[-8:], "little", signed=True)  # rows, last cell
+    assert reply[12] == 0, reply[13:]
+    return int.from_bytes(reply[13:21], "little"), int.from_bytes(reply[-8:], "little", signed=True)  # rows, last cell
 
 
 cluster, connected = json.loads(input())["value"], None
-nodes = sorted(cluster["nodes"], key=lambda name: name != cluster["node"])
+nodes = random.sample(list(cluster["nodes"]), len(cluster["nodes"]))  # Each error moves on to the next.
 print('{"type": "ok"}')
 for op in map(json.loads, sys.stdin):
     f, outcome, node = op["f"], "fail", cluster["node"] if op["f"] == "ready" else nodes[0]
@@ -45,7 +45,7 @@ for op in map(json.loads, sys.stdin):
             stream = socket.create_connection(cluster["nodes"][node].split(":"), 3).makefile("rwb")
             stream.write(b"GET /stream/sqlite HTTP/1.1\r\nHost: hiqlite\r\n" + UPGRADE + b"==\r\n\r\n")
             stream.flush()
-            assert b" 101 " in b"".join(takewhile(lambda line: line != b"\r\n", stream))[:13], "not serving"
+            assert b" 101 " in stream.readline() and b"\r\n" in stream, "not serving"  # This skips the headers.
             proof = hashlib.sha256(stream.read(34)[10:] + cluster["password"].encode()).digest()
             exchange(struct.pack("<QQ24xQ", 0, 24, 32) + proof)
         if SQL[f][0] == EXECUTE:

@@ -74,13 +74,13 @@ fn files() -> Vec<PathBuf> {
     found
 }
 
-/// Knows patterns that begin with `/`, and may end with `*`.
+/// Knows patterns that begin with `/`, and may have one `*`.
 fn is_ignored(path: &Path, patterns: &str) -> bool {
     let path = format!("/{}", path.display());
     patterns
         .lines()
-        .any(|pattern| match pattern.strip_suffix('*') {
-            Some(begin) => path.starts_with(begin),
+        .any(|pattern| match pattern.split_once('*') {
+            Some((begin, end)) => path.starts_with(begin) && path.ends_with(end),
             None => path == pattern,
         })
 }

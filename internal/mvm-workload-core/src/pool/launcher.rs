@@ -1,6 +1,7 @@
 //! Starts client processes, opens them, and classifies their failures.
 
 use std::{
+    collections::BTreeMap,
     net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
     time::Duration,
@@ -9,6 +10,7 @@ use std::{
 use mvm_check_core::checkers::DataModel;
 use mvm_clock::Instant;
 use mvm_topology::ClientPlan;
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::addresses::{Addresses, ServerPort};
@@ -53,6 +55,8 @@ pub(crate) struct ClientLauncher<'s> {
     pub(super) spec: &'s Spec,
     pub(super) addresses: Addresses,
     pub(super) folder: PathBuf,
+    /// Why each server that is being prepared has failed last.
+    pub(super) errors: Mutex<BTreeMap<usize, String>>,
 }
 
 impl<'s> ClientLauncher<'s> {
@@ -62,6 +66,7 @@ impl<'s> ClientLauncher<'s> {
             spec,
             addresses,
             folder,
+            errors: Mutex::default(),
         }
     }
 

@@ -55,6 +55,13 @@ impl ClientLauncher<'_> {
         self.ask_each_server(None, allowed).await
     }
 
+    /// Adds the errors so far to the description of a wait.
+    pub(crate) fn with_errors(&self, awaited: &str) -> String {
+        let mut parts = vec![awaited.to_owned()];
+        parts.extend(self.errors.lock().values().cloned());
+        parts.join("; ")
+    }
+
     #[boxed]
     async fn ask_each_server(
         &self,
@@ -166,10 +173,12 @@ impl<'a> Session<'a> {
         while self.program.is_none() {
             match launcher.open(launcher.observer(), self.machine).await {
                 Ok(program) => self.program = Some(program),
-                Err(failure) if began.elapsed() < allowed => self.pause_after(failure).await?,
                 Err(failure) => {
-                    self.last_error = failure.into_message();
-                    return Err(self.timed_out());
+                    self.last_error = failure.clone().into_message();
+                    if began.elapsed() >= allowed {
+                        return Err(self.timed_out());
+                    }
+                    self.pause_after(failure).await?;
                 }
             }
         }
@@ -228,6 +237,7 @@ impl<'a> Session<'a> {
                 ClientFailure::Refused("the client returned false".to_owned())
             }
             Ok(answer) if answer.end == Completion::Ok || is_unsupported(&answer) => {
+                launcher.errors.lock().remove(&self.machine);
                 self.program = Some(program);
                 return Ok(answer);
             }
@@ -242,6 +252,8 @@ impl<'a> Session<'a> {
     pub(super) async fn pause_after(&self, failure: ClientFailure) -> Result<(), ClientFailure> {
         match failure {
             ClientFailure::Refused(_) | ClientFailure::Silent(_) => {
+                let error = self.timed_out().into_message();
+                self.launcher.errors.lock().insert(self.machine, error);
                 let [least, most] = RETRY_INTERVAL;
                 sleep((self.began.elapsed() / 10).clamp(least, most)).await;
                 Ok(())

@@ -108,7 +108,8 @@ impl<'r> RunningCluster<'r> {
     /// A restore is a jump of the clocks, after which replicas may have to connect again.
     async fn until_ready(&self, spec: &Spec) -> Outcome {
         let launcher = ClientLauncher::new(spec, self.addresses.clone(), self.run.folder.path());
-        let (allowed, what) = (spec.section.setup, || "each server to be ready".to_owned());
+        let allowed = spec.section.setup;
+        let what = || launcher.with_errors("each server to be ready");
         let ready = with_wait_status(self.run, allowed, what, launcher.until_ready(allowed)).await;
         ready.map_err(|failure| self.did_not_serve(setup_failure(spec, failure)))
     }
@@ -148,7 +149,7 @@ async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> O
         drop(launcher.set_up(allowed).await?);
         launcher.until_formed(allowed).await
     };
-    let what = || "the client's setup, and for each server to be ready".to_owned();
+    let what = || launcher.with_errors("the client's setup, and for each server to be ready");
     with_wait_status(run, allowed, what, formed)
         .await
         .map_err(|failure| setup_failure(spec, failure))?;

@@ -61,7 +61,9 @@ async fn ready_is_repeated_until_each_server_is() {
         "if (f, config['node']) == ('ready', 'n2'): fail('it lags')",
         "",
     );
-    let never = launcher(&spec, folder.path()).until_ready(PACE).await;
+    let launcher = launcher(&spec, folder.path());
+    let never = launcher.until_ready(PACE).await;
+    assert_eq!(launcher.with_errors("x"), "x; on n2, ready failed: it lags");
     assert_eq!(
         never.unwrap_err().into_message(),
         "on n2, ready failed: it lags"
