@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, io, path::Path};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings, Validity};
 use mvm_lab_core::{container::images, fault::NemesisKind};
+use mvm_text::counted;
 use mvm_topology::{Selection, WorkloadSection};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Value, json};
@@ -26,6 +27,8 @@ pub const HISTORY_FILE: &str = "history.jsonl";
 const VERDICT: &str = "verdict.json";
 /// The version of new records.
 pub const VERSION: u32 = 2;
+/// The terminal shows at most this many findings of one kind.
+const FINDINGS_SHOWN: usize = 3;
 
 /// The content of `workload.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -228,6 +231,37 @@ pub fn was_valid(folder: &Path) -> bool {
     document["validity"] == Validity::Valid.to_string()
 }
 
+/// Shortens the `explanation` of a verdict for the terminal: to the first few `findings` of each
+/// kind, and to `lines_max` lines. A further line says what was left out.
+pub fn excerpt(explanation: &[String], findings: &Value, lines_max: usize) -> Vec<String> {
+    let mut lines = explanation.to_vec();
+    let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+    let (mut next, mut more) = (0, 0_usize);
+    for finding in findings.as_array().into_iter().flatten() {
+        let heading = format!("{}:", finding["heading"].as_str().unwrap_or_default());
+        let Some(start) = (next..lines.len()).find(|at| lines[*at] == heading) else {
+            break;
+        };
+        let sentences = finding["sentences"].as_array().map_or(0, Vec::len);
+        next = lines.len().min(start + 1 + sentences);
+        let count = counts.entry(finding["name"].as_str()).or_default();
+        *count += 1;
+        if *count > FINDINGS_SHOWN || start >= lines_max {
+            lines.drain(start..next);
+            next = start;
+            more += 1;
+        }
+    }
+    lines.truncate(lines_max);
+    if more > 0 {
+        let more = counted(more, "more finding", "more findings");
+        lines.insert(next.min(lines_max), format!("... report.html has {more}"));
+    } else if explanation.len() > lines_max {
+        lines.push("... report.html has the rest".to_owned());
+    }
+    lines
+}
+
 /// Writes the checker's result to `verdict.json`, to which the runner adds its own verdict.
 pub(crate) fn write_verdict(
     folder: &Path,
@@ -309,6 +343,30 @@ mod tests {
         assert!(anomaly.fails_like(&crash));
         assert!(!crash.fails_like(&anomaly));
         assert!(!run(ViolationKind::Crash, "proxy").fails_like(&crash));
+    }
+
+    #[test]
+    fn an_excerpt_has_three_findings_of_each_kind() {
+        let (mut lines, mut findings) = (vec!["lost".to_owned()], Vec::new());
+        for (key, name) in "aaaaab".chars().enumerate() {
+            let heading = format!("{name}{key}");
+            lines.extend([format!("{heading}:"), "x".to_owned()]);
+            findings.push(json!({ "name": name, "heading": heading, "sentences": ["x"] }));
+        }
+        lines.push("levels".to_owned());
+        let findings = Value::Array(findings);
+        assert_eq!(
+            excerpt(&lines, &findings, usize::MAX).join(" "),
+            "lost a0: x a1: x a2: x b5: x ... report.html has 2 more findings levels"
+        );
+        assert_eq!(
+            excerpt(&lines, &findings, 3).join(" "),
+            "lost a0: x ... report.html has 5 more findings"
+        );
+        assert_eq!(
+            excerpt(&lines, &Value::Null, 1),
+            ["lost", "... report.html has the rest"]
+        );
     }
 
     #[test]

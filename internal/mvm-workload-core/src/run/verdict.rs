@@ -142,7 +142,10 @@ pub(super) async fn conclude(
             }
         });
         match (validity, doubt) {
-            (Validity::Invalid, _) => Err(Failure::broken(excerpt(&explanation))),
+            (Validity::Invalid, _) => {
+                let lines = record::excerpt(&explanation, &checked.findings, LINES_SHOWN);
+                Err(Failure::broken(lines.join("\n")))
+            }
             (_, Some(doubt)) => Err(unknown(doubt)),
             (_, None) => Ok(()),
         }
@@ -164,14 +167,6 @@ fn discount_shared_data(run: &Run, spec: &Spec, pool: &ClientPool<'_>) {
     // A hunt says it for all of its episodes together.
     if let Some(remark) = remark.filter(|_| !matches!(spec.request.source, Source::Hunt(_))) {
         run.remark(remark);
-    }
-}
-
-/// Returns the beginning of an explanation, which has the operations of the first finding.
-fn excerpt(explanation: &[String]) -> String {
-    match explanation.split_at_checked(LINES_SHOWN) {
-        Some((first, [_, ..])) => format!("{}\n... report.html has the rest", first.join("\n")),
-        _ => explanation.join("\n"),
     }
 }
 

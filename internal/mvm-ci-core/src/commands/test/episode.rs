@@ -14,6 +14,7 @@ const REMARKS_MAX: usize = 10;
 #[serde(default)]
 pub(super) struct EpisodeDetails {
     pub(super) explanation: Vec<String>,
+    pub(super) findings: serde_json::Value,
     remarks: Vec<String>,
     exits: Vec<Incident>,
 }

@@ -18,7 +18,10 @@ use mvm_lab_core::{
 };
 use mvm_machine_core::status::Status;
 use mvm_text::{counted, duration::show, listed};
-use mvm_workload_core::hunt::{FAULT_STEP, Hunt};
+use mvm_workload_core::{
+    hunt::{FAULT_STEP, Hunt},
+    record::excerpt,
+};
 
 use super::{
     super::{run, workload::Test},
@@ -211,14 +214,15 @@ fn is_decided(reports: &[Report]) -> bool {
         || verdicts().any(|verdict| !matches!(verdict, Verdict::Passed | Verdict::Unknown))
 }
 
-/// Returns the verdict with its remarks, and the whole explanation of a failure.
+/// Returns the verdict with its remarks, and the explanation of a failure.
 fn verdict_lines(worst: &Report, remarks: &[String]) -> String {
     let word = worst.verdict.word();
     let Some(message) = &worst.message else {
         return [&[word.to_owned()], remarks].concat().join("; ") + "\n";
     };
     let mut text = format!("{word}: {message}\n");
-    let mut explanation = EpisodeDetails::read(&worst.folder).explanation;
+    let details = EpisodeDetails::read(&worst.folder);
+    let mut explanation = excerpt(&details.explanation, &details.findings, usize::MAX);
     explanation.retain(|line| !message.lines().any(|shown| shown.trim() == line.trim()));
     if worst.verdict == Verdict::Failed {
         text.extend(explanation.iter().map(|line| format!("    {line}\n")));
