@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use mvm_check_core::{checkers::function_name, operations::Value};
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
@@ -45,14 +45,40 @@ impl ClientLauncher<'_> {
 
     /// Waits for a while until each machine serves a read, which shows that it has joined the
     /// cluster, and then as [`ClientLauncher::until_ready`] does.
-    pub(crate) async fn until_formed(&self, allowed: Duration) -> Result<(), ClientFailure> {
+    pub(crate) async fn until_formed(
+        &self,
+        allowed: Duration,
+    ) -> Result<Vec<String>, ClientFailure> {
         let read = Invocation::read(self.spec.section.kind, Value::text("k0"));
         self.ask_each_server(read.as_ref(), allowed).await
     }
 
-    /// Waits until `ready` succeeds at each server, if the client supports it.
-    pub(crate) async fn until_ready(&self, allowed: Duration) -> Result<(), ClientFailure> {
+    /// Waits until `ready` succeeds at each server, if the client supports it. Returns the machines
+    /// at which it has succeeded.
+    pub(crate) async fn until_ready(
+        &self,
+        allowed: Duration,
+    ) -> Result<Vec<String>, ClientFailure> {
         self.ask_each_server(None, allowed).await
+    }
+
+    /// Returns a remark for each of these machines at which `ready` does not succeed in time.
+    #[boxed]
+    pub(crate) async fn unready(&self, machines: &[String], allowed: Duration) -> Vec<String> {
+        let servers = (0..self.addresses.servers.len()).map(|machine| async move {
+            let name = machines.iter().find(|name| *name == self.name(machine))?;
+            let mut session = Session::new(self, machine);
+            let ready = async {
+                // A client may exit at an error that passes.
+                while session.until_ready().await.is_err() {
+                    sleep(RETRY_INTERVAL[1]).await;
+                }
+            };
+            let is_ready = timeout(allowed, ready).await.is_ok();
+            let why = session.last_error.lines().next().unwrap_or_default();
+            (!is_ready).then(|| format!("{name} is no longer ready ({why})"))
+        });
+        join_all(servers).await.into_iter().flatten().collect()
     }
 
     /// Adds the errors so far to the description of a wait.
@@ -67,7 +93,7 @@ impl ClientLauncher<'_> {
         &self,
         read: Option<&Invocation>,
         allowed: Duration,
-    ) -> Result<(), ClientFailure> {
+    ) -> Result<Vec<String>, ClientFailure> {
         let servers = (0..self.addresses.servers.len()).map(|machine| async move {
             let mut session = Session::new(self, machine);
             // The other machines have no client.
@@ -81,13 +107,13 @@ impl ClientLauncher<'_> {
             } else {
                 let _ = session.open_within(OPEN_TIMEOUT).await;
             }
-            if !session.must_wait().await {
-                return Ok(());
+            if session.must_wait().await {
+                let ready = timeout(allowed, session.until_ready()).await;
+                ready.unwrap_or(Err(session.timed_out()))?;
             }
-            let ready = timeout(allowed, session.until_ready()).await;
-            ready.unwrap_or(Err(session.timed_out()))
+            Ok::<_, ClientFailure>(session.was_ready.then(|| self.name(machine).to_owned()))
         });
-        try_join_all(servers).await.map(drop)
+        Ok(try_join_all(servers).await?.into_iter().flatten().collect())
     }
 }
 
@@ -110,6 +136,7 @@ pub(super) struct Session<'a> {
     program: Option<ClientProcess>,
     last_error: String,
     began: Instant,
+    was_ready: bool,
 }
 
 impl<'a> Session<'a> {
@@ -119,6 +146,7 @@ impl<'a> Session<'a> {
             machine,
             program: None,
             began: Instant::now(),
+            was_ready: false,
             last_error: "the client has not responded".to_owned(),
         }
     }
@@ -238,6 +266,7 @@ impl<'a> Session<'a> {
             }
             Ok(answer) if answer.end == Completion::Ok || is_unsupported(&answer) => {
                 launcher.errors.lock().remove(&self.machine);
+                self.was_ready |= name == protocol::READY && answer.end == Completion::Ok;
                 self.program = Some(program);
                 return Ok(answer);
             }

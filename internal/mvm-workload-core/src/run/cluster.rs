@@ -39,6 +39,8 @@ pub(super) struct RunningCluster<'r> {
     pub(super) first_start: Duration,
     /// Whether a restart of a machine costs as much time as several other faults.
     pub(super) boots_slowly: bool,
+    /// The machines at which the client's `ready` succeeded before the faults.
+    pub(super) ready: Vec<String>,
     /// The inputs of the checkpoint that it was restored from.
     restored: Option<String>,
     _ports: Vec<ClientPort>,
@@ -65,6 +67,7 @@ impl<'r> RunningCluster<'r> {
         // Virtual time is no evidence about this host.
         let cache = Cache::for_user().ok().filter(|_| clients.is_none());
         let starts = || cache.as_ref().map(durations::of_first_starts);
+        let mut ready = Vec::new();
         let first_start = if is_restored {
             // If the test has moved since, its first start is not known, and may have taken all
             // that it was allowed.
@@ -73,8 +76,9 @@ impl<'r> RunningCluster<'r> {
                 .filter(|known| *known < Duration::MAX)
                 .unwrap_or(spec.section.setup / 2)
         } else {
-            let took =
+            let (took, formed) =
                 ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
+            ready = formed;
             if let Some(mut starts) = starts() {
                 starts.observe(&spec.request.test, took);
                 starts.save();
@@ -90,23 +94,24 @@ impl<'r> RunningCluster<'r> {
         let launcher = ClientLauncher::new(spec, addresses.clone(), run.folder.path());
         let spec = &launcher.complete_spec().await.map_err(unknown)?;
         let restored = is_restored.then_some(inputs);
-        let cluster = RunningCluster {
+        let mut cluster = RunningCluster {
             run,
             spec: spec.clone(),
             addresses,
             first_start,
             boots_slowly: spec.has_root_disk && first_start > QUICK_START,
+            ready,
             restored,
             _ports,
         };
         if is_restored {
-            cluster.until_ready(spec).await?;
+            cluster.ready = cluster.until_ready(spec).await?;
         }
         Ok(cluster)
     }
 
     /// A restore is a jump of the clocks, after which replicas may have to connect again.
-    async fn until_ready(&self, spec: &Spec) -> Outcome {
+    async fn until_ready(&self, spec: &Spec) -> Outcome<Vec<String>> {
         let launcher = ClientLauncher::new(spec, self.addresses.clone(), self.run.folder.path());
         let allowed = spec.section.setup;
         let what = || launcher.with_errors("each server to be ready");
@@ -128,9 +133,14 @@ impl<'r> RunningCluster<'r> {
     }
 }
 
-/// Starts the machines that are off, and waits until the system serves. Returns how long that took.
+/// Starts the machines that are off, and waits until the system serves. Returns how long that took,
+/// and the machines at which `ready` succeeded.
 #[boxed]
-async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> Outcome<Duration> {
+async fn form(
+    run: &Run,
+    spec: &Spec,
+    clients: Option<&Arc<ClientMachine>>,
+) -> Outcome<(Duration, Vec<String>)> {
     // A script that has started machines has done a part of it.
     let is_begun = join_all(run.machines().map(|machine| machine.is_on()))
         .await
@@ -150,13 +160,13 @@ async fn form(run: &Run, spec: &Spec, clients: Option<&Arc<ClientMachine>>) -> O
         launcher.until_formed(allowed).await
     };
     let what = || launcher.with_errors("the client's setup, and for each server to be ready");
-    with_wait_status(run, allowed, what, formed)
+    let ready = with_wait_status(run, allowed, what, formed)
         .await
         .map_err(|failure| setup_failure(spec, failure))?;
     // Loading is no evidence about the time of a boot.
     let took = began.elapsed();
     records::preload(run, spec, &launcher).await?;
-    Ok(took)
+    Ok((took, ready))
 }
 
 fn open_ports(

@@ -143,6 +143,10 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
         ended = steps => ended,
     };
     let incidents = monitor.finish().await;
+    // `ready` may write, so it comes when the history and the incidents are complete.
+    if ended.is_ok() {
+        phases.report_unready().await;
+    }
     unfinished.pool = None;
     verdict::conclude(run, spec, &pool, phases.into_nemesis(), ended, &incidents).await
 }

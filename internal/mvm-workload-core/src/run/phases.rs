@@ -39,6 +39,8 @@ const LEADER_CHANGE_KINDS: [NemesisKind; 7] = {
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the recovery, for operations that have never succeeded.
 const SUCCESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// At the end of a run, for servers that are not ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which the final reads may go without a success, in a system that has recovered and
 /// in one that has not.
 const FINAL_TIMEOUT: [Duration; 2] = [Duration::from_secs(180), Duration::from_secs(12)];
@@ -164,6 +166,30 @@ impl<'a> RunPhases<'a> {
         self.compare_records().await?;
         // Last, so that clients no longer keep the machines busy.
         baseline.confirm(&self.recovery).await
+    }
+
+    /// Names the members that listen, but are no longer ready. Clients that follow the leader may
+    /// never need them.
+    #[boxed]
+    pub(super) async fn report_unready(&self) {
+        let is_broken = self.pool.state().broken.is_some();
+        if is_broken || is_decided(&self.pool.state()) {
+            return;
+        }
+        let machines = self.recovery.machines;
+        let mut members = Vec::new();
+        for name in &self.cluster.ready {
+            let is_excused = machines.damaged().contains(name) || machines.is_reserved(name);
+            if machines.is_server(name) && !is_excused && machines.is_running(name).await {
+                members.push(name.clone());
+            }
+        }
+        let allowed = READY_TIMEOUT.min(self.recovery.allowed);
+        let what = || "each server to be ready again".to_owned();
+        let unready = self.pool.launcher().unready(&members, allowed);
+        for remark in with_wait_status(self.run, allowed, what, unready).await {
+            self.run.remark(remark);
+        }
     }
 
     async fn start_clients(&mut self) -> Outcome {

@@ -94,8 +94,32 @@ async fn a_client_need_not_know_ready() {
     ] {
         let (folder, spec) = two_machines(&format!("if f != 'open': {reaction}"), "");
         let ready = launcher(&spec, folder.path()).until_ready(TIMEOUT).await;
-        assert!(ready.is_ok(), "{reaction}: {ready:?}");
+        assert_eq!(
+            ready.expect(reaction).is_empty(),
+            reaction != "pass",
+            "{reaction}"
+        );
     }
+}
+
+#[tokio::test]
+async fn servers_that_are_no_longer_ready_are_named() {
+    let check = async |reaction: &str, why: &str| {
+        let code = format!("if (f, config['node']) == ('ready', 'n2'): {reaction}");
+        let (folder, spec) = two_machines(&code, "");
+        let launcher = launcher(&spec, folder.path());
+        let (n1, n2) = spec.machines.split_at(1);
+        assert!(launcher.unready(n1, TIMEOUT).await.is_empty());
+        let remarks = launcher.unready(n2, OPERATION_TIMEOUT).await.concat();
+        let expected = format!("n2 is no longer ready ({why}");
+        assert!(remarks.starts_with(&expected), "{remarks}");
+    };
+    futures_util::future::join3(
+        check("fail('it lags')", "ready failed: it lags)"),
+        check("sys.exit(1)", "ready failed: "),
+        check("continue", "the client has not responded)"),
+    )
+    .await;
 }
 
 #[tokio::test]
