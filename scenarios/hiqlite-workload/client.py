@@ -24,13 +24,13 @@ def exchange(message: bytes) -> bytes:
     stream.flush()
     opcode, size = stream.read(2)
     reply = stream.read(size)  # only errors have 126 bytes or more
-    assert opcode == 0x82 and len(reply) == size < 126, reply
+    assert opcode == 0x82 and len(reply) == size < 126, f"refused: {reply.translate(None, bytes(range(32)))!r}"
     return reply
 
 
 def query(kind: int, sql: str) -> tuple[int, int]:
     reply = exchange(struct.pack("<QIQ", 1, kind, len(sql)) + sql.encode() + bytes(8))
-    assert reply[12] == 0, reply[13:]
+    assert reply[12] == 0, "not the leader" if reply[13] in (4, 5) else reply[13:]
     return int.from_bytes(reply[13:21], "little"), int.from_bytes(reply[-8:], "little", signed=True)  # rows, last cell
 
 
@@ -46,7 +46,7 @@ for op in map(json.loads, sys.stdin):
             stream.write(b"GET /stream/sqlite HTTP/1.1\r\nHost: hiqlite\r\n" + UPGRADE + b"==\r\n\r\n")
             stream.flush()
             assert b" 101 " in stream.readline() and b"\r\n" in stream, "not serving"  # This skips the headers.
-            proof = hashlib.sha256(stream.read(34)[10:] + cluster["password"].encode()).digest()
+            proof = hashlib.sha256(stream.read(34)[10:] + b"a-secret-of-the-interface").digest()
             exchange(struct.pack("<QQ24xQ", 0, 24, 32) + proof)
         if SQL[f][0] == EXECUTE:
             if connected != node:

@@ -1,53 +1,54 @@
-"""Timestamps from tsoracle: one gRPC call for each connection, at the client's own machine first."""
+"""Timestamps from tsoracle by gRPC. Each call goes to the client's own machine first."""
 
 import json
 import re
 import socket
 import sys
+from collections.abc import Iterator
 
 FIELDS = {":method": "POST", ":scheme": "http", ":authority": "tso", ":path": "/tsoracle.v1.TsoService/GetTs"}
 FIELDS |= {"content-type": "application/grpc", "te": "trailers"}
-HEADERS = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in FIELDS.items()).encode()
+REQUEST = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in FIELDS.items()).encode()
+DATA, HEADERS, SETTINGS = 0, 1, 4
 
 
-def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
+def frame(kind: int, flags: int, stream: int, body: bytes = b"") -> bytes:
     return len(body).to_bytes(3, "big") + bytes([kind, flags, 0, 0, 0, stream]) + body
 
 
-def get_ts(server: socket.socket) -> dict[int, int]:
-    """Returns the reply's fields by number, or none if the server refuses."""
-    request = frame(1, 4, 1, HEADERS) + frame(0, 1, 1, b"\0\0\0\0\2\x08\1")  # count = 1
-    server.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, b"") + request)
-    replies, data = server.makefile("rb"), b""
-    while len(head := replies.read(9)) == 9 and head[3] not in (3, 7):  # RST_STREAM, GOAWAY
-        body = replies.read(int.from_bytes(head[:3], "big"))
-        if head[3] == 0:
-            data += body
-        elif head[3:5] == b"\4\0":  # settings
-            server.sendall(frame(4, 1, 0, b""))
-        elif head[3] == 1 and head[4] & 1:  # trailers
-            varints = re.findall(rb"[\x80-\xff]*[\x00-\x7f]", data[5:])
-            numbers = [sum((byte & 127) << 7 * i for i, byte in enumerate(varint)) for varint in varints]
-            return {tag >> 3: number for tag, number in zip(numbers[::2], numbers[1::2])}
-    raise ConnectionError("the call was cut off")
+def calls(node: str) -> Iterator[dict[int, int]]:
+    """Asks for one timestamp at each step. Yields the reply's fields by number, or none if the server refuses."""
+    while True:  # A new connection after 128 calls avoids flow control.
+        with socket.create_connection(cluster["nodes"][node].split(":"), 1.5) as server, server.makefile("rb") as reply:
+            server.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0))
+            for stream in range(1, 256, 2):
+                server.sendall(frame(HEADERS, 4, stream, REQUEST) + frame(DATA, 1, stream, b"\0\0\0\0\2\x08\1"))
+                data, kind, flags = b"", 0, 0
+                while not (kind == HEADERS and flags & 1):
+                    *size, kind, flags, _, _, _, _ = reply.read(9)
+                    body = reply.read(int.from_bytes(size, "big"))
+                    if kind == DATA:
+                        data += body
+                    elif (kind, flags) == (SETTINGS, 0):
+                        server.sendall(frame(SETTINGS, 1, 0))
+                varints = re.findall(rb"[\x80-\xff]*[\x00-\x7f]", data[5:])
+                numbers = [sum((byte & 127) << 7 * i for i, byte in enumerate(varint)) for varint in varints]
+                yield {tag >> 3: number for tag, number in zip(numbers[::2], numbers[1::2])}
 
 
 def generate(f: str) -> dict[str, object]:
-    for node in sorted(cluster["nodes"], key=lambda name: name != cluster["node"]):
-        sent = False
+    for node in sorted(servers, key=lambda name: name != cluster["node"]):
         try:
-            with socket.create_connection(cluster["nodes"][node].split(":"), 1.5) as server:
-                sent = True
-                if fields := get_ts(server):
-                    value = node if f == "leader" else fields[1] << 18 | fields.get(2, 0)
-                    return {"type": "ok", "value": value, "node": node, "epoch": fields.get(5, 0)}
-        except OSError as error:
-            if sent and f != "leader":
-                return {"type": "info", "error": str(error), "node": node}
+            if fields := next(servers[node]):
+                value = node if f == "leader" else fields[1] << 18 | fields.get(2, 0)
+                return {"type": "ok", "value": value, "node": node}
+        except (OSError, ValueError):  # A timestamp that nobody received has no effect.
+            servers[node] = calls(node)
     return {"type": "fail", "error": "no server grants a timestamp"}
 
 
 cluster = json.loads(input())["value"]
+servers = {node: calls(node) for node in cluster["nodes"]}
 print('{"type": "ok"}')
 for op in map(json.loads, sys.stdin):
     known = op["f"] in ("setup", "leader", "generate")
