@@ -2,7 +2,6 @@
 
 import json
 import sys
-from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 
 
@@ -10,12 +9,13 @@ def call(method: str, path: str, body: bytes = b"") -> tuple[int, bytes, int]:
     """Returns status, body and the next record's number. An append is `info` unless a reply rules it out."""
     node = cluster["node"]
     for _ in range(3):
-        with closing(HTTPConnection(cluster["nodes"][node], timeout=3)) as server:
+        server = idle.pop(node, None) or HTTPConnection(cluster["nodes"][node], timeout=4)
+        if not server.sock:
             server.connect()
-            result.update(node=node, type="info" if method == "POST" else "fail")
-            server.request(method, path, body, {"Content-Type": "application/octet-stream"})
-            reply = server.getresponse()
-            status, data = reply.status, reply.read()
+        result.update(node=node, type="info" if method == "POST" else "fail")
+        server.request(method, path, body, {"Content-Type": "application/octet-stream"})
+        reply = server.getresponse()
+        status, data, idle[node] = reply.status, reply.read(), server
         if status == 307 or (400 <= status < 500 and status != 408) or (status == 503 and b'"NO_LEADER"' in data):
             result["type"] = "fail"
         if status < 300 or (status == 404 and b'_NOT_FOUND"' in data):
@@ -28,6 +28,7 @@ def call(method: str, path: str, body: bytes = b"") -> tuple[int, bytes, int]:
 
 
 cluster = json.loads(input())["value"]
+idle: dict[str, HTTPConnection] = {}
 print('{"type": "ok"}')
 for op in map(json.loads, sys.stdin):
     f, path = op["f"], f"/hunt/{op.get('key') or 'k0'}"

@@ -504,6 +504,7 @@ mod tests {
             names,
             [
                 "workload",
+                "consistency",
                 "client",
                 "port",
                 "servers",

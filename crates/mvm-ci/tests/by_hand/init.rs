@@ -53,7 +53,9 @@ fn the_test_of_the_readme_finds_lost_writes() {
         after("```toml\n", "```"),
     )
     .unwrap();
-    let said = run(folder.path(), after("$ mvm-ci ", "\n"), 1);
+    let command = "test redis --faults power";
+    assert!(readme.contains(command));
+    let said = run(folder.path(), command, 1);
     assert!(said.contains("is not linearizable"), "{said}");
 }
 

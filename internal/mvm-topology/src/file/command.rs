@@ -155,6 +155,7 @@ mod tests {
             let text = format!(
                 "build = {{ default = 'x', new = 'x' }}
                 [machines.n]
+                templates = true
                 services.kv.command = '{command}'
                 upgrades = [{{ version = '2', programs = ['new/kv'] }}]"
             );
