@@ -18,7 +18,7 @@ use super::{
     ports::failed_service,
     records,
     recovery::{FailedRecovery, PhaseError, Recovery, describe, overload, round},
-    status::{with_status, with_wait_status},
+    status::{with_logged_status, with_status, with_wait_status},
     unknown,
 };
 use crate::{
@@ -313,8 +313,13 @@ impl<'a> RunPhases<'a> {
                 () = pool.until(|state| state.died.is_some()), if is_patient => read(FINAL_TIMEOUT[1]).await,
             }
         };
-        let text = || format!("waiting up to {} for each final read", show(allowed));
-        let (has_read, allowed) = with_status(text, read).await;
+        let text = || {
+            let (each, all) = (show(allowed), show(round(convergence_timeout)));
+            format!(
+                "waiting up to {each} for each final read, and up to {all} for acknowledged writes that they miss"
+            )
+        };
+        let (has_read, allowed) = with_logged_status(self.run, text, read).await;
         let stalled = pool.state().stalled_stream(allowed / 2);
         if let Some(why) = stalled.filter(|_| !has_read && is_patient) {
             let doubt = overload(&meter.load(|_| true).await);
