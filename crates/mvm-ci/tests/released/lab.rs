@@ -175,6 +175,12 @@ fn a_topology_of_complete_literals_is_that_of_its_file() {
     assert_eq!((number, cards.len()), (1, 1));
 }
 
+/// Whether a scenario has a model or a level that the released types lack.
+fn is_unreleased(workload: &mvm_topology::WorkloadSection) -> bool {
+    ["stream", "increasing-ids"].contains(&workload.kind.to_string().as_str())
+        || workload.consistency.to_string() == "eventual"
+}
+
 #[test]
 fn every_scenario_is_the_same_through_the_released_types() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
@@ -191,10 +197,7 @@ fn every_scenario_is_the_same_through_the_released_types() {
         let mut compared = 0;
         for file in files.filter(|file| file.is_file()) {
             match (Topology::read(&file), mvm_topology::Topology::read(&file)) {
-                // The released types have no stream model.
-                (Ok(released), Ok(expected))
-                    if (expected.workload.iter()).any(|it| it.kind.to_string() == "stream") =>
-                {
+                (Ok(released), Ok(expected)) if expected.workload.iter().any(is_unreleased) => {
                     assert!(released.workload.is_none());
                 }
                 (Ok(released), Ok(expected)) => {
