@@ -124,7 +124,7 @@ fn a_run_of_another_host_is_told_the_flag_that_names_its_test() {
 #[test]
 fn a_variant_is_named_and_reaches_repeated_runs() {
     let topology = "build.out = 'exit 7'
-        variants.safe.build.out = 'exit 8'
+        variants.safe.build.first = 'exit 8'
         workload = { kind = 'set', client = 'etcd' }
         [machines.n]";
     let saved = r#"{"version": 2, "test": "kv.toml", "selection": {"variant": "safe"}, "seed": 1,

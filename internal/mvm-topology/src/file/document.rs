@@ -2,7 +2,7 @@
 //!
 //! Merged keys keep their positions in the file, so errors have the right line.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use mvm_text::{listed, quoted};
 use serde::de::DeserializeOwned;
@@ -37,12 +37,30 @@ impl<'a> Document<'a> {
             root,
             variant: None,
         };
-        let variants = base.read::<TopologyFile>()?.variants;
+        let file = base.read::<TopologyFile>()?;
+        let variants = file.variants;
+        // `a`, `./a` and `a/` are then equal paths.
+        let output = |key: &str| Path::new(".").join(key);
+        let mut builds = BTreeMap::new();
+        for (key, commands) in file.build {
+            builds.insert(output(&key), (DEFAULT_VARIANT, commands));
+        }
         for (name, keys) in &variants {
             if let Some(rule) = violated_rule(name, keys) {
                 return Err(base.refused(&["variants", name], rule.to_owned()));
             }
-            base.with_variant(name).read::<TopologyFile>()?;
+            for (key, commands) in base.with_variant(name).read::<TopologyFile>()?.build {
+                let (owner, first) = builds
+                    .entry(output(&key))
+                    .or_insert_with(|| (name.as_str(), commands.clone()));
+                if first.trim() != commands.trim() {
+                    let problem = format!(
+                        "the variant {owner} builds this path with other commands, and a path \
+                         that exists is not rebuilt; choose another path"
+                    );
+                    return Err(base.refused(&["variants", name, "build", &key], problem));
+                }
+            }
         }
         let names = || {
             [DEFAULT_VARIANT]
@@ -228,5 +246,19 @@ mod tests {
         Definition::read(&path, &select("default")).unwrap();
         let error = Definition::read(&path, &select("safe")).unwrap_err();
         assert!(error.to_string().contains("no variants"), "{error}");
+    }
+
+    #[test]
+    fn a_path_is_built_in_one_way() {
+        for (table, owner) in [("build", "default"), ("variants.a.build", "a")] {
+            let of = |entry: &str| {
+                let text = format!("[{table}]\nkv = 'x'\n[variants.b.build]\n{entry}");
+                parse(&text, &Selection::default())
+            };
+            of("kv = 'x'\nother = 'y'").unwrap();
+            let error = of("'./kv' = 'y'").unwrap_err();
+            let expected = format!(":9: variants.b.build../kv: the variant {owner} builds");
+            assert!(error.contains(&expected), "{error}");
+        }
     }
 }
