@@ -68,6 +68,14 @@ impl Selection {
             .as_deref()
             .filter(|name| *name != DEFAULT_VARIANT)
     }
+
+    /// Returns the name of a test in reports, which includes the variant.
+    pub fn label(&self, test: &str) -> String {
+        match self.named_variant() {
+            Some(variant) => format!("{test}-{variant}"),
+            None => test.to_owned(),
+        }
+    }
 }
 
 pub(crate) fn consistency<'de, D: Deserializer<'de>>(

@@ -140,6 +140,7 @@ fn a_variant_is_named_and_reaches_repeated_runs() {
     let safe = ["using the variant safe of kv", "exit code 8"];
     let said = case("test kv.toml --variant safe --json").check(UNFIT, &safe);
     assert!(said.contains(r#""--variant","safe""#), "{said}");
+    assert!(said.contains(r#""kv-safe""#), "{said}");
     case("replay .").check(UNFIT, &safe);
     case("test kv.toml --variant save").check(USAGE, &["no variant"]);
     case("test cluster --variant safe").check(USAGE, &["--variant"]);

@@ -230,6 +230,7 @@ pub(super) fn read(path: &Path, selection: &Selection) -> CommandResult<Definiti
             let _ = output::print_notice(&notice);
         }
     }
+    test.name = selection.label(&test.name);
     for warning in &test.warnings {
         // A shrink reads the files for each of its runs.
         if PRINTED.lock().insert(warning.clone()) {

@@ -112,7 +112,8 @@ impl Suite<'_> {
         }
         if let Some(junit) = &self.junit {
             for at in waiting {
-                junit.add_unbegun(&chosen[at].0, "not started: interrupted");
+                let label = self.arguments.compose.selection().label(&chosen[at].0);
+                junit.add_unbegun(&label, "not started: interrupted");
             }
         }
         if let Some(durations) = durations {
@@ -135,16 +136,17 @@ impl Suite<'_> {
     async fn run_one(&self, chosen: &[SelectedTest], at: usize, jobs: usize) -> RunResult {
         let began = Instant::now();
         let (name, scenario) = &chosen[at];
+        let label = self.arguments.compose.selection().label(name);
         let report = match scenario {
             Ok(runnable) => {
-                let label = run_label(chosen, name, &runnable.test.scenario);
+                let label = run_label(chosen, &label, &runnable.test.scenario);
                 let begun = self.begin(name, runnable, label, jobs).await;
                 begun.map_err(StartError::new)
             }
             Err(error) => Err(StartError::clone(error)),
         };
         if let (Err(error), Some(junit)) = (&report, &self.junit) {
-            junit.add_unbegun(name, &error.to_string());
+            junit.add_unbegun(&label, &error.to_string());
         }
         RunResult {
             name: name.to_owned(),
