@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     machine::MachineConfig, operations::DeclaredFaults, service::is_same_service,
-    workload::WorkloadSection,
+    suggestion::is_near_miss, workload::WorkloadSection,
 };
 
 /// The section `faults`.
@@ -75,6 +75,20 @@ impl FaultSection {
         let limits = self.only.values().flat_map(FaultChoice::mentioned);
         let mut kinds = self.kinds.mentioned().chain(limits);
         kinds.find_map(|kind| self.declared.missing_operation(kind))
+    }
+
+    /// Describes the first undeclared subtraction that is nearly a built-in kind. One that this
+    /// section or `base` selects may be a client's operation.
+    pub fn misspelt_subtraction(&self, base: &FaultChoice) -> Option<String> {
+        let lists = self.only.values().chain([&self.kinds]);
+        lists
+            .flat_map(|list| list.subtracted.iter().copied())
+            .filter(|kind| !self.kinds.kinds.contains(kind) && !base.kinds.contains(kind))
+            .filter(|kind| {
+                let mut known = NemesisKind::BUILT_IN.iter();
+                known.any(|known| is_near_miss(kind.name(), known.name()))
+            })
+            .find_map(|kind| self.declared.missing_operation(kind))
     }
 
     /// Returns whether a machine is a target of faults.

@@ -234,6 +234,10 @@ impl Spec {
         let command = command(&mut section, &request)?;
         if let Some(kinds) = request.source.saved_kinds() {
             faults.kinds = kinds;
+        } else if matches!(section.client, ClientPlan::Program(_))
+            && let Some(why) = faults.misspelt_subtraction(&topology.faults.kinds)
+        {
+            return Err(SpecError::Faults(why));
         }
         add_declarations(&mut faults, &section.client, declared)?;
         let (sites, left_out) = choose_kinds(&mut faults, &section, topology, &request.source)?;

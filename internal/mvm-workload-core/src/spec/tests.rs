@@ -160,6 +160,20 @@ fn a_shrunk_run_keeps_a_client_that_uses_no_spare() {
 }
 
 #[test]
+fn a_misspelt_subtraction_does_not_wait_for_the_client() {
+    let of = |keys: &str| {
+        let workload = format!("kind = 'set'\nprogram = ['/bin/sh']\n[faults]\n{keys}");
+        spec("machines.a = {}", &workload)
+    };
+    for keys in ["kinds = ['-powr']", "only.a = ['-pwoer']"] {
+        let error = of(keys).unwrap_err();
+        assert!(error.contains("did you mean \"power\"?"), "{error}");
+    }
+    of("kinds = ['-power', '-compact']").unwrap();
+    of("kinds = ['-lock']\noperations.lock.begin = 'true'").unwrap();
+}
+
+#[test]
 fn a_flag_subtracts_from_the_kinds_of_the_topology() {
     let of = |keys: &str, flag: &str| {
         let text =
