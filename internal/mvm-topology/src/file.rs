@@ -137,6 +137,8 @@ impl Topology {
         let workload = WorkloadTable::section(file.workload.take(), selection, folder);
         let workload = workload.map_err(|problem| document.refused(&["workload"], problem))?;
         let (tables, nat_keys) = (file.tables(), file.nat_keys());
+        let mut variants = vec![DEFAULT_VARIANT.to_owned()];
+        variants.extend(file.variants.keys().cloned());
         let builds = std::mem::take(&mut file.build);
         let mut topology = Topology::from(file);
         for (name, commands) in &builds {
@@ -162,7 +164,13 @@ impl Topology {
         };
         let members = topology.members().map_err(refused)?;
         let variant = selection.named_variant().unwrap_or(DEFAULT_VARIANT);
-        let rendered = template::render(&tables, &mut topology.machines, &members, variant);
+        let rendered = template::render(
+            &tables,
+            &mut topology.machines,
+            &members,
+            variant,
+            &variants,
+        );
         let rendered = rendered.map_err(|TemplateError { keys, problem }| FileError::Form {
             place: document.place(&[keys]),
             problem,
@@ -170,6 +178,7 @@ impl Topology {
         })?;
         command::split_all(&mut topology.machines, &document)?;
         topology.warnings = literal::warnings(&document, &rendered);
+        topology.warnings.extend_from_slice(&document.warnings);
         topology.find_host_files(folder);
         topology
             .set_workload(workload)

@@ -12,7 +12,10 @@ use toml::{
 };
 
 use super::{FileError, FilePlace, TopologyFile, form_error};
-use crate::{definition::DEFAULT_VARIANT, suggestion::nearest};
+use crate::{
+    definition::DEFAULT_VARIANT,
+    suggestion::{is_near_miss, nearest},
+};
 
 #[derive(Clone)]
 pub(super) struct Document<'a> {
@@ -20,6 +23,8 @@ pub(super) struct Document<'a> {
     pub(super) path: &'a Path,
     root: Spanned<DeTable<'a>>,
     variant: Option<String>,
+    /// Warnings about the variant.
+    pub(super) warnings: Vec<String>,
 }
 
 impl<'a> Document<'a> {
@@ -36,6 +41,7 @@ impl<'a> Document<'a> {
             path,
             root,
             variant: None,
+            warnings: Vec::new(),
         };
         let file = base.read::<TopologyFile>()?;
         let variants = file.variants;
@@ -69,7 +75,23 @@ impl<'a> Document<'a> {
         };
         match wanted {
             None => Ok(base),
-            Some(name) if variants.contains_key(name) => Ok(base.with_variant(name)),
+            Some(name) if variants.contains_key(name) => {
+                let mut merged = base.with_variant(name);
+                let machines = merged.read::<TopologyFile>()?.machines;
+                for new in machines
+                    .keys()
+                    .filter(|it| !file.machines.contains_key(*it))
+                {
+                    let mut known = file.machines.keys();
+                    if let Some(old) = known.find(|old| is_near_miss(stem(new), stem(old))) {
+                        let place = merged.place(&[vec!["machines".to_owned(), new.clone()]]);
+                        let old = quoted(old);
+                        let warning = format!("{place}: this adds a machine; did you mean {old}?");
+                        merged.warnings.push(warning);
+                    }
+                }
+                Ok(merged)
+            }
             Some(name) => Err(FileError::Form {
                 place: FilePlace::whole(path),
                 problem: format!(
@@ -129,6 +151,11 @@ impl<'a> Document<'a> {
         }
         merged
     }
+}
+
+/// Returns a machine's name without its number, since `db3` beside `db2` is no typo.
+fn stem(name: &str) -> &str {
+    name.trim_end_matches(char::is_numeric)
 }
 
 fn violated_rule(name: &str, keys: &toml::Table) -> Option<&'static str> {
@@ -259,6 +286,33 @@ mod tests {
             let error = of("'./kv' = 'y'").unwrap_err();
             let expected = format!(":9: variants.b.build../kv: the variant {owner} builds");
             assert!(error.contains(&expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn templates_compare_only_with_variants() {
+        let of = |template: &str| {
+            let text = format!("first_start = \"{template}\"\n[variants.safe]");
+            parse(&text, &Selection::default())
+        };
+        for template in [
+            "{% if variant == 'safe' or variant=='save' %}{% endif %}",
+            "{{ 'save' != variant }}",
+            "{{ variant not in ['default', 'save'] }}",
+        ] {
+            let error = of(template).unwrap_err();
+            assert!(error.contains("\"save\", only default, safe"), "{error}");
+        }
+        of("variant == 'a' {% raw %}{{ variant == 'a' }}{% endraw %}").unwrap();
+        of("{%# variant == 'a' #%}{{ variant == 'v' ~ number }}").unwrap();
+    }
+
+    #[test]
+    fn a_new_machine_with_a_similar_name_gets_a_warning() {
+        for (name, expected) in [("bd", 1), ("db", 0), ("db2", 0), ("m", 0), ("proxy", 0)] {
+            let text = format!("[machines.db]\n[variants.safe.machines.{name}]");
+            let warnings = parse(&text, &select("safe")).unwrap().warnings;
+            assert_eq!(warnings.len(), expected, "{name}: {warnings:?}");
         }
     }
 }

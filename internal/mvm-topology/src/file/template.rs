@@ -7,12 +7,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
+    sync::LazyLock,
 };
 
 use minijinja::{
     Environment, Error, ErrorKind, UndefinedBehavior, Value, context, syntax::SyntaxConfig,
 };
-use mvm_text::listed;
+use mvm_text::{listed, quoted};
+use regex::Regex;
 use serde::Serialize;
 
 use super::machine::MachineTable;
@@ -65,6 +67,7 @@ pub(super) fn render(
     machines: &mut [MachineConfig],
     members: &BTreeMap<String, Member>,
     variant: &str,
+    variants: &[String],
 ) -> Result<BTreeSet<Vec<String>>, TemplateError> {
     let describe = |name: &str, number| {
         let address = members[name]
@@ -108,6 +111,11 @@ pub(super) fn render(
                 let keys = [&["machines", &table.name], keys].concat();
                 let keys = Vec::from_iter(keys.into_iter().map(str::to_owned));
                 rendered.insert(keys.clone());
+                if let Some(name) = unknown_variant(text, variants) {
+                    let (name, known) = (quoted(name), listed(variants));
+                    let problem = format!("there is no variant {name}, only {known}");
+                    return Err(TemplateError { keys, problem });
+                }
                 // The engine panics at some templates, such as one that reverses an empty list.
                 *text = catch_unwind(AssertUnwindSafe(|| engine.render_str(text, &variables)))
                     .unwrap_or_else(|_| Err(ErrorKind::InvalidOperation.into()))
@@ -126,6 +134,34 @@ pub(super) fn render(
         }
     }
     Ok(rendered)
+}
+
+/// Returns a string that a template compares with `variant`, and that is not in `variants`.
+fn unknown_variant<'a>(template: &'a str, variants: &[String]) -> Option<&'a str> {
+    static PATTERNS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+        // Raw blocks and comments match without the group.
+        let tag = r"(?s)\{%\W*raw\b.*?endraw|\{%#.*?#%\}|(\{[{%].*?[}%]\})";
+        let name = r#"\s*["'][^"']*["']\s*"#;
+        let list = format!(r"(not\s+)?in\s*[\[(]({name},?)+");
+        let comparison = format!(r"\bvariant\s*([=!]={name}|{list})|{name}[=!]=\s*variant\b\s*");
+        [tag, comparison.as_str()].map(|it| Regex::new(it).expect("the pattern is valid"))
+    });
+    if !template.contains("variant") {
+        return None;
+    }
+    let [tags, comparisons] = &*PATTERNS;
+    let operators = ['.', '~', '+', '|', '['];
+    tags.captures_iter(template)
+        .filter_map(|tag| Some(tag.get(1)?.as_str()))
+        .flat_map(|tag| {
+            // `variant == "v" ~ number` compares with another string.
+            comparisons.find_iter(tag).filter(move |found| {
+                !tag[..found.start()].trim_end().ends_with(operators)
+                    && !tag[found.end()..].starts_with(operators)
+            })
+        })
+        .flat_map(|found| found.as_str().split(['"', '\'']).skip(1).step_by(2))
+        .find(|name| !variants.iter().any(|known| known.as_str() == *name))
 }
 
 fn engine() -> Environment<'static> {
@@ -265,7 +301,7 @@ fn explain(error: &Error, template: &str, tables: &[TableMachines]) -> String {
         ErrorKind::SyntaxError => "; to keep braces, put them between {% raw %} and {% endraw %}",
         _ => "",
     };
-    let line = mvm_text::quoted(line.unwrap_or_default());
+    let line = quoted(line.unwrap_or_default());
     format!("could not fill in the template {line}: {what}{hint}")
 }
 
