@@ -1,4 +1,4 @@
-//! Commands of services that are written as one string.
+//! Commands that are written as one string.
 //!
 //! A template can add or remove words, so such a command is `[UNSPLIT, STRING]` until its templates
 //! are filled in.
@@ -23,6 +23,16 @@ pub(super) fn read<'de, D: Deserializer<'de>, T: From<Vec<String>>>(
         Command::Line(line) => vec![UNSPLIT.to_owned(), line],
         Command::Words(words) => words,
     }))
+}
+
+/// Reads a command that has no templates, and so can be split at once.
+pub(super) fn read_split<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
+    match Command::deserialize(deserializer)? {
+        Command::Line(line) => split(&line).map_err(serde::de::Error::custom),
+        Command::Words(words) => Ok(words),
+    }
 }
 
 /// Returns the first word of a command that may not be split yet.
@@ -112,7 +122,9 @@ fn split(line: &str) -> Result<Vec<String>, String> {
     let is_name = |name: &str| name.chars().all(|it| it.is_alphanumeric() || it == '_');
     let assignment = joined.trim_start().split_once('=');
     if assignment.is_some_and(|(name, _)| is_name(name)) {
-        return Err("an assignment needs a shell; use `environment`, or sh -c '...'".to_owned());
+        return Err(
+            "an assignment needs a shell; put env before it, or use sh -c '...'".to_owned(),
+        );
     }
     shlex::split(&joined).ok_or_else(|| "it ends within quotes, or with a backslash".to_owned())
 }

@@ -156,7 +156,8 @@ pub(crate) struct WorkloadTable {
     /// A client that comes with mvm-ci: etcd, redis, postgres, mysql or queue.
     client: Option<String>,
     /// A client of your own: a program and its arguments, started in the folder of this file.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "super::command::read_split")]
+    #[schemars(extend("type" = ["array", "string"]))]
     program: Vec<String>,
     /// The port of the machines that clients use. Default: the usual one of a built-in client's system.
     port: Option<u16>,
@@ -469,5 +470,16 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn a_program_may_be_one_string() {
+        let of = |value: &str| {
+            let text = format!("[workload]\nkind = 'set'\nport = 1\nprogram = {value}");
+            parse(&text).map(|topology| topology.workload.unwrap().client)
+        };
+        assert_eq!(of("\"a 'b c'\"").unwrap(), of("['a', 'b c']").unwrap());
+        let error = of("'a | b'").unwrap_err();
+        assert!(error.contains("program: \"|\" needs a shell"), "{error}");
     }
 }
