@@ -83,6 +83,7 @@ impl FaultSection {
         let lists = self.only.values().chain([&self.kinds]);
         lists
             .flat_map(|list| list.subtracted.iter().copied())
+            .filter(|kind| self.declared.operation(*kind).is_none())
             .filter(|kind| !self.kinds.kinds.contains(kind) && !base.kinds.contains(kind))
             .filter(|kind| {
                 let mut known = NemesisKind::BUILT_IN.iter();

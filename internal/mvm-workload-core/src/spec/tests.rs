@@ -170,7 +170,7 @@ fn a_misspelt_subtraction_does_not_wait_for_the_client() {
         assert!(error.contains("did you mean \"power\"?"), "{error}");
     }
     of("kinds = ['-power', '-compact']").unwrap();
-    of("kinds = ['-lock']\noperations.lock.begin = 'true'").unwrap();
+    of("kinds = ['-lock']\noperations.lock.timeout = '9s'").unwrap();
 }
 
 #[test]
