@@ -137,6 +137,17 @@ fn servers_alone_stay_the_targets_and_the_others_are_named() {
 }
 
 #[test]
+fn a_role_is_not_called_spared_if_one_of_its_machines_restarts() {
+    let shape = shape("machines = 'all', only = { db1 = ['pause'], db2 = ['pause'] }");
+    let mut coverage = Coverage::default();
+    coverage.system.expect(&shape.sites);
+    assert_eq!(
+        coverage.system.remarks()[0],
+        "no kill or power loss for db1, db2"
+    );
+}
+
+#[test]
 fn a_leader_draws_only_faults_that_may_hit_it() {
     let sites = shape("machines = 'all', only.db3 = ['pause']").sites;
     let kill = PlannedFault {

@@ -32,6 +32,11 @@ pub(crate) struct SystemCoverage {
     has_leader_changed: bool,
 }
 
+fn never_restarts(site: &Site) -> bool {
+    let restarts = |kind: &NemesisKind| kind.reboots() || *kind == Kill;
+    site.omitted.contains_key(&Power) && !site.kinds.iter().any(restarts)
+}
+
 impl SystemCoverage {
     pub(crate) fn expect(&mut self, sites: &Sites) {
         let (targets, spared): (Vec<_>, Vec<_>) = sites.0.iter().partition(|site| site.is_target);
@@ -52,14 +57,16 @@ impl SystemCoverage {
                     .insert(format!("no faults for {} ({reason})", site.role_name()));
                 continue;
             }
-            if site.omitted.contains_key(&Power)
-                && !site
-                    .kinds
-                    .iter()
-                    .any(|kind| kind.reboots() || *kind == Kill)
-            {
+            if never_restarts(site) {
+                let (same, others): (Vec<_>, Vec<_>) = (sites.0.iter())
+                    .filter(|other| other.role_name() == site.role_name())
+                    .partition(|other| never_restarts(other));
+                let names = match others[..] {
+                    [] => site.role.clone(),
+                    _ => listed(same.iter().map(|site| site.name())),
+                };
                 self.spared
-                    .insert(format!("no kill or power loss for {}", site.role));
+                    .insert(format!("no kill or power loss for {names}"));
             }
             self.roles.entry(site.role_name()).or_default();
             self.hits.entry(site.name()).or_default();
