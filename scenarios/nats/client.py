@@ -18,8 +18,10 @@ def ask(subject: str, value: object) -> Iterator[tuple[dict[str, str], Any]]:
     while words := lines.readline().decode().split():
         if "MSG" in words[0] and len(data := lines.read(size := int(words[-1]) + 2)) == size and words[1] == reply:
             head, _, payload = data[:-2].decode().rpartition("\r\n\r\n")
-            if head.startswith("NATS/1.0 503") or '"error":' in payload:  # 503: the request went to nobody.
-                raise OSError(payload) if payload else ConnectionRefusedError("no responders")
+            if head.startswith("NATS/1.0 503"):  # The request went to nobody.
+                raise ConnectionRefusedError("no responders")
+            if re.match(r"NATS/1.0 (?!204|404)", head) or '"error":' in payload:  # These two end a batch.
+                raise OSError(payload or head)
             yield dict(re.findall(r"(\S+): (\S+)", head)), json.loads(payload or "null")
     raise OSError("connection closed")
 
