@@ -67,11 +67,12 @@ impl<'r> RunningCluster<'r> {
         // Virtual time is no evidence about this host.
         let cache = Cache::for_user().ok().filter(|_| clients.is_none());
         let starts = || cache.as_ref().map(durations::of_first_starts);
+        let test = spec.request.selection.label(&spec.request.test);
         let mut ready = Vec::new();
         let first_start = if is_restored {
             // If the test has moved since, its first start is not known, and may have taken all
             // that it was allowed.
-            let known = starts().map(|starts| starts.expected(&spec.request.test));
+            let known = starts().map(|starts| starts.expected(&test));
             known
                 .filter(|known| *known < Duration::MAX)
                 .unwrap_or(spec.section.setup / 2)
@@ -80,7 +81,7 @@ impl<'r> RunningCluster<'r> {
                 ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
             ready = formed;
             if let Some(mut starts) = starts() {
-                starts.observe(&spec.request.test, took);
+                starts.observe(&test, took);
                 starts.save();
             }
             if !spec.request.is_prepared {
