@@ -123,7 +123,7 @@ fn split(line: &str) -> Result<Vec<String>, String> {
     let assignment = joined.trim_start().split_once('=');
     if assignment.is_some_and(|(name, _)| is_name(name)) {
         return Err(
-            "an assignment needs a shell; put env before it, or use sh -c '...'".to_owned(),
+            "an assignment needs a shell; use a service's `environment`, or sh -c '...'".to_owned(),
         );
     }
     shlex::split(&joined).ok_or_else(|| "it ends within quotes, or with a backslash".to_owned())

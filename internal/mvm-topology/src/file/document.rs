@@ -305,6 +305,7 @@ mod tests {
         }
         of("variant == 'a' {% raw %}{{ variant == 'a' }}{% endraw %}").unwrap();
         of("{%# variant == 'a' #%}{{ variant == 'v' ~ number }}").unwrap();
+        of("{% for variant in ['a'] %}{{ variant == 'a' }}{% endfor %}").unwrap();
     }
 
     #[test]

@@ -146,7 +146,12 @@ fn unknown_variant<'a>(template: &'a str, variants: &[String]) -> Option<&'a str
         let comparison = format!(r"\bvariant\s*([=!]={name}|{list})|{name}[=!]=\s*variant\b\s*");
         [tag, comparison.as_str()].map(|it| Regex::new(it).expect("the pattern is valid"))
     });
-    if !template.contains("variant") {
+    // A template may have a variable of its own with this name.
+    if !template.contains("variant")
+        || !(engine().template_from_str(template).ok()?)
+            .undeclared_variables(false)
+            .contains("variant")
+    {
         return None;
     }
     let [tags, comparisons] = &*PATTERNS;
