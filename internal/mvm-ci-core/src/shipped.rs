@@ -84,7 +84,7 @@ pub(crate) const SCENARIOS: [EmbeddedTest; 17] = [
     shipped!(
         "../../../scenarios",
         "galera",
-        ["topology.toml"],
+        ["topology.toml", "fetch.sh"],
         "the commits of MariaDB with Galera under faults"
     ),
     shipped!(
