@@ -15,7 +15,7 @@ fn files(directory: &Path) -> BTreeSet<PathBuf> {
 }
 
 #[test]
-fn each_saved_history_has_the_violation_that_its_page_quotes() {
+fn each_saved_history_has_the_result_that_its_page_quotes() {
     let analyses = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/analyses");
     let histories = analyses.join("histories");
     let mut checked = BTreeSet::new();
@@ -25,8 +25,9 @@ fn each_saved_history_has_the_violation_that_its_page_quotes() {
             let lines = Vec::from_iter(example.lines().take_while(|line| *line != "```"));
             let arguments = Vec::from_iter(lines[0].split(' '));
             let (code, output) = check_in(&histories, &arguments);
-            assert_eq!(code, Some(1), "{arguments:?}: {output}");
             assert!(lines.len() > 1, "{arguments:?} has no output on its page");
+            let expected = i32::from(!lines[1].starts_with("valid:"));
+            assert_eq!(code, Some(expected), "{arguments:?}: {output}");
             for line in &lines[1..] {
                 assert!(output.contains(line.trim()), "{line:?} is not in {output}");
             }
