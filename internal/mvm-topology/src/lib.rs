@@ -66,5 +66,5 @@ pub use self::{
     service::{FirstStart, JOURNAL, ServiceSpec, ServiceStart},
     topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
     validate::container::dependencies,
-    workload::{ClientPlan, Preload, Reads, WorkloadSection},
+    workload::{ClientPlan, Preload, Reads, TestCommand, WorkloadSection},
 };

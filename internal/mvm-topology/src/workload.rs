@@ -86,6 +86,17 @@ pub struct WorkloadSection {
     pub folder: PathBuf,
 }
 
+/// A test command that a topology names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TestCommand {
+    /// The name, whose prefix decides when the command runs.
+    pub name: String,
+    /// The machine that runs it.
+    pub machine: String,
+    /// The program and its arguments.
+    pub run: Vec<String>,
+}
+
 /// The records that a workload stores before its faults, rewrites during them, and compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preload {
