@@ -40,6 +40,11 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("containers/etcd", "passed", Build::Containers),
     ("containers/postgres-java", "passed", Build::Containers),
     ("containers/redis", "failed", Build::Containers),
+    (
+        "test-commands",
+        "passed",
+        Build::Script("scenarios/test-commands/build.sh"),
+    ),
     ("nats", "passed", Build::Analysis),
     ("galera", "passed", Build::Analysis),
     ("patroni", "passed", Build::Analysis),
