@@ -160,6 +160,31 @@ fn internal_crates_have_no_hidden_or_deprecated_items() {
     }
 }
 
+/// The compiler links a dependency only if some code names it.
+#[test]
+fn a_release_build_does_not_link_the_assertion_sdk() {
+    let packages = ["crates", "facades", "internal"].map(|folder| children(&root().join(folder)));
+    let mut uses = 0;
+    for package in packages.concat() {
+        let manifest = fs::read_to_string(package.join("Cargo.toml")).unwrap();
+        if !manifest.contains("antithesis_sdk") {
+            continue;
+        }
+        let code = code(&package.join("src"));
+        for (before, line) in code.lines().zip(code.lines().skip(1)) {
+            if words(line).any(|word| word == "antithesis_sdk") {
+                assert_eq!(
+                    before.trim(),
+                    "#[cfg(debug_assertions)]",
+                    "{package:?}: {line}"
+                );
+                uses += 1;
+            }
+        }
+    }
+    assert!(uses > 0);
+}
+
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| !word.is_empty())

@@ -102,6 +102,7 @@ async fn run(
 ) -> Result<(), ServeError> {
     let manager = Manager::from_environment();
     mvm_store_core::tune();
+    mvm_store_core::properties::register();
     descriptors::make_room(config.access.connections_max);
     let file = backup.filter(|path| !path.is_dir());
     let mut source = file.map(Source::backup).transpose()?;

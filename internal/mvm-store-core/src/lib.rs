@@ -23,6 +23,7 @@ mod log;
 mod memory;
 mod options;
 mod planted;
+pub mod properties;
 mod raft_types;
 mod rebuild;
 mod record;

@@ -27,6 +27,8 @@ mod pages;
 mod ports;
 #[path = "../support/programs.rs"]
 mod programs;
+#[cfg(debug_assertions)]
+mod properties;
 mod released;
 mod remote;
 mod schedule;

@@ -1,6 +1,7 @@
 //! A node that runs jobs on its host, as a user meets it: `mvm-ci serve --slots`, and HTTP.
 
 use std::{
+    path::Path,
     process::{Child, Command, Output, Stdio},
     time::{Duration, Instant},
 };
@@ -24,6 +25,10 @@ impl Served {
     }
 
     pub(crate) fn start_in(folder: tempfile::TempDir) -> Self {
+        Self::start_with(folder, &[])
+    }
+
+    pub(crate) fn start_with(folder: tempfile::TempDir, variables: &[(&str, &Path)]) -> Self {
         let ports = free_ports(3);
         let [http, raft, store] = [ports[0], ports[1], ports[2]];
         let log = std::fs::File::create(folder.path().join("log")).unwrap();
@@ -35,6 +40,7 @@ impl Served {
             .arg(folder.path().join("data"))
             .env("MVM_CI_SECRET_RAFT", "raft-secret-for-tests")
             .env("MVM_CI_LABELS", "linux,big")
+            .envs(variables.iter().copied())
             .current_dir(folder.path())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())

@@ -17,7 +17,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use mvm_store_core::{Ended, OpenError, Options, Replica};
+use mvm_store_core::{Ended, OpenError, Options, Replica, sometimes};
 use parking_lot::Mutex;
 
 use super::{ServeError, first_release};
@@ -97,6 +97,10 @@ pub(super) async fn take_part(
             Err(error) => Err(OpenError::Host(error.to_string())),
         };
         if std::mem::take(&mut hangs) {
+            sometimes!(
+                opened.is_ok(),
+                "store: a replica reopens after its disk hung"
+            );
             store.metrics().store.hangs_since(0);
             store.recover("its disk answers again".into());
             tracing::info!(node = config.node_id, "the disk answers again");

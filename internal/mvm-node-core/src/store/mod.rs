@@ -22,6 +22,8 @@ mod handing;
 mod memory;
 mod noted;
 mod peers;
+#[cfg(debug_assertions)]
+mod properties;
 mod raft;
 mod retention;
 mod room;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use mvm_queue_core::Change;
-use mvm_store_core::Replica;
+use mvm_store_core::{Replica, sometimes};
 
 /// With less, nothing new is accepted ...
 pub(super) const FOR_NEW_BYTES: u64 = 48 * 1024 * 1024;
@@ -53,6 +53,7 @@ impl Room {
         } else {
             FOR_ALL_BYTES
         };
+        sometimes!(free < needed, "queue: a full disk refuses a command");
         if free >= needed { Ok(()) } else { Err(free) }
     }
 }

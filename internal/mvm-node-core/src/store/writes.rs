@@ -270,6 +270,8 @@ async fn apply(
         .store
         .written(Entry::Commands, handed_over.elapsed());
     let outcomes = sql::interpret(commands, found).map_err(|error| error.to_string())?;
+    #[cfg(debug_assertions)]
+    super::properties::check_batch(commands, &outcomes);
     let proposal = |outcome: Option<Outcome>| outcome.map_or(Proposal::Unknown, Proposal::from);
     Ok(outcomes.into_iter().map(proposal).collect())
 }

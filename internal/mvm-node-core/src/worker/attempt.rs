@@ -18,6 +18,7 @@ use futures_util::{
     future::{BoxFuture, OptionFuture},
 };
 use mvm_queue_core::{RawClaim, Report, RequestId, Stream};
+use mvm_store_core::{always, sometimes};
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
 use super::{
@@ -69,6 +70,7 @@ impl AttemptRunner {
             match attempt.run().await {
                 Ok(claimed) => next = claimed,
                 Err(LeaseLost) => {
+                    sometimes!(attempt.began, "worker: a running job loses its lease");
                     tracing::info!(
                         job = claim.job.0,
                         attempt = claim.token.0,
@@ -136,6 +138,11 @@ impl<'a> JobAttempt<'a> {
             Ok(work) => self.supervise(work).await?,
             Err(report) => report,
         };
+        sometimes!(report == Report::TimedOut, "worker: a job times out");
+        sometimes!(
+            report == Report::Cancelled,
+            "worker: a running job is cancelled"
+        );
         if report == Report::Lost && !self.began {
             // This precedes the report, after which this worker could claim the job again.
             self.runner.lost.store(true, Ordering::Relaxed);
@@ -156,6 +163,7 @@ impl<'a> JobAttempt<'a> {
     async fn confirm_late_claim(&mut self) -> Result<(), LeaseLost> {
         let age = self.renewer.confirmed_at().elapsed();
         if age > self.lease / 2 {
+            sometimes!("worker: a late claim needs a renewal first");
             self.renewer
                 .set_confirmation_timeout(Some(age + self.lease));
             self.renewer.next().await?;
@@ -175,6 +183,14 @@ impl<'a> JobAttempt<'a> {
         let request = request_id(claim, "finish");
         let finishing = until_decided(|| queue.finish_and_claim(&request, claim, report.clone()));
         let next = before(self.renewer.expiry(), finishing).await?;
+        sometimes!(next.is_some(), "worker: a report claims the next job");
+        always!(
+            next.as_ref()
+                .is_none_or(|next| next.claim.job != claim.job || next.claim.token > claim.token),
+            "worker: a job returns only with a newer token",
+            claim.job,
+            claim.token
+        );
         Ok(next.map(|next| (next, sent_at)))
     }
 

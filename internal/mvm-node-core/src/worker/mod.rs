@@ -46,6 +46,7 @@ use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
 use mvm_job_core::Machines;
 use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
+use mvm_store_core::always;
 use tokio::{task::JoinSet, time::Instant};
 
 pub use self::queue::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update};
@@ -228,6 +229,12 @@ pub(crate) async fn claim(queue: &dyn Queue, request: &RequestId, slots: u32) ->
     while Instant::now() < lease_end {
         let failure = match queue.claim(request, slots).await {
             Ok(claims) => {
+                always!(
+                    claims.len() <= slots as usize,
+                    "worker: a claim fits into the free slots",
+                    claims.len(),
+                    slots
+                );
                 if claims.is_empty() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }

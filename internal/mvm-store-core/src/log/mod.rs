@@ -26,6 +26,7 @@ use crate::{
     entry_codec::entry_bytes,
     planted::{self, Bug},
     raft_types::Entry,
+    sometimes,
     types::{LogId, Vote},
 };
 
@@ -119,6 +120,7 @@ impl Log {
                 log.remember(entry);
             }
         }
+        sometimes!(ended == Ended::Torn, "store: a torn log is recovered");
         if ended == Ended::Torn {
             tracing::info!(
                 next = log.next(),
@@ -322,6 +324,7 @@ impl Log {
         while let Some(next) = self.segments.get(1)
             && next.first <= purged.index + 1
         {
+            sometimes!("store: the oldest file of the log is dropped");
             let entries = next.first - self.first();
             if let Some(segment) = self.segments.pop_front() {
                 segment.remove(&*self.disk)?;

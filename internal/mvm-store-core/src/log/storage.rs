@@ -21,10 +21,12 @@ use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use super::Log;
 use crate::{
+    always,
     blocking::aside,
     disk::Disk,
     hang::{Hang, LOG_PATIENCE},
     raft_types::{Entry, RaftTypes},
+    sometimes,
     types::{LogId, StorageError, StorageIoError, Vote},
 };
 
@@ -86,6 +88,15 @@ impl Shared {
     }
 
     fn append(&self, log: &mut Log, entries: Vec<Entry>) -> io::Result<()> {
+        always!(
+            entries
+                .iter()
+                .zip(log.next()..)
+                .all(|(entry, index)| entry.log_id.index == index),
+            "store: the log has no gap",
+            log.last(),
+            entries.first().map(|entry| entry.log_id)
+        );
         let is_own = self.is_own(log, &entries);
         log.append(entries)?;
         if is_own {
@@ -298,7 +309,16 @@ impl RaftLogStorage<RaftTypes> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = *vote;
-        let saved = self.change(move |_, log| log.save_vote(vote)).await;
+        let saving = self.change(move |_, log| {
+            always!(
+                log.vote().is_none_or(|old| old.leader_id <= vote.leader_id),
+                "store: a vote never goes back",
+                log.vote(),
+                vote
+            );
+            log.save_vote(vote)
+        });
+        let saved = saving.await;
         saved.map_err(|error| StorageIoError::write_vote(AnyError::new(&error)).into())
     }
 
@@ -321,6 +341,7 @@ impl RaftLogStorage<RaftTypes> for LogStore {
     }
 
     async fn truncate(&mut self, from: LogId) -> Result<(), StorageError> {
+        sometimes!("store: entries of a deposed leader are removed");
         written(self.cut(move |log| log.truncate(from.index)).await)
     }
 

@@ -12,6 +12,7 @@ use crate::{
     planted::{self, Bug},
     record::{Stage, removal_notice},
     replica::{Replica, members::within, upgrade::runs_older_release},
+    sometimes,
     types::{Incarnation, Membership, Seat, directory_in, record_of, seats, votes_in},
 };
 
@@ -72,6 +73,7 @@ impl Replica {
         caught_up.map_err(|late| self.links().copy_failures.reason(node).unwrap_or(late))?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node])))
             .await?;
+        sometimes!("store: a learner becomes a voter");
         tracing::info!(node, "the node has caught up and is a voter");
         Ok(())
     }

@@ -26,6 +26,7 @@ use crate::{
     options::Options,
     planted::{self, Bug},
     replica::{Replica, lead::promise},
+    sometimes,
     types::{Incarnation, LogId, Membership, Vote},
     wire::{Request, Response},
 };
@@ -219,6 +220,7 @@ impl Replica {
     }
 
     async fn step_down(&self, vote: Vote) {
+        sometimes!("store: a leader without a majority steps down");
         tracing::warn!(
             node = self.node(),
             term = vote.leader_id.term,
@@ -289,6 +291,7 @@ impl Replica {
         let standing = self.standing().await.ok_or("the store has stopped")?;
         let times = Times::new(self.options());
         if last < self.log().lock().await.last() {
+            sometimes!("store: a candidate with an old log is refused");
             return Err("the candidate's log is behind".into());
         }
         if standing.state == ServerState::Leader {

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     replica::{Replica, lead::promise},
     room::SHORT_BYTES,
+    sometimes,
     types::{Incarnation, Vote, directory_in},
     wire::{Request, Response},
 };
@@ -120,6 +121,7 @@ impl Replica {
             return false;
         }
         let asked = ask(next, Request::Lead).await;
+        sometimes!("store: a leader hands over");
         tracing::info!(node = leader, next, "another node is now the leader");
         matches!(asked, Some(Response::Done(Ok(()))))
     }

@@ -54,6 +54,7 @@ pub use self::{
     serve::Rejected,
 };
 use crate::{
+    always,
     blocking::aside,
     disk::{Disk, Folder},
     log::{LOG_FOLDER, LogStore},
@@ -407,6 +408,18 @@ impl Replica {
         let members = self.members();
         let written = self.raft.client_write(data).await.map_err(write_error)?;
         self.wait_for_majority(written.log_id, &members).await?;
+        // A log that has been closed meanwhile reports no position.
+        always!(
+            self.log.synced().is_none_or(|last| last >= written.log_id),
+            "store: an acknowledged write is on the leader's disk",
+            written.log_id,
+            self.log.synced()
+        );
+        always!(
+            *self.applied().borrow() >= written.log_id.index,
+            "store: an acknowledged write is visible to reads",
+            written.log_id
+        );
         Ok(written.data)
     }
 

@@ -9,6 +9,7 @@ use crate::{
     options::Options,
     planted,
     replica::OpenError,
+    sometimes,
     state::{self, State},
     types::Vote,
 };
@@ -28,6 +29,11 @@ pub(crate) fn open_files(options: &Options, disk: Arc<dyn Disk>) -> Result<Opene
     state.skip_backups(log.last().map_or(0, |last| last.index));
     let leads_on = leads_on && log.last() <= position.applied;
     let has_led = !leads_on && step_down(&mut log, options.node)?;
+    sometimes!(has_led, "store: a leader restarts");
+    sometimes!(
+        position.applied < log.last(),
+        "store: a database is behind its log after a restart"
+    );
     planted::opened(options.node, &*disk);
     Ok(Opened {
         log,

@@ -18,6 +18,7 @@ use crate::{
         Replica,
         members::{ADMIT_TIMEOUT, is_joint, within},
     },
+    sometimes,
     types::{Membership, StoredMembership, directory_in, record_of, seats, votes_in},
     wire::Request,
 };
@@ -147,6 +148,7 @@ impl Replica {
             self.change(ChangeMembers::RemoveNodes(gone)).await?;
         }
         self.update_record(None).await?;
+        sometimes!("store: a member is removed");
         tracing::info!(node, "the node was removed from the cluster");
         Ok(())
     }

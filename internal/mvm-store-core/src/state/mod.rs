@@ -40,11 +40,12 @@ pub(crate) use self::{
     writer::Writer,
 };
 use crate::{
+    always,
     blocking::{aside, blocking, detached},
     database::{Health, OwnCopy, Position, Step, Stuck, copy, reclaim},
     planted::{self, Bug},
     raft_types::{Entry, Payload},
-    room,
+    room, sometimes,
     types::{Answer, LogId, SnapshotMeta},
     write::Work,
 };
@@ -335,6 +336,15 @@ impl State {
         writer: &mut Writer,
         entries: &[Entry],
     ) -> Result<Vec<Answer>, Stuck> {
+        always!(
+            entries
+                .first()
+                .zip(writer.position().applied)
+                .is_none_or(|(entry, last)| entry.log_id.index == last.index + 1),
+            "store: each entry is applied once, in order",
+            writer.position().applied,
+            entries.first().map(|entry| entry.log_id)
+        );
         let mut answers = Vec::with_capacity(entries.len());
         for part in entries.split_inclusive(pins) {
             let applied = writer.apply(part);
@@ -501,6 +511,13 @@ impl State {
         replaced.map_err(|error| Stuck::at(index, &error))?;
         tidy(&self.folder);
         self.copies.synced(writer.position().applied);
+        always!(
+            index >= *self.applied.borrow(),
+            "store: a snapshot undoes no applied entry",
+            index,
+            *self.applied.borrow()
+        );
+        sometimes!("store: a snapshot is installed");
         self.applied.send_replace(index);
         Ok(())
     }

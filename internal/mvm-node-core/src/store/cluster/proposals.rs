@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use mvm_queue_core::Command;
+use mvm_store_core::sometimes;
 
 use super::{ClusterStore, RETRY_PAUSE};
 use crate::{
@@ -35,7 +36,13 @@ impl ClusterStore {
                                     handed_to = Some((leader, view.term));
                                     Unavailable::NoLeader
                                 }
-                                decided => return decided,
+                                decided => {
+                                    sometimes!(
+                                        handed_to.is_some(),
+                                        "queue: the next leader decides a command"
+                                    );
+                                    return decided;
+                                }
                             }
                         }
                     }
