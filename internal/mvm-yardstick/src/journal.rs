@@ -89,6 +89,13 @@ impl Journal {
     /// Recovers from the content of [`FILE`], which is empty at the first start.
     pub(crate) fn recover(bytes: &[u8], bug: Option<Bug>) -> Result<Recovery, String> {
         let (durable, torn_bytes) = replay(bytes);
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(
+            !durable.log.is_empty() || durable.base.index > 0,
+            "a server recovers its data"
+        );
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(torn_bytes > 0, "rare: a journal has a torn tail");
         if torn_bytes > 0 && bug == Some(Bug::TornTail) {
             return Err(format!(
                 "the journal is corrupt: its last {torn_bytes} bytes are unreadable"

@@ -54,6 +54,8 @@ pub(crate) fn serve(
     settings: Settings,
     bug: Option<Bug>,
 ) -> Result<(), Box<dyn Error>> {
+    #[cfg(debug_assertions)]
+    antithesis_sdk::antithesis_init();
     if bug == Some(Bug::StaleLockFile) {
         File::create_new(LOCK_FILE)
             .map_err(|error| format!("could not create {LOCK_FILE}: {error}"))?;

@@ -5,6 +5,8 @@
 use std::{fs, path::Path, process::Command};
 
 const YARDSTICK: &str = env!("CARGO_BIN_EXE_mvm-yardstick");
+/// Keeps the servers' assertions from ending a hunt before its history shows the bug.
+const HISTORY_ONLY: &str = "--known-failure invariant:*";
 
 /// Runs `mvm-ci test` on the yardstick with `init`'s arguments, and returns its exit code and output.
 fn test(init: &[&str], flags: &str) -> (Option<i32>, String) {
@@ -44,7 +46,7 @@ fn test_edited(
 fn a_power_loss_finds_writes_that_were_not_synced() {
     let (code, said) = test(
         &["--bug", "fsync-race"],
-        "--faults power --for 10m --seed 1",
+        &format!("--faults power --for 10m --seed 1 {HISTORY_ONLY}"),
     );
     assert!(
         code == Some(1) && said.contains("is not linearizable"),
@@ -57,10 +59,23 @@ fn a_power_loss_finds_writes_that_were_not_synced() {
 fn clients_on_the_cut_off_side_find_a_deposed_leader() {
     let (code, said) = test(
         &["--bug", "deposed-leader-reads"],
-        "--faults partition --for 10m --seed 1",
+        &format!("--faults partition --for 10m --seed 1 {HISTORY_ONLY}"),
     );
     assert!(
         code == Some(1) && said.contains("is not linearizable"),
+        "{said}"
+    );
+}
+
+#[test]
+#[ignore = "boots four machines"]
+fn an_invariant_finds_a_bug_before_clients_see_it() {
+    let (code, said) = test(
+        &["--bug", "half-is-majority@members"],
+        "--faults add-member --time 20s --seed 1",
+    );
+    assert!(
+        code == Some(1) && said.contains("any two quorums overlap"),
         "{said}"
     );
 }
@@ -92,7 +107,7 @@ fn bugs_outside_the_replication_are_found() {
     ] {
         let (code, said) = test(
             &["--bug", version],
-            &format!("--faults {kind} --for 5m --seed 1"),
+            &format!("--faults {kind} --for 5m --seed 1 {HISTORY_ONLY}"),
         );
         assert!(code == Some(1) && said.contains(words), "{version}: {said}");
     }

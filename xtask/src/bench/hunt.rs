@@ -151,6 +151,10 @@ async fn test(
     yardstick(&init)?;
     let mut command = Command::new(program);
     command.arg("test").arg(test).args(["--for", duration]);
+    if !is_correct(bug) {
+        // The benchmark measures what clients see, so an assertion must not end the hunt first.
+        command.args(["--known-failure", "invariant:*"]);
+    }
     Run::of(runner, &format!("hunt {bug}"), command, folder).await
 }
 

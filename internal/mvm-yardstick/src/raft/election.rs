@@ -37,6 +37,11 @@ impl Raft {
         self.leaderless_terms += 1;
         self.incoming = (0, Vec::new());
         if let Role::Leader(leader) = &self.role {
+            #[cfg(debug_assertions)]
+            antithesis_sdk::assert_sometimes!(
+                leader.has_writes(),
+                "rare: a leader steps down with uncommitted writes"
+            );
             if self.bug == Some(Bug::StepDownPanic) {
                 assert!(!leader.has_writes(), "stepped down with uncommitted writes");
             }

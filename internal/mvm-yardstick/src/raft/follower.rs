@@ -7,6 +7,11 @@ use crate::message::{BATCH_MAX, Body, Entry, Position};
 
 impl Raft {
     pub(super) fn follow(&mut self, leader: NodeId) {
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_always!(
+            self.leading_term().is_none(),
+            "invariant: a term has one leader"
+        );
         self.role = Role::Follower {
             leader: Some(leader),
         };
@@ -41,7 +46,17 @@ impl Raft {
         for (index, entry) in (previous.index + 1..).zip(entries) {
             let term = entry.term;
             if !self.has(Position { term, index }) {
-                // Only a bug replaces committed entries. An assertion would hide the consequences from clients.
+                #[cfg(debug_assertions)]
+                antithesis_sdk::assert_always!(
+                    index > self.commit,
+                    "invariant: a committed entry is never replaced"
+                );
+                #[cfg(debug_assertions)]
+                antithesis_sdk::assert_sometimes!(
+                    index <= last,
+                    "rare: a follower replaces an entry"
+                );
+                // Only a bug replaces committed entries. A panic would hide the consequences from clients.
                 self.commit = self.commit.min(index - 1);
                 self.record(Record::Entry { index, entry });
             }

@@ -120,6 +120,13 @@ impl Leader {
 impl Raft {
     pub(super) fn become_leader(&mut self) {
         let first_index = self.last().index + 1;
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_always!(
+            self.last().term < self.state.term,
+            "invariant: a new leader's term has no entries yet"
+        );
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(first_index > 1, "a leader takes over a log");
         self.leaderless_terms = 0;
         self.role = Role::Leader(Leader {
             peers: BTreeMap::new(),
@@ -256,6 +263,11 @@ impl Raft {
         if replicated < leader.first_index {
             return;
         }
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_always!(
+            replicated <= leader.quorum(|peer| peer.matched),
+            "invariant: a quorum has each committed entry"
+        );
         let later = leader.writes.split_off(&(replicated + 1));
         let committed = std::mem::replace(&mut leader.writes, later);
         while self.commit < replicated {

@@ -22,6 +22,13 @@ impl Raft {
             true => voters.div_ceil(2),
             false => voters / 2 + 1,
         };
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_always!(
+            2 * self.majority > voters,
+            "invariant: any two quorums overlap"
+        );
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(has_changed, "members: the members change");
         let next = self.last().index + 1;
         if let Role::Leader(leader) = &mut self.role {
             leader.set_members(self.id, &self.members, self.majority, next, self.now);

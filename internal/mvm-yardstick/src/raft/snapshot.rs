@@ -20,6 +20,8 @@ impl Raft {
         if matches!(&self.role, Role::Leader(leader) if leader.is_sending(self.commit, self.now)) {
             return;
         }
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_reachable!("snapshot: a server truncates its log");
         let log = self.state.after(self.commit).to_vec();
         self.store_snapshot(self.position(self.commit), self.applied.words(), log);
     }
@@ -52,6 +54,13 @@ impl Raft {
     }
 
     fn install(&mut self, last: Position, words: Vec<u64>) {
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_always_or_unreachable!(
+            last.index > self.commit,
+            "invariant: a snapshot undoes no commit"
+        );
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_reachable!("snapshot: a follower installs one");
         if self.bug != Some(Bug::SnapshotNotLoaded) {
             self.applied = State::from_words(self.settings.slots, &words);
         }
