@@ -400,12 +400,13 @@ fn users_read_no_banned_phrase() {
 }
 
 /// The crates whose comments have all been reviewed. New crates belong here.
-const PLAIN_COMMENTS: [&str; 11] = [
+const PLAIN_COMMENTS: [&str; 12] = [
     "crates/mvm-test",
     "internal/mvm-ci-core",
     "internal/mvm-http",
     "internal/mvm-job-runner",
     "internal/mvm-lab-core",
+    "internal/mvm-property",
     "internal/mvm-queue-check",
     "internal/mvm-script",
     "internal/mvm-selftest",

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     activity::{Activity, ActivityFeed},
+    properties::PropertyLog,
     verdict::Verdict,
 };
 
@@ -361,6 +362,7 @@ pub struct Recorder {
     /// The highest id of a fault so far.
     last_fault: Arc<AtomicU64>,
     activity: Arc<ActivityFeed>,
+    properties: PropertyLog,
     /// The remarks for the last event.
     pub(crate) remarks: Arc<Mutex<Vec<String>>>,
 }
@@ -383,17 +385,27 @@ impl Recorder {
         lines: Option<LineListener>,
     ) -> std::io::Result<Recorder> {
         let file = File::create(path)?;
+        let origin = Instant::now();
+        let sinks = Arc::new(Mutex::new(EventSinks {
+            file,
+            listeners,
+            lines,
+        }));
+        let warnings = Arc::clone(&sinks);
+        let warn = move |text| {
+            let event = Event::Warning { text };
+            warnings
+                .lock()
+                .write(origin, event, EventDetails::default());
+        };
         Ok(Recorder {
-            origin: Instant::now(),
+            origin,
+            properties: PropertyLog::new(origin, warn),
             logs_consoles: Arc::default(),
             last_fault: Arc::default(),
             activity: Arc::default(),
             remarks: Arc::default(),
-            sinks: Arc::new(Mutex::new(EventSinks {
-                file,
-                listeners,
-                lines,
-            })),
+            sinks,
         })
     }
 
@@ -410,6 +422,11 @@ impl Recorder {
     /// Returns the live feed of what happens in the machines.
     pub fn activity(&self) -> &ActivityFeed {
         &self.activity
+    }
+
+    /// Returns the properties that the run's programs report.
+    pub fn properties(&self) -> &PropertyLog {
+        &self.properties
     }
 
     /// Sets whether further console output is recorded as log events.
@@ -482,18 +499,24 @@ impl Recorder {
         for id in &details.ends {
             self.activity.fault_ended(*id);
         }
+        sinks.write(self.origin, event, details);
+    }
+}
+
+impl EventSinks {
+    fn write(&mut self, origin: Instant, event: Event, details: EventDetails) {
         // Read the clock under the lock, so that the file is ordered by time.
         let stamped = TimedEvent {
-            at_ms: precise_ms(self.origin.elapsed()),
+            at_ms: precise_ms(origin.elapsed()),
             event,
             details,
         };
         let mut line = serde_json::to_vec(&stamped).expect("events serialize");
         line.push(b'\n');
-        if let Err(error) = sinks.file.write_all(&line) {
+        if let Err(error) = self.file.write_all(&line) {
             tracing::warn!(%error, "could not write to the event file");
         }
-        for listener in &mut sinks.listeners {
+        for listener in &mut self.listeners {
             listener(&stamped);
         }
     }

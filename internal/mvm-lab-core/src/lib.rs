@@ -30,6 +30,7 @@ pub mod durations;
 pub mod event;
 pub mod interrupts;
 pub mod operation;
+pub mod properties;
 pub mod report;
 pub mod run_folder;
 pub mod runner;

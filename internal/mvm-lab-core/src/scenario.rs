@@ -14,6 +14,7 @@ use crate::{
     lab::Lab,
     machine::{Machine, MachineError},
     network::Network,
+    properties::PropertyLog,
     replay::ReplayTracker,
     run_folder::RunFolder,
 };
@@ -95,6 +96,11 @@ impl Run {
         if let Some(tracker) = &self.tracker {
             tracker.note(name, hash);
         }
+    }
+
+    /// Returns the properties that the run's programs report.
+    pub fn properties(&self) -> &PropertyLog {
+        self.recorder.properties()
     }
 
     /// Returns the network.

@@ -1,0 +1,196 @@
+//! Collects the assertions of a run's programs as they arrive. The runner turns them into a
+//! verdict, and `mvm-property` has the values.
+
+use std::{sync::Arc, time::Duration};
+
+use mvm_clock::Instant;
+use mvm_property::{Assertion, Message, Properties, Property, Rules, Status};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// Further unreadable messages are only counted.
+const UNREADABLE_WARNINGS_MAX: u64 = 5;
+
+/// The properties of a run. Cheap to clone, and usable from any thread.
+#[derive(Clone)]
+pub struct PropertyLog(Arc<Shared>);
+
+struct Shared {
+    origin: Instant,
+    warn: Box<dyn Fn(String) + Send + Sync>,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    table: Properties,
+    /// The first violation that is no known failure.
+    violated: Option<Property>,
+    is_only_printed: bool,
+    is_deferred: bool,
+    /// The end of the quiet periods that were requested and not yet taken.
+    quiet_until: Option<Instant>,
+}
+
+impl PropertyLog {
+    /// Creates a log whose times count from `origin`, and whose warnings go to `warn`.
+    pub fn new(origin: Instant, warn: impl Fn(String) + Send + Sync + 'static) -> PropertyLog {
+        PropertyLog(Arc::new(Shared {
+            origin,
+            warn: Box::new(warn),
+            state: Mutex::default(),
+            changed: Notify::new(),
+        }))
+    }
+
+    /// Handles one message from the machine or client `source`.
+    pub fn receive(&self, source: &str, message: &[u8]) {
+        match Message::parse(message) {
+            Ok(Message::Assertion(assertion)) => self.add(source, assertion),
+            Ok(Message::SetupComplete) => self.change(|state| state.table.setup_complete = true),
+            Ok(Message::StopFaults(duration)) => self.change(|state| {
+                state.quiet_until = state.quiet_until.max(Some(Instant::now() + duration));
+            }),
+            Ok(Message::Ignored) => {}
+            Err(error) => {
+                let count = self.change(|state| {
+                    state.table.unreadable += 1;
+                    state.table.unreadable
+                });
+                if count <= UNREADABLE_WARNINGS_MAX {
+                    (self.0.warn)(format!(
+                        "could not read an SDK message from {source}: {error}"
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Records a property of the lab's own, which needs no separate catalog entry.
+    pub fn record(&self, source: &str, assertion: Assertion) {
+        let entry = Assertion {
+            condition: None,
+            ..assertion.clone()
+        };
+        self.add(source, entry);
+        self.add(source, assertion);
+    }
+
+    /// Returns the properties so far.
+    pub fn snapshot(&self) -> Properties {
+        self.0.state.lock().table.clone()
+    }
+
+    /// Returns the first violated property that is no known failure.
+    pub fn violation(&self) -> Option<Property> {
+        self.0.state.lock().violated.clone()
+    }
+
+    /// Waits for a [violation](PropertyLog::violation). Cancel safe.
+    pub async fn violated(&self) -> Property {
+        self.wait_for(|state| state.violated.clone()).await
+    }
+
+    /// Waits until a program has reported that the system is ready. Cancel safe.
+    pub async fn setup_complete(&self) {
+        self.wait_for(|state| state.table.setup_complete.then_some(()))
+            .await;
+    }
+
+    /// Waits for a request to stop faults, and returns the time that remains of it. Pending
+    /// requests merge, and each reaches one caller. Cancel safe.
+    pub async fn stop_faults_requested(&self) -> Duration {
+        self.wait_for(|state| {
+            let remaining = state
+                .quiet_until
+                .take()?
+                .saturating_duration_since(Instant::now());
+            (!remaining.is_zero()).then_some(remaining)
+        })
+        .await
+    }
+
+    /// Adds rules, which also apply to earlier results.
+    pub fn add_rules(&self, rules: &Rules) {
+        self.change(|state| {
+            state.table.add_rules(rules);
+            state.violated = state.table.first_violated().cloned();
+        });
+    }
+
+    /// Lets the steps continue after a violation. It still fails the run when they have ended.
+    pub fn defer_verdict(&self) {
+        self.change(|state| state.is_deferred = true);
+    }
+
+    /// Makes violations mere warnings, for interactive use.
+    pub fn print_only(&self) {
+        self.change(|state| state.is_only_printed = true);
+    }
+
+    /// Waits for a violation that must end the steps at once. Cancel safe.
+    pub(crate) async fn ends_run(&self) -> Property {
+        self.wait_for(|state| {
+            let is_immediate = !state.is_deferred && !state.is_only_printed;
+            state.violated.as_ref().filter(|_| is_immediate).cloned()
+        })
+        .await
+    }
+
+    /// Returns the violation that fails the run.
+    pub(crate) fn failure(&self) -> Option<Property> {
+        let state = self.0.state.lock();
+        state.violated.clone().filter(|_| !state.is_only_printed)
+    }
+
+    /// Forgets the state of machines that a checkpoint replaces. Their results stay.
+    pub(crate) fn forget_machines(&self) {
+        self.change(|state| {
+            state.table.setup_complete = false;
+            state.quiet_until = None;
+        });
+    }
+
+    /// Adds the results of a checkpoint, which its processes will not report again.
+    pub(crate) fn restore(&self, saved: &Properties) {
+        self.update(|table, at_ms| table.restore(saved, at_ms));
+    }
+
+    fn add(&self, source: &str, assertion: Assertion) {
+        self.update(|table, at_ms| Vec::from_iter(table.record(source, at_ms, assertion).cloned()));
+    }
+
+    /// Applies `edit`, which returns new violations, and prints those that no verdict will report.
+    fn update(&self, edit: impl FnOnce(&mut Properties, u64) -> Vec<Property>) {
+        let at_ms = u64::try_from(self.0.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let printed = self.change(|state| {
+            let mut new = edit(&mut state.table, at_ms);
+            if state.violated.is_none() {
+                state.violated = new.iter().find(|it| it.status == Status::Violated).cloned();
+            }
+            new.retain(|it| state.is_only_printed || it.status == Status::KnownFailure);
+            new
+        });
+        for property in printed {
+            (self.0.warn)(property.to_string().replace('\n', "\n    "));
+        }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.0.state.lock());
+        self.0.changed.notify_waiters();
+        result
+    }
+
+    async fn wait_for<T>(&self, probe: impl Fn(&mut State) -> Option<T>) -> T {
+        loop {
+            let changed = self.0.changed.notified();
+            let found = probe(&mut self.0.state.lock());
+            if let Some(found) = found {
+                return found;
+            }
+            changed.await;
+        }
+    }
+}
