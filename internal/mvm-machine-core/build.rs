@@ -1,5 +1,5 @@
 //! Brings the static guest agent: built with a nested cargo, so that using this crate needs nothing built before, or the one that
-//! `MVM_AGENT_BINARY` names, for packagers who build it themselves. Also builds the stepper.
+//! `MVM_AGENT_BINARY` names, for packagers who build it themselves. Also builds the stepper and `libvoidstar.so`.
 
 use std::{
     env, fs, io,
@@ -21,6 +21,12 @@ panic = "abort"
 strip = "symbols"
 "#;
 
+/// The flags of a library that must load in any image: the link fails if it imports a symbol.
+const FREESTANDING: [&str; 2] = [
+    "-Clink-arg=-nostdlib",
+    "-Clink-arg=-Wl,-z,defs,-soname,libvoidstar.so",
+];
+
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed={GIVEN}");
@@ -29,21 +35,27 @@ fn main() {
         None => built_agent(),
     };
     println!("cargo::rustc-env={GIVEN}={}", binary.display());
-    let stepper = built_stepper();
-    println!("cargo::rustc-env=MVM_STEPPER_LIBRARY={}", stepper.display());
+    build_library("stepper", &[]);
+    let mut flags = FREESTANDING.to_vec();
+    if variable("CARGO_CFG_TARGET_ARCH") == "aarch64" {
+        // Outlined atomics ask the C library for the CPU's features.
+        flags.push("-Ctarget-feature=-outline-atomics");
+    }
+    build_library("voidstar", &flags);
 }
 
-/// The stepper has no dependencies, so the compiler alone builds it.
-fn built_stepper() -> PathBuf {
-    let sources = Path::new(&variable("DEP_MVM_STEPPER_SOURCES")).join("src");
+/// Builds the crate `mvm-NAME`, which has no dependencies, with the compiler alone.
+fn build_library(name: &str, flags: &[&str]) {
+    let prefix = format!("MVM_{}", name.to_uppercase());
+    let sources = Path::new(&variable(&format!("DEP_{prefix}_SOURCES"))).join("src");
     println!("cargo::rerun-if-changed={}", sources.display());
-    let library = Path::new(&variable("OUT_DIR")).join("libmvm_stepper.so");
+    let library = Path::new(&variable("OUT_DIR")).join(format!("libmvm_{name}.so"));
     let mut command = Command::new(variable("RUSTC"));
     command
         .args([
             "--edition=2024",
             "--crate-type=cdylib",
-            "--crate-name=mvm_stepper",
+            &format!("--crate-name=mvm_{name}"),
         ])
         .args([
             "--cfg",
@@ -52,9 +64,10 @@ fn built_stepper() -> PathBuf {
             &variable("TARGET"),
         ])
         .args(["-Copt-level=s", "-Clto", "-Cpanic=abort", "-Cstrip=symbols"])
+        .args(flags)
         .args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
         .arg(format!(
-            "--remap-path-prefix={}=mvm-stepper",
+            "--remap-path-prefix={}=mvm-{name}",
             sources.display()
         ))
         .arg(sources.join("lib.rs"))
@@ -64,9 +77,9 @@ fn built_stepper() -> PathBuf {
     let built = status.as_ref().is_ok_and(|status| status.success());
     assert!(
         built,
-        "could not build the stepper: {command:?} gave {status:?}"
+        "could not build mvm-{name}: {command:?} gave {status:?}"
     );
-    library
+    println!("cargo::rustc-env={prefix}_LIBRARY={}", library.display());
 }
 
 /// Guests have the architecture of the program that is being built.

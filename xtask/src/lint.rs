@@ -73,7 +73,11 @@ pub(crate) fn clippy() -> Command {
 /// A cargo command that reads all code and runs none of it.
 pub(crate) fn analysis(task: &str) -> Command {
     // With the features, so that their code is linted too. The build of the tests covers the code that is used without them.
-    let mut command = cargo([task, "--features", "mvm-ci/p2p,mvm-stepper/preload"]);
+    let mut command = cargo([
+        task,
+        "--features",
+        "mvm-ci/p2p,mvm-stepper/preload,mvm-voidstar/preload",
+    ]);
     // Cargo runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
     command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
     command

@@ -70,6 +70,8 @@ pub struct Plan {
     pub records: Vec<(IpAddr, String)>,
     /// Whether the shared directory is mounted in the image's `/tmp`.
     pub has_shared_folder: bool,
+    /// Whether programs get the files and variables of [`crate::sdk`].
+    pub has_sdk: bool,
     /// Whether to update the copies of shared files from their sources.
     pub renews_copies: bool,
 }

@@ -4,6 +4,7 @@
 //! - [`wire`], [`protocol`]: the agent channel, on any byte stream.
 //! - `container`: how a machine runs a container image.
 //! - `fault`: orders for faults that a process in the guest carries out.
+//! - `sdk`: the files through which Antithesis SDKs report to the host.
 //! - [`client`]: the host's side of it (feature `client`).
 //! - [`daemon`]: the guest's side (feature `daemon`), which the `mvm-agent` binary runs.
 //! - [`watch`]: the orders for the watcher, a mode of the same binary that cleans up after a runner that
@@ -17,6 +18,8 @@ pub mod container;
 #[doc(hidden)]
 pub mod fault;
 pub mod protocol;
+#[doc(hidden)]
+pub mod sdk;
 pub mod watch;
 pub mod wire;
 

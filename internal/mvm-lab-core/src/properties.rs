@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mvm_clock::Instant;
-use mvm_property::{Assertion, Message, Properties, Property, Rules, Status};
+use mvm_property::{Assertion, LineBuffer, Message, Properties, Property, Rules, Status};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -63,6 +63,16 @@ impl PropertyLog {
                         "could not read an SDK message from {source}: {error}"
                     ));
                 }
+            }
+        }
+    }
+
+    /// Returns a function that handles the next bytes of a stream of messages from `source`.
+    pub fn receiver(&self, source: &str) -> impl FnMut(&[u8]) + use<> {
+        let (log, source, mut lines) = (self.clone(), source.to_owned(), LineBuffer::default());
+        move |bytes| {
+            for message in lines.push(bytes) {
+                log.receive(&source, &message);
             }
         }
     }

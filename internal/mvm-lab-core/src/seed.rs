@@ -1,6 +1,7 @@
 //! The seed that makes a run's random choices repeatable.
 //!
-//! It drives the lab's choices, such as those of `network`. Guests have their own randomness.
+//! It drives the lab's choices, such as those of `network`, and the random numbers of SDKs.
+//! Guests' kernels have their own randomness.
 
 use std::{
     collections::hash_map::RandomState,

@@ -8,6 +8,7 @@
 
 mod packages;
 mod programs;
+mod sdk;
 mod shared;
 
 use std::{
@@ -309,7 +310,7 @@ impl ImageBuilder<'_> {
         machine: &BuildMachine,
     ) -> Result<Image, ImageError> {
         let shared = self.shared_content()?;
-        let (tree, root) = match &self.base {
+        let (mut tree, root) = match &self.base {
             Base::Minimal => (self.tree(cache, &shared)?, None),
             Base::Debian { suite } => {
                 let root = debian::root(cache, self.kernel, machine, suite, &self.packages)?;
@@ -320,6 +321,7 @@ impl ImageBuilder<'_> {
                 Some((container::ROOTS, root.clone())),
             ),
         };
+        sdk::add_library(&mut tree);
         let archive = tree.archive();
         let key = ContentKey::of("minimal image 1")
             .key(&cache.file_key(self.kernel.elf())?)

@@ -6,7 +6,8 @@
 //!
 //! Guests are untrusted: `fuse` validates their messages, `nodes` tracks the files that they may
 //! name, and `server` confines them to the folder. `docs/design/shared-folder.md` explains why no
-//! FUSE library is used. The same port carries the requests for [`SharedVolumes`].
+//! FUSE library is used. The same port carries the requests for [`SharedVolumes`], and the
+//! messages of SDKs.
 
 mod fuse;
 mod nodes;
@@ -22,6 +23,7 @@ use mvm_agent::{
     client::{AgentError, ChannelEnd, Share},
     container::VolumeLink,
     protocol::SHARED_FOLDER,
+    sdk,
 };
 use mvm_machine_core::machine::Stream;
 use mvm_text::quoted;
@@ -49,15 +51,18 @@ enum ShareError {
 
 /// Serves `folder` and `volumes` to a machine until the machine or its agent channel ends. Any
 /// other error is passed to `warn` as a message.
+///
+/// `receive` gets the lines that SDKs write, in parts. Their writer waits until it has returned.
 pub async fn serve(
     view: View,
     share: Result<Share<Box<dyn Stream>>, AgentError>,
     machine: String,
     folder: PathBuf,
     volumes: Option<VolumeSession>,
+    receive: impl FnMut(&[u8]),
     warn: impl FnOnce(String),
 ) {
-    let served = serve_requests(view, share, &folder, volumes.as_ref()).await;
+    let served = serve_requests(view, share, &folder, volumes.as_ref(), receive).await;
     // A checkpoint may close the agent channel, but only the end of QEMU closes the port.
     if let Ok(()) | Err(ShareError::Agent(AgentError::Closed(ChannelEnd::Io(_)))) = served {
         volumes.iter().for_each(VolumeSession::end);
@@ -82,6 +87,7 @@ async fn serve_requests(
     share: Result<Share<Box<dyn Stream>>, AgentError>,
     folder: &Path,
     volumes: Option<&VolumeSession>,
+    mut receive: impl FnMut(&[u8]),
 ) -> Result<(), ShareError> {
     let mut share = share?;
     let mut server = FuseServer::open(folder, share.session())
@@ -91,6 +97,11 @@ async fn serve_requests(
         })?
         .with_view(view);
     while let Some(message) = next_request(&mut share, volumes).await? {
+        if let Some(bytes) = message.strip_prefix(&sdk::MARKER) {
+            receive(bytes);
+            share.answer(&sdk::MARKER).await?;
+            continue;
+        }
         let answered = mvm_clock::blocking(move || {
             let answer = server.answer(&message);
             (server, answer)
@@ -109,7 +120,7 @@ async fn serve_requests(
     Ok(())
 }
 
-/// Serves the volumes until a request for the shared directory arrives.
+/// Serves the volumes until another packet arrives.
 async fn next_request(
     share: &mut Share<Box<dyn Stream>>,
     volumes: Option<&VolumeSession>,

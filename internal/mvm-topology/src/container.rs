@@ -60,6 +60,9 @@ pub struct Container {
     pub shared_mounts: BTreeMap<String, SharedMount>,
     /// Whether to omit `/tmp/shared`, which would break an entrypoint that clears `/tmp`.
     pub lacks_shared_folder: bool,
+    /// Whether to omit the library and the variables of Antithesis SDKs, outside a test.
+    #[serde(default)]
+    pub lacks_sdk: bool,
     /// Whether it is the machine of a job.
     #[serde(default)]
     pub is_sandbox: bool,

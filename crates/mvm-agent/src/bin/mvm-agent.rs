@@ -1,6 +1,7 @@
 //! The `mvm-agent` program: the guest's daemon, and the host's watcher.
 
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ const USAGE: &str = "usage:
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let name = std::env::args_os().next().unwrap_or_default();
+    if Path::new(&name).ends_with(mvm_agent::sdk::STOP_FAULTS) {
+        return exit_code(daemon::stop_faults(&words));
+    }
     // Before the next check: one of its steps is PID 1 of a namespace.
     if let [mvm_agent::container::MODE, words @ ..] = words.as_slice() {
         return daemon::container(words).into();
@@ -46,6 +51,10 @@ fn main() -> ExitCode {
         ["watch", "--fd", number] => number.parse().map_or_else(|_| usage(), daemon::watch),
         _ => usage(),
     };
+    exit_code(done)
+}
+
+fn exit_code(done: std::io::Result<()>) -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -32,7 +32,18 @@ impl Agent {
     /// [`AgentError::Guest`] naming the step, among others.
     #[boxed]
     pub async fn configure(&self, identity: Identity) -> Result<(), AgentError> {
-        let entropy = host_entropy();
+        self.configure_seeded(identity, None).await
+    }
+
+    /// [`Agent::configure`] with a seed for the random numbers of SDKs.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn configure_seeded(
+        &self,
+        identity: Identity,
+        seed: Option<u64>,
+    ) -> Result<(), AgentError> {
+        let entropy = entropy(seed);
         self.ask(
             Request::Configure { identity, entropy },
             "the identity",
@@ -135,7 +146,13 @@ impl Agent {
     ///
     /// [`AgentError::Guest`] where the kernel is not the agent's to seed, among others.
     pub async fn reseed(&self) -> Result<(), AgentError> {
-        let entropy = host_entropy();
+        self.reseed_with(None).await
+    }
+
+    /// [`Agent::reseed`] with a seed for the random numbers of SDKs.
+    #[doc(hidden)]
+    pub async fn reseed_with(&self, seed: Option<u64>) -> Result<(), AgentError> {
+        let entropy = entropy(seed);
         self.ask(Request::Reseed { entropy }, "the randomness", self.patience)
             .await?;
         Ok(())
@@ -178,6 +195,15 @@ fn shifted(time: Duration, by_us: i64) -> Duration {
         true => time.saturating_sub(by),
         false => time.saturating_add(by),
     }
+}
+
+/// The guest seeds the random numbers of SDKs with the first eight bytes.
+fn entropy(seed: Option<u64>) -> Vec<u8> {
+    let mut entropy = host_entropy();
+    if let Some((first, seed)) = entropy.first_chunk_mut().zip(seed) {
+        *first = seed.to_le_bytes();
+    }
+    entropy
 }
 
 /// Randomness for the guest; less of it, down to none, where the host has no `/dev/urandom`: the guest

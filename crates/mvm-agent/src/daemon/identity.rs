@@ -11,7 +11,7 @@ use rustix::time::{ClockId, Timespec, clock_settime};
 
 use super::at_hand::{AtHand, LOCALHOST_LINES, OpenFile};
 use super::work::{failure, refusal};
-use super::{container, layers, mounts, network, sys};
+use super::{container, layers, mounts, network, sdk, sys};
 use crate::boot::STATE_FOLDER;
 use crate::container::WHOLE_ROOT;
 use crate::protocol::{Failure, Identity, Interface};
@@ -140,7 +140,7 @@ fn set_up_network(interfaces: &[Interface], at_hand: Option<&AtHand>) -> Result<
     Ok(())
 }
 
-/// Gives the kernel fresh randomness, which it uses at once. As the daemon has one thread, nothing is
+/// Gives the kernel and SDKs fresh randomness, which they use at once. As the daemon has one thread, nothing is
 /// started before that is done.
 pub(super) fn reseed(entropy: &[u8], at_hand: Option<&AtHand>) -> Result<(), Failure> {
     let operation = "reseed the kernel's random pool";
@@ -154,7 +154,8 @@ pub(super) fn reseed(entropy: &[u8], at_hand: Option<&AtHand>) -> Result<(), Fai
             .open("/dev/urandom")
             .and_then(|pool| sys::add_entropy(&pool, entropy)),
     };
-    step(operation, added)
+    step(operation, added)?;
+    step("seed the random numbers of SDKs", sdk::seed(entropy))
 }
 
 /// Sets the wall clock.

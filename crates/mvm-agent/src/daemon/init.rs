@@ -14,7 +14,7 @@ use rustix::termios::tcdrain;
 
 use super::at_hand::{AtHand, OpenFiles};
 use super::netlink::Netlink;
-use super::{mounts, network, new_root, shutdown, sys};
+use super::{mounts, network, new_root, sdk, shutdown, sys};
 use crate::boot::{BOOT_PLAN_PATH, BootPlan, DETERMINISTIC_WORD, PROBE_ANSWER, PROBE_WORD};
 
 /// The links in `/dev` that the kernel leaves to init, and their targets.
@@ -64,6 +64,7 @@ pub(super) fn prepare() -> Option<AtHand> {
     );
     attempt("mount /run", mount_virtual("tmpfs", "/run", "mode=0755"));
     attempt("mount /tmp", mount_virtual("tmpfs", "/tmp", "mode=1777"));
+    attempt("create the files for SDKs", sdk::create());
     // Here rather than with the identity, because a frozen machine has it behind it: 50 ms under an emulator.
     attempt("bring the loopback up", network::bring_up_loopback());
     match read_plan() {

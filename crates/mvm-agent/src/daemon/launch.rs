@@ -20,9 +20,9 @@ use rustix::io::{Errno, ioctl_fionbio};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Pid;
 
-use super::container;
 use super::sys::{self, Leads, Namespaces, Order};
 use super::work::failure;
+use super::{container, sdk};
 use crate::protocol::{Failure, Program};
 
 /// What runs a text that does not say who runs it, the first that is there: bash is what bash would take, and also
@@ -228,6 +228,7 @@ pub(super) fn environment(
     let added = base.iter().copied().chain(of_image).chain(own);
     let added = added.map(|(name, value)| (name.into(), value.into()));
     let mut all: BTreeMap<OsString, OsString> = env::vars_os().chain(added).collect();
+    all.extend(sdk::variables().map(|(name, value)| (name.into(), value.into())));
     if container::is_entered() {
         container::add_tools(all.entry("PATH".into()).or_default());
     }

@@ -37,6 +37,7 @@ mod outbox;
 mod port;
 mod pressure;
 mod release;
+mod sdk;
 mod server;
 mod services;
 mod share;
@@ -59,6 +60,8 @@ pub use self::container::container;
 #[doc(hidden)]
 pub use self::fault::fault;
 pub use self::greet::greet;
+#[doc(hidden)]
+pub use self::sdk::stop_faults;
 pub use self::watcher::watch;
 
 /// Serves as the machine's PID 1; never returns.

@@ -21,7 +21,7 @@ use std::process::Command;
 use rustix::mount::{MountFlags, mount, mount_move};
 use rustix::process::{chdir, chroot};
 
-use super::mounts;
+use super::{mounts, sdk};
 use crate::boot::{AGENT_PATH, INIT_PATH, Mount, MountSource, RootPlan, STATE_FOLDER};
 
 /// Where the new root is put together.
@@ -45,6 +45,7 @@ pub(super) fn upper() -> PathBuf {
 pub(super) fn enter(plan: &RootPlan, mounted: &[Mount]) -> io::Result<Infallible> {
     build(plan)?;
     fs::copy(INIT_PATH, AGENT_PATH)?;
+    sdk::add_to_systemd(&within(crate::sdk::LIBRARY))?;
     for (place, target) in &plan.links {
         make_link(place, target)?;
     }

@@ -11,7 +11,7 @@ use rustix::process::{WaitOptions, wait};
 use rustix::system::{RebootCommand, reboot};
 
 use super::init::console;
-use super::sys;
+use super::{sdk, sys};
 use crate::container::SHARED_VOLUMES;
 use crate::protocol::MachineEnd;
 
@@ -28,6 +28,7 @@ pub(super) fn end_machine(end: MachineEnd) -> ! {
     });
     // The host has stopped serving them, so their requests must fail instead of waiting.
     let _ = unmount(SHARED_VOLUMES, UnmountFlags::FORCE);
+    sdk::disconnect();
     sys::signal_everybody(libc::SIGTERM);
     let deadline = Instant::now() + GRACE;
     while !all_reaped() && Instant::now() < deadline {

@@ -74,6 +74,7 @@ fn machine(arguments: &OneShotArgs) -> std::io::Result<MachineConfig> {
     container.command = Some(arguments.command.clone()).filter(|command| !command.is_empty());
     // The command replaces the server that the image would check.
     container.health.command = Some(Vec::new());
+    container.lacks_sdk = true;
     container.user.clone_from(&arguments.user);
     container.working_dir = Some(WORKSPACE.to_owned());
     let mut machine = MachineConfig::new(MACHINE)

@@ -313,6 +313,7 @@ fn machine(plan: &SandboxPlan) -> MachineConfig {
             .collect(),
         mounts: vec![workspace],
         lacks_shared_folder: true,
+        lacks_sdk: true,
         is_sandbox: true,
         ..Container::new(&plan.image).with_init()
     };

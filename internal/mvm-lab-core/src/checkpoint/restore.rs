@@ -84,7 +84,8 @@ async fn replace_all(
                 let ready = booting.ready(lab.common.boot_timeout).await;
                 let running = ready.map_err(Box::new)?;
                 let agent = running.agent();
-                let reseeded = agent.reseed().await;
+                let seed = machine.next_sdk_seed(StartMethod::Restored);
+                let reseeded = agent.reseed_with(Some(seed)).await;
                 reseeded.map_err(|source| machine.agent_error(source))?;
                 if wall == WallClock::Now {
                     machine.set_clock(agent).await?;

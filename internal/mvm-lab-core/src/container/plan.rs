@@ -83,6 +83,7 @@ pub(crate) fn plan(
             .ok_or_else(|| format!("its stop signal {} is not a signal", quoted(signal)))?,
         stop_grace: stop_grace(container),
         has_shared_folder: !container.lacks_shared_folder,
+        has_sdk: !container.lacks_sdk,
         has_resolver: has_resolver(machine, container, image),
         records: Vec::new(),
         renews_copies: false,

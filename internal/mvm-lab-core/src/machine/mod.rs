@@ -289,6 +289,7 @@ impl Machine {
                 machine,
                 folder,
                 self.connect_volumes(),
+                recorder.properties().receiver(self.name()),
                 move |text| recorder.record(Event::Warning { text }),
             ));
         }

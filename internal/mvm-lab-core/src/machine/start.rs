@@ -7,6 +7,7 @@ use mvm_agent::client::{Identity, Interface};
 use mvm_clock::{Instant, on_host};
 use mvm_machine_core::{
     boot_tokens,
+    cache::ContentKey,
     data_disk::DataDisk,
     files,
     machine::{BootError, Booting, Gateway, LoadError, MacAddress, MachineSpec, Memory, Running},
@@ -106,7 +107,7 @@ impl Machine {
         }
         self.adapt_layers(&agent).await?;
         agent
-            .configure(self.identity())
+            .configure_seeded(self.identity(), Some(self.next_sdk_seed(way)))
             .await
             .map_err(|source| self.agent_error(source))?;
         self.set_clock(&agent).await?;
@@ -382,6 +383,21 @@ impl Machine {
             ..EventDetails::default()
         };
         self.common.recorder.record_with(event, details);
+    }
+
+    /// Returns the seed for the random numbers of SDKs. After a restore, it does not depend on
+    /// whether this lab or an earlier one has made the checkpoint.
+    pub(crate) fn next_sdk_seed(&self, way: StartMethod) -> u64 {
+        let seed = self.common.network.seed().0;
+        let (restores, starts) = &mut self.state.lock().restores_and_starts;
+        if way == StartMethod::Restored {
+            (*restores, *starts) = (*restores + 1, 0);
+        } else {
+            *starts += 1;
+        }
+        let key = ContentKey::of("SDK seed").number(seed).text(self.name());
+        let key = key.number(*restores).number(*starts).finish();
+        u64::from_str_radix(&key.as_str()[..16], 16).expect("keys are hexadecimal")
     }
 
     fn identity(&self) -> Identity {

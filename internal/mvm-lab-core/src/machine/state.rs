@@ -38,6 +38,8 @@ pub(super) struct RuntimeState {
     pub(super) reports_crashes: bool,
     /// Whether the private disk is known to fit the current version.
     pub(super) is_disk_adapted: bool,
+    /// The number of restores, and of starts since the last one.
+    pub(super) restores_and_starts: (u64, u64),
 }
 
 impl RuntimeState {
@@ -53,6 +55,7 @@ impl RuntimeState {
             private_bytes_max: 0,
             reports_crashes: false,
             is_disk_adapted: false,
+            restores_and_starts: (0, 0),
         }
     }
 

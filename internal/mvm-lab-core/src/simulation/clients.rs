@@ -15,8 +15,10 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
+    boot::INIT_PATH,
     client::{Command, Identity},
     protocol::SHARED_FOLDER,
+    sdk::{DIRECTORY, LIBRARY},
 };
 use mvm_machine_core::{
     accelerator::Accelerator,
@@ -146,12 +148,14 @@ impl ClientMachine {
             NAME.to_owned(),
             "/".into(),
             None,
+            recorder.properties().receiver(NAME),
             move |text| recorder.record(Event::Warning { text }),
         ));
         let mount = format!(
-            "set -e; mkdir {ROOT} /run/changes /run/work
+            "set -e; mkdir -p {ROOT} /run/work /run/changes/usr/lib /run/changes{DIRECTORY}
+            for file in {INIT_PATH} {LIBRARY}; do cp $file /run/changes$file; done
             mount -t overlay -o lowerdir={SHARED_FOLDER},upperdir=/run/changes,workdir=/run/work host {ROOT}
-            for folder in dev proc sys; do mount -o rbind /$folder {ROOT}/$folder; done"
+            for folder in /dev /proc /sys {DIRECTORY}; do mount -o rbind $folder {ROOT}$folder; done"
         );
         let mounted = agent.shell(mount).timeout(timeout).output().await?;
         if !mounted.success() {

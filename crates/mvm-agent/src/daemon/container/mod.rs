@@ -23,6 +23,7 @@ pub(super) use self::root::{enter, is_entered};
 use crate::container::{
     AGENT, BASH, COPY, EXEC, INTERLEAVE, JOIN, MODE, PID_FILE, Plan, RUN, SET_UP, TOOLS,
 };
+use crate::daemon::sdk;
 use crate::protocol::Program;
 
 const PLAN_FILE: &str = "/.mvm/run/container.json";
@@ -65,6 +66,10 @@ fn set_up() -> io::Result<()> {
     let missing = volumes::missing_copies(&plan);
     if missing.is_empty() {
         volumes::mount_all(&plan)?;
+        match plan.has_sdk {
+            true => trying("mount the files for SDKs", sdk::add_to_container())?,
+            false => trying("remove the files for SDKs", sdk::remove())?,
+        }
         root::configure(&plan)?;
     }
     missing

@@ -14,7 +14,7 @@ use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
 use super::{say, trying, user::User};
 use crate::container::{LIMITS, Plan, Process};
-use crate::daemon::sys;
+use crate::daemon::{sdk, sys};
 
 /// Docker's limit of open files, and the most that the kernel allows by default.
 const FILES: i64 = 1 << 20;
@@ -34,6 +34,7 @@ pub(super) fn exec(plan: &Plan, process: &Process) -> io::Result<u8> {
     let user = User::of(process)?;
     let mut environment = plan.entrypoint.environment.clone();
     environment.extend(process.environment.clone());
+    environment.extend(sdk::variables().map(|(name, value)| (name.to_owned(), value)));
     environment.entry("HOME".to_owned()).or_insert(user.home);
     let directory = &process.directory;
     trying(

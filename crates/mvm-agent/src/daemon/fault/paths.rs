@@ -10,13 +10,14 @@ use glob::Pattern;
 
 use super::about;
 
-/// Folders whose files are not stored data, or are the lab's second view of files.
-const SKIPPED: [&str; 5] = [
+/// Paths whose files are not stored data, or are the lab's second view of files.
+const SKIPPED: [&str; 6] = [
     "/dev",
     "/proc",
     "/sys",
     crate::boot::STATE_FOLDER,
     crate::container::OURS,
+    crate::sdk::LIBRARY,
 ];
 /// The names of the lab's own files on a disk begin with this.
 const OWN_FILES: &str = ".mvm-ci-";

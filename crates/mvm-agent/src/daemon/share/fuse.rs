@@ -43,7 +43,7 @@ const REMOTE_LOCKS: u64 = 1 << 1 | 1 << 10;
 const AUTO_INVALIDATE: u64 = 1 << 12;
 pub(super) const VOLUME_FLAGS: u64 = REMOTE_LOCKS | AUTO_INVALIDATE;
 
-const HEADER_BYTES: usize = 40;
+pub(super) const HEADER_BYTES: usize = 40;
 
 /// The answer to the first message of a mount.
 pub(super) fn introduce(message: &[u8], more_flags: u64) -> io::Result<Vec<u8>> {
@@ -113,7 +113,7 @@ pub(super) fn refusal(unique: u64, why: Errno) -> Vec<u8> {
     answer(unique, -why.raw_os_error(), &[])
 }
 
-fn answer(unique: u64, error: i32, content: &[u8]) -> Vec<u8> {
+pub(super) fn answer(unique: u64, error: i32, content: &[u8]) -> Vec<u8> {
     let length = 16 + content.len() as u32;
     let mut message = length.to_ne_bytes().to_vec();
     message.extend(error.to_ne_bytes());
@@ -122,11 +122,11 @@ fn answer(unique: u64, error: i32, content: &[u8]) -> Vec<u8> {
     message
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
+pub(super) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
+pub(super) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 

@@ -9,6 +9,7 @@
 //! comes and goes with conversations. Where nobody does everything fails, what was under way and what follows: nobody hangs.
 
 mod fuse;
+mod messages;
 mod relay;
 mod volumes;
 
@@ -17,6 +18,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
@@ -27,7 +29,7 @@ use rustix::process::{getpriority_process, setpriority_process};
 
 use self::relay::Relay;
 use super::work::failure;
-use super::{mounts, port};
+use super::{mounts, port, sdk};
 use crate::boot::SHARED_PORT_NAME;
 use crate::protocol::{
     Failure, Nonce, SHARED_DATA_BYTES_MAX, SHARED_FOLDER, SHARED_MESSAGE_BYTES_MAX,
@@ -105,8 +107,10 @@ impl Desk {
 fn mount_and_relay() -> io::Result<Share> {
     let port = port::open(SHARED_PORT_NAME)?;
     let device = mount_anew(SHARED_FOLDER, "", 0)?;
+    let messages = sdk::path(crate::sdk::MESSAGES).ok();
+    let messages = messages.map(|file| mount_anew(&file, "", 0)).transpose()?;
     let desk = Arc::new(Desk::new()?);
-    let relay = Relay::new(device, port, Arc::clone(&desk));
+    let relay = Relay::new(device, messages, port, Arc::clone(&desk));
     // Processes that use the folder see that it is gone.
     let relay = spawn_with_our_priority(move || drop(relay.run()))?;
     Ok(Share { relay, desk })
@@ -126,14 +130,19 @@ fn mount_anew(target: &str, more_options: &str, more_flags: u64) -> io::Result<F
     while mounts::is_mounted(target, FILESYSTEM) {
         unmount(target, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
-    fs::create_dir_all(target)?;
+    let mode = if Path::new(target).is_file() {
+        "100666"
+    } else {
+        fs::create_dir_all(target)?;
+        "40755"
+    };
     let device = OpenOptions::new()
         .read(true)
         .write(true)
         .custom_flags(libc::O_NONBLOCK)
         .open(DEVICE)?;
     let options = format!(
-        "fd={},rootmode=40755,user_id=0,group_id=0,allow_other,max_read={SHARED_DATA_BYTES_MAX}{more_options}",
+        "fd={},rootmode={mode},user_id=0,group_id=0,allow_other,max_read={SHARED_DATA_BYTES_MAX}{more_options}",
         device.as_raw_fd()
     );
     mount(

@@ -10,9 +10,10 @@ use rustix::buffer::spare_capacity;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-use super::{Desk, fuse, volumes::VolumeMount};
+use super::{Desk, fuse, messages::MessageFile, volumes::VolumeMount};
 use crate::container::VolumeLink;
 use crate::protocol::{Nonce, SHARED_MESSAGE_BYTES_MAX, read_shared, write_shared};
+use crate::sdk;
 use crate::wire::Decoder;
 
 const READ_BYTES: usize = 64 * 1024;
@@ -31,10 +32,18 @@ pub(super) struct Relay {
     outgoing: Vec<u8>,
     /// Mounted at the host's first packet for it.
     volumes: Option<VolumeMount>,
+    /// The device of the file for SDKs, while that is mounted.
+    message_device: Option<File>,
+    messages: MessageFile,
 }
 
 impl Relay {
-    pub(super) fn new(device: File, port: OwnedFd, desk: Arc<Desk>) -> Self {
+    pub(super) fn new(
+        device: File,
+        message_device: Option<File>,
+        port: OwnedFd,
+        desk: Arc<Desk>,
+    ) -> Self {
         Self {
             device,
             port,
@@ -44,6 +53,8 @@ impl Relay {
             decoder: Decoder::new(),
             outgoing: Vec::new(),
             volumes: None,
+            message_device,
+            messages: MessageFile::default(),
         }
     }
 
@@ -64,6 +75,10 @@ impl Relay {
                     interests.push(PollFd::new(&volumes.device, PollFlags::IN));
                 }
             }
+            let message_index = interests.len();
+            if let Some(device) = &self.message_device {
+                interests.push(PollFd::new(device, PollFlags::IN));
+            }
             match poll(&mut interests, None) {
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(errno) => return Err(errno.into()),
@@ -83,7 +98,9 @@ impl Relay {
                 self.ask()?;
             }
             if let Some(volumes) = &mut self.volumes {
-                if ready.get(3).is_some_and(|flags| !flags.is_empty())
+                if ready[..message_index]
+                    .get(3)
+                    .is_some_and(|flags| !flags.is_empty())
                     && let Some(request) = read_request(&volumes.device)?
                 {
                     volumes.take_request(request);
@@ -93,6 +110,17 @@ impl Relay {
                 {
                     write_shared(session, &packet, &mut self.outgoing);
                 }
+            }
+            if ready
+                .get(message_index)
+                .is_some_and(|flags| !flags.is_empty())
+            {
+                self.take_message_request();
+            }
+            if let Some(session) = self.session
+                && let Some(packet) = self.messages.next_packet()
+            {
+                write_shared(session, &packet, &mut self.outgoing);
             }
             self.send()?;
         }
@@ -106,6 +134,7 @@ impl Relay {
         }
         self.session = session;
         self.outgoing.clear();
+        self.messages.rewind();
         if let Some(volumes) = &mut self.volumes {
             volumes.link.rewind();
         }
@@ -132,6 +161,9 @@ impl Relay {
                 let mount = || VolumeMount::new(Arc::clone(&self.desk));
                 let volumes = self.volumes.take().map_or_else(mount, Ok)?;
                 self.volumes.insert(volumes).take_packet(packet);
+            } else if message == Some(&sdk::MARKER[..]) {
+                let reply = self.messages.acknowledge();
+                self.reply_to_writer(reply);
             } else if let Some(message) = message
                 && fuse::answered(message).is_some_and(|unique| self.asked.remove(&unique))
             {
@@ -164,6 +196,25 @@ impl Relay {
             None => question.map_or(Ok(()), |unique| {
                 self.tell(&fuse::refusal(unique, Errno::NOTCONN))
             }),
+        }
+    }
+
+    fn take_message_request(&mut self) {
+        match self.message_device.as_ref().map(read_request) {
+            Some(Ok(Some(request))) => {
+                let reply = self.messages.take_request(&request);
+                self.reply_to_writer(reply);
+            }
+            // The file was unmounted.
+            Some(Err(_)) => self.message_device = None,
+            Some(Ok(None)) | None => {}
+        }
+    }
+
+    fn reply_to_writer(&self, reply: Option<Vec<u8>>) {
+        if let Some((device, reply)) = self.message_device.as_ref().zip(reply) {
+            // The writer may have been killed.
+            let _ = rustix::io::write(device, &reply);
         }
     }
 
