@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod card;
+mod command_prefix;
 mod compose;
 mod container;
 mod definition;
@@ -41,6 +42,7 @@ pub use mvm_fault_core::OperationName;
 
 pub use self::{
     card::{Card, CardAddress, CardAddressError},
+    command_prefix::CommandPrefix,
     container::{
         Build, BuildRecipe, Condition, Container, ContainerImage, Content, HealthOverrides, Hook,
         Mount, Port, SharedMount,

@@ -32,6 +32,7 @@ pub mod shrink;
 pub mod spec;
 pub mod totals;
 
+mod commands;
 mod dataset;
 mod failed_service;
 mod lost_writes;

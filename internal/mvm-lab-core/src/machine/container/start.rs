@@ -13,7 +13,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_agent::{
-    client::{Event as CommandEvent, Output},
+    client::{Command, Event as CommandEvent, Output},
     container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP, TOOLS},
 };
 use mvm_clock::{Instant, on_host, sleep};
@@ -390,6 +390,22 @@ impl Machine {
             .output()
             .await
             .map_err(|source| self.agent_error(source))
+    }
+
+    /// Returns the command that runs a program with its arguments: in a container as `docker exec`
+    /// does, and elsewhere as root with the machine's variables.
+    pub fn program(&self, words: &[String]) -> Result<Command, MachineError> {
+        let agent = self.agent()?;
+        if let (None, [program, arguments @ ..]) = (self.container(), words) {
+            let variables = self.member().config.provision.environment.iter();
+            let command = agent.command(program).args(arguments);
+            return Ok(variables.fold(command, |command, (name, value)| command.env(name, value)));
+        }
+        let process = self.exec_argument(&Hook {
+            command: words.to_vec(),
+            ..Hook::default()
+        })?;
+        Ok(agent.command(AGENT).args([MODE, EXEC, &process]))
     }
 
     /// Describes a command for the agent's [`EXEC`].

@@ -1,0 +1,165 @@
+//! Finds the test templates in the machines, or makes one from the commands that a topology names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+use mvm_lab_core::{
+    machine::Machine,
+    scenario::{Failure, Outcome, Run},
+};
+use mvm_text::{listed, quoted};
+use mvm_topology::{CommandPrefix, Container, TestCommand};
+
+use crate::run::unknown;
+
+const DIRECTORY: &str = "/opt/antithesis/test/v1";
+const COMMANDS_MAX: usize = 1000;
+
+/// A command, with the program that it is in each machine that has it.
+pub(super) struct Command {
+    /// `TEMPLATE/FILE`, or its name in the topology.
+    pub(super) name: String,
+    pub(super) prefix: CommandPrefix,
+    pub(super) programs: Vec<(String, Vec<String>)>,
+}
+
+/// The commands of each template. There is at least one template.
+#[derive(Default)]
+pub(crate) struct Templates(pub(super) BTreeMap<String, Vec<Command>>);
+
+impl Templates {
+    /// Searches the machines, unless commands are `named`.
+    pub(crate) async fn find(run: &Run, named: &[TestCommand]) -> Outcome<Templates> {
+        let mut templates = Templates::default();
+        for command in named {
+            templates.add("", &command.name, &command.machine, command.run.clone());
+        }
+        let machines = Vec::from_iter(run.machines().filter(|_| named.is_empty()));
+        let listings = try_join_all(machines.iter().map(|machine| list(run, machine))).await?;
+        let mut ignored = BTreeSet::new();
+        for (machine, listing) in machines.iter().zip(listings) {
+            ignored.extend(templates.read(machine.name(), &listing).map_err(unknown)?);
+        }
+        if !ignored.is_empty() {
+            let ignored = listed(ignored.iter().take(5).map(quoted));
+            run.remark(format!("not run for lack of a known prefix: {ignored}"));
+        }
+        templates.0.retain(|name, commands| {
+            let has_load = commands.iter().any(|command| command.prefix.meets_faults());
+            if !has_load {
+                run.remark(format!(
+                    "not run for lack of a driver: template {}",
+                    quoted(name)
+                ));
+            }
+            has_load
+        });
+        if templates.0.is_empty() {
+            return Err(unknown(format!(
+                "no running machine has a driver or an anytime_ command, such as {DIRECTORY}/main/parallel_driver_load"
+            )));
+        }
+        Ok(templates)
+    }
+
+    /// Returns the machines that have commands.
+    pub(crate) fn holders(&self) -> BTreeSet<String> {
+        let programs = self.commands().flat_map(|command| &command.programs);
+        programs.map(|(machine, _)| machine.clone()).collect()
+    }
+
+    pub(super) fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.0.values().flatten()
+    }
+
+    /// Adds the commands of a machine's listing, and returns its other files.
+    fn read(&mut self, machine: &str, listing: &str) -> Result<Vec<String>, String> {
+        let mut ignored = Vec::new();
+        for entry in listing.split('\0') {
+            let [mode, template, file] = Vec::from_iter(entry.split('/'))[..] else {
+                continue;
+            };
+            let path = format!("{DIRECTORY}/{template}/{file}");
+            if template.starts_with("helper_") || file.starts_with("helper_") {
+                continue;
+            } else if !self.add(template, file, machine, vec![path.clone()]) {
+                // A README is not worth a remark.
+                ignored.extend((mode == "x").then(|| format!("{template}/{file}")));
+            } else if mode != "x" {
+                return Err(format!(
+                    "{} in {machine} is a broken link or not executable; run chmod +x on it",
+                    quoted(path)
+                ));
+            } else if self.commands().count() > COMMANDS_MAX {
+                return Err(format!("there are more than {COMMANDS_MAX} test commands"));
+            }
+        }
+        Ok(ignored)
+    }
+
+    /// Returns whether `file` has the prefix of a command.
+    fn add(&mut self, template: &str, file: &str, machine: &str, program: Vec<String>) -> bool {
+        let Some(prefix) = CommandPrefix::of(file) else {
+            return false;
+        };
+        let name = format!("{template}/{file}");
+        let name = name.trim_start_matches('/').replace(char::is_control, "?");
+        let commands = self.0.entry(template.to_owned()).or_default();
+        let program = (machine.to_owned(), program);
+        match commands.iter_mut().find(|command| command.name == name) {
+            Some(command) => command.programs.push(program),
+            None => commands.push(Command {
+                name,
+                prefix,
+                programs: vec![program],
+            }),
+        }
+        true
+    }
+}
+
+/// Returns `x/TEMPLATE/FILE` and a NUL for each executable file, and the same with `-` for others.
+async fn list(run: &Run, machine: &Machine) -> Outcome<String> {
+    if !machine.is_on().await {
+        return Ok(String::new());
+    }
+    let script = format!(
+        r#"cd {DIRECTORY} || exit 0
+        for file in */*; do
+            if [ -d "$file" ]; then continue; elif [ -x "$file" ]; then mode=x; else mode=-; fi
+            printf '%s/%s\0' $mode "$file"
+        done"#
+    );
+    let listing = machine.succeed(&script).await;
+    let listing = listing.map_err(|error| Failure::trouble(&error))?;
+    if machine.container().is_some()
+        && !listing.is_empty()
+        && machine.has_service_exited(Container::SERVICE).await
+    {
+        let name = machine.name();
+        run.remark(format!("{name} has exited, so no test command ran there"));
+        return Ok(String::new());
+    }
+    Ok(listing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_of_one_name_are_one_template() {
+        let mut templates = Templates::default();
+        let listing = "x/a/first_x.py\0x/a/helper_y\0-/a/README\0x/a/driver z\0x/b/anytime_x\0";
+        assert_eq!(templates.read("n1", listing).unwrap(), ["a/driver z"]);
+        let listing = "x/a/first_x.py\0x/a/finally_\n\0x/helper_c/first_x\0-/*/*\0";
+        assert!(templates.read("n2", listing).unwrap().is_empty());
+        let found = templates.commands();
+        assert_eq!(
+            Vec::from_iter(found.map(|command| (command.name.as_str(), command.programs.len()))),
+            [("a/first_x.py", 2), ("a/finally_?", 1), ("b/anytime_x", 1)]
+        );
+        let error = templates.read("n3", "-/a/serial_driver_x\0").unwrap_err();
+        assert!(error.contains("chmod +x"), "{error}");
+    }
+}
