@@ -43,7 +43,7 @@ const axis = (view, top) => {
   return top + 24;
 };
 
-const layout = view => [axis, drawFaults, drawSteps, drawLeader, drawMachines, drawVersions, drawOperations, drawMarks, drawLatency, drawRate, axis]
+const layout = view => [axis, drawFaults, drawSteps, drawLeader, drawMachines, drawVersions, drawProperties, drawOperations, drawMarks, drawLatency, drawRate, axis]
   .reduce((top, draw) => draw(view, top), 0);
 
 let height = 0, view = null;
@@ -149,6 +149,9 @@ const tell = row => {
   for (const exit of run.exits) {
     if (Math.abs(exit.at_ms - moment) <= 4 * near) add(there, "p", exit.title, exit.fails ? "wrong" : "");
   }
+  const distance = mark => Math.abs(mark.at_ms - moment);
+  const examples = run.properties.filter(mark => distance(mark) <= 4 * near).sort((one, other) => distance(one) - distance(other));
+  for (const mark of examples.slice(0, 12)) add(there, "p", mark.title, mark.status === "violated" ? "wrong" : "");
   const leader = run.leaders.findLast(([from]) => from <= moment)?.[1];
   if (leader) add(there, "p", "Leader: " + leader);
   tellFaults(there);
@@ -226,16 +229,21 @@ byId("closer").addEventListener("click", () => zoom(0.5));
 byId("wider").addEventListener("click", () => zoom(2));
 byId("whole").addEventListener("click", () => look(whole.from, whole.to));
 byId("focus").addEventListener("click", showViolation);
+const reveal = (at, span, row) => {
+  moment = at;
+  kept = true;
+  look(moment - span * 4, moment + span * 5);
+  tell(row);
+  byId("time-line").scrollIntoView();
+  canvas.focus({ preventScroll: true });
+};
+for (const button of document.querySelectorAll("button[data-at]")) {
+  button.addEventListener("click", () => reveal(+button.dataset.at, 500));
+}
 for (const button of document.querySelectorAll("button[data-row]")) {
   button.addEventListener("click", () => {
     const i = +button.dataset.row;
-    const span = Math.max(operations.to[i] - operations.from[i], 0.1);
-    moment = operations.from[i];
-    kept = true;
-    look(moment - span * 4, moment + span * 5);
-    tell(processes.row[i]);
-    byId("time-line").scrollIntoView();
-    canvas.focus({ preventScroll: true });
+    reveal(operations.from[i], Math.max(operations.to[i] - operations.from[i], 0.1), processes.row[i]);
   });
 }
 

@@ -1,4 +1,4 @@
-// The upper part of the canvas: steps, the leader, machines, versions and operations, each in rows.
+// The upper part of the canvas: steps, the leader, machines, versions, properties and operations, each in rows.
 
 const STATE_COLOURS = {
   up: "up", booting: "booting", waiting: "booting", paused: "still", hanging: "still", crashed: "down", off: "off",
@@ -86,19 +86,44 @@ const drawVersions = (view, top) => {
   return top + 12;
 };
 
+// A sign in a square, if its time is in view.
+const drawSign = (view, sign, colour, at, y) => {
+  const { pen, colours } = view;
+  if (at < view.from || at > view.to) return;
+  const x = Math.min(view.x(at), view.right - 8);
+  pen.fillStyle = colours[colour];
+  pen.fillRect(x - 8, y - 8, 16, 16);
+  pen.fillStyle = colours.card;
+  pen.textAlign = "center";
+  pen.fillText(sign, x, y + 1);
+  pen.textAlign = "left";
+};
+
 // A cross in a machine's row for each of its processes that ended by itself.
 const drawExits = (view, machine, y) => {
-  const { pen, colours } = view;
   for (const exit of run.exits) {
-    if (exit.machine !== machine || exit.at_ms < view.from || exit.at_ms > view.to) continue;
-    const x = view.x(exit.at_ms);
-    pen.fillStyle = exit.fails ? colours.bad : colours.fail;
-    pen.fillRect(x - 8, y - 8, 16, 16);
-    pen.fillStyle = colours.card;
-    pen.textAlign = "center";
-    pen.fillText("✗", x, y + 1);
-    pen.textAlign = "left";
+    if (exit.machine === machine) drawSign(view, "✗", exit.fails ? "bad" : "fail", exit.at_ms, y);
   }
+};
+
+const PROPERTY_SIGNS = {
+  violated: ["✗", "bad"], known_failure: ["✗", "fail"], unreached: ["?", "fail"], excused: ["?", "quiet"], passed: ["✓", "good"],
+};
+
+// The first example of each property, in a row for its machine. The worst are drawn last.
+const drawProperties = (view, top) => {
+  if (!run.properties.length) return top;
+  top = heading(view, "Properties", top);
+  for (const machine of new Set(run.properties.map(mark => mark.machine).sort())) {
+    name(view, machine, top + 9);
+    view.pen.fillStyle = view.colours.line;
+    view.pen.fillRect(view.left, top + 9, view.right - view.left, 1);
+    for (const mark of run.properties.filter(mark => mark.machine === machine).reverse()) {
+      drawSign(view, ...PROPERTY_SIGNS[mark.status], mark.at_ms, top + 9);
+    }
+    top += 20;
+  }
+  return top + 12;
 };
 
 const drawMachines = (view, top) => {

@@ -11,6 +11,8 @@ use crate::{
     findings::Role,
     focus::Focus,
     history::{End, History},
+    outcome::Outcome,
+    properties::{self, Mark},
     text::short,
 };
 
@@ -29,6 +31,7 @@ struct Data<'a> {
     versions: Vec<(String, Vec<(f64, String)>)>,
     leaders: Vec<(f64, Option<String>)>,
     exits: &'a [Exit],
+    properties: Vec<Mark>,
     bands: Vec<PackedBand>,
     /// Name, begin, end, whether it failed.
     steps: Vec<(String, f64, Option<f64>, bool)>,
@@ -84,7 +87,7 @@ impl Texts {
 pub(crate) fn json(
     story: &Story,
     history: &History,
-    exits: &[Exit],
+    outcome: &Outcome,
     focus: Option<Focus>,
 ) -> String {
     let mut texts = Texts::default();
@@ -125,7 +128,8 @@ pub(crate) fn json(
         machines: machines.collect(),
         versions: versions.collect(),
         leaders: leaders.collect(),
-        exits,
+        exits: &outcome.exits,
+        properties: properties::marks(&outcome.properties),
         bands: story.bands.iter().map(band).collect(),
         steps: steps.collect(),
         texts: texts.all,

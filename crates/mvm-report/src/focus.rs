@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use mvm_property::Properties;
 use serde::Serialize;
 
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
 
 /// Faults that began up to this long before the violation are in view: enough for an election or a restart.
 const LEAD_MS: f64 = 10_000.0;
-/// At least this much time before a crash is in view.
+/// At least this much time before a crash or a violated property is in view.
 const EXIT_SPAN_MS: f64 = 1000.0;
 /// The share of the span that is added on each side.
 const MARGIN: f64 = 0.08;
@@ -53,6 +54,12 @@ impl Focus {
     /// Focuses on the first exit that fails the run.
     pub(crate) fn of_exit(exits: &[Exit], bands: &[Band]) -> Option<Focus> {
         let at = exits.iter().find(|exit| exit.fails)?.at_ms;
+        Some(Focus::new(None, at, (at - EXIT_SPAN_MS, at), bands))
+    }
+
+    /// Focuses on the first violated property.
+    pub(crate) fn of_property(properties: &Properties, bands: &[Band]) -> Option<Focus> {
+        let at = properties.first_violated()?.violation()?.at_ms as f64;
         Some(Focus::new(None, at, (at - EXIT_SPAN_MS, at), bands))
     }
 

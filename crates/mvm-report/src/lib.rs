@@ -19,6 +19,7 @@ mod history;
 mod json;
 mod outcome;
 mod page;
+mod properties;
 mod queue;
 mod text;
 mod workload;

@@ -1,5 +1,6 @@
 //! The verdict, from what the runner says, what a checker says, and the last event.
 
+use mvm_property::Properties;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -64,6 +65,7 @@ struct File {
     operations: Vec<u64>,
     explanation: Vec<String>,
     exits: Value,
+    properties: Value,
     remarks: Value,
 }
 
@@ -81,6 +83,7 @@ pub(crate) struct Outcome {
     /// The checker's findings, as in `mvm-ci check --json`.
     pub(crate) findings: Value,
     pub(crate) exits: Vec<Exit>,
+    pub(crate) properties: Properties,
     /// Clauses that qualify the verdict, such as the machines that faults spared.
     pub(crate) remarks: Vec<String>,
 }
@@ -138,6 +141,7 @@ impl Outcome {
             explanation: file.explanation,
             findings: findings.unwrap_or_default(),
             exits: Exit::all(&file.exits),
+            properties: serde_json::from_value(file.properties).unwrap_or_default(),
             remarks: words(&file.remarks),
         }
     }

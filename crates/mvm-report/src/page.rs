@@ -10,6 +10,7 @@ use crate::{
     focus::Focus,
     history::{End, History, Operation},
     outcome::{Outcome, Verdict},
+    properties,
     text::{counted, duration, escape, folded, grouped, link},
     workload::{Workload, command},
 };
@@ -55,6 +56,7 @@ pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String
         history.qualify_nodes();
     }
     let focus = Focus::of(&history, findings.first(), &story.bands)
+        .or_else(|| Focus::of_property(&outcome.properties, &story.bands))
         .or_else(|| Focus::of_exit(&outcome.exits, &story.bands));
     let scenario = outcome.scenario.as_ref().or(story.scenario.as_ref());
     let title = escape(scenario.unwrap_or(&inputs.name));
@@ -71,7 +73,8 @@ pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String
     page += &commands(&outcome, workload);
     page += &facts(inputs, &story, &outcome);
     let coverage = workload.map(|workload| coverage::section(workload.coverage()));
-    let summary = coverage.unwrap_or_default() + &steps(&story);
+    let summary =
+        coverage.unwrap_or_default() + &properties::section(&outcome.properties) + &steps(&story);
     // A violation is explained by its time line, and a pass by what was tested.
     page.extend(match focus {
         Some(_) => [time_line(&story, &history), summary],
@@ -79,7 +82,7 @@ pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String
     });
     page += &logs(inputs, &story);
     page += "</main>\n<script type=\"application/json\" id=\"data\">";
-    page += &data::json(&story, &history, &outcome.exits, focus);
+    page += &data::json(&story, &history, &outcome, focus);
     page += "</script>\n<script>\n\"use strict\";\n{\n";
     page.extend(SCRIPTS);
     page += "}\n</script>\n</body>\n</html>\n";

@@ -9,6 +9,7 @@ mod checks;
 mod documents;
 mod failover;
 mod pictures;
+mod properties;
 mod sample;
 mod text;
 mod workload;
