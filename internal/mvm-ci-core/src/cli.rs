@@ -384,6 +384,7 @@ pub enum ImageCommand {
 /// Flags of `mvm-ci image build`.
 #[derive(Debug, Args)]
 #[command(mut_arg("memory_mib", |flag| flag.hide(true)), mut_arg("no_flush", |flag| flag.hide(true)))]
+#[command(mut_arg("excused", |flag| flag.hide(true)), mut_arg("known_failures", |flag| flag.hide(true)))]
 pub struct ImageBuildArgs {
     /// A topology or compose file, or a folder with one
     #[arg(

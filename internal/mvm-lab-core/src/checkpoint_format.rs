@@ -9,6 +9,7 @@ use mvm_machine_core::{
     kept_disk::KeptDisk,
     qmp::StateMemory,
 };
+use mvm_property::Properties;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -57,6 +58,9 @@ pub(crate) struct CheckpointManifest {
     pub(crate) taken_unix_ms: u64,
     #[serde(default)]
     pub(crate) attachment: Value,
+    /// The results so far, which processes report only once.
+    #[serde(default)]
+    pub(crate) properties: Properties,
 }
 
 /// One machine of a checkpoint.

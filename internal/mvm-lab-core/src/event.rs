@@ -16,6 +16,7 @@ use std::{
 
 use mvm_clock::Instant;
 use mvm_fault_core::{Fault, FaultId};
+use mvm_property::Properties;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -326,6 +327,9 @@ pub struct EventDetails {
     /// The remarks on the verdict, in the run's last event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// The properties, in the run's last event.
+    #[serde(skip_serializing_if = "Properties::is_empty")]
+    pub properties: Properties,
     /// The named operation that begins, fails or ends with this event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationChange>,

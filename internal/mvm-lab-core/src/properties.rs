@@ -140,18 +140,24 @@ impl PropertyLog {
     }
 
     /// Waits for a violation that must end the steps at once. Cancel safe.
-    pub(crate) async fn ends_run(&self) -> Property {
+    pub(crate) async fn ends_run(&self) {
         self.wait_for(|state| {
             let is_immediate = !state.is_deferred && !state.is_only_printed;
-            state.violated.as_ref().filter(|_| is_immediate).cloned()
+            (is_immediate && state.violated.is_some()).then_some(())
         })
-        .await
+        .await;
     }
 
-    /// Returns the violation that fails the run.
-    pub(crate) fn failure(&self) -> Option<Property> {
-        let state = self.0.state.lock();
-        state.violated.clone().filter(|_| !state.is_only_printed)
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.0.state.lock().is_deferred
+    }
+
+    /// Returns the violation that fails the run, once. Later ones are only printed.
+    pub(crate) fn take_failure(&self) -> Option<Property> {
+        let mut state = self.0.state.lock();
+        let property = state.violated.clone().filter(|_| !state.is_only_printed)?;
+        state.is_only_printed = true;
+        Some(property)
     }
 
     /// Forgets the state of machines that a checkpoint replaces. Their results stay.

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_property::{PROPERTIES_FILE, Properties};
 use mvm_text::quoted;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -67,6 +68,8 @@ struct VerdictWithFindings<'a> {
     verdict: &'a VerdictFile<'a>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     remarks: &'a [String],
+    #[serde(skip_serializing_if = "Properties::is_empty")]
+    properties: &'a Properties,
     #[serde(flatten)]
     checked: Map<String, Value>,
 }
@@ -162,13 +165,14 @@ impl RunFolder {
     /// Writes `verdict.json`, preserving the checker's keys, and the command that repeats the run
     /// to `again.txt`.
     pub fn conclude(&self, verdict: &VerdictFile<'_>) -> Result<(), RunFolderError> {
-        self.conclude_with_remarks(verdict, &[])
+        self.conclude_with(verdict, &[], &Properties::default())
     }
 
-    pub(crate) fn conclude_with_remarks(
+    pub(crate) fn conclude_with(
         &self,
         verdict: &VerdictFile<'_>,
         remarks: &[String],
+        properties: &Properties,
     ) -> Result<(), RunFolderError> {
         let checked = std::fs::read(self.path.join("verdict.json")).unwrap_or_default();
         let mut checked: Map<String, Value> = serde_json::from_slice(&checked).unwrap_or_default();
@@ -176,10 +180,15 @@ impl RunFolder {
         let whole = VerdictWithFindings {
             verdict,
             remarks,
+            properties,
             checked,
         };
         let text = serde_json::to_string_pretty(&whole).expect("verdicts serialize");
         self.write("verdict.json", &text)?;
+        if !properties.is_empty() {
+            let text = serde_json::to_string_pretty(properties).expect("properties serialize");
+            self.write(PROPERTIES_FILE, &text)?;
+        }
         self.write("again.txt", &shell_line(verdict.command))
     }
 

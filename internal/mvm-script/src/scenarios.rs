@@ -145,6 +145,7 @@ impl Prompt {
             topology: self.topology,
             prepare: None,
             run: Box::new(move |run| -> ScenarioFuture<'_> {
+                run.properties().print_only();
                 let (_, closed) = unbounded_channel();
                 let task = PythonTask::Prompt {
                     script: self.script.clone(),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use mvm_check_core::checkers::{DataModel, Level};
+use mvm_property::Rules;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
 use crate::topology::Topology;
@@ -38,6 +39,9 @@ pub struct Selection {
     pub memory_mib: Option<u32>,
     /// Sets [`Container::skips_flush`](crate::Container::skips_flush) of all containers.
     pub no_flush: bool,
+    /// Adds to the topology's rules for properties.
+    #[serde(skip_serializing_if = "Rules::is_empty")]
+    pub properties: Rules,
     /// Overrides the workload's kind.
     #[serde(skip)]
     pub kind: Option<DataModel>,

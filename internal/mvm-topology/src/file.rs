@@ -26,6 +26,7 @@ use std::{
 };
 
 use mvm_machine_core::machine::Mtu;
+use mvm_property::Rules;
 use mvm_text::{listed, quoted};
 use schemars::{JsonSchema, Schema, schema_for};
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -153,6 +154,7 @@ impl Topology {
         {
             machine.memory_mib = selection.memory_mib.unwrap_or(machine.memory_mib);
         }
+        topology.properties.merge(&selection.properties);
         topology.change_containers(|container| container.skips_flush |= selection.no_flush);
         for keys in nat_keys {
             topology = keys.apply(topology, &document)?;
@@ -259,6 +261,9 @@ struct TopologyFile {
     /// The faults to inject during the workload.
     #[serde(default)]
     faults: FaultTable,
+    /// Exceptions for the assertions that programs report.
+    #[serde(default)]
+    properties: Rules,
     /// Variants by name. Each has top-level keys, which `--variant NAME` merges over the topology.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, BTreeMap<String, serde_json::Value>>")]
@@ -424,6 +429,7 @@ impl From<TopologyFile> for Topology {
         };
         topology.boot_timeout = file.boot_timeout.unwrap_or(topology.boot_timeout);
         topology.faults = (&file.faults).into();
+        topology.properties = file.properties;
         topology.script = file.script.into();
         topology
     }

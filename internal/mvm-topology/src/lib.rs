@@ -39,6 +39,7 @@ mod validate;
 mod workload;
 
 pub use mvm_fault_core::OperationName;
+pub use mvm_property::Rules;
 
 pub use self::{
     card::{Card, CardAddress, CardAddressError},

@@ -7,6 +7,7 @@ use std::{
 };
 
 use mvm_machine_core::machine::Mtu;
+use mvm_property::Rules;
 
 use crate::{
     container::Container,
@@ -40,6 +41,8 @@ pub struct Topology {
     pub workload: Option<WorkloadSection>,
     /// The faults to inject during the workload.
     pub faults: FaultSection,
+    /// The properties that do not decide the verdict.
+    pub properties: Rules,
     /// The paths of the host to create before images are built.
     pub builds: Vec<HostBuild>,
     /// Likely mistakes in its file, until a [`crate::Definition`] takes them over.
@@ -96,6 +99,7 @@ impl Topology {
             script: ScriptPlan::default(),
             workload: None,
             faults: FaultSection::default(),
+            properties: Rules::default(),
             builds: Vec::new(),
             warnings: Vec::new(),
         }

@@ -159,6 +159,7 @@ impl From<Topology> for internal::Topology {
             script: topology.script,
             workload: topology.workload.map(Into::into),
             faults: topology.faults.into(),
+            properties: internal::Rules::default(),
             builds: Vec::new(),
             warnings: Vec::new(),
         };

@@ -160,6 +160,7 @@ pub(super) struct WorkloadExtras {
     only: BTreeMap<String, FaultChoice>,
     failover: Option<Duration>,
     declared: internal::DeclaredFaults,
+    properties: internal::Rules,
     builds: Vec<internal::HostBuild>,
     /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
     clients: Option<u16>,
@@ -174,6 +175,7 @@ impl WorkloadExtras {
             only: topology.faults.only.clone(),
             failover: topology.faults.failover,
             declared: topology.faults.declared.clone(),
+            properties: topology.properties.clone(),
             builds: topology.builds.clone(),
             ..WorkloadExtras::default()
         };
@@ -218,6 +220,7 @@ impl WorkloadExtras {
         topology.faults.only = self.only;
         topology.faults.failover = self.failover;
         topology.faults.declared = self.declared;
+        topology.properties = self.properties;
         topology.builds = self.builds;
         let Some(original) = self.faults else {
             return;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use mvm_gateway::Allowed;
 use mvm_lab_core::container::images::Source;
-use mvm_topology::{Container, MEMORY_MIB_MIN, Selection};
+use mvm_topology::{Container, MEMORY_MIB_MIN, Rules, Selection};
 
 use super::{AcceleratorArg, NetworkArg};
 use crate::exit_codes::RUN_EXIT_CODES;
@@ -39,6 +39,16 @@ pub struct ComposeArgs {
     /// set-up too
     #[arg(long, help_heading = None)]
     pub no_flush: bool,
+    /// Property that a hunt need not reach; `*` matches any characters. Repeatable
+    #[arg(long = "excuse", value_name = "NAME", help_heading = "Properties")]
+    pub excused: Vec<String>,
+    /// Property whose violation does not fail the run; `*` matches any characters. Repeatable
+    #[arg(
+        long = "known-failure",
+        value_name = "NAME",
+        help_heading = "Properties"
+    )]
+    pub known_failures: Vec<String>,
 }
 
 impl ComposeArgs {
@@ -52,6 +62,10 @@ impl ComposeArgs {
             variant: self.variant.clone(),
             memory_mib: self.memory_mib,
             no_flush: self.no_flush,
+            properties: Rules {
+                excused: self.excused.clone(),
+                known_failures: self.known_failures.clone(),
+            },
             ..Selection::default()
         }
     }
@@ -75,7 +89,7 @@ impl ComposeArgs {
         words.chain(self.machine_words()).collect()
     }
 
-    /// Returns the flags that choose or change machines.
+    /// Returns the flags that choose or change machines, and the rules for their properties.
     pub(crate) fn machine_words(&self) -> Vec<String> {
         let mut words = Vec::new();
         for (flag, names) in [("--service", &self.services), ("--without", &self.without)] {
@@ -90,6 +104,12 @@ impl ComposeArgs {
             words.extend(["--memory-mib".to_owned(), mib.to_string()]);
         }
         words.extend(self.no_flush.then(|| "--no-flush".to_owned()));
+        for (flag, names) in [
+            ("--excuse", &self.excused),
+            ("--known-failure", &self.known_failures),
+        ] {
+            words.extend(names.iter().map(|name| format!("{flag}={name}")));
+        }
         words
     }
 }

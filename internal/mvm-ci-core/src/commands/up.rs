@@ -50,6 +50,7 @@ pub(super) async fn up(arguments: UpArgs) -> CommandResult<ExitCode> {
 
 /// Starts the machines, and forwards the TCP ports that a compose file publishes.
 async fn start(run: &Run) -> Outcome {
+    run.properties().print_only();
     run.lab.start_all().await?;
     for machine in run.machines() {
         for (host, guest) in machine

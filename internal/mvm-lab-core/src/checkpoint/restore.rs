@@ -52,6 +52,8 @@ async fn replace_all(
 ) -> Result<(), CheckpointError> {
     let began = Instant::now();
     end_all(lab).await;
+    let properties = lab.common.recorder.properties();
+    properties.forget_machines();
     transfer_volumes(
         lab,
         checkpoint.lease.path(),
@@ -105,6 +107,7 @@ async fn replace_all(
     // An earlier release would let machines communicate while their clocks differ by the age of the
     // checkpoint.
     lab.common.network.switch().release()?;
+    properties.restore(&checkpoint.content.properties);
     lab.common.recorder.record(Event::Restored {
         checkpoint: checkpoint.name.clone(),
         taken_unix_ms: checkpoint.content.taken_unix_ms,

@@ -17,6 +17,7 @@ use mvm_machine_core::{
     qmp::StateMemory,
     snapshot::sealed,
 };
+use mvm_property::Properties;
 
 use super::{
     CHECKPOINTS, Checkpoint, CheckpointError, CheckpointLabel, blocking, memory, read_pointer,
@@ -72,6 +73,7 @@ struct ClusterState {
     machines: BTreeMap<String, MachineContent>,
     switch: SwitchState,
     link_faults: LedgerSnapshot<LinkSetting>,
+    properties: Properties,
     clock_ms: f64,
     taken_unix_ms: u64,
 }
@@ -108,6 +110,7 @@ pub(super) async fn save_all(
         switch: kept.switch,
         link_faults: kept.link_faults,
         clock_ms: kept.clock_ms,
+        properties: kept.properties,
         taken_unix_ms: kept.taken_unix_ms,
         attachment: label.attachment.clone(),
     };
@@ -252,6 +255,7 @@ async fn save_cluster(
         machines: machines.into_iter().collect::<Result<_, _>>()?,
         switch: state,
         link_faults,
+        properties: lab.common.recorder.properties().snapshot(),
         clock_ms,
         taken_unix_ms: SystemTime::now()
             .duration_since(UNIX_EPOCH)

@@ -188,6 +188,8 @@ pub fn uncacheable_reason(run: &Run) -> Option<&'static str> {
         Some("a machine has a gateway to the host's network or the internet")
     } else if !run.lab.faults().is_empty() {
         Some("a fault is in force")
+    } else if run.properties().violation().is_some() {
+        Some("a property is violated")
     } else if shared.is_ok_and(|mut entries| entries.next().is_some()) {
         Some("the shared folder is in use")
     } else if run.control.as_ref().is_some_and(|it| it.was_attached()) {

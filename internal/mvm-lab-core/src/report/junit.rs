@@ -1,4 +1,4 @@
-//! Events as JUnit XML, which CI systems show: a run is a suite, a step is a case.
+//! Events as JUnit XML, which CI systems show: a run is a suite, a step or a property is a case.
 
 use std::{
     panic::{RefUnwindSafe, UnwindSafe},
@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use mvm_property::{Properties, Status};
 use parking_lot::Mutex;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
@@ -55,6 +56,7 @@ impl Junit {
                     };
                     add(&mut suite, "the run", status, *duration_ms);
                 }
+                add_properties(&mut suite, &stamped.details.properties);
                 suite.set_time(Duration::from_millis(*duration_ms));
                 suites.lock().push(suite.clone());
             }
@@ -94,6 +96,33 @@ fn add(suite: &mut TestSuite, name: &str, status: TestCaseStatus, duration_ms: u
     case.set_classname(suite.name.clone());
     case.set_time(Duration::from_millis(duration_ms));
     suite.add_test_case(case);
+}
+
+/// Skips the properties that neither passed nor fail the run.
+fn add_properties(suite: &mut TestSuite, properties: &Properties) {
+    for property in properties.iter() {
+        let text = property.to_string();
+        let status = match property.status {
+            Status::Passed => TestCaseStatus::success(),
+            Status::Violated => non_success(Verdict::Failed, &text),
+            Status::KnownFailure | Status::Unreached | Status::Excused => {
+                let mut status = TestCaseStatus::skipped();
+                status.set_message(headline(&text));
+                status.set_description(text.as_str());
+                status
+            }
+        };
+        add(
+            suite,
+            &format!("{}: {}", property.kind, property.name),
+            status,
+            0,
+        );
+    }
+    let caveats = properties.caveats();
+    if !caveats.is_empty() {
+        suite.set_system_err(caveats.join("\n"));
+    }
 }
 
 /// Maps a failed test to a JUnit failure, and any other unsuccessful verdict to an error.
@@ -185,6 +214,33 @@ mod tests {
                 r#"<failure message="1 &lt; 2" type="failed">1 &lt; 2</failure>"#,
             ],
         );
+    }
+
+    #[test]
+    fn properties_are_cases() {
+        let mut details = EventDetails::default();
+        for (name, condition) in [("a<\0", Some(false)), ("b", Some(true)), ("c", None)] {
+            let assertion = mvm_property::Assertion {
+                name: name.to_owned(),
+                kind: mvm_property::Kind::Always,
+                location: None,
+                condition,
+                details: serde_json::Value::Null,
+            };
+            details.properties.record("n1", 0, assertion);
+        }
+        let junit = Junit::default();
+        junit.listener("db")(&TimedEvent {
+            at_ms: 0.0,
+            event: ended(Verdict::Failed, Some("violated")),
+            details,
+        });
+        let xml = junit.xml().unwrap();
+        assert!(
+            xml.contains(r#"tests="4" skipped="1" errors="0" failures="2""#),
+            "{xml}"
+        );
+        assert!(xml.contains(r#"name="always: a&lt;\u{0}""#), "{xml}");
     }
 
     #[test]

@@ -151,6 +151,10 @@ impl TerminalReporter {
                 message,
                 duration_ms,
             } => {
+                let properties = &stamped.details.properties;
+                if !properties.is_empty() {
+                    self.line(&properties.to_string());
+                }
                 let remarks = &stamped.details.remarks;
                 self.ended(*verdict, message.as_deref(), remarks, *duration_ms);
             }
@@ -223,6 +227,10 @@ impl TerminalReporter {
         duration_ms: u64,
     ) {
         for (_, bar) in std::mem::take(&mut self.machines) {
+            bar.finish_and_clear();
+        }
+        // A violated property ends a run within a step.
+        if let Some(bar) = self.step.take() {
             bar.finish_and_clear();
         }
         let word = self.paint(verdict, verdict.word());

@@ -2,6 +2,7 @@
 //! folder.
 
 mod preparation;
+mod violations;
 
 use std::{
     path::PathBuf,
@@ -156,6 +157,7 @@ pub async fn run_steps(
 ) -> Result<Report, RunError> {
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
     let active = ActiveRun::new(name, options, plan)?;
+    active.recorder.properties().add_rules(&topology.properties);
     let (run, outcome) = tokio::select! {
         // Check signals first, because one may also fail a step, such as a prompt whose terminal
         // was closed.
@@ -258,7 +260,7 @@ impl ActiveRun {
             tokio::select! {
                 biased;
                 () = self.stop_early(&run) => std::future::pending().await,
-                outcome = &mut steps => outcome,
+                outcome = violations::watch(run.properties(), &mut steps) => outcome,
             }
         };
         // If the cluster did not form, other runs must not wait while its machines are kept
@@ -280,6 +282,7 @@ impl ActiveRun {
             return std::future::pending().await;
         };
         tracker.stopped().await;
+        run.properties().print_only();
         print_attach_instructions(run, &Ok(()));
     }
 
@@ -341,12 +344,15 @@ impl ActiveRun {
         mut outcome: Outcome,
         mut interrupts: Interrupts,
     ) -> Result<Report, RunError> {
+        let log = self.recorder.properties();
+        outcome = violations::include(log, outcome);
         if let Some(tracker) = &self.tracker {
             outcome = tracker.conclude(outcome);
         }
         if let Some(run) = run {
             let conductor = Conductor::current();
             if self.options.stay.applies_to(&outcome) {
+                log.print_only();
                 conductor.iter().for_each(Conductor::release);
                 print_attach_instructions(&run, &outcome);
                 let _ = interrupts.next().await;
@@ -358,7 +364,9 @@ impl ActiveRun {
                 name = interrupts.next() => outcome = outcome.and(Err(interrupted(name))),
             }
         }
-        let (verdict, message) = match outcome {
+        let properties = log.snapshot();
+        // A violation may arrive while the machines end.
+        let (verdict, message) = match violations::include(log, outcome) {
             Ok(()) => (Verdict::Passed, None),
             Err(failure) => (failure.verdict, Some(failure.message)),
         };
@@ -371,6 +379,7 @@ impl ActiveRun {
         let remarks = self.recorder.remarks.lock().clone();
         let details = EventDetails {
             remarks: remarks.clone(),
+            properties: properties.clone(),
             ..EventDetails::default()
         };
         self.recorder.record_with(last, details);
@@ -382,7 +391,7 @@ impl ActiveRun {
             duration_ms,
             command: &self.command,
         };
-        self.folder.conclude_with_remarks(&file, &remarks)?;
+        self.folder.conclude_with(&file, &remarks, &properties)?;
         // A missing report does not affect the verdict.
         if let Err(error) = mvm_report::write(self.folder.path()) {
             tracing::warn!("the run has no report: {error}");

@@ -6,7 +6,7 @@
 use mvm_machine_core::cache::{CacheError, ContentKey, Workspace};
 use mvm_topology::{MemoryPlan, Topology};
 
-use super::RunFactory;
+use super::{RunFactory, violations};
 use crate::{
     checkpoint::{self, CHECKPOINTS, CheckpointError, WallClock},
     event::Event,
@@ -67,7 +67,7 @@ async fn prepare(
     preparation: &Preparation,
 ) -> Outcome<Run> {
     let run = factory.build(topology).await?;
-    (preparation.run)(&run).await?;
+    violations::watch(run.properties(), (preparation.run)(&run)).await?;
     Ok(run)
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mvm_compose::{Placed, Problem};
+use mvm_property::Rules;
 use mvm_text::quoted;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -29,6 +30,7 @@ pub(super) struct ProjectExtension {
     pub(super) script: ScriptTable,
     pub(super) workload: Option<WorkloadTable>,
     pub(super) faults: FaultTable,
+    pub(super) properties: Rules,
 }
 
 #[derive(Default, Deserialize)]

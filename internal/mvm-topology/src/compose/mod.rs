@@ -111,6 +111,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     share_mounts(&mut topology.machines);
     topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);
     topology.faults = (&settings.faults).into();
+    topology.properties = settings.properties;
     topology.script = settings.script.into();
     topology.find_host_files(&project.directory);
     topology.members().map_err(|error| {
@@ -137,6 +138,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     );
     let has_script = script.is_file();
     topology.change_containers(|container| container.lacks_shared_folder = !has_script);
+    topology.properties.merge(&selection.properties);
     topology.change_containers(|container| container.skips_flush |= selection.no_flush);
     Ok(Definition {
         name: project.name.clone(),
