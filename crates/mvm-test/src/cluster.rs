@@ -255,7 +255,7 @@ async fn run_workload(cluster: &Cluster) -> Result {
     };
     let record = Record::read(cluster.run_dir()).ok();
     let kind = match record.and_then(|record| record.broken) {
-        Some(ViolationKind::Safety) => ErrorKind::SafetyViolation,
+        Some(ViolationKind::Safety | ViolationKind::Property) => ErrorKind::SafetyViolation,
         Some(ViolationKind::Liveness) => ErrorKind::LivenessViolation,
         Some(ViolationKind::Crash | ViolationKind::Exit | ViolationKind::ForbiddenLog) => {
             ErrorKind::Failed

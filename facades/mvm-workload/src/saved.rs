@@ -67,10 +67,16 @@ impl Saved {
             None => None,
             Some(ViolationKind::Safety) => Some(Broken::Safety),
             Some(ViolationKind::Liveness) => Some(Broken::Liveness),
-            Some(ViolationKind::Crash | ViolationKind::Exit | ViolationKind::ForbiddenLog) => {
+            Some(
+                ViolationKind::Crash
+                | ViolationKind::Exit
+                | ViolationKind::ForbiddenLog
+                | ViolationKind::Property,
+            ) => {
                 return Err(SavedError::Form {
                     path: folder.join(SAVED),
-                    why: "this interface does not have failures of services".to_owned(),
+                    why: "this interface does not have failures of services or properties"
+                        .to_owned(),
                 });
             }
         };

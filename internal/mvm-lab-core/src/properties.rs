@@ -1,7 +1,7 @@
 //! Collects the assertions of a run's programs as they arrive. The runner turns them into a
 //! verdict, and `mvm-property` has the values.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mvm_clock::Instant;
 use mvm_property::{Assertion, LineBuffer, Message, Properties, Property, Rules, Status};
@@ -27,6 +27,8 @@ struct State {
     table: Properties,
     /// The first violation that is no known failure.
     violated: Option<Property>,
+    /// When each source last reported a known failure.
+    known_failures: BTreeMap<String, Instant>,
     is_only_printed: bool,
     is_deferred: bool,
     /// The end of the quiet periods that were requested and not yet taken.
@@ -47,7 +49,10 @@ impl PropertyLog {
     /// Handles one message from the machine or client `source`.
     pub fn receive(&self, source: &str, message: &[u8]) {
         match Message::parse(message) {
-            Ok(Message::Assertion(assertion)) => self.add(source, assertion),
+            Ok(Message::Assertion(assertion)) => {
+                self.note_known_failure(source, &assertion);
+                self.add(source, assertion);
+            }
             Ok(Message::SetupComplete) => self.change(|state| state.table.setup_complete = true),
             Ok(Message::StopFaults(duration)) => self.change(|state| {
                 state.quiet_until = state.quiet_until.max(Some(Instant::now() + duration));
@@ -95,6 +100,11 @@ impl PropertyLog {
     /// Returns the first violated property that is no known failure.
     pub fn violation(&self) -> Option<Property> {
         self.0.state.lock().violated.clone()
+    }
+
+    /// Returns when each source last reported a known failure, which may explain a crash there.
+    pub fn last_known_failures(&self) -> BTreeMap<String, Instant> {
+        self.0.state.lock().known_failures.clone()
     }
 
     /// Waits for a [violation](PropertyLog::violation). Cancel safe.
@@ -173,6 +183,15 @@ impl PropertyLog {
         self.update(|table, at_ms| table.restore(saved, at_ms));
     }
 
+    fn note_known_failure(&self, source: &str, assertion: &Assertion) {
+        let mut state = self.0.state.lock();
+        if assertion.is_violation() && state.table.rules().is_known_failure(&assertion.name) {
+            state
+                .known_failures
+                .insert(source.to_owned(), Instant::now());
+        }
+    }
+
     fn add(&self, source: &str, assertion: Assertion) {
         self.update(|table, at_ms| Vec::from_iter(table.record(source, at_ms, assertion).cloned()));
     }
@@ -185,7 +204,10 @@ impl PropertyLog {
             if state.violated.is_none() {
                 state.violated = new.iter().find(|it| it.status == Status::Violated).cloned();
             }
-            new.retain(|it| state.is_only_printed || it.status == Status::KnownFailure);
+            // A hunt lists a known failure once for all of its episodes.
+            new.retain(|it| {
+                state.is_only_printed || it.status == Status::KnownFailure && !state.is_deferred
+            });
             new
         });
         for property in printed {

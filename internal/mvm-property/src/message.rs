@@ -57,6 +57,17 @@ pub struct Assertion {
     pub details: Value,
 }
 
+impl Assertion {
+    /// Returns whether this result violates its property.
+    pub fn is_violation(&self) -> bool {
+        match self.kind {
+            Kind::Always | Kind::AlwaysOrUnreachable => self.condition == Some(false),
+            Kind::Unreachable => self.condition.is_some(),
+            Kind::Sometimes | Kind::Reachable => false,
+        }
+    }
+}
+
 /// A message from a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::script::ScriptError;
 use crate::{
-    process::{ClientProcess, ProcessExit, StartError, shortened},
+    process::{ClientProcess, ProcessExit, StartError, is_ignored, shortened},
     protocol::{self, Answer, ClientConfig},
 };
 
@@ -216,13 +216,13 @@ impl Trial {
         self.program.unread_bytes() == Some(self.sent_bytes)
     }
 
-    /// The lines of the output that are not blank, with their newlines. The last one may be
+    /// The lines of the output that are not ignored, with their newlines. The last one may be
     /// incomplete.
     fn lines(&self) -> impl Iterator<Item = &[u8]> {
         let lines = self.output.split_inclusive(|byte| *byte == b'\n');
         lines
             .map(<[u8]>::trim_ascii_start)
-            .filter(|line| !line.is_empty())
+            .filter(|line| !is_ignored(line))
     }
 
     /// Whether the output has a complete line, or the start of something that cannot become a

@@ -1,6 +1,7 @@
 //! A client's process: requests and responses as lines, with a time limit for each. `preflight`
 //! diagnoses clients that do not work.
 
+mod assertions;
 mod guest;
 
 use std::{
@@ -15,6 +16,7 @@ use std::{
 
 use futures_util::FutureExt;
 use mvm_clock::timeout;
+use mvm_lab_core::properties::PropertyLog;
 use mvm_machine_core::process::{Child, Exit, Keeper, ProcessError};
 use mvm_text::{duration::show, quoted};
 use tokio::{
@@ -22,7 +24,7 @@ use tokio::{
     net::unix::pipe,
 };
 
-use self::guest::GuestProcess;
+use self::{assertions::AssertionFiles, guest::GuestProcess};
 use crate::protocol::Answer;
 
 /// Python buffers its output to a pipe, and `flush=True` is easy to forget.
@@ -123,6 +125,8 @@ enum Process {
         child: Child,
         /// `None` once it is closed.
         input: Option<pipe::Sender>,
+        /// Dropped after `child`, so that its last assertions are read.
+        assertions: AssertionFiles,
     },
     Guest(GuestProcess),
 }
@@ -165,6 +169,7 @@ impl ClientProcess {
             .stdin(theirs_in)
             .stdout(theirs_out)
             .stderr(stderr);
+        let assertions = AssertionFiles::create(log.parent().unwrap_or(folder), &mut command)?;
         if !folder.as_os_str().is_empty() {
             command.current_dir(folder);
         }
@@ -172,12 +177,26 @@ impl ClientProcess {
             process: Process::Host {
                 child: Keeper::get()?.spawn(command, Vec::new())?,
                 input: Some(pipe::Sender::from_owned_fd(ours_in.into())?),
+                assertions,
             },
             output: BufReader::new(Box::new(pipe::Receiver::from_owned_fd(ours_out.into())?)),
             log: log.to_owned(),
             log_start,
             has_responded: false,
         })
+    }
+
+    /// Passes the assertions of a client on the host to `log`. A machine reports its own.
+    pub(crate) fn report_to(&self, log: PropertyLog, source: String) {
+        if let Process::Host { assertions, .. } = &self.process {
+            assertions.report_to(log, source);
+        }
+    }
+
+    fn read_assertions(&self) {
+        if let Process::Host { assertions, .. } = &self.process {
+            assertions.read();
+        }
     }
 
     /// Sends a request and waits for its response. After an error, the program must be dropped.
@@ -187,9 +206,10 @@ impl ClientProcess {
         allowed: Duration,
     ) -> Result<Answer, RequestError> {
         let unsolicited_output = self.unsolicited_output();
-        if !unsolicited_output.trim_ascii().is_empty() {
+        let mut lines = unsolicited_output.split(|byte| *byte == b'\n');
+        if let Some(unsolicited) = lines.find(|line| !is_ignored(line)) {
             return Err(RequestError::Malformed {
-                line: shortened(unsolicited_output.trim_ascii()),
+                line: shortened(unsolicited.trim_ascii()),
                 why: "there was no request".to_owned(),
             });
         }
@@ -200,6 +220,7 @@ impl ClientProcess {
                 has_responded,
             }));
         };
+        self.read_assertions();
         let Ok(response) = response else {
             return Err(RequestError::Ended(self.ending().await));
         };
@@ -214,13 +235,13 @@ impl ClientProcess {
     /// ones.
     fn unsolicited_output(&mut self) -> Vec<u8> {
         let mut unsolicited_output = self.output.buffer().to_vec();
-        let mut more = [0; LINE_CHARS_SHOWN];
+        let mut more = [0; rustix::pipe::PIPE_BUF];
         let read = self.output.get_mut().read(&mut more).now_or_never();
         unsolicited_output.extend_from_slice(&more[..read.and_then(Result::ok).unwrap_or(0)]);
         unsolicited_output
     }
 
-    /// Returns the next line that is not blank. An error means that the client has closed a pipe.
+    /// Returns the next line that is not ignored. An error means that the client has closed a pipe.
     async fn exchange(&mut self, line: &str) -> io::Result<Vec<u8>> {
         self.send(line).await?;
         loop {
@@ -230,7 +251,7 @@ impl ClientProcess {
             if !response.ends_with(b"\n") && output.limit() > 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            if !response.trim_ascii().is_empty() {
+            if !is_ignored(&response) {
                 return Ok(response);
             }
         }
@@ -280,6 +301,11 @@ impl ClientProcess {
             last_lines: last_lines(&self.log, self.log_start).unwrap_or_default(),
         }
     }
+}
+
+/// Returns whether a line of standard output is blank, or the notice of Antithesis's Python SDK.
+pub(crate) fn is_ignored(line: &[u8]) -> bool {
+    line.trim_ascii().is_empty() || line.starts_with(b"Assertion output will be sent to: ")
 }
 
 /// The last lines of a log after the offset `start`, without blank ones.
@@ -338,6 +364,24 @@ mod tests {
         for number in 1..4 {
             let answer = client.ask(&number.to_string(), TIMEOUT).await.unwrap();
             assert_eq!(answer, Answer::ok(number.into()));
+        }
+    }
+
+    #[tokio::test]
+    async fn assertions_arrive_from_both_files_also_without_a_request() {
+        let folder = tempfile::tempdir().unwrap();
+        for file in [
+            "$ANTITHESIS_SDK_LOCAL_OUTPUT",
+            "$ANTITHESIS_OUTPUT_DIR/sdk.jsonl",
+        ] {
+            let script = r#"printf 'Assertion output will be sent to: "x"\n\n'
+                echo '{"antithesis_setup":{"status":"complete"}}' > "FILE"
+                read -r line; echo '{"type":"ok"}'"#;
+            let mut client = start(&script.replace("FILE", file), folder.path());
+            let log = PropertyLog::new(mvm_clock::Instant::now(), drop);
+            client.report_to(log.clone(), "client 0".to_owned());
+            timeout(TIMEOUT, log.setup_complete()).await.unwrap();
+            client.ask("{}", TIMEOUT).await.unwrap();
         }
     }
 

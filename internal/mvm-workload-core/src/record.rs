@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, io, path::Path};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings, Validity};
 use mvm_lab_core::{container::images, fault::NemesisKind};
+use mvm_property::{PROPERTIES_FILE, Properties, Status};
 use mvm_text::counted;
 use mvm_topology::{Selection, WorkloadSection};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
@@ -17,6 +18,7 @@ use crate::{
     coverage::Coverage,
     faults::{PlannedFault, Target},
     incidents::{Incident, IncidentKind},
+    spec::Spec,
     totals::RunTotals,
 };
 
@@ -76,6 +78,12 @@ pub struct Record {
     pub coverage: Option<Coverage>,
     /// The kind of violation, if there was one.
     pub broken: Option<ViolationKind>,
+    /// The violated property that `replay` and `shrink` look for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub property: Option<String>,
+    /// All violated properties, with known failures, from the run directory's file of properties.
+    #[serde(skip)]
+    pub violated: Vec<String>,
     /// The number of acknowledged writes that the final reads miss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<u64>,
@@ -101,6 +109,8 @@ pub enum ViolationKind {
     Exit,
     /// A machine logged a line that the topology forbids.
     ForbiddenLog,
+    /// A property was violated.
+    Property,
 }
 
 impl ViolationKind {
@@ -151,6 +161,35 @@ struct Versioned {
 }
 
 impl Record {
+    /// Returns the record of a run before its first fault.
+    pub(crate) fn new(spec: &Spec, seed: u64) -> Record {
+        let section = &spec.section;
+        Record {
+            version: VERSION,
+            test: spec.request.test.clone(),
+            selection: spec.request.selection.clone(),
+            digests: BTreeMap::new(),
+            seed,
+            kind: section.kind,
+            consistency: Some(spec.level.to_string()),
+            at_least_once: section.at_least_once,
+            clients: spec.clients,
+            time_ms: u64::try_from(section.time.as_millis()).unwrap_or(u64::MAX),
+            keep_going: spec.request.keep_going,
+            leader_change: None,
+            first_leader: None,
+            faults: Vec::new(),
+            exercised: None,
+            coverage: None,
+            broken: None,
+            property: None,
+            violated: Vec::new(),
+            lost: None,
+            exits: Vec::new(),
+            spans_ms: Vec::new(),
+        }
+    }
+
     /// Reads the file of a run folder.
     ///
     /// # Errors
@@ -166,7 +205,45 @@ impl Record {
             path: folder.join(images::DIGESTS),
             why: error.to_string(),
         })?;
-        Ok(Record { digests, ..record })
+        Ok(Record { digests, ..record }.with_properties(&read_properties(folder)?))
+    }
+
+    /// A violation may arrive after the workload's end. A known failure is looked for only if
+    /// nothing else failed.
+    fn with_properties(mut self, properties: &Properties) -> Record {
+        let known = properties
+            .with_status(Status::KnownFailure)
+            .min_by_key(|property| property.violation().map(|example| example.at_ms))
+            .filter(|_| self.broken.is_none());
+        let first = properties.first_violated().or(known);
+        self.property = self
+            .property
+            .or(first.map(|property| property.name.clone()));
+        let violated = properties
+            .iter()
+            .filter(|property| property.violation().is_some());
+        self.violated = violated.map(|property| property.name.clone()).collect();
+        self
+    }
+
+    /// Returns whether the run has a failure to reproduce, which may be a known one.
+    pub const fn has_failure(&self) -> bool {
+        self.broken.is_some() || self.property.is_some()
+    }
+
+    /// Makes the run in `folder` look for this run's property, if it has violated that too.
+    ///
+    /// # Errors
+    ///
+    /// If its record cannot be written.
+    pub fn pass_property_to(&self, folder: &Path) -> io::Result<()> {
+        match Record::read(folder) {
+            Ok(mut later) if self.property.is_some() && later.fails_like(self) => {
+                later.property.clone_from(&self.property);
+                later.write(folder)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns how the run checked its history, if the record has that.
@@ -178,6 +255,9 @@ impl Record {
     /// Returns whether this run has the violation of `original`. An incident must be of the same
     /// service or pattern, on any machine, and counts even if this run has an anomaly too.
     pub fn fails_like(&self, original: &Record) -> bool {
+        if let Some(property) = &original.property {
+            return self.violated.contains(property);
+        }
         let is_cause = |exit: &&Incident| exit.fails && ViolationKind::of(exit) == original.broken;
         let Some(cause) = original.exits.iter().find(is_cause) else {
             return self.broken == original.broken;
@@ -222,6 +302,21 @@ fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Erro
     let name = String::deserialize(deserializer)?;
     let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
     WorkloadSection::kind_named(&name).ok_or_else(unknown)
+}
+
+/// Reads the properties of a run that has ended. A run without any has no such file.
+///
+/// # Errors
+///
+/// If the file is unreadable or malformed.
+pub fn read_properties(folder: &Path) -> Result<Properties, RecordError> {
+    let path = folder.join(PROPERTIES_FILE);
+    let read = match std::fs::read(&path) {
+        Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Properties::default()),
+        Err(error) => Err(error.to_string()),
+    };
+    read.map_err(|why| RecordError::Form { path, why })
 }
 
 /// Returns whether the history of a run was valid, regardless of its script's verdict.
@@ -286,6 +381,8 @@ pub(crate) fn write_verdict(
 
 #[cfg(test)]
 mod tests {
+    use mvm_property::{Assertion, Kind, Rules};
+
     use super::*;
     use crate::faults::Action;
 
@@ -343,6 +440,35 @@ mod tests {
         assert!(anomaly.fails_like(&crash));
         assert!(!crash.fails_like(&anomaly));
         assert!(!run(ViolationKind::Crash, "proxy").fails_like(&crash));
+    }
+
+    #[test]
+    fn only_the_same_property_repeats_a_violation() {
+        let run = |broken, names: &[&str]| {
+            let mut properties = Properties::default();
+            properties.add_rules(&Rules {
+                known_failures: vec!["known".to_owned()],
+                ..Rules::default()
+            });
+            for (name, at_ms) in names.iter().zip(0..) {
+                let assertion = Assertion {
+                    name: (*name).to_owned(),
+                    kind: Kind::Always,
+                    location: None,
+                    condition: Some(false),
+                    details: Value::Null,
+                };
+                properties.record("n1", at_ms, assertion);
+            }
+            let record = Record::parse(VERSION_1.as_bytes()).unwrap();
+            Record { broken, ..record }.with_properties(&properties)
+        };
+        let [property, anomaly] = [ViolationKind::Property, ViolationKind::Safety].map(Some);
+        let original = run(property, &["known", "b", "a"]);
+        assert!(run(anomaly, &["a", "b"]).fails_like(&original));
+        assert!(!run(property, &["known", "a"]).fails_like(&original));
+        assert!(original.fails_like(&run(None, &["known"])));
+        assert!(!original.fails_like(&run(anomaly, &["known"])));
     }
 
     #[test]

@@ -12,11 +12,12 @@ use mvm_lab_core::{
     runner::{self, Report, RunOptions},
     seed::Seed,
     simulation::OriginalRun,
+    verdict::Verdict,
 };
 use mvm_text::quoted;
 use mvm_topology::Selection;
 use mvm_workload_core::{
-    record::{Record, RecordError},
+    record::{self, Record, RecordError},
     spec::{Request, Source},
 };
 
@@ -68,8 +69,37 @@ pub(super) async fn replay(mut arguments: ReplayRunArgs) -> CommandResult<ExitCo
         load(&record)?.try_client().await?;
         replay_workload(&record, options, None).await?
     };
+    if let Ok(original) = Record::read(folder)
+        && let Some(property) = &original.property
+        && report.verdict != Verdict::Interrupted
+    {
+        original.pass_property_to(&report.folder)?;
+        run::print_text(arguments.json, &reproduction(property, &report)?)?;
+    }
     run::print_folder(arguments.json, &report)?;
     Ok(ExitCode::from(report.verdict.exit_code()))
+}
+
+/// Returns a line that says whether a replay violated the property `name` again.
+fn reproduction(name: &str, report: &Report) -> Result<String, RecordError> {
+    let properties = record::read_properties(&report.folder)?;
+    let is_violated = properties
+        .iter()
+        .any(|property| property.name == name && property.violation().is_some());
+    let name = quoted(name);
+    if is_violated {
+        return Ok(format!(
+            "reproduced: the property {name} was violated again\n"
+        ));
+    }
+    let instead = match properties.first_violated() {
+        Some(other) => format!(", but {} was", quoted(&other.name)),
+        None if report.verdict == Verdict::Failed => ", and this is another failure".to_owned(),
+        None => String::new(),
+    };
+    Ok(format!(
+        "not reproduced: the property {name} was not violated{instead}\n"
+    ))
 }
 
 /// Reads a run's workload record. `test` overrides the recorded path of the test.
@@ -93,7 +123,8 @@ pub(super) fn load(record: &Record) -> CommandResult<Test> {
         kind: Some(record.kind),
         time: Some(Duration::from_millis(record.time_ms)),
         clients: Some(record.clients),
-        keep_going: record.keep_going,
+        // Another failure must not end the faults before the property is violated.
+        keep_going: record.keep_going || record.property.is_some(),
         source: Source::Replay {
             faults: record.faults.clone(),
             leader_change: record.leader_change,

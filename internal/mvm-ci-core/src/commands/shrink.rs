@@ -17,7 +17,7 @@ use mvm_lab_core::{
     verdict::Verdict,
 };
 use mvm_machine_core::status::Status;
-use mvm_text::{counted, duration::show};
+use mvm_text::{counted, duration::show, quoted};
 use mvm_workload_core::{
     faults::PlannedFault,
     record::{self, Record},
@@ -63,7 +63,7 @@ struct Shrinker<'a> {
 
 pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode> {
     // A script may fail although its workload has passed.
-    let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.broken.is_some());
+    let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.has_failure());
     arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
     let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
     let original = OriginalRun::read(&arguments.folder)?;
@@ -74,7 +74,15 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
         Some(_) => Search::exact,
         None => Search::new,
     };
-    record.broken.ok_or(NoViolation)?;
+    if !record.has_failure() {
+        return Err(NoViolation.into());
+    }
+    if let Some(property) = &record.property {
+        run::print_text(
+            false,
+            &format!("looking for a violation of {}\n", quoted(property)),
+        )?;
+    }
     let mut shrinker = Shrinker {
         recipe,
         arguments: &arguments,
@@ -201,11 +209,13 @@ impl Shrinker<'_> {
             None => replay::replay_workload(&record, options, self.recipe.as_ref()).await?,
         };
         fs::write(report.folder.join(latest::CANDIDATE), "")?;
+        self.record.pass_property_to(&report.folder)?;
         // A script may expect the failure: then it passes with it, and not without.
         let failed = match (
-            Record::read(&report.folder)
-                .ok()
-                .filter(|record| record.broken.is_some()),
+            Record::read(&report.folder).ok().filter(|found| {
+                found.broken.is_some()
+                    || self.record.property.is_some() && found.fails_like(&self.record)
+            }),
             report.verdict,
         ) {
             (Some(found), _) => Some(found.fails_like(&self.record)),
@@ -215,6 +225,9 @@ impl Shrinker<'_> {
         };
         let result = match failed {
             Some(true) => "failed again",
+            Some(false) if report.verdict == Verdict::Failed && self.record.property.is_some() => {
+                "failed in another way"
+            }
             Some(false) => "did not fail",
             None => report.verdict.word(),
         };

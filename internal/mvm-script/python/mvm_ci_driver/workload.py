@@ -11,6 +11,7 @@ from mvm_ci_driver.errors import LivenessViolation, SafetyViolation, ServiceFail
 
 VIOLATIONS = {
     "safety": SafetyViolation,
+    "property": SafetyViolation,
     "liveness": LivenessViolation,
     "crash": ServiceFailure,
     "exit": ServiceFailure,

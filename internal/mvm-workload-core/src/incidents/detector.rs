@@ -24,6 +24,9 @@ const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
 const KILL_AFTERMATH: Duration = Duration::from_secs(300);
 /// Exits stay expected for this time after an outage, as a server may take long to shut down.
 const OPERATION_AFTERMATH: Duration = Duration::from_secs(30);
+/// Many programs panic after a failed assertion. The end of a service is reported within the first
+/// time, and that of a unit, whose journal lags, within the second.
+const KNOWN_FAILURE_AFTERMATH: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
 
 /// The ends of a machine's processes that an operator fault explains.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +52,7 @@ struct WatchedMachine {
     config: MachineConfig,
     /// A full disk explains all ends before this time.
     excused_until: Duration,
+    last_known_failure: Option<Duration>,
     is_damaged: bool,
     expected: ExpectedEnds,
     exits_expected_until: Duration,
@@ -67,6 +71,7 @@ impl IncidentDetector {
             let machine = WatchedMachine {
                 config: config.clone(),
                 excused_until: Duration::ZERO,
+                last_known_failure: None,
                 is_damaged: false,
                 expected: ExpectedEnds::None,
                 exits_expected_until: Duration::ZERO,
@@ -102,6 +107,12 @@ impl IncidentDetector {
     pub(crate) fn set_programs(&mut self, machine: &str, programs: BTreeSet<String>) {
         if let Some(machine) = self.machines.get_mut(machine) {
             machine.programs = programs;
+        }
+    }
+
+    pub(crate) fn note_known_failure(&mut self, at: Duration, machine: &str) {
+        if let Some(machine) = self.machines.get_mut(machine) {
+            machine.last_known_failure = Some(at);
         }
     }
 
@@ -211,10 +222,19 @@ impl IncidentDetector {
     }
 
     fn settle_exit(&mut self, exit: PendingExit) {
-        let Some(incident) = self.classify(&exit) else {
+        let Some(mut incident) = self.classify(&exit) else {
             return;
         };
-        if incident.kind != IncidentKind::Crash || self.expected_crashes.is_empty() {
+        let aftermath = KNOWN_FAILURE_AFTERMATH[usize::from(exit.unit().is_some())];
+        let known = self
+            .machines
+            .get(&exit.machine)
+            .and_then(|machine| machine.last_known_failure);
+        if incident.fails && known.is_some_and(|at| at.abs_diff(exit.at) <= aftermath) {
+            incident.fails = false;
+            incident.status += ", after a known failure";
+            self.add(incident);
+        } else if incident.kind != IncidentKind::Crash || self.expected_crashes.is_empty() {
             self.add(incident);
         } else if let Some(machine) = self.machines.get_mut(&exit.machine) {
             let has_namesake = machine.boot.has_namesake(&exit);

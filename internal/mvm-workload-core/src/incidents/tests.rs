@@ -21,7 +21,7 @@ fn detect(keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
     detect_during(ExpectedEnds::None, keys, activities)
 }
 
-fn detect_during(ends: ExpectedEnds, keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
+fn detector(keys: &str) -> IncidentDetector {
     let text = format!(
         "machines.a.services.db.command = ['db']\n[workload]\nkind = 'set'\nclient = 'etcd'\n{keys}"
     );
@@ -29,6 +29,11 @@ fn detect_during(ends: ExpectedEnds, keys: &str, activities: &[Activity<'_>]) ->
     let mut detector =
         IncidentDetector::new(topology.workload.as_ref().unwrap(), &topology.machines);
     detector.set_programs("a", ["db".to_owned()].into());
+    detector
+}
+
+fn detect_during(ends: ExpectedEnds, keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
+    let mut detector = detector(keys);
     detector.expect_ends(Duration::ZERO, "a", ends);
     for (activity, step) in activities.iter().zip(0..) {
         detector.observe(Duration::from_millis(100 * step), "a", *activity);
@@ -53,6 +58,17 @@ fn ending(output: &str, status: ExitStatus) -> Vec<Activity<'_>> {
 
 fn console(text: &str) -> Vec<Activity<'_>> {
     text.lines().map(str::trim_start).map(ConsoleLine).collect()
+}
+
+#[test]
+fn a_known_failure_excuses_only_a_crash_soon_after_it_on_its_machine() {
+    for (machine, seconds, fails) in [("a", 1, false), ("a", 11, true), ("b", 1, true)] {
+        let mut detector = detector("");
+        detector.note_known_failure(Duration::ZERO, machine);
+        detector.observe(Duration::from_secs(seconds), "a", ABORT);
+        detector.settle(Duration::MAX);
+        assert_eq!(detector.incidents()[0].fails, fails, "{machine}, {seconds}");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::{
 
 use mvm_check_core::checkers::DataModel;
 use mvm_clock::Instant;
+use mvm_lab_core::{properties::PropertyLog, scenario::Run};
 use mvm_topology::ClientPlan;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -57,6 +58,8 @@ pub(crate) struct ClientLauncher<'s> {
     pub(super) folder: PathBuf,
     /// Why each server that is being prepared has failed last.
     pub(super) errors: Mutex<BTreeMap<usize, String>>,
+    /// Receives the assertions of clients, except in a trial.
+    properties: Option<PropertyLog>,
 }
 
 impl<'s> ClientLauncher<'s> {
@@ -67,6 +70,14 @@ impl<'s> ClientLauncher<'s> {
             addresses,
             folder,
             errors: Mutex::default(),
+            properties: None,
+        }
+    }
+
+    pub(crate) fn for_run(spec: &'s Spec, addresses: Addresses, run: &Run) -> ClientLauncher<'s> {
+        ClientLauncher {
+            properties: Some(run.properties().clone()),
+            ..ClientLauncher::new(spec, addresses, run.folder.path())
         }
     }
 
@@ -146,6 +157,9 @@ impl<'s> ClientLauncher<'s> {
         let mut program = started.map_err(|error| {
             ClientFailure::Died(format!("could not start client {client}: {error}"))
         })?;
+        if let Some(properties) = self.properties.as_ref().filter(|_| !is_built_in) {
+            program.report_to(properties.clone(), source_name(client));
+        }
         let line =
             json!({ "f": protocol::OPEN, "key": null, "value": self.config(client, machine) });
         let allowed = match self.addresses.valid_in {
@@ -176,6 +190,10 @@ impl<'s> ClientLauncher<'s> {
         let section = &self.spec.section;
         let has_other_ports = !section.ports.is_empty() || !section.servers.is_empty();
         let fatal = format!("client {client} failed at {during}: {lost}");
+        let known_failure = self
+            .properties
+            .as_ref()
+            .and_then(|log| log.last_known_failures().remove(&source_name(client)));
         match lost {
             RequestError::Silent(_) => ClientFailure::Silent(why),
             RequestError::Ended(_) if has_refused(&servers[machine]) => {
@@ -187,10 +205,18 @@ impl<'s> ClientLauncher<'s> {
             {
                 ClientFailure::Silent(why)
             }
+            RequestError::Ended(_) if known_failure.is_some_and(|at| at >= began) => {
+                ClientFailure::Silent(why)
+            }
             RequestError::Ended(_) => ClientFailure::Died(fatal),
             RequestError::Malformed { .. } => ClientFailure::Broken(fatal),
         }
     }
+}
+
+/// Returns what a property's example has in place of a machine.
+fn source_name(client: usize) -> String {
+    format!("client {client}")
 }
 
 /// Starts one client with addresses at which no server is.

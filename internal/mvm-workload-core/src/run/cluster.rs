@@ -92,7 +92,7 @@ impl<'r> RunningCluster<'r> {
         let found = servers::find(run, spec, ClusterStage::Formed).await;
         let spec = &found.inspect_err(|_| run.forget_formed(&inputs))?;
         let (addresses, _ports) = open_ports(run, spec, clients.as_ref())?;
-        let launcher = ClientLauncher::new(spec, addresses.clone(), run.folder.path());
+        let launcher = ClientLauncher::for_run(spec, addresses.clone(), run);
         let spec = &launcher.complete_spec().await.map_err(unknown)?;
         let restored = is_restored.then_some(inputs);
         let mut cluster = RunningCluster {
@@ -113,7 +113,7 @@ impl<'r> RunningCluster<'r> {
 
     /// A restore is a jump of the clocks, after which replicas may have to connect again.
     async fn until_ready(&self, spec: &Spec) -> Outcome<Vec<String>> {
-        let launcher = ClientLauncher::new(spec, self.addresses.clone(), self.run.folder.path());
+        let launcher = ClientLauncher::for_run(spec, self.addresses.clone(), self.run);
         let allowed = spec.section.setup;
         let what = || launcher.with_errors("each server to be ready");
         let ready = with_wait_status(self.run, allowed, what, launcher.until_ready(allowed)).await;
@@ -155,7 +155,7 @@ async fn form(
     let allowed = spec.section.setup;
     ports::start_all(run, spec).await?;
     let (addresses, _ports) = open_ports(run, spec, clients)?;
-    let launcher = ClientLauncher::new(spec, addresses, run.folder.path());
+    let launcher = ClientLauncher::for_run(spec, addresses, run);
     let formed = async {
         drop(launcher.set_up(allowed).await?);
         launcher.until_formed(allowed).await

@@ -100,14 +100,16 @@ pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
 #[boxed]
 pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult> {
     let monitor = IncidentMonitor::start(run, requested);
-    let cluster = match RunningCluster::start(run, requested).await {
+    let starting = Box::pin(RunningCluster::start(run, requested));
+    let cluster = match monitor.during_start(requested, starting).await {
         Ok(cluster) => cluster,
-        Err(failure) => return Err(monitor.explain(failure).await),
+        Err(failure) => return monitor.fail_start(requested, failure).await,
     };
     let spec = &cluster.spec;
-    let (launcher, observer, machines) = match set_up(run, &cluster, &monitor).await {
+    let setting_up = Box::pin(set_up(run, &cluster, &monitor));
+    let (launcher, observer, machines) = match monitor.during_start(requested, setting_up).await {
         Ok(ready) => ready,
-        Err(failure) => return Err(monitor.explain(failure).await),
+        Err(failure) => return monitor.fail_start(requested, failure).await,
     };
     monitor.begin(requested).await;
     let pool = ClientPool::new(launcher, run.network().seed().0, run.began().into());
@@ -158,7 +160,7 @@ async fn set_up<'a>(
     monitor: &IncidentMonitor<'_>,
 ) -> Outcome<(ClientLauncher<'a>, ClientProcess, FaultInjector<'a>)> {
     let spec = &cluster.spec;
-    let launcher = ClientLauncher::new(spec, cluster.addresses.clone(), run.folder.path());
+    let launcher = ClientLauncher::for_run(spec, cluster.addresses.clone(), run);
     let finding = FaultInjector::new(
         run,
         spec,

@@ -1,4 +1,5 @@
-//! Watches the machines of a run for incidents, which [`crate::incidents`] defines and detects.
+//! Watches the machines of a run for incidents, which [`crate::incidents`] defines and detects,
+//! and for violated properties.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,14 +8,17 @@ use mvm_clock::{Instant, sleep};
 use mvm_lab_core::{
     activity::Observer,
     event::milliseconds,
-    scenario::{Failure, Run},
+    properties::PropertyLog,
+    scenario::{Failure, Outcome, Run},
 };
+use mvm_property::Property;
 use parking_lot::Mutex;
 
-use super::{inputs, unknown};
+use super::{RunResult, inputs, unknown, verdict::AFTERWARDS_MS};
 use crate::{
     incidents::{Incident, IncidentDetector, IncidentKind},
     pool::ClientPool,
+    record::{Record, ViolationKind},
     spec::Spec,
 };
 
@@ -33,6 +37,8 @@ pub(super) struct IncidentMonitor<'r> {
 /// The incidents of a run that has ended.
 pub(super) struct IncidentReport {
     pub(super) incidents: Vec<Incident>,
+    /// The first violated property that is no known failure.
+    pub(super) violated: Option<Property>,
     /// The explanation of the incident that ended the run as unknown.
     pub(super) trouble: Option<String>,
     /// False if trouble may have caused an anomaly, as when the kernel kills a server that keeps
@@ -46,7 +52,10 @@ impl<'r> IncidentMonitor<'r> {
         let machines = machines.map(|machine| &machine.member().config);
         let detector = Arc::new(Mutex::new(IncidentDetector::new(&spec.section, machines)));
         let (shared, origin) = (Arc::clone(&detector), Instant::from(run.began()));
+        let properties = run.properties().clone();
+        properties.defer_verdict();
         let _observer = run.recorder.activity().subscribe(move |machine, activity| {
+            note_known_failures(&shared, &properties, origin);
             shared.lock().observe(origin.elapsed(), machine, activity);
         });
         IncidentMonitor {
@@ -57,8 +66,44 @@ impl<'r> IncidentMonitor<'r> {
         }
     }
 
+    /// Runs a part of the set-up, which a violated property ends unless the run keeps going.
+    pub(super) async fn during_start<T>(
+        &self,
+        spec: &Spec,
+        part: impl Future<Output = Outcome<T>>,
+    ) -> Outcome<T> {
+        let properties = self.run.properties();
+        tokio::select! {
+            biased;
+            property = properties.violated(), if !spec.request.keep_going => Err(Failure::broken(property.to_string())),
+            ended = part => ended,
+        }
+    }
+
+    /// Ends a run whose set-up has failed. A violated property is saved for `replay`.
+    pub(super) async fn fail_start(&self, spec: &Spec, failure: Failure) -> Outcome<RunResult> {
+        let Some(property) = self.run.properties().violation() else {
+            return Err(self.explain(failure).await);
+        };
+        // Each run from the checkpoint would repeat a violation that happened once.
+        self.run.forget_formed(&inputs::of(spec));
+        let record = Record {
+            time_ms: AFTERWARDS_MS,
+            broken: Some(ViolationKind::Property),
+            property: Some(property.name.clone()),
+            ..Record::new(spec, self.run.network().seed().0)
+        };
+        record
+            .write(self.run.folder.path())
+            .map_err(|error| Failure::trouble(&error))?;
+        Ok(RunResult::Violation(
+            ViolationKind::Property,
+            property.to_string(),
+        ))
+    }
+
     /// Adds the likely cause to a failure of the set-up.
-    pub(super) async fn explain(&self, mut failure: Failure) -> Failure {
+    async fn explain(&self, mut failure: Failure) -> Failure {
         self.check_machines().await;
         let mut detector = self.detector.lock();
         detector.settle(Duration::MAX);
@@ -104,7 +149,7 @@ impl<'r> IncidentMonitor<'r> {
         loop {
             self.check_machines().await;
             let now = self.run.recorder.elapsed();
-            self.detector.lock().settle(now);
+            self.settle(now);
             if let Some(trouble) = self.trouble() {
                 return unknown(trouble);
             }
@@ -127,23 +172,35 @@ impl<'r> IncidentMonitor<'r> {
                 ));
             }
         }
-        self.detector.lock().settle(Duration::MAX);
+        self.settle(Duration::MAX);
         let (trouble, anomaly_at_ms) = (self.trouble(), *self.anomaly_at_ms.lock());
         let detector = self.detector.lock();
         let is_later = |trouble: &Incident| anomaly_at_ms.is_some_and(|ms| ms < trouble.at_ms);
         IncidentReport {
             incidents: detector.incidents().to_vec(),
+            violated: self.run.properties().violation(),
             trouble,
             is_history_trusted: detector.trouble().is_none_or(is_later),
         }
     }
 
+    fn settle(&self, now: Duration) {
+        note_known_failures(
+            &self.detector,
+            self.run.properties(),
+            self.run.began().into(),
+        );
+        self.detector.lock().settle(now);
+    }
+
     fn has_failure(&self) -> bool {
-        self.detector
-            .lock()
-            .incidents()
-            .iter()
-            .any(|incident| incident.fails)
+        self.run.properties().violation().is_some()
+            || self
+                .detector
+                .lock()
+                .incidents()
+                .iter()
+                .any(|incident| incident.fails)
     }
 
     fn trouble(&self) -> Option<String> {
@@ -161,5 +218,13 @@ impl<'r> IncidentMonitor<'r> {
             (!machine.sync_journal(JOURNAL_TIMEOUT).await).then(|| machine.name())
         });
         join_all(synced).await.into_iter().flatten().collect()
+    }
+}
+
+fn note_known_failures(detector: &Mutex<IncidentDetector>, log: &PropertyLog, origin: Instant) {
+    for (machine, at) in log.last_known_failures() {
+        detector
+            .lock()
+            .note_known_failure(at.saturating_duration_since(origin), &machine);
     }
 }

@@ -1,6 +1,6 @@
 //! The steps of a run between its set-up and its check.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use mvm_clock::Instant;
@@ -27,7 +27,7 @@ use crate::{
     hunt::FAULT_STEP,
     nemesis::{FaultInjector, Nemesis, Operator},
     pool::{ClientPool, PoolState},
-    record::{self, Record, ViolationKind},
+    record::{Record, ViolationKind},
     spec::{Source, Spec, SpecError},
 };
 
@@ -66,31 +66,10 @@ impl<'a> RunPhases<'a> {
         machines: &'a FaultInjector<'a>,
         operator: &'a Operator<'a>,
     ) -> Outcome<RunPhases<'a>> {
-        let (section, mut choice) = (&spec.section, spec.faults.kinds.clone());
+        let mut choice = spec.faults.kinds.clone();
         let ruled_out = OmittedFault::remove_from(&mut choice, &machines.sites)
             .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
-        let record = Record {
-            version: record::VERSION,
-            test: spec.request.test.clone(),
-            selection: spec.request.selection.clone(),
-            digests: BTreeMap::new(),
-            seed: run.network().seed().0,
-            kind: section.kind,
-            consistency: Some(spec.level.to_string()),
-            at_least_once: section.at_least_once,
-            clients: spec.clients,
-            time_ms: u64::try_from(section.time.as_millis()).unwrap_or(u64::MAX),
-            keep_going: spec.request.keep_going,
-            leader_change: None,
-            first_leader: None,
-            faults: Vec::new(),
-            exercised: None,
-            coverage: None,
-            broken: None,
-            lost: None,
-            exits: Vec::new(),
-            spans_ms: Vec::new(),
-        };
+        let record = Record::new(spec, run.network().seed().0);
         let mut nemesis = Nemesis::new(run, pool, machines, operator, &spec.faults, record);
         if let Source::Hunt(hunt) = spec.source() {
             nemesis.failovers = hunt.failovers();
@@ -140,7 +119,10 @@ impl<'a> RunPhases<'a> {
                     "the checker found a violation during the faults: {violation}"
                 ))),
                 _ if state.has_violation() => {
-                    Err(Failure::broken("a service failed during the faults"))
+                    Err(Failure::broken(match run.properties().violation() {
+                        Some(_) => "a property was violated during the faults",
+                        None => "a service failed during the faults",
+                    }))
                 }
                 (None, Err(stopped)) => Err(stopped.failure()),
                 (None, Ok(())) => Ok(()),

@@ -29,7 +29,7 @@ use crate::{
 /// The time limit for checking the whole history.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// A replay of a run that ended early lets clients work for so much longer.
-const AFTERWARDS_MS: u64 = 3000;
+pub(super) const AFTERWARDS_MS: u64 = 3000;
 const LINES_SHOWN: usize = 12;
 
 pub(super) async fn conclude(
@@ -64,6 +64,10 @@ pub(super) async fn conclude(
     record.spans_ms = spans
         .map(|span| span.map(|ns| now_ms.min(ns / 1_000_000)))
         .collect();
+    record.property = report
+        .violated
+        .as_ref()
+        .map(|property| property.name.clone());
     record.exits.clone_from(&report.incidents);
     for remark in incidents::remarks(&record.exits) {
         run.remark(remark);
@@ -211,6 +215,19 @@ fn decide(
 ) -> Outcome<Option<ViolationKind>> {
     let verdict = &mut checked.verdict;
     let failure = report.incidents.iter().find(|incident| incident.fails);
+    // A crash is more often the consequence of a violated property than its cause.
+    let kind = report
+        .violated
+        .as_ref()
+        .map(|_| ViolationKind::Property)
+        .or(failure.and_then(ViolationKind::of));
+    let property = report
+        .violated
+        .as_ref()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    let mut failures = Vec::from_iter(property.lines().map(str::to_owned));
+    failures.extend(failure.into_iter().flat_map(Incident::explanation));
     let unrecovered = match &ended {
         Err(PhaseError::NotRecovered(failed)) => Some(failed),
         _ => None,
@@ -236,21 +253,21 @@ fn decide(
             verdict.reason += &format!("; also, {}", failed.why);
             verdict.explanation.push(failed.why.clone());
         }
-        if let Some(failure) = failure {
-            verdict.reason += &format!("; also, {}", failure.explanation().join("\n"));
-            verdict.explanation.extend(failure.explanation());
+        if kind.is_some() {
+            verdict.reason += &format!("; also, {}", failures.join("\n"));
+            verdict.explanation.extend(failures);
         }
         return Ok(Some(ViolationKind::Safety));
-    } else if let Some(failure) = failure {
+    } else if kind.is_some() {
         if !state.has_read_all() {
             verdict.validity = Validity::Unknown;
         }
-        verdict.explanation = failure.explanation();
+        verdict.explanation = failures;
         verdict
             .explanation
             .extend(unrecovered.map(|failed| format!("also, {}", failed.why)));
         verdict.reason = verdict.explanation.join("\n");
-        return Ok(ViolationKind::of(failure));
+        return Ok(kind);
     } else if let Some(why) = &report.trouble {
         unknown(why)
     } else if let Some(why) = &state.died {
