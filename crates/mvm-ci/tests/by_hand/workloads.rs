@@ -4,6 +4,7 @@ mod endurance;
 mod hints;
 mod incidents;
 mod operations;
+mod properties;
 mod records;
 mod targets;
 

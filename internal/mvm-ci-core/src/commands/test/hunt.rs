@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use mvm_lab_core::{
-    event::{Event, Listener},
+    event::{Event, EventDetails, Listener, TimedEvent, milliseconds},
     interrupts::Interrupts,
     report,
     run_folder::shell_line,
@@ -20,12 +20,14 @@ use mvm_machine_core::status::Status;
 use mvm_text::{counted, duration::show, listed};
 use mvm_workload_core::{
     hunt::{FAULT_STEP, Hunt},
-    record::excerpt,
+    record::{excerpt, read_properties},
 };
+use serde_json::json;
 
 use super::{
     super::{run, workload::Test},
     episode::{self, EpisodeDetails},
+    hunt_properties::HuntProperties,
     severity,
     suite::Suite,
 };
@@ -150,6 +152,11 @@ impl Episodes<'_> {
                 .map(|(leader, count)| format!("{leader} ({count})"));
             text += &format!("first leaders: {}\n", listed(leaders));
         }
+        let mut properties = HuntProperties::default();
+        for report in &reports {
+            properties.add(&read_properties(&report.folder)?, &report.folder);
+        }
+        text += &properties.lines();
         let details = Vec::from_iter(
             reports
                 .iter()
@@ -159,6 +166,13 @@ impl Episodes<'_> {
         let missed = self.hunt.missing_of_roles();
         if passed == reports.len() && !missed.is_empty() {
             remarks.push(format!("never happened: {}", listed(missed)));
+        }
+        if !properties.known_failures.is_empty() {
+            remarks.push(counted(
+                properties.known_failures.len(),
+                "known failure",
+                "known failures",
+            ));
         }
         text += &episode::other_remarks(&details, &remarks);
         text += &format!(
@@ -179,6 +193,11 @@ impl Episodes<'_> {
         } else if worst.verdict == Verdict::Passed && !missing.is_empty() {
             worst.verdict = Verdict::Unknown;
             worst.message = Some(format!("these faults never happened: {}", listed(missing)));
+        } else if worst.verdict == Verdict::Passed
+            && let Some(doubt) = properties.doubt()
+        {
+            worst.verdict = Verdict::Unknown;
+            worst.message = Some(doubt);
         }
         text += &verdict_lines(&worst, &remarks);
         let folder = worst.folder.to_string_lossy().into_owned();
@@ -195,7 +214,45 @@ impl Episodes<'_> {
             );
         }
         run::print_text(self.suite.arguments.json, &text)?;
+        self.publish(&worst, took, properties)?;
         Ok(worst)
+    }
+
+    /// Adds the hunt's own verdict to JSON and JUnit: it may be unknown although all episodes passed.
+    fn publish(
+        &self,
+        worst: &Report,
+        took: Duration,
+        properties: HuntProperties,
+    ) -> CommandResult<()> {
+        let duration_ms = milliseconds(took);
+        if self.suite.arguments.json {
+            let line = json!({
+                "test": self.name,
+                "at_ms": duration_ms,
+                "event": "hunt_ended",
+                "verdict": worst.verdict,
+                "message": worst.message,
+                "properties": properties.table,
+                "known_failures": properties.known_failures,
+            });
+            run::print_text(false, &format!("{line}\n"))?;
+        }
+        if let Some(junit) = &self.suite.junit {
+            junit.listener(&format!("{} hunt", self.name))(&TimedEvent {
+                at_ms: duration_ms as f64,
+                event: Event::RunEnded {
+                    verdict: worst.verdict,
+                    message: worst.message.clone(),
+                    duration_ms,
+                },
+                details: EventDetails {
+                    properties: properties.table,
+                    ..EventDetails::default()
+                },
+            });
+        }
+        Ok(())
     }
 }
 
@@ -257,8 +314,6 @@ fn note_first_fault(first_fault: Arc<OnceLock<Instant>>) -> Listener {
 
 #[cfg(test)]
 mod tests {
-    use mvm_lab_core::event::{EventDetails, TimedEvent};
-
     use super::*;
 
     #[test]

@@ -4,6 +4,7 @@
 
 mod episode;
 mod hunt;
+mod hunt_properties;
 mod junit_file;
 mod list;
 mod suite;
