@@ -130,7 +130,7 @@ fn scenario_without_script(test: Definition, workload: Option<Spec>) -> Result<S
     }
     let mut machines = test.topology.machines.iter();
     if machines.all(|machine| machine.container.is_some() || machine.is_nat_router()) {
-        return Ok(container_test::scenario(test.name, test.topology));
+        return Ok(container_test::scenario(test.name, test.topology, None));
     }
     Err(Error::unknown(
         "the topology has no script and no workload; add one, or use test_cluster",

@@ -155,7 +155,10 @@ impl Topology {
             *file = absolute(file);
         }
         let topology = &mut test.topology;
-        let client = topology.workload.as_ref().map(|workload| &workload.client);
+        let client = topology
+            .workload
+            .as_ref()
+            .and_then(|workload| Some(&workload.client()?.client));
         if matches!(client, Some(ClientPlan::BuiltIn(_))) || topology.lists_program(MVM_CI) {
             request.program = self.find_mvm_ci()?;
             topology.bring(MVM_CI, &request.program, MVM_CI_IN_GUEST);

@@ -140,8 +140,10 @@ impl Plan {
             program: order.program.clone(),
             replaces_faults: order.faults.is_some(),
         };
-        if let Ok(spec) = plan.spec(false)? {
-            plan.workload.at_least_once = spec.settings().at_least_once;
+        if let Ok(spec) = plan.spec(false)?
+            && let Some(settings) = spec.settings()
+        {
+            plan.workload.at_least_once = settings.at_least_once;
         }
         Ok(plan)
     }
@@ -189,6 +191,7 @@ impl Plan {
             SpecError::Clients(clients) => PlanError::Clients(clients),
             SpecError::Impossible(_)
             | SpecError::Servers(_)
+            | SpecError::Commands(_)
             | SpecError::Faults(_)
             | SpecError::PreloadSize(_)
             | SpecError::Records(_) => {
@@ -230,7 +233,10 @@ impl Order {
         Request {
             test: self.test,
             program: self.program,
-            kind: self.kind.map(model_of),
+            kind: self
+                .kind
+                .map(model_of)
+                .map(mvm_topology::WorkloadKind::Model),
             faults: self.faults.map(choice),
             time: self.time,
             clients: self.clients,

@@ -59,10 +59,14 @@ impl Saved {
     /// have, or with a violation that [`Broken`] does not have.
     pub fn read(folder: &Path) -> Result<Saved, SavedError> {
         let record = Record::read(folder)?;
-        let kind = kind_of(record.kind).ok_or_else(|| SavedError::Form {
-            path: folder.join(SAVED),
-            why: format!("this interface does not have the workload {}", record.kind),
-        })?;
+        let kind = record
+            .kind
+            .model()
+            .and_then(kind_of)
+            .ok_or_else(|| SavedError::Form {
+                path: folder.join(SAVED),
+                why: format!("this interface does not have the workload {}", record.kind),
+            })?;
         let broken = match record.broken {
             None => None,
             Some(ViolationKind::Safety) => Some(Broken::Safety),

@@ -32,6 +32,8 @@ use mvm_node_core::{
 };
 use tracing_subscriber::EnvFilter;
 
+pub use mvm_topology::WorkloadKind;
+
 pub use self::{
     check::CheckArgs,
     cluster::{

@@ -3,45 +3,70 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use mvm_text::{listed, quoted};
 use mvm_topology::Topology;
 
 use crate::{
     event::Event,
     machine::{DependencyWait, Machine, MachineError, Readiness},
-    scenario::{Failure, Outcome, Run, Scenario},
+    scenario::{Failure, Outcome, Run, Scenario, Steps},
     verdict::Verdict,
 };
 
+/// The directory of the test templates in a machine.
+pub const TEMPLATE_DIRECTORY: &str = "/opt/antithesis/test/v1";
 /// The wait for the agent of a machine that may hang.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 type ReadinessByMachine = BTreeMap<String, Readiness>;
 
-/// Returns the default test for a topology of container machines.
-pub fn scenario(name: String, topology: Topology) -> Scenario {
+/// Returns the default test for a topology of container machines. If they turn out to have test
+/// templates, `commands` takes over once they have started.
+pub fn scenario(name: String, topology: Topology, commands: Option<Steps>) -> Scenario {
+    let commands = commands.map(Arc::new);
     Scenario {
         name: name.into(),
         about: "the services become healthy, also after a power loss".into(),
         topology,
         prepare: None,
-        run: Box::new(|run| Box::pin(steps(run))),
+        run: Box::new(move |run| Box::pin(steps(run, commands.clone()))),
     }
 }
 
-async fn steps(run: &Run) -> Outcome {
+/// Returns whether a running machine has a directory of test templates.
+pub async fn has_templates(run: &Run) -> bool {
+    let command = format!("test -d {TEMPLATE_DIRECTORY}");
+    let looks = Vec::from_iter(run.machines().map(|machine| machine.execute(&command)));
+    join_all(looks)
+        .await
+        .iter()
+        .flatten()
+        .any(|output| output.success())
+}
+
+async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
     try_join_all(run.lab.routers().map(|router| router.start())).await?;
-    let first = run
-        .step(
-            "start the services",
-            start_all(run, &ReadinessByMachine::new()),
-        )
-        .await?;
+    let started = unless_short_of_memory(run, async {
+        start_all(run).await?;
+        if let Some(commands) = commands
+            && has_templates(run).await
+        {
+            return Ok(ControlFlow::Break(commands));
+        }
+        wait_for_all(run, &ReadinessByMachine::new())
+            .await
+            .map(ControlFlow::Continue)
+    });
+    let first = match run.step("start the services", started).await? {
+        ControlFlow::Break(commands) => return commands(run).await,
+        ControlFlow::Continue(first) => first,
+    };
     let machines = Vec::from_iter(run.machines().map(|machine| machine.name()));
     run.step("cut the power of all machines", async {
         try_join_all(run.machines().map(|machine| machine.flush_first_start())).await?;
@@ -68,7 +93,11 @@ async fn steps(run: &Run) -> Outcome {
 }
 
 async fn restart_all(run: &Run, first: &ReadinessByMachine) -> Outcome {
-    let Err(mut failure) = start_all(run, first).await else {
+    let restarted = async {
+        start_all(run).await?;
+        wait_for_all(run, first).await
+    };
+    let Err(mut failure) = unless_short_of_memory(run, restarted).await else {
         return Ok(());
     };
     for machine in Vec::from_iter(run.machines()) {
@@ -113,8 +142,11 @@ fn remark_shared_data(run: &Run, reached: &ReadinessByMachine) {
 
 /// A failure is unknown if any machine lacked memory: a client often fails before its server does,
 /// and need not declare that it depends on it.
-async fn start_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<ReadinessByMachine> {
-    let mut failure = match start_and_wait(run, earlier).await {
+async fn unless_short_of_memory<T>(
+    run: &Run,
+    start: impl Future<Output = Outcome<T>>,
+) -> Outcome<T> {
+    let mut failure = match start.await {
         Err(failure) if failure.verdict == Verdict::Failed => failure,
         outcome => return outcome,
     };
@@ -132,7 +164,7 @@ async fn start_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<Readiness
     Err(failure)
 }
 
-async fn start_and_wait(run: &Run, earlier: &ReadinessByMachine) -> Outcome<ReadinessByMachine> {
+async fn start_all(run: &Run) -> Outcome {
     // Start all machines before any time limit begins: members of a cluster may need each other to
     // become healthy.
     try_join_all(
@@ -140,6 +172,10 @@ async fn start_and_wait(run: &Run, earlier: &ReadinessByMachine) -> Outcome<Read
             .map(|machine| machine.start_with(DependencyWait::EveryStart)),
     )
     .await?;
+    Ok(())
+}
+
+async fn wait_for_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<ReadinessByMachine> {
     let ready = run
         .machines()
         .map(|machine| wait(run, machine, earlier.get(machine.name()).copied()));

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use mvm_check_core::checkers::{DataModel, Level};
+use mvm_check_core::checkers::Level;
 use mvm_property::Rules;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
-use crate::topology::Topology;
+use crate::{topology::Topology, workload::WorkloadKind};
 
 /// The name of the topology file in a test folder.
 pub const TOPOLOGY_FILE: &str = "topology.toml";
@@ -44,7 +44,7 @@ pub struct Selection {
     pub properties: Rules,
     /// Overrides the workload's kind.
     #[serde(skip)]
-    pub kind: Option<DataModel>,
+    pub kind: Option<WorkloadKind>,
     /// Overrides the workload's consistency level.
     #[serde(
         deserialize_with = "consistency",

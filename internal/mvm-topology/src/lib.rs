@@ -69,5 +69,8 @@ pub use self::{
     service::{FirstStart, JOURNAL, ServiceSpec, ServiceStart},
     topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
     validate::container::dependencies,
-    workload::{ClientPlan, Preload, Reads, TestCommand, WorkloadSection},
+    workload::{
+        ClientPlan, ClientSection, Driver, Preload, Reads, TestCommand, WorkloadKind,
+        WorkloadSection,
+    },
 };

@@ -6,8 +6,12 @@ use std::collections::BTreeSet;
 use mvm_text::{listed, quoted};
 
 use crate::{
-    exits::Exits, faults::FaultMachines, machine::MachineConfig, service::SERVICE_SUFFIX,
-    topology::Topology, workload::WorkloadSection,
+    exits::{ExitPolicy, Exits},
+    faults::FaultMachines,
+    machine::MachineConfig,
+    service::SERVICE_SUFFIX,
+    topology::Topology,
+    workload::{Driver, TestCommand, WorkloadSection},
 };
 
 /// A key names something that the topology lacks.
@@ -30,6 +34,12 @@ impl Topology {
             if let Exits::ByName(policies) = &workload.exits {
                 let checked = policies.keys().try_for_each(|name| self.check_name(name));
                 checked.map_err(at(["workload", "exits"]))?;
+            }
+            if let Driver::Commands(commands) = &mut workload.driver {
+                *commands = self
+                    .place_commands(commands)
+                    .map_err(at(["workload", "command"]))?;
+                self.forbid_container_exits(&mut workload.exits);
             }
             self.workload = Some(workload);
         } else if let Some(problem) = self.faults.missing_declaration() {
@@ -71,6 +81,44 @@ impl Topology {
             Ok(())
         } else {
             Err("the workload has no server".to_owned())
+        }
+    }
+
+    /// Gives each machine of a group its own copy of the group's commands.
+    fn place_commands(&self, commands: &[TestCommand]) -> Result<Vec<TestCommand>, String> {
+        let hosts = || self.machines.iter().filter(|host| host.is_under_test());
+        let (mut placed, mut seen) = (Vec::new(), BTreeSet::new());
+        for command in commands {
+            let name = quoted(&command.name);
+            if !hosts().any(|host| host.is_named(&command.machine)) {
+                let known = listed(hosts().map(|host| &host.name));
+                return Err(format!(
+                    "{name} cannot run on {}, only on {known}",
+                    quoted(&command.machine)
+                ));
+            }
+            for host in hosts().filter(|host| host.is_named(&command.machine)) {
+                if !seen.insert((&command.name, &host.name)) {
+                    return Err(format!("{} has two commands named {name}", host.name));
+                }
+                placed.push(TestCommand {
+                    machine: host.name.clone(),
+                    ..command.clone()
+                });
+            }
+        }
+        Ok(placed)
+    }
+
+    /// Makes the exit of a container with an error a failure, unless it has a policy.
+    fn forbid_container_exits(&self, exits: &mut Exits) {
+        let Exits::ByName(policies) = exits else {
+            return;
+        };
+        for machine in self.machines.iter().filter(|it| it.container.is_some()) {
+            policies
+                .entry(machine.role().to_owned())
+                .or_insert(ExitPolicy::Failure);
         }
     }
 

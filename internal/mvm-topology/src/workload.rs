@@ -1,10 +1,10 @@
 //! The workload of a topology. `faults` has the faults that are injected while it runs.
 
-use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use mvm_check_core::checkers::{DataModel, Level};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{exits::Exits, log_pattern::LogPattern, machine::MachineConfig};
 
@@ -28,6 +28,51 @@ const KINDS: [DataModel; 14] = [
 pub(crate) const CLIENTS: RangeInclusive<u16> = 1..=100;
 
 const CLIENTS_DEFAULT: u16 = 10;
+/// Each is a process, often of an interpreter, and all may share one emulated CPU.
+const PARALLEL_COMMANDS_DEFAULT: u16 = 4;
+const COMMANDS: &str = "commands";
+
+/// The kind of a workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkloadKind {
+    /// Clients whose history is checked against this model.
+    Model(DataModel),
+    /// Test commands in the machines.
+    Commands,
+}
+
+impl WorkloadKind {
+    /// Returns the model, if the workload has a history.
+    pub const fn model(self) -> Option<DataModel> {
+        match self {
+            WorkloadKind::Model(model) => Some(model),
+            WorkloadKind::Commands => None,
+        }
+    }
+}
+
+impl fmt::Display for WorkloadKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WorkloadKind::Model(model) => write!(out, "{model}"),
+            WorkloadKind::Commands => out.write_str(COMMANDS),
+        }
+    }
+}
+
+impl Serialize for WorkloadKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for WorkloadKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<WorkloadKind, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
+        WorkloadSection::kind_named(&name).ok_or_else(unknown)
+    }
+}
 
 /// Which server answers reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -43,6 +88,37 @@ pub enum Reads {
 /// The section `workload`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkloadSection {
+    /// The source of the load.
+    pub driver: Driver,
+    /// The machines that clients use. If it is empty, all but NAT routers and one-shot containers
+    /// are candidates, and a run takes those that listen on the port.
+    pub servers: Vec<String>,
+    /// The meaning of services' exits with an error.
+    pub exits: Exits,
+    /// A line of a log that matches one of these fails the run.
+    pub forbidden_logs: Vec<LogPattern>,
+    /// A crash is only listed if one of these matches a line of the last output before it.
+    pub expected_crashes: Vec<LogPattern>,
+    /// The number of clients, or of test commands that run at a time.
+    pub clients: Option<u16>,
+    /// The duration of the fault phase.
+    pub time: Duration,
+    /// The time limit for machines to listen, and then to respond to every client.
+    pub setup: Duration,
+}
+
+/// The source of a workload's load.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Driver {
+    /// Clients on the host, which record a history.
+    Clients(ClientSection),
+    /// Test commands. If none is named, they are those of the machines' test templates.
+    Commands(Vec<TestCommand>),
+}
+
+/// The keys of the section `workload` that concern clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientSection {
     /// The workload to run.
     pub kind: DataModel,
     /// The client that performs the operations.
@@ -51,21 +127,12 @@ pub struct WorkloadSection {
     pub port: u16,
     /// More ports that clients can reach.
     pub ports: Vec<u16>,
-    /// The machines that clients use. If it is empty, all but NAT routers and one-shot containers
-    /// are candidates, and a run takes those that listen on the port.
-    pub servers: Vec<String>,
     /// The user that clients log in as.
     pub user: Option<String>,
     /// That user's password.
     pub password: Option<String>,
     /// The database that clients use.
     pub database: Option<String>,
-    /// The meaning of services' exits with an error.
-    pub exits: Exits,
-    /// A line of a log that matches one of these fails the run.
-    pub forbidden_logs: Vec<LogPattern>,
-    /// A crash is only listed if one of these matches a line of the last output before it.
-    pub expected_crashes: Vec<LogPattern>,
     /// The consistency level that the history is checked against.
     pub consistency: Level,
     /// Which server answers reads.
@@ -76,12 +143,6 @@ pub struct WorkloadSection {
     pub request_progress: bool,
     /// The records that are stored beside the workload's own data.
     pub preload: Option<Preload>,
-    /// The number of clients. The default depends on the number of machines.
-    pub clients: Option<u16>,
-    /// The duration of the fault phase.
-    pub time: Duration,
-    /// The time limit for machines to listen, and then to respond to every client.
-    pub setup: Duration,
     /// The topology's folder, in which programs are started.
     pub folder: PathBuf,
 }
@@ -152,18 +213,41 @@ impl WorkloadSection {
         "unique-ids",
         "stream",
         "increasing-ids",
+        COMMANDS,
     ];
 
     /// Returns the workload with this name.
-    pub fn kind_named(name: &str) -> Option<DataModel> {
-        KINDS.into_iter().find(|model| model.to_string() == name)
+    pub fn kind_named(name: &str) -> Option<WorkloadKind> {
+        let models = KINDS.into_iter().map(WorkloadKind::Model);
+        models
+            .chain([WorkloadKind::Commands])
+            .find(|kind| kind.to_string() == name)
+    }
+
+    /// Returns the workload's kind.
+    pub const fn kind(&self) -> WorkloadKind {
+        match &self.driver {
+            Driver::Clients(client) => WorkloadKind::Model(client.kind),
+            Driver::Commands(_) => WorkloadKind::Commands,
+        }
+    }
+
+    /// Returns the settings of the clients, if the workload has any.
+    pub const fn client(&self) -> Option<&ClientSection> {
+        match &self.driver {
+            Driver::Clients(client) => Some(client),
+            Driver::Commands(_) => None,
+        }
     }
 
     /// Returns the number of clients. The default gives each of `machines` a writer and a read-only
     /// client.
     pub fn clients_among(&self, machines: usize) -> u16 {
         let enough = u16::try_from(2 * machines).unwrap_or(u16::MAX);
-        let default = enough.clamp(CLIENTS_DEFAULT, *CLIENTS.end());
+        let default = match self.driver {
+            Driver::Clients(_) => enough.clamp(CLIENTS_DEFAULT, *CLIENTS.end()),
+            Driver::Commands(_) => PARALLEL_COMMANDS_DEFAULT,
+        };
         self.clients.unwrap_or(default)
     }
 
@@ -187,7 +271,7 @@ mod tests {
     #[test]
     fn each_kind_has_its_name() {
         let names = KINDS.map(|model| model.to_string());
-        assert_eq!(names, WorkloadSection::KIND_NAMES);
+        assert_eq!(names, WorkloadSection::KIND_NAMES[..KINDS.len()]);
     }
 
     #[test]

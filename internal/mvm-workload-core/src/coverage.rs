@@ -179,6 +179,20 @@ impl Coverage {
             .collect()
     }
 
+    pub(crate) fn describe_missing_faults(&self) -> Option<String> {
+        let missing = self.missing_faults();
+        if !missing.is_empty() {
+            let missing = missing
+                .iter()
+                .map(|kind| match self.fault_errors.get(kind) {
+                    Some(error) => format!("{kind} (last error: {error})"),
+                    None => kind.to_string(),
+                });
+            return Some(format!("these faults never happened: {}", listed(missing)));
+        }
+        None
+    }
+
     /// Returns the operations that the client supports and that never succeeded.
     pub(crate) fn missing_operations(&self) -> Vec<&str> {
         let missing = self

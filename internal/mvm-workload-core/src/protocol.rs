@@ -7,7 +7,7 @@ use mvm_check_core::{
     operations::Value,
 };
 use mvm_text::quoted;
-use mvm_topology::{Reads, WorkloadSection};
+use mvm_topology::{Reads, WorkloadKind, WorkloadSection};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Map, Value as Json};
 
@@ -189,6 +189,7 @@ pub(crate) struct ClientConfig {
 fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
     let name = String::deserialize(deserializer)?;
     WorkloadSection::kind_named(&name)
+        .and_then(WorkloadKind::model)
         .ok_or_else(|| D::Error::custom(format!("unknown workload kind {}", quoted(&name))))
 }
 

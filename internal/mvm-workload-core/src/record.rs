@@ -5,12 +5,12 @@
 
 use std::{collections::BTreeMap, io, path::Path};
 
-use mvm_check_core::checkers::{DataModel, Level, Settings, Validity};
+use mvm_check_core::checkers::{Level, Settings, Validity};
 use mvm_lab_core::{container::images, fault::NemesisKind};
 use mvm_property::{PROPERTIES_FILE, Properties, Status};
 use mvm_text::counted;
-use mvm_topology::{Selection, WorkloadSection};
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use mvm_topology::{Selection, WorkloadKind};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
@@ -48,8 +48,7 @@ pub struct Record {
     /// The run's seed.
     pub seed: u64,
     /// The workload.
-    #[serde(deserialize_with = "kind")]
-    pub kind: DataModel,
+    pub kind: WorkloadKind,
     /// The name of the level that the history is checked for. Older records lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
@@ -170,9 +169,9 @@ impl Record {
             selection: spec.request.selection.clone(),
             digests: BTreeMap::new(),
             seed,
-            kind: section.kind,
-            consistency: Some(spec.level.to_string()),
-            at_least_once: section.at_least_once,
+            kind: section.kind(),
+            consistency: spec.settings().map(|settings| settings.level.to_string()),
+            at_least_once: section.client().is_some_and(|client| client.at_least_once),
             clients: spec.clients,
             time_ms: u64::try_from(section.time.as_millis()).unwrap_or(u64::MAX),
             keep_going: spec.request.keep_going,
@@ -249,7 +248,7 @@ impl Record {
     /// Returns how the run checked its history, if the record has that.
     pub fn settings(&self) -> Option<Settings> {
         let level = Level::named(self.consistency.as_deref()?).ok()?;
-        Some(run_settings(self.kind, level, self.at_least_once))
+        Some(run_settings(self.kind.model()?, level, self.at_least_once))
     }
 
     /// Returns whether this run has the violation of `original`. An incident must be of the same
@@ -296,12 +295,6 @@ impl Record {
         std::fs::write(&part, text)?;
         std::fs::rename(part, folder.join(RECORD_FILE))
     }
-}
-
-fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
-    let name = String::deserialize(deserializer)?;
-    let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
-    WorkloadSection::kind_named(&name).ok_or_else(unknown)
 }
 
 /// Reads the properties of a run that has ended. A run without any has no such file.
@@ -377,6 +370,11 @@ pub(crate) fn write_verdict(
         document["exits"] = json!(exits);
     }
     std::fs::write(folder.join(VERDICT), format!("{document:#}\n"))
+}
+
+/// Begins the `verdict.json` of a run without a history.
+pub(crate) fn write_exits(folder: &Path, exits: &[Incident]) -> io::Result<()> {
+    std::fs::write(folder.join(VERDICT), json!({ "exits": exits }).to_string())
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! A workload as it is run: the topology's sections, with the overrides of a command line, a script
 //! or a saved run.
 
-use std::{ffi::OsString, path::PathBuf, sync::Arc, time::Duration};
+mod client;
+mod commands;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings};
 use mvm_lab_core::{
@@ -11,20 +14,17 @@ use mvm_lab_core::{
 };
 use mvm_text::{listed, quoted};
 use mvm_topology::{
-    ClientPlan, DeclaredFaults, FaultSection, MachineConfig, Reads, Selection, Topology,
-    WorkloadSection,
+    ClientPlan, DeclaredFaults, Driver, FaultSection, MachineConfig, Selection, Topology,
+    WorkloadKind, WorkloadSection,
 };
 
+pub(crate) use self::client::ClientSpec;
 use crate::{
-    checker::{level, run_settings},
     clients,
     coverage::OmittedFault,
     faults::{PlannedFault, Shape, Sites, has_root_disk},
     hunt::Hunt,
 };
-
-/// The largest default size of a machine's private disk.
-const DEFAULT_DISK_MIB_MAX: u32 = 16384;
 
 /// Overrides of a topology's workload.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ pub struct Request {
     /// The program whose command `client` runs the built-in clients.
     pub program: PathBuf,
     /// The workload to run.
-    pub kind: Option<DataModel>,
+    pub kind: Option<WorkloadKind>,
     /// The fault kinds to inject.
     pub faults: Option<FaultChoice>,
     /// The duration of the fault phase.
@@ -148,6 +148,9 @@ pub enum SpecError {
     /// No kind is left, or an operator fault is not declared or does not fit the workload.
     #[error("could not use the faults: {0}")]
     Faults(String),
+    /// A test command is invalid, or a setting does not fit the kind of workload.
+    #[error("could not use the test commands: {0}")]
+    Commands(String),
 }
 
 /// A workload that can be run.
@@ -159,9 +162,6 @@ pub struct Spec {
     pub(crate) faults: FaultSection,
     pub(crate) request: Request,
     pub(crate) clients: u16,
-    /// The client's program and its arguments.
-    pub(crate) command: Vec<OsString>,
-    pub(crate) level: Level,
     pub(crate) left_out: Vec<OmittedFault>,
     /// The servers, sorted.
     pub(crate) machines: Vec<String>,
@@ -199,7 +199,6 @@ impl Spec {
                 .map_err(|error| SpecError::Faults(error.to_string()))?;
         }
         let mut section = WorkloadSection {
-            kind: request.kind.unwrap_or(section.kind),
             time: request.time.unwrap_or(section.time),
             clients: request.clients.or(section.clients),
 
@@ -214,32 +213,39 @@ impl Spec {
         if machines.is_empty() && !section.servers.is_empty() {
             return Err(SpecError::Servers(section.servers));
         }
-        let (kind, consistency) = (section.kind, section.consistency);
+
         let mut clients = section.clients_among(machines.len());
         if !(1..=100).contains(&clients) {
             return Err(SpecError::Clients(clients));
         }
-        let level = level(kind, consistency).ok_or(SpecError::Consistency { kind, consistency })?;
-        let has_reads = matches!(
-            kind,
-            DataModel::Register
-                | DataModel::Kv
-                | DataModel::Set
-                | DataModel::Counter
-                | DataModel::Bank
-        );
-        if section.reads == Reads::Local && !has_reads {
-            return Err(SpecError::Reads(kind));
+        match (&mut section.driver, request.kind) {
+            (Driver::Clients(own), None | Some(WorkloadKind::Model(_))) => {
+                own.kind = request
+                    .kind
+                    .and_then(WorkloadKind::model)
+                    .unwrap_or(own.kind);
+                client::complete(own, &request)?;
+                client::check_preload(own, topology)?;
+            }
+            (Driver::Commands(named), None | Some(WorkloadKind::Commands)) => {
+                commands::check_names(named)?;
+                commands::narrow_default(&mut faults.kinds);
+            }
+            (_, Some(kind)) => {
+                return Err(SpecError::Commands(format!(
+                    "the topology's workload cannot become {kind}; set its kind, or use --workload"
+                )));
+            }
         }
-        let command = command(&mut section, &request)?;
+        let plan = section.client().map(|own| &own.client);
         if let Some(kinds) = request.source.saved_kinds() {
             faults.kinds = kinds;
-        } else if matches!(section.client, ClientPlan::Program(_))
+        } else if matches!(plan, Some(ClientPlan::Program(_)))
             && let Some(why) = faults.misspelt_subtraction(&topology.faults.kinds)
         {
             return Err(SpecError::Faults(why));
         }
-        add_declarations(&mut faults, &section.client, declared)?;
+        add_declarations(&mut faults, plan, declared)?;
         let (sites, left_out) = choose_kinds(&mut faults, &section, topology, &request.source)?;
         if matches!(request.source, Source::Replay { .. }) {
             // Shrinking must leave one client that does not use a spare.
@@ -249,7 +255,7 @@ impl Spec {
             clients = clients.max(spares.count() as u16 + 1);
         }
         check_spares(&sites, clients)?;
-        check_preload(&section, topology)?;
+
         let mut targets = topology
             .machines
             .iter()
@@ -260,8 +266,6 @@ impl Spec {
             faults,
             request,
             clients,
-            command,
-            level,
             left_out,
             machines,
             sites,
@@ -294,9 +298,9 @@ impl Spec {
         self.machines.iter().map(|name| run.machine(name)).collect()
     }
 
-    /// Returns how the history is checked.
-    pub fn settings(&self) -> Settings {
-        run_settings(self.section.kind, self.level, self.section.at_least_once)
+    /// Returns how the history is checked, if the workload has one.
+    pub fn settings(&self) -> Option<Settings> {
+        Some(ClientSpec::new(self.clone()).ok()?.settings())
     }
 
     /// Returns the planner's input for these fault kinds.
@@ -311,38 +315,18 @@ impl Spec {
     }
 }
 
-fn command(section: &mut WorkloadSection, request: &Request) -> Result<Vec<OsString>, SpecError> {
-    let name = match &section.client {
-        ClientPlan::Program(program) => return Ok(program.iter().map(OsString::from).collect()),
-        ClientPlan::BuiltIn(name) => name.clone(),
-    };
-    let known = clients::models(&name).ok_or_else(|| SpecError::Client(name.clone()))?;
-    if !known.contains(&section.kind) {
-        let kind = section.kind;
-        return Err(SpecError::Kind { name, kind, known });
-    }
-    if section.preload.is_some() && !clients::has_records(&name) {
-        return Err(SpecError::Records(name));
-    }
-    section.at_least_once |= clients::may_deliver_again(&name);
-    Ok(vec![
-        request.program.clone().into(),
-        "client".into(),
-        name.into(),
-    ])
-}
-
 /// Adds the client's declarations, and refuses names that have none. For a program, that must wait
 /// until it has been asked.
 fn add_declarations(
     faults: &mut FaultSection,
-    client: &ClientPlan,
+    client: Option<&ClientPlan>,
     declared: Option<serde_json::Value>,
 ) -> Result<(), SpecError> {
     let declared = match (client, declared) {
         (_, Some(declared)) => declared,
-        (ClientPlan::BuiltIn(name), None) => clients::declared_faults(name),
-        (ClientPlan::Program(_), None) => return Ok(()),
+        (Some(ClientPlan::BuiltIn(name)), None) => clients::declared_faults(name),
+        (Some(ClientPlan::Program(_)), None) => return Ok(()),
+        (None, None) => serde_json::json!({}),
     };
     let declared: DeclaredFaults = serde_json::from_value(declared).map_err(|error| {
         SpecError::Faults(format!("the client's declaration is not valid: {error}"))
@@ -351,26 +335,6 @@ fn add_declarations(
     faults
         .missing_declaration()
         .map_or(Ok(()), |why| Err(SpecError::Faults(why)))
-}
-
-/// Refuses records that would not fit even if they were compressed and spread over all machines.
-fn check_preload(section: &WorkloadSection, topology: &Topology) -> Result<(), SpecError> {
-    let Some(size) = section.preload else {
-        return Ok(());
-    };
-    let needed_mib = (u64::from(size.records) * u64::from(size.value_bytes)) >> 20;
-    let sizes = topology.machines.iter().flat_map(|machine| {
-        let private = machine.data_disk_mib.unwrap_or(DEFAULT_DISK_MIB_MAX);
-        machine
-            .disks_mib
-            .iter()
-            .copied()
-            .chain([private, machine.memory_mib])
-    });
-    if needed_mib > 2 * sizes.map(u64::from).sum::<u64>() {
-        return Err(SpecError::PreloadSize(needed_mib));
-    }
-    Ok(())
 }
 
 fn check_spares(sites: &Sites, clients: u16) -> Result<(), SpecError> {

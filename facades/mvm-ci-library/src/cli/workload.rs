@@ -73,7 +73,11 @@ impl From<WorkloadArgs> for internal::WorkloadArgs {
     fn from(arguments: WorkloadArgs) -> Self {
         let name = |fault: FaultArg| fault.kind().map_or("none", FaultKind::name).to_owned();
         Self {
-            workload: arguments.workload.as_ref().and_then(same_name),
+            workload: arguments
+                .workload
+                .as_ref()
+                .and_then(same_name)
+                .map(internal::WorkloadKind::Model),
             faults: arguments.faults.into_iter().map(name).collect(),
             time: arguments.time,
             keep_going: arguments.keep_going,
@@ -132,7 +136,7 @@ fn to_released(flags: internal::WorkloadArgs) -> Option<WorkloadArgs> {
         return None;
     };
     let workload = match workload {
-        Some(model) => Some(same_name(&model)?),
+        Some(kind) => Some(same_name(&kind.model()?)?),
         None => None,
     };
     let faults = faults

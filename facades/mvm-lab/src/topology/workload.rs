@@ -83,7 +83,7 @@ impl Default for FaultPlan {
 
 impl From<WorkloadPlan> for internal::WorkloadSection {
     fn from(plan: WorkloadPlan) -> Self {
-        Self {
+        let client = internal::ClientSection {
             kind: widen(&MODELS, plan.kind),
             client: plan.client,
             port: plan.port,
@@ -91,19 +91,22 @@ impl From<WorkloadPlan> for internal::WorkloadSection {
             consistency: widen(&LEVELS, plan.consistency),
             reads: plan.reads,
             at_least_once: plan.at_least_once,
-            clients: (plan.clients != CLIENTS_DEFAULT).then_some(plan.clients),
-            time: plan.time,
-            setup: plan.setup,
             folder: plan.folder,
-            servers: Vec::new(),
             user: None,
             password: None,
             database: None,
+            request_progress: true,
+            preload: None,
+        };
+        Self {
+            driver: internal::Driver::Clients(client),
+            clients: (plan.clients != CLIENTS_DEFAULT).then_some(plan.clients),
+            time: plan.time,
+            setup: plan.setup,
+            servers: Vec::new(),
             exits: internal::Exits::default(),
             forbidden_logs: Vec::new(),
             expected_crashes: Vec::new(),
-            request_progress: true,
-            preload: None,
         }
     }
 }
@@ -119,20 +122,23 @@ impl From<FaultPlan> for internal::FaultSection {
     }
 }
 
-/// Returns `None` for an unreleased model or level. `mvm-workload` refuses such a topology.
+/// Returns `None` for an unreleased kind or level. `mvm-workload` refuses such a topology.
 pub(super) fn released_workload(section: internal::WorkloadSection) -> Option<WorkloadPlan> {
+    let internal::Driver::Clients(client) = section.driver else {
+        return None;
+    };
     Some(WorkloadPlan {
-        kind: narrow(&MODELS, section.kind)?,
-        consistency: narrow(&LEVELS, section.consistency)?,
+        kind: narrow(&MODELS, client.kind)?,
+        consistency: narrow(&LEVELS, client.consistency)?,
         clients: section.clients.unwrap_or(CLIENTS_DEFAULT),
-        client: section.client,
-        port: section.port,
-        ports: section.ports,
-        reads: section.reads,
-        at_least_once: section.at_least_once,
+        client: client.client,
+        port: client.port,
+        ports: client.ports,
+        reads: client.reads,
+        at_least_once: client.at_least_once,
         time: section.time,
         setup: section.setup,
-        folder: section.folder,
+        folder: client.folder,
     })
 }
 
@@ -181,16 +187,18 @@ impl WorkloadExtras {
         };
         if let Some(section) = &topology.workload {
             extras.servers.clone_from(&section.servers);
-            extras.user.clone_from(&section.user);
-            extras.password.clone_from(&section.password);
-            extras.database.clone_from(&section.database);
             extras.exits.clone_from(&section.exits);
             extras.forbidden_logs.clone_from(&section.forbidden_logs);
             extras
                 .expected_crashes
                 .clone_from(&section.expected_crashes);
-            extras.omits_progress_requests = !section.request_progress;
-            extras.preload = section.preload;
+            if let Some(client) = section.client() {
+                extras.user.clone_from(&client.user);
+                extras.password.clone_from(&client.password);
+                extras.database.clone_from(&client.database);
+                extras.omits_progress_requests = !client.request_progress;
+                extras.preload = client.preload;
+            }
             extras.clients = section.clients.filter(|count| *count == CLIENTS_DEFAULT);
         }
         let choice = &topology.faults.kinds;
@@ -206,14 +214,16 @@ impl WorkloadExtras {
     pub(super) fn apply(self, topology: &mut internal::Topology) {
         if let Some(section) = &mut topology.workload {
             section.servers = self.servers;
-            section.user = self.user;
-            section.password = self.password;
-            section.database = self.database;
             section.exits = self.exits;
             section.forbidden_logs = self.forbidden_logs;
             section.expected_crashes = self.expected_crashes;
-            section.request_progress = !self.omits_progress_requests;
-            section.preload = self.preload;
+            if let internal::Driver::Clients(client) = &mut section.driver {
+                client.user = self.user;
+                client.password = self.password;
+                client.database = self.database;
+                client.request_progress = !self.omits_progress_requests;
+                client.preload = self.preload;
+            }
             section.clients = section.clients.or(self.clients);
         }
         topology.faults.machines = self.machines;

@@ -106,7 +106,7 @@ mod tests {
         let key = read_workload(&format!("kind = 'set'\nconsistency = '{name}'"));
         [
             flag.map_err(|error| error.to_string()),
-            key.map(|section| section.consistency.to_string()),
+            key.map(|section| section.client().unwrap().consistency.to_string()),
         ]
     }
 

@@ -6,13 +6,13 @@ use clap::{
     Args, ValueEnum,
     builder::{PossibleValue, PossibleValuesParser},
 };
-use mvm_check_core::checkers::{DataModel, Level};
+use mvm_check_core::checkers::Level;
 use mvm_lab_core::fault::{ChoiceError, FaultChoice, NemesisKind};
 use mvm_text::{
     duration::{self, DurationError},
     listed, quoted,
 };
-use mvm_topology::WorkloadSection;
+use mvm_topology::{WorkloadKind, WorkloadSection};
 use mvm_workload_core::clients;
 
 use super::{RunArgs, check::choice, value::Choice};
@@ -26,7 +26,7 @@ const NO_FAULTS: &str = "none";
 pub struct WorkloadArgs {
     /// Workload to run; overrides the topology
     #[arg(long, value_parser = kinds(), value_name = "KIND")]
-    pub workload: Option<DataModel>,
+    pub workload: Option<WorkloadKind>,
     /// Consistency level that the history is checked for; overrides the topology
     #[arg(long, value_name = "LEVEL", value_parser = choice::<Level, _>(|name| Level::named(name).map_err(|error| error.to_string())))]
     pub consistency: Option<Level>,
@@ -126,13 +126,18 @@ impl WorkloadArgs {
     }
 }
 
-fn kinds() -> Choice<DataModel> {
-    let models = WorkloadSection::KIND_NAMES
+fn kinds() -> Choice<WorkloadKind> {
+    let kinds = WorkloadSection::KIND_NAMES
         .iter()
         .filter_map(|name| WorkloadSection::kind_named(name));
     Choice {
-        values: models
-            .filter_map(|model| model.to_possible_value())
+        values: kinds
+            .filter_map(|kind| match kind {
+                WorkloadKind::Model(model) => model.to_possible_value(),
+                WorkloadKind::Commands => {
+                    Some(PossibleValue::new("commands").help("Test commands in the machines"))
+                }
+            })
             .collect(),
         parse: |name| {
             let unknown = || {
@@ -154,7 +159,7 @@ fn faults() -> Choice<String> {
     let groups = [
         (
             "default",
-            "The kinds that every crash-tolerant system must survive",
+            "The kinds that every crash-tolerant system must survive; for test commands, those of the network",
         ),
         (
             "all",
@@ -273,13 +278,12 @@ mod tests {
     #[test]
     fn the_flag_and_the_key_take_the_same_workloads() {
         for name in WorkloadSection::KIND_NAMES {
-            let kind = DataModel::from_str(name, false).unwrap();
+            let kind = WorkloadSection::kind_named(name).unwrap();
             let flag = Line::parse_from(["x", "--workload", name]);
             assert_eq!(flag.workload.workload, Some(kind));
-            assert_eq!(
-                read_workload(&format!("kind = '{kind}'")).unwrap().kind,
-                kind
-            );
+            // The section names a client, which test commands refuse.
+            let key = read_workload(&format!("kind = '{kind}'")).ok();
+            assert_eq!(key.and_then(|section| section.kind().model()), kind.model());
         }
     }
 

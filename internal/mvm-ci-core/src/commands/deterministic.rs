@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use mvm_check_core::checkers::DataModel;
 use mvm_lab_core::{
     container::images,
     fault::{FaultChoice, NemesisKind},
@@ -72,7 +71,7 @@ impl RunRecipe {
         RunRecipe {
             path: absolute(path),
             selection: request.selection.clone(),
-            workload: request.kind.as_ref().map(DataModel::to_string),
+            workload: request.kind.as_ref().map(ToString::to_string),
             faults: request.faults.clone(),
             time: request.time,
             clients: request.clients,

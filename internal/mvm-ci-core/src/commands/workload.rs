@@ -9,17 +9,17 @@ use std::{
 
 use mvm_lab_core::{
     container_test,
-    scenario::{Failure, Scenario},
+    scenario::{Failure, Scenario, Steps},
     verdict::Verdict,
 };
 use mvm_script::{ScriptTest, Workload};
 use mvm_selftest::bring_program;
 use mvm_text::listed;
-use mvm_topology::{Definition, Selection};
+use mvm_topology::{Definition, Selection, WorkloadKind};
 use mvm_workload_core::{
     ScriptWorkload, clients,
     hunt::EPISODE,
-    record::HISTORY_FILE,
+    record::{HISTORY_FILE, RECORD_FILE},
     spec::{Request, Source, Spec, SpecError},
 };
 use parking_lot::Mutex;
@@ -59,10 +59,9 @@ fn requiring_workload(mut scenario: Scenario) -> Scenario {
         let steps = script(run);
         Box::pin(async move {
             steps.await?;
-            run.folder
-                .path()
-                .join(HISTORY_FILE)
-                .exists()
+            [HISTORY_FILE, RECORD_FILE]
+                .iter()
+                .any(|file| run.folder.path().join(file).exists())
                 .then_some(())
                 .ok_or_else(|| Failure {
                     verdict: Verdict::Unknown,
@@ -73,6 +72,20 @@ fn requiring_workload(mut scenario: Scenario) -> Scenario {
         })
     });
     scenario
+}
+
+/// Returns the steps of a test that may not be needed, so an error shows only when they run.
+fn steps_of(test: CommandResult<Test>) -> Steps {
+    let scenario = test
+        .map(|test| test.scenario)
+        .map_err(|error| error.to_string());
+    Box::new(move |run| match &scenario {
+        Ok(scenario) => (scenario.run)(run),
+        Err(message) => Box::pin(std::future::ready(Err(Failure {
+            verdict: Verdict::Unknown,
+            message: message.clone(),
+        }))),
+    })
 }
 
 /// A test that can be run.
@@ -101,7 +114,8 @@ impl From<Scenario> for Test {
 
 impl Test {
     /// Reads the test at a path: a script, which may run the topology's workload; the workload
-    /// alone; or containers with neither. With `needs_workload`, it is an error if there is none.
+    /// alone; or containers with neither. With `needs_workload`, containers with neither run
+    /// their test commands, and any other test without a workload is an error.
     /// `digests` pins container images.
     pub(super) fn load(
         path: &Path,
@@ -145,14 +159,23 @@ impl Test {
                 .cloned(),
         );
         let Some(section) = &topology.workload else {
-            if needs_workload {
-                return Err(NoWorkload.into());
-            }
             let mut machines = topology.machines.iter();
             let are_containers =
                 machines.all(|machine| machine.container.is_some() || machine.is_nat_router());
-            let scenario = if are_containers && !has_script && topology.script.path.is_none() {
-                container_test::scenario(name, topology)
+            let is_bare = are_containers && !has_script && topology.script.path.is_none();
+            let mut assumed = request.clone();
+            assumed.kind = Some(WorkloadKind::Commands);
+            assumed.selection.kind = assumed.kind;
+            if needs_workload {
+                return if is_bare && request.kind.is_none() {
+                    Test::load(path, assumed, true, digests)
+                } else {
+                    Err(NoWorkload.into())
+                };
+            }
+            let scenario = if is_bare {
+                let commands = steps_of(Test::load(path, assumed, true, digests));
+                container_test::scenario(name, topology, Some(commands))
             } else {
                 ScriptTest::of(test)?.scenario()
             };

@@ -180,7 +180,7 @@ fn flags_give_a_workload_whose_servers_are_services() {
         };
         let test = read_with(text, &selection)?;
         let workload = test.topology.workload.as_ref().unwrap();
-        assert_eq!(workload.port, 2379);
+        assert_eq!(workload.client().unwrap().port, 2379);
         let servers = test
             .topology
             .machines
@@ -308,7 +308,10 @@ services:
     let topology = test.unwrap().topology;
     let (machine, workload) = (&topology.machines[1], topology.workload.unwrap());
     assert_eq!(
-        (workload.port, workload.database.as_deref()),
+        (
+            workload.client().unwrap().port,
+            workload.client().unwrap().database.as_deref()
+        ),
         (3306, Some("3"))
     );
     assert!(topology.faults.hits(machine, &workload));

@@ -35,6 +35,19 @@ pub(super) fn read_split<'de, D: Deserializer<'de>>(
     }
 }
 
+/// Reads a command whose string form is a script for `sh`.
+pub(super) fn read_script<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
+    match Command::deserialize(deserializer)? {
+        Command::Line(line) if !line.trim().is_empty() => {
+            Ok(vec!["sh".to_owned(), "-c".to_owned(), line])
+        }
+        Command::Words(words) if !words.is_empty() => Ok(words),
+        _ => Err(serde::de::Error::custom("the command is empty")),
+    }
+}
+
 /// Returns the first word of a command that may not be split yet.
 pub(super) fn program(command: &[String]) -> Option<String> {
     let Some(line) = unsplit(command) else {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, path::Path, time::Duration};
 
-use mvm_check_core::checkers::{DataModel, Level};
+use mvm_check_core::checkers::Level;
 use mvm_fault_core::{ChoiceError, FaultChoice, NemesisKind, OperationName, UnknownKind};
 use mvm_text::duration::within;
 use schemars::JsonSchema;
@@ -15,11 +15,16 @@ use crate::{
     faults::{FaultMachines, FaultSection},
     log_pattern::LogPattern,
     operations::{DeclaredFaults, Membership, Operation},
-    workload::{CLIENTS, ClientPlan, Preload, Reads, WorkloadSection},
+    workload::{
+        CLIENTS, ClientPlan, ClientSection, Driver, Preload, Reads, TestCommand, WorkloadKind,
+        WorkloadSection,
+    },
 };
 
 const TIME_DEFAULT: Duration = Duration::from_secs(60);
 const DEFAULT_SETUP_TIMEOUT: Duration = Duration::from_secs(300);
+/// A harness may load data before it reports `setup_complete`, which is slow under emulation.
+const COMMANDS_SETUP_TIMEOUT: Duration = Duration::from_secs(900);
 /// Few enough to load quickly at the largest size.
 const RECORDS_DEFAULT: u32 = 20;
 const VALUE_BYTES_DEFAULT: u32 = 1024;
@@ -150,9 +155,12 @@ impl From<&FaultTable> for FaultSection {
 #[serde(expecting = "a table such as { kind = \"register\", client = \"etcd\", port = 2379 }")]
 pub(crate) struct WorkloadTable {
     /// The workload to run.
-    #[serde(default, deserialize_with = "kind")]
-    #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES), !default)]
-    kind: Option<DataModel>,
+    #[serde(default)]
+    #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES), skip_serializing_if = "Option::is_none")]
+    kind: Option<WorkloadKind>,
+    /// Test commands, instead of those in /opt/antithesis/test/v1. They imply kind = "commands".
+    #[serde(default)]
+    command: Vec<CommandTable>,
     /// A client that comes with mvm-ci: etcd, redis, postgres, mysql or queue.
     client: Option<String>,
     /// A client of your own: a program and its arguments, started in the folder of this file.
@@ -187,7 +195,7 @@ pub(crate) struct WorkloadTable {
     #[serde(default, deserialize_with = "bounded::<_, 16, 524_288>")]
     #[schemars(range(min = 16, max = 524_288))]
     value_bytes: Option<u32>,
-    /// The number of clients, from 1 to 100. Default: 10, or two per machine if that is more.
+    /// The number of clients, from 1 to 100. Default: 10, or two per machine if that is more. For test commands, the number that run at a time. Default: 4.
     #[serde(default, deserialize_with = "clients")]
     #[schemars(range(min = 1, max = 100))]
     clients: Option<u16>,
@@ -195,7 +203,7 @@ pub(crate) struct WorkloadTable {
     #[serde(default, deserialize_with = "time")]
     #[schemars(with = "Option<String>")]
     time: Option<Duration>,
-    /// The time limit for machines to listen, and then to respond to every client. Default: 5m.
+    /// The time limit for machines to listen, and then to respond to every client. Default: 5m, or 15m for the set-up of test commands.
     #[serde(default, deserialize_with = "time")]
     #[schemars(with = "Option<String>")]
     setup: Option<Duration>,
@@ -206,8 +214,7 @@ pub(crate) struct WorkloadTable {
     /// The database that clients use.
     database: Option<Database>,
     /// The effect of a service's exit with an error, for all services or by name.
-    #[serde(default)]
-    exits: Exits,
+    exits: Option<Exits>,
     /// Regular expressions. A line of a log that matches one fails the run.
     #[serde(default)]
     #[schemars(with = "Vec<String>")]
@@ -216,6 +223,20 @@ pub(crate) struct WorkloadTable {
     #[serde(default)]
     #[schemars(with = "Vec<String>")]
     expected_crashes: Vec<LogPattern>,
+}
+
+/// A test command.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "a table with name, machine and run")]
+struct CommandTable {
+    /// The name. Its prefix, such as parallel_driver_, decides when the command runs.
+    name: String,
+    /// The machine or group that runs it.
+    machine: String,
+    /// A shell command, or a program and its arguments.
+    #[serde(deserialize_with = "super::command::read_script")]
+    #[schemars(extend("type" = ["array", "string"]))]
+    run: Vec<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -233,18 +254,90 @@ impl WorkloadTable {
 
         folder: &Path,
     ) -> Result<Option<WorkloadSection>, String> {
-        let Some(table) =
-            table.or_else(|| selection.client.as_ref().map(|_| WorkloadTable::default()))
-        else {
+        let is_asked_for =
+            selection.client.is_some() || selection.kind == Some(WorkloadKind::Commands);
+        let Some(mut table) = table.or_else(|| is_asked_for.then(WorkloadTable::default)) else {
             return Ok(None);
         };
-        let client = match (&selection.client, table.client, table.program.is_empty()) {
+        let implied = (!table.command.is_empty()).then_some(WorkloadKind::Commands);
+        if implied.is_some() && table.kind.and_then(WorkloadKind::model).is_some() {
+            return Err("test commands need kind = \"commands\", or no kind".to_owned());
+        }
+        table.kind = table.kind.or(implied);
+        let has_commands = selection.kind.or(table.kind) == Some(WorkloadKind::Commands);
+        let (exits, setup) = if has_commands {
+            (Exits::ByName(BTreeMap::new()), COMMANDS_SETUP_TIMEOUT)
+        } else {
+            (Exits::default(), DEFAULT_SETUP_TIMEOUT)
+        };
+        Ok(Some(WorkloadSection {
+            servers: if selection.servers.is_empty() {
+                table.servers.clone()
+            } else {
+                selection.servers.clone()
+            },
+            exits: table.exits.take().unwrap_or(exits),
+            forbidden_logs: table.forbidden_logs.clone(),
+            expected_crashes: table.expected_crashes.clone(),
+            clients: table.clients,
+            time: table.time.unwrap_or(TIME_DEFAULT),
+            setup: table.setup.unwrap_or(setup),
+            driver: if has_commands {
+                Driver::Commands(table.into_commands(selection)?)
+            } else {
+                Driver::Clients(table.into_clients(selection, folder)?)
+            },
+        }))
+    }
+
+    fn into_commands(self, flags: &Selection) -> Result<Vec<TestCommand>, String> {
+        // `--workload commands` replaces a file's clients, with all of their keys.
+        let is_replaced = self.kind.and_then(WorkloadKind::model).is_some();
+        for (key, is_in_file, is_flag) in [
+            ("client", self.client.is_some(), flags.client.is_some()),
+            ("port", self.port.is_some(), flags.port.is_some()),
+            (
+                "consistency",
+                self.consistency.is_some(),
+                flags.consistency.is_some(),
+            ),
+            ("user", self.user.is_some(), flags.user.is_some()),
+            (
+                "password",
+                self.password.is_some(),
+                flags.password.is_some(),
+            ),
+            (
+                "database",
+                self.database.is_some(),
+                flags.database.is_some(),
+            ),
+            ("program", !self.program.is_empty(), false),
+            ("ports", !self.ports.is_empty(), false),
+            ("reads", self.reads != Reads::default(), false),
+            ("at_least_once", self.at_least_once, false),
+            ("request_progress", self.request_progress.is_some(), false),
+            ("preload", self.preload.is_some(), false),
+            ("value_bytes", self.value_bytes.is_some(), false),
+        ] {
+            if is_flag || is_in_file && !is_replaced {
+                return Err(format!(
+                    "{key} is a setting of clients, and a workload of test commands has none"
+                ));
+            }
+        }
+        let command = |CommandTable { name, machine, run }| TestCommand { name, machine, run };
+        Ok(self.command.into_iter().map(command).collect())
+    }
+
+    fn into_clients(self, selection: &Selection, folder: &Path) -> Result<ClientSection, String> {
+        let client = match (&selection.client, self.client, self.program.is_empty()) {
             (_, Some(_), false) => {
                 return Err("client and program are mutually exclusive".to_owned());
             }
             (Some(name), ..) => ClientPlan::BuiltIn(name.clone()),
             (None, Some(name), true) => ClientPlan::BuiltIn(name),
-            (None, None, false) => ClientPlan::Program(table.program),
+            (None, None, false) => ClientPlan::Program(self.program),
             (None, None, true) => {
                 return Err(
                     "client is missing: client = \"etcd\", or program = [\"python3\", \"client.py\"]"
@@ -252,7 +345,7 @@ impl WorkloadTable {
                 );
             }
         };
-        let kind = selection.kind.or(table.kind);
+        let kind = selection.kind.or(self.kind).and_then(WorkloadKind::model);
         let kind = kind
             .ok_or("the workload's kind is missing: kind = \"register\", or --workload register")?;
         let default_port = DEFAULT_PORTS
@@ -260,61 +353,43 @@ impl WorkloadTable {
             .find(|(name, _)| client == ClientPlan::BuiltIn((*name).to_owned()));
         let port = selection
             .port
-            .or(table.port)
+            .or(self.port)
             .or(default_port.map(|(_, port)| port));
         let port = port.ok_or("the workload's port is missing; only the clients etcd, redis, postgres, mysql and queue have a default")?;
-        if port == 0 || table.ports.contains(&0) {
+        if port == 0 || self.ports.contains(&0) {
             return Err("0 is not a port: it must be 1 to 65535".to_owned());
         }
-        Ok(Some(WorkloadSection {
+        Ok(ClientSection {
             kind,
             client,
             port,
-            ports: table.ports,
-            servers: if selection.servers.is_empty() {
-                table.servers
-            } else {
-                selection.servers.clone()
-            },
-            user: selection.user.clone().or(table.user),
-            password: selection.password.clone().or(table.password),
-            database: selection.database.clone().or(table.database.map(
-                |database| match database {
+            ports: self.ports,
+            user: selection.user.clone().or(self.user),
+            password: selection.password.clone().or(self.password),
+            database: selection
+                .database
+                .clone()
+                .or(self.database.map(|database| match database {
                     Database::Name(name) => name,
                     Database::Number(number) => number.to_string(),
-                },
-            )),
-            exits: table.exits,
-            forbidden_logs: table.forbidden_logs,
-            expected_crashes: table.expected_crashes,
+                })),
             consistency: selection
                 .consistency
-                .or(table.consistency)
+                .or(self.consistency)
                 .unwrap_or(Level::Linearizable),
-            reads: table.reads,
-            at_least_once: table.at_least_once,
-            request_progress: table.request_progress.unwrap_or(true),
-            preload: table
+            reads: self.reads,
+            at_least_once: self.at_least_once,
+            request_progress: self.request_progress.unwrap_or(true),
+            preload: self
                 .preload
-                .or(table.value_bytes.and(Some(RECORDS_DEFAULT)))
+                .or(self.value_bytes.and(Some(RECORDS_DEFAULT)))
                 .map(|records| Preload {
                     records,
-                    value_bytes: table.value_bytes.unwrap_or(VALUE_BYTES_DEFAULT),
+                    value_bytes: self.value_bytes.unwrap_or(VALUE_BYTES_DEFAULT),
                 }),
-            clients: table.clients,
-            time: table.time.unwrap_or(TIME_DEFAULT),
-            setup: table.setup.unwrap_or(DEFAULT_SETUP_TIMEOUT),
             folder: folder.to_owned(),
-        }))
+        })
     }
-}
-
-fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<DataModel>, D::Error> {
-    let name = String::deserialize(deserializer)?;
-    let unknown = || D::Error::unknown_variant(&name, WorkloadSection::KIND_NAMES);
-    WorkloadSection::kind_named(&name)
-        .map(Some)
-        .ok_or_else(unknown)
 }
 
 fn bounded<'de, D: Deserializer<'de>, const MIN: u32, const MAX: u32>(
@@ -407,6 +482,7 @@ mod tests {
             (plan.clients_among(1), plan.time),
             (10, Duration::from_secs(60))
         );
+        let plan = plan.client().unwrap();
         assert_eq!(plan.client, ClientPlan::BuiltIn("etcd".to_owned()));
         assert_eq!(plan.folder, Path::new("t"));
         assert_eq!(topology.faults, FaultSection::default());
@@ -427,7 +503,10 @@ mod tests {
             let text = "kind = 'set'\nclient = 'etcd'\nconsistency = 'eventual'";
             let table: WorkloadTable = toml::from_str(text).unwrap();
             let section = WorkloadTable::section(Some(table), &selection, Path::new(""));
-            assert_eq!(section.unwrap().unwrap().consistency, expected);
+            assert_eq!(
+                section.unwrap().unwrap().client().unwrap().consistency,
+                expected
+            );
         }
     }
 
@@ -476,7 +555,7 @@ mod tests {
     fn a_program_may_be_one_string() {
         let of = |value: &str| {
             let text = format!("[workload]\nkind = 'set'\nport = 1\nprogram = {value}");
-            parse(&text).map(|topology| topology.workload.unwrap().client)
+            parse(&text).map(|topology| topology.workload.unwrap().driver)
         };
         assert_eq!(of("\"a 'b c'\"").unwrap(), of("['a', 'b c']").unwrap());
         let error = of("'a | b'").unwrap_err();

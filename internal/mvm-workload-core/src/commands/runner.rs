@@ -121,6 +121,11 @@ impl<'a> CommandRunner<'a> {
         self.until(|state| state.schedule.is_closing()).await;
     }
 
+    pub(crate) fn runs_singleton(&self) -> bool {
+        let is_singleton = |one: usize| self.commands[one].prefix == SingletonDriver;
+        self.state.lock().schedule.running().any(is_singleton)
+    }
+
     /// Returns the number of executions that have ended by themselves.
     pub(crate) fn completed(&self) -> u64 {
         self.state.lock().completions.values().sum()

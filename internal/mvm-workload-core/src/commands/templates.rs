@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use mvm_lab_core::{
+    container_test::TEMPLATE_DIRECTORY,
     machine::Machine,
     scenario::{Failure, Outcome, Run},
 };
@@ -12,7 +13,6 @@ use mvm_topology::{CommandPrefix, Container, TestCommand};
 
 use crate::run::unknown;
 
-const DIRECTORY: &str = "/opt/antithesis/test/v1";
 const COMMANDS_MAX: usize = 1000;
 
 /// A command, with the program that it is in each machine that has it.
@@ -56,7 +56,7 @@ impl Templates {
         });
         if templates.0.is_empty() {
             return Err(unknown(format!(
-                "no running machine has a driver or an anytime_ command, such as {DIRECTORY}/main/parallel_driver_load"
+                "no running machine has a driver or an anytime_ command, such as {TEMPLATE_DIRECTORY}/main/parallel_driver_load"
             )));
         }
         Ok(templates)
@@ -79,7 +79,7 @@ impl Templates {
             let [mode, template, file] = Vec::from_iter(entry.split('/'))[..] else {
                 continue;
             };
-            let path = format!("{DIRECTORY}/{template}/{file}");
+            let path = format!("{TEMPLATE_DIRECTORY}/{template}/{file}");
             if template.starts_with("helper_") || file.starts_with("helper_") {
                 continue;
             } else if !self.add(template, file, machine, vec![path.clone()]) {
@@ -124,7 +124,7 @@ async fn list(run: &Run, machine: &Machine) -> Outcome<String> {
         return Ok(String::new());
     }
     let script = format!(
-        r#"cd {DIRECTORY} || exit 0
+        r#"cd {TEMPLATE_DIRECTORY} || exit 0
         for file in */*; do
             if [ -d "$file" ]; then continue; elif [ -x "$file" ]; then mode=x; else mode=-; fi
             printf '%s/%s\0' $mode "$file"

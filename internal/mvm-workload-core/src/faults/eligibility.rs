@@ -127,6 +127,9 @@ impl System<'_> {
         if !self.faults.allows(kind, machine) {
             return Some(format!("faults.only limits the kinds for {name}"));
         }
+        if kind == ClientCut && self.workload.client().is_none() {
+            return Some("test commands use the network of the machines".to_owned());
+        }
         if kind.is_operator_fault() {
             return self.why_no_operator_fault(kind, machine);
         }

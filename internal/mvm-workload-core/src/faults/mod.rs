@@ -33,6 +33,6 @@ pub(crate) use self::{
     cover::split_off_reboots,
     eligibility::{has_root_disk, have_one_role},
     failover::{Failovers, SearchRound},
-    planned::millis,
+    planned::{millis, without_clients},
     sites::{Site, Sites},
 };

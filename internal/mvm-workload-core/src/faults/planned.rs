@@ -70,6 +70,21 @@ pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Removes from a schedule what only clients can do or show. Each wait for a failover becomes
+/// `hold` on the schedule's clock.
+pub(crate) fn without_clients(schedule: &mut [PlannedFault], hold: Duration) {
+    let waiting = schedule.iter().filter(|fault| fault.until_failover);
+    let waits_ms = Vec::from_iter(waiting.map(|fault| fault.at_ms));
+    let later = |ms: u64| ms + millis(hold) * waits_ms.iter().filter(|at| **at < ms).count() as u64;
+    for fault in schedule {
+        let end_ms = later(fault.end_ms().max(fault.at_ms + 1));
+        fault.at_ms = later(fault.at_ms);
+        fault.lasts_ms = end_ms - fault.at_ms;
+        (fault.until_failover, fault.on_acknowledgement) = (false, false);
+        fault.load = Load::Normal;
+    }
+}
+
 impl PlannedFault {
     /// Returns a fault that begins and ends at 0, and waits for nothing.
     pub const fn new(action: Action, target: Target, machines: Vec<String>) -> PlannedFault {
@@ -183,5 +198,26 @@ impl fmt::Display for PlannedFault {
         } else {
             write!(out, ", and again during recovery")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_clients_a_fault_is_held_instead_of_awaiting_a_failover() {
+        let faults = [(0, 50, false), (10, 20, true), (60, 5, false)];
+        let mut schedule = faults.map(|(at_ms, lasts_ms, until_failover)| PlannedFault {
+            at_ms,
+            lasts_ms,
+            until_failover,
+            ..PlannedFault::new(Action::Partition, Target::One, Vec::new())
+        });
+        without_clients(&mut schedule, Duration::from_millis(100));
+        assert_eq!(
+            schedule.map(|fault| (fault.at_ms, fault.lasts_ms, fault.until_failover)),
+            [(0, 150, false), (10, 120, false), (160, 5, false)]
+        );
     }
 }

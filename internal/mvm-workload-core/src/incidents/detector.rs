@@ -95,6 +95,17 @@ impl IncidentDetector {
         &self.incidents
     }
 
+    /// Offers each incident that fails the run to `is_excused`, after which it may only be listed.
+    pub(crate) fn excuse(&mut self, is_excused: impl Fn(&Incident, &MachineConfig) -> bool) {
+        for incident in &mut self.incidents {
+            if incident.fails
+                && let Some(machine) = self.machines.get(&incident.machine)
+            {
+                incident.fails = !is_excused(incident, &machine.config);
+            }
+        }
+    }
+
     /// Returns the incident that makes the rest of the run meaningless, if there was one.
     pub(crate) fn trouble(&self) -> Option<&Incident> {
         self.incidents

@@ -9,6 +9,7 @@ mod console;
 mod detector;
 mod expected;
 mod output;
+mod properties;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +21,10 @@ use std::{
 use mvm_text::{counted, listed};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::detector::{ExpectedEnds, IncidentDetector};
+pub(crate) use self::{
+    detector::{ExpectedEnds, IncidentDetector},
+    properties::default_properties,
+};
 
 /// Something that happened in a machine, and that no fault explains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

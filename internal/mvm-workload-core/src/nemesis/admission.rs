@@ -53,9 +53,7 @@ impl Nemesis<'_> {
             Action::RemoveMember | Action::ReplaceMember => {
                 site.kinds.contains(&action.kind()) && self.machines.has_newest_version(site)
             }
-            Action::Operation { .. } => {
-                is_free && !self.pool.state().absent.contains(&site.machine)
-            }
+            Action::Operation { .. } => is_free && !self.traffic.absent().contains(&site.machine),
             _ => is_free || !action.needs_guest(),
         }
     }
@@ -65,7 +63,7 @@ impl Nemesis<'_> {
         self.machines
             .run
             .note(format!("could not inject {fault}: {why}"));
-        let errors = &mut self.pool.state().coverage.fault_errors;
+        let errors = &mut self.traffic.coverage().fault_errors;
         errors
             .entry(fault.action.kind())
             .or_insert_with(|| why.to_owned());

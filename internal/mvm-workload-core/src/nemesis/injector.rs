@@ -13,7 +13,7 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
-use mvm_clock::Instant;
+use mvm_clock::{Instant, sleep};
 use mvm_lab_core::{
     PowerLoss,
     fault::{Fault, FaultId, NetworkFault},
@@ -24,11 +24,10 @@ use mvm_lab_core::{
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::services::Services;
+use super::{Traffic, services::Services};
 use crate::{
     faults::{Action, PlannedFault, Site, Sites, Victim, among},
     incidents::IncidentDetector,
-    pool::ClientPool,
     spec::Spec,
 };
 
@@ -164,7 +163,7 @@ impl<'r> FaultInjector<'r> {
     pub(super) async fn inject(
         &self,
         fault: &PlannedFault,
-        pool: &ClientPool<'_>,
+        traffic: Traffic<'_>,
     ) -> Result<Injection, String> {
         self.prepare_for(fault);
         if fault.action.kind().changes_version() {
@@ -200,12 +199,18 @@ impl<'r> FaultInjector<'r> {
         };
         let prelude = self.inject_each(prelude).await?;
         let stalled = Instant::now();
-        let acknowledged = pool.within(lasts, |state| {
-            fault.on_acknowledgement && state.changed_at(stalled).next().is_some()
-        });
-        let injection = if acknowledged.await {
+        let is_acknowledged = if let Some(pool) = traffic.clients() {
+            pool.within(lasts, |state| {
+                fault.on_acknowledgement && state.changed_at(stalled).next().is_some()
+            })
+            .await
+        } else {
+            sleep(lasts).await;
+            false
+        };
+        let injection = if is_acknowledged {
             // A later write of the same key would hide the loss.
-            pool.seal();
+            traffic.seal();
             let (machines, writes) = (fault.machines.clone(), PowerLoss::Drop);
             self.inject_each(vec![Fault::PowerLoss { machines, writes }])
                 .await
@@ -350,6 +355,12 @@ impl<'r> FaultInjector<'r> {
 
     fn services(&self, machine: &str) -> Arc<Services> {
         self.services[machine].lock().clone()
+    }
+
+    /// Returns the port that clients use, or else that of a machine's main server.
+    pub(super) fn port(&self, machine: &str) -> Option<u16> {
+        let used = self.spec.section.client().map(|client| client.port);
+        used.or_else(|| self.services.get(machine)?.lock().port)
     }
 
     /// Returns a machine's main server, if it was found in the current version.

@@ -5,13 +5,17 @@ mod admission;
 mod injector;
 mod operator;
 mod position;
+mod quiet;
 mod services;
 mod timeline;
+mod traffic;
 mod waits;
 mod wrong_server;
 
 pub(crate) use self::{
     injector::FaultInjector,
     operator::Operator,
+    quiet::QuietPeriods,
     timeline::{Nemesis, ScheduleOutcome},
+    traffic::{CommandTraffic, Traffic},
 };

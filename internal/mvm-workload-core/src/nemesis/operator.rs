@@ -17,11 +17,10 @@ use parking_lot::Mutex;
 
 pub(super) use self::steps::FIND_SERVER;
 use self::steps::{StepName, StepRunner};
-use super::FaultInjector;
+use super::{FaultInjector, Traffic};
 use crate::{
     faults::{Action, PlannedFault, Target},
     incidents::ExpectedEnds,
-    pool::ClientPool,
 };
 
 /// The assumed duration of steps that have not succeeded yet.
@@ -55,7 +54,7 @@ impl Procedure {
 }
 
 pub(crate) struct Operator<'a> {
-    pool: &'a ClientPool<'a>,
+    traffic: Traffic<'a>,
     machines: &'a FaultInjector<'a>,
     declared: &'a DeclaredFaults,
     /// The procedures that are not done, oldest first, and those of them that have not started.
@@ -72,9 +71,9 @@ pub(crate) struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    pub(crate) fn new(pool: &'a ClientPool<'a>, machines: &'a FaultInjector<'a>) -> Operator<'a> {
+    pub(crate) fn new(traffic: Traffic<'a>, machines: &'a FaultInjector<'a>) -> Operator<'a> {
         Operator {
-            pool,
+            traffic,
             machines,
             declared: &machines.spec.faults.declared,
             open: Watched::default(),
@@ -267,14 +266,14 @@ impl<'a> Operator<'a> {
             if let Err(why) = begun {
                 band.fail(&why);
                 failed.push(steps.target.to_owned());
-                self.pool.state().coverage.fault_errors.insert(kind, why);
+                self.traffic.coverage().fault_errors.insert(kind, why);
             }
             // A command that failed may still have had an effect.
             endings.push(self.end_operation(kind, steps));
         }
         // A later write of the same key would hide one that the outage has lost.
         if self.declared.is_outage(kind) {
-            self.pool.seal();
+            self.traffic.seal();
         }
         self.count(procedure, &failed);
         if self.declared.is_outage(kind) || self.step(kind, StepName::End).is_some() {
@@ -299,7 +298,7 @@ impl<'a> Operator<'a> {
         let (mut hit, sites) = (procedure.fault.clone(), &self.machines.sites);
         if failed.len() < hit.machines.len() {
             hit.narrow(failed, sites.count_peers(&procedure.fault.machines[0]));
-            self.pool.state().coverage.count_hit(&hit, sites);
+            self.traffic.coverage().count_hit(&hit, sites);
             self.durations
                 .lock()
                 .insert(procedure.kind(), procedure.began.elapsed());

@@ -25,7 +25,8 @@ pub(super) struct Services {
 
 impl Services {
     pub(super) async fn find(machine: &Machine, site: &Site, spec: &Spec) -> Services {
-        let mut port = site.is_server.then_some(spec.section.port);
+        let client = spec.section.client().filter(|_| site.is_server);
+        let mut port = client.map(|client| client.port);
         let mut main = match port {
             Some(port) => machine
                 .server(port)
@@ -36,7 +37,7 @@ impl Services {
         let (mut further, mut is_auxiliary) = (Vec::new(), false);
         if !site.kinds.is_empty() {
             match machine.servers_besides(main.as_ref().ok()).await {
-                Ok(found) if site.is_server => further = found,
+                Ok(found) if client.is_some() => further = found,
                 Ok(found) if found.is_empty() => {
                     let config = &machine.member().config;
                     is_auxiliary = !config.services.is_empty() || config.segments.len() > 1;
@@ -89,8 +90,9 @@ impl Services {
     /// Returns the machine's site with the kinds that remain, and a site for each further service.
     pub(super) fn sites(&self, machine: &Site, spec: &Spec) -> Vec<Site> {
         // A topology that only names `servers` has its faults hit what clients use.
-        let hits_further =
-            spec.section.servers.is_empty() || spec.faults.machines != FaultMachines::Servers;
+        let hits_further = spec.section.servers.is_empty()
+            || spec.section.client().is_none()
+            || spec.faults.machines != FaultMachines::Servers;
         let further = self
             .further
             .iter()

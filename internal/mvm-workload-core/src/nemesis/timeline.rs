@@ -21,7 +21,7 @@ use mvm_topology::FaultSection;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    FaultInjector,
+    FaultInjector, Traffic,
     admission::burst_reconfigures,
     injector::Injection,
     operator::{Operator, Procedure},
@@ -30,7 +30,7 @@ use super::{
 use crate::{
     faults::{Action, Casting, Failovers, FaultLayer, PlannedFault, machines_needed, millis},
     load::Load,
-    pool::{ClientPool, PoolState, ScheduleProgress},
+    pool::ScheduleProgress,
     record::Record,
     totals::FaultSpan,
 };
@@ -42,7 +42,7 @@ pub(crate) enum ScheduleOutcome {
     /// No fault is in force, and the system must recover: it makes no progress, or the next fault
     /// must wait until an earlier operator fault is complete.
     Stalled,
-    /// The run must end.
+    /// The run must end, or a quiet period begins.
     Stopped,
 }
 
@@ -58,10 +58,9 @@ struct ActiveFault {
 /// Injects the faults of a run, and records them.
 pub(crate) struct Nemesis<'a> {
     run: &'a Run,
-    pub(super) pool: &'a ClientPool<'a>,
+    pub(super) traffic: Traffic<'a>,
     pub(super) machines: &'a FaultInjector<'a>,
     pub(crate) operator: &'a Operator<'a>,
-    must_stop: fn(&PoolState) -> bool,
     pub(super) section: &'a FaultSection,
     pub(crate) failovers: Failovers,
     pub(crate) record: Record,
@@ -97,23 +96,17 @@ impl EndingQueue<'_> {
 impl<'a> Nemesis<'a> {
     pub(crate) fn new(
         run: &'a Run,
-        pool: &'a ClientPool<'a>,
+        traffic: Traffic<'a>,
         machines: &'a FaultInjector<'a>,
         operator: &'a Operator<'a>,
         section: &'a FaultSection,
         record: Record,
     ) -> Nemesis<'a> {
-        let must_stop: fn(&PoolState) -> bool = if record.keep_going {
-            |state| state.died.is_some() || state.is_full()
-        } else {
-            |state| state.died.is_some() || state.is_full() || state.has_violation()
-        };
         Nemesis {
             run,
-            pool,
+            traffic,
             machines,
             operator,
-            must_stop,
             section,
             failovers: Failovers::default(),
             record,
@@ -138,11 +131,13 @@ impl<'a> Nemesis<'a> {
         let active = self.active.iter().map(|active| &active.fault);
         let ends = active.chain(&self.queue).map(PlannedFault::end_ms);
         let end_ms = ends.fold(self.time_ms.max(self.now_ms), u64::max);
-        self.pool.follow(Some(ScheduleProgress {
-            done: Duration::from_millis(self.now_ms),
-            end: Duration::from_millis(end_ms),
-            is_running: matches!(clock, ScheduleClock::RunsSince(_)),
-        }));
+        if let Some(pool) = self.traffic.clients() {
+            pool.follow(Some(ScheduleProgress {
+                done: Duration::from_millis(self.now_ms),
+                end: Duration::from_millis(end_ms),
+                is_running: matches!(clock, ScheduleClock::RunsSince(_)),
+            }));
+        }
         self.position.send_replace(SchedulePosition {
             injected: self.spans.len(),
             queued: self.queue.len(),
@@ -153,7 +148,7 @@ impl<'a> Nemesis<'a> {
     }
 
     pub(crate) fn must_stop(&self) -> bool {
-        (self.must_stop)(&self.pool.state())
+        self.traffic.must_stop(self.record.keep_going)
     }
 
     /// Waits for the servers that were not back when the last schedule ended.
@@ -204,8 +199,10 @@ impl<'a> Nemesis<'a> {
             Ok(progress)
         };
         let ended = try_join(beginning, ending).await;
-        self.pool.set_load(Load::Normal);
-        self.pool.follow(None);
+        self.traffic.set_load(Load::Normal);
+        if let Some(pool) = self.traffic.clients() {
+            pool.follow(None);
+        }
         Ok(ended?.0)
     }
 
@@ -227,8 +224,8 @@ impl<'a> Nemesis<'a> {
                 .or(next_start)
                 .unwrap_or(self.time_ms);
             if due_ms > self.now_ms {
-                if let Some(place) = deposed.take() {
-                    self.await_failover(place).await;
+                if let Some((place, pool)) = deposed.take().zip(self.traffic.clients()) {
+                    self.await_failover(pool, place).await;
                 }
                 if !self.advance_to(due_ms).await {
                     return Ok(ScheduleOutcome::Stopped);
@@ -263,7 +260,8 @@ impl<'a> Nemesis<'a> {
     pub(super) async fn unless_stopped<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            () = self.pool.until(self.must_stop) => None,
+            () = self.traffic.until_stop(self.record.keep_going) => None,
+            () = self.traffic.until_quiet_is_wanted() => None,
             result = wait => Some(result),
         }
     }
@@ -333,9 +331,11 @@ impl<'a> Nemesis<'a> {
             fault.failover_limit_ms = Some(millis(self.failovers.next_wait(self.section)));
         }
         let down = self.not_running(&fault).await;
-        self.pool.sprint_into_fault().await;
+        if let Some(pool) = self.traffic.clients() {
+            pool.sprint_into_fault().await;
+        }
         let from = self.history_time();
-        match self.machines.inject(&fault, self.pool).await {
+        match self.machines.inject(&fault, self.traffic).await {
             Ok(Injection { ids, missed, error }) => {
                 if let Some(error) = error {
                     self.run
@@ -355,7 +355,7 @@ impl<'a> Nemesis<'a> {
                 } else {
                     self.run.note(format!("could not inject {fault}: {why}"));
                 }
-                self.pool.set_load(Load::Normal);
+                self.traffic.set_load(Load::Normal);
             }
         }
         Ok(None)
@@ -402,12 +402,12 @@ impl<'a> Nemesis<'a> {
         }
         let (mut hit, sites) = (fault.clone(), &self.machines.sites);
         hit.narrow(down, sites.count_peers(&fault.machines[0]));
-        self.pool.state().coverage.count_hit(&hit, sites);
+        self.traffic.coverage().count_hit(&hit, sites);
         true
     }
 
     fn cast_next(&mut self) -> PlannedFault {
-        let leader = self.pool.state().leader.clone();
+        let leader = self.traffic.leader();
         let active = Vec::from_iter(self.active.iter().map(|active| &active.fault));
         self.casting
             .cast(&self.queue[0], leader.as_deref(), &active)
@@ -431,7 +431,7 @@ impl<'a> Nemesis<'a> {
     fn began(&mut self, fault: PlannedFault, ids: Vec<FaultId>, from: u64) -> Outcome {
         // The writes that are in flight now are the likeliest to be lost.
         if fault.action.layer() != FaultLayer::Degradation {
-            self.pool.seal();
+            self.traffic.seal();
         }
         self.spans.push(FaultSpan {
             kind: fault.action.kind(),
@@ -461,7 +461,7 @@ impl<'a> Nemesis<'a> {
         let active = &mut self.active[place];
         active.ids = self
             .machines
-            .repeat(&mut active.fault, active.ids.clone())
+            .repeat(&mut active.fault, active.ids.clone(), self.traffic)
             .await?;
         self.record.faults[active.span]
             .again
@@ -475,7 +475,7 @@ impl<'a> Nemesis<'a> {
             procedure.end();
         }
         if active.fault.action.layer() == FaultLayer::Cut {
-            self.pool.seal();
+            self.traffic.seal();
         }
         if active.fault.action.needs_guest() {
             endings
@@ -488,10 +488,12 @@ impl<'a> Nemesis<'a> {
             self.machines.reconnect_clients();
         }
         if self.active.is_empty() {
-            self.pool.set_load(Load::Normal);
+            self.traffic.set_load(Load::Normal);
         }
         self.publish_disturbed();
-        self.pool.sprint();
+        if let Some(pool) = self.traffic.clients() {
+            pool.sprint();
+        }
         // If the receiver has failed, that error ends the schedule.
         let _ = endings.sender.send(active);
     }
@@ -499,7 +501,7 @@ impl<'a> Nemesis<'a> {
     fn publish_disturbed(&self) {
         let faults = self.active.iter().map(|active| &active.fault);
         let severe = faults.filter(|fault| fault.action.layer() != FaultLayer::Degradation);
-        self.pool
+        self.traffic
             .set_disturbed(severe.flat_map(|fault| fault.machines.clone()).collect());
     }
 

@@ -10,7 +10,7 @@ use super::{Nemesis, position::ScheduleClock, timeline::EndingQueue};
 use crate::{
     faults::{Action, Failovers, FaultLayer, PlannedFault, Target, millis},
     load::Load,
-    pool::PoolState,
+    pool::{ClientPool, PoolState},
 };
 
 /// The time that a burst waits for the system to make progress, once all servers are back. Then it
@@ -28,6 +28,13 @@ impl Nemesis<'_> {
     /// Waits for a successful change after the last fault, for some work, and for the leader. A
     /// fault on a system that does nothing tests nothing.
     pub(super) async fn await_progress(&self, endings: &EndingQueue<'_>) -> bool {
+        let Some(pool) = self.traffic.clients() else {
+            // One command may run for the whole time, so the system gets a fixed rest.
+            self.publish_position(ScheduleClock::WaitsFor("the system to recover"));
+            endings.all_free().await;
+            sleep(self.section.every * (2 * self.fifths_of_work()).min(5) / 5).await;
+            return true;
+        };
         self.publish_position(ScheduleClock::WaitsFor("the system to make progress"));
         let since = self.last_end;
         let gives_up = async {
@@ -36,47 +43,51 @@ impl Nemesis<'_> {
         };
         tokio::select! {
             biased;
-            () = self.pool.until(|state| state.makes_progress(since, &[])) => {}
+            () = pool.until(|state| state.makes_progress(since, &[])) => {}
             () = gives_up => return false,
         }
-        self.await_work().await;
-        self.pool.leader(LEADER_TIMEOUT).await;
+        self.await_work(pool).await;
+        pool.leader(LEADER_TIMEOUT).await;
         true
     }
 
-    async fn await_work(&self) {
+    /// Returns the share of [`WORK_OPERATIONS`] that is due after the last faults.
+    fn fifths_of_work(&self) -> u32 {
         let ended = &self.record.faults[self.worked_after..];
         // A fault without a gap aims at the moment in which the last one ends.
         if ended.iter().any(|fault| fault.end_ms() == self.now_ms) {
-            return;
+            return 0;
         }
         let fifths = ended.iter().map(|fault| match fault.action.layer() {
             FaultLayer::Outage if fault.action.ends_server() => 5,
             FaultLayer::Outage | FaultLayer::Cut => 1,
             FaultLayer::Degradation => 0,
         });
-        let fifths: u32 = fifths.max().unwrap_or(0);
-        let goal = self.pool.state().coverage.succeeded() + u64::from(WORK_OPERATIONS * fifths / 5);
+        fifths.max().unwrap_or(0)
+    }
+
+    async fn await_work(&self, pool: &ClientPool<'_>) {
+        let fifths = self.fifths_of_work();
+        let goal = pool.state().coverage.succeeded() + u64::from(WORK_OPERATIONS * fifths / 5);
         let has_worked = |state: &PoolState| state.coverage.succeeded() >= goal;
-        self.pool
-            .within(self.section.every * fifths / 5, has_worked)
+        pool.within(self.section.every * fifths / 5, has_worked)
             .await;
     }
 
     /// Sets the load of a burst, and lets it take effect.
     pub(super) async fn change_load(&self, load: Load) {
         if load != Load::Normal {
-            self.pool.set_load(load);
+            self.traffic.set_load(load);
             sleep((self.section.every / 5).min(Duration::from_secs(1))).await;
         }
     }
 
     /// Waits until other machines have taken over from those of the recorded fault at `place`.
-    pub(super) async fn await_failover(&mut self, place: usize) {
+    pub(super) async fn await_failover(&mut self, pool: &ClientPool<'_>, place: usize) {
         self.publish_position(ScheduleClock::WaitsFor("a failover"));
         let (began, fault) = (Instant::now(), self.record.faults[place].clone());
         let allowed = Duration::from_millis(fault.failover_limit_ms.unwrap_or(0));
-        let operations = self.pool.state().coverage.succeeded().max(1);
+        let operations = pool.state().coverage.succeeded().max(1);
         let usual = self.created.elapsed().div_f64(operations as f64);
         let works_without = |state: &PoolState| state.makes_progress(began, &fault.machines);
         let has_reacted = |state: &PoolState| {
@@ -86,7 +97,7 @@ impl Nemesis<'_> {
                 works_without(state)
             }
         };
-        let waited = self.pool.within(allowed, has_reacted);
+        let waited = pool.within(allowed, has_reacted);
         let has_happened = self.unless_stopped(waited).await;
         let took = began.elapsed();
         if has_happened == Some(false) {
@@ -98,13 +109,13 @@ impl Nemesis<'_> {
         }
         self.extend_limit(place, took);
         // Paced clients also pause without a fault, and may only read between two rests.
-        let rests = 3 * self.pool.state().pacer.last_rest;
+        let rests = 3 * pool.state().pacer.last_rest;
         // If a follower was hit, the others just continue.
         let stood_still = fault.leader.is_none()
             && took >= STANDSTILL_MIN.0.max(usual * STANDSTILL_MIN.1).max(rests);
         if has_happened.is_some() && (fault.hits_leader() || stood_still) {
             self.failovers.observe(&fault.action, Some(took));
-            let served = self.pool.within(self.section.every * 3, works_without);
+            let served = pool.within(self.section.every * 3, works_without);
             self.unless_stopped(served).await;
         }
     }
@@ -113,7 +124,10 @@ impl Nemesis<'_> {
     pub(super) fn note_reaction(&mut self, place: usize) {
         let (span, fault) = (self.spans[place], &self.record.faults[place]);
         let lasted = Duration::from_nanos(span.to.saturating_sub(span.from));
-        let (pool, sites) = (self.pool, &self.machines.sites);
+        let Some(pool) = self.traffic.clients() else {
+            return;
+        };
+        let sites = &self.machines.sites;
         let state = &mut *pool.state();
         if fault.action.holds() && fault.machines.iter().any(|name| sites.has_peer(name)) {
             state.coverage.system.note_hold(lasted);
@@ -141,6 +155,7 @@ impl Nemesis<'_> {
     /// begin.
     pub(crate) async fn change_leader(
         &mut self,
+        pool: &ClientPool<'_>,
         kind: NemesisKind,
         leader: &str,
         allowed: Duration,
@@ -150,19 +165,18 @@ impl Nemesis<'_> {
             Target::Leader,
             vec![leader.to_owned()],
         );
-        let Ok(injection) = self.machines.inject(&fault, self.pool).await else {
+        let Ok(injection) = self.machines.inject(&fault, self.traffic).await else {
             return Ok(());
         };
         self.record.leader_change = Some(kind);
-        self.pool.set_disturbed(fault.machines.clone());
+        pool.set_disturbed(fault.machines.clone());
         let began = Instant::now();
-        let has_changed = self
-            .pool
+        let has_changed = pool
             .within(allowed, |state| is_deposed(&fault, state))
             .await;
         self.failovers
             .observe(&fault.action, has_changed.then(|| began.elapsed()));
-        self.pool.set_disturbed(Vec::new());
+        pool.set_disturbed(Vec::new());
         self.machines.end(&fault, &injection.ids).await
     }
 }

@@ -21,7 +21,7 @@ impl FaultInjector<'_> {
         let machines = self.spec.servers(self.run).into_iter();
         let declaring = machines.filter(|machine| !machine.member().config.services.is_empty());
         let found = declaring.map(|machine| async move {
-            let reached = machine.server(self.spec.section.port).await.ok()?;
+            let reached = machine.server(self.port(machine.name())?).await.ok()?;
             let is_displaced = |failed: &FailedService| {
                 failed.found_its_port_taken() && reached.service.as_ref() != Some(&failed.name)
             };
@@ -30,7 +30,7 @@ impl FaultInjector<'_> {
                 .into_iter()
                 .find(is_displaced)
             {
-                Some(failed) => Some(self.two_servers(machine.name(), &reached, &failed.name)),
+                Some(failed) => self.two_servers(machine.name(), &reached, &failed.name),
                 None => self.wrong_server(machine.name(), &reached),
             }
         });
@@ -42,17 +42,17 @@ impl FaultInjector<'_> {
         let replaced =
             first.filter(|first| reached.service.as_ref().is_some_and(|now| now != first));
         let meant = reached.shadowed.as_ref().or(replaced.as_ref())?;
-        Some(self.two_servers(machine, reached, meant))
+        self.two_servers(machine, reached, meant)
     }
 
-    fn two_servers(&self, machine: &str, reached: &Server, meant: &str) -> String {
+    fn two_servers(&self, machine: &str, reached: &Server, meant: &str) -> Option<String> {
         let (port, reached) = (
-            self.spec.section.port,
+            self.port(machine)?,
             reached.service.as_ref().unwrap_or(&reached.process),
         );
-        format!(
+        Some(format!(
             "{machine} has two servers for port {port}, and clients reach {reached} instead of {meant}; \
              if a package starts its own server, configure that one, or list it in disabled_units"
-        )
+        ))
     }
 }

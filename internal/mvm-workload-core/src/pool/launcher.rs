@@ -20,7 +20,7 @@ use crate::{
     preflight,
     process::{ClientProcess, RequestError},
     protocol::{self, Answer, ClientConfig, Completion},
-    spec::Spec,
+    spec::ClientSpec,
 };
 
 /// The limit of `open` and `setup`.
@@ -53,7 +53,7 @@ impl ClientFailure {
 
 /// Starts the clients of one run.
 pub(crate) struct ClientLauncher<'s> {
-    pub(super) spec: &'s Spec,
+    pub(super) spec: &'s ClientSpec,
     pub(super) addresses: Addresses,
     pub(super) folder: PathBuf,
     /// Why each server that is being prepared has failed last.
@@ -63,7 +63,11 @@ pub(crate) struct ClientLauncher<'s> {
 }
 
 impl<'s> ClientLauncher<'s> {
-    pub(crate) fn new(spec: &'s Spec, addresses: Addresses, folder: &Path) -> ClientLauncher<'s> {
+    pub(crate) fn new(
+        spec: &'s ClientSpec,
+        addresses: Addresses,
+        folder: &Path,
+    ) -> ClientLauncher<'s> {
         let folder = folder.to_owned();
         ClientLauncher {
             spec,
@@ -74,7 +78,11 @@ impl<'s> ClientLauncher<'s> {
         }
     }
 
-    pub(crate) fn for_run(spec: &'s Spec, addresses: Addresses, run: &Run) -> ClientLauncher<'s> {
+    pub(crate) fn for_run(
+        spec: &'s ClientSpec,
+        addresses: Addresses,
+        run: &Run,
+    ) -> ClientLauncher<'s> {
         ClientLauncher {
             properties: Some(run.properties().clone()),
             ..ClientLauncher::new(spec, addresses, run.folder.path())
@@ -97,7 +105,7 @@ impl<'s> ClientLauncher<'s> {
     fn config(&self, client: usize, machine: usize) -> ClientConfig {
         let entry = |server: &ServerPort| (server.machine.clone(), server.address.clone());
         let (node, address) = entry(&self.addresses.servers[machine]);
-        let section = &self.spec.section;
+        let section = &self.spec.client;
         ClientConfig {
             client,
             node,
@@ -123,7 +131,7 @@ impl<'s> ClientLauncher<'s> {
         machine: usize,
     ) -> Result<ClientProcess, ClientFailure> {
         let (program, answer) = self.start(client, machine).await?;
-        let is_built_in = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
+        let is_built_in = matches!(self.spec.client.client, ClientPlan::BuiltIn(_));
         // A new process of a built-in client would give up the connections that a slow server is
         // still accepting.
         if answer.end == Completion::Ok
@@ -142,8 +150,8 @@ impl<'s> ClientLauncher<'s> {
         machine: usize,
     ) -> Result<(ClientProcess, Answer), ClientFailure> {
         let log = self.folder.join(format!("client-{client}.log"));
-        let (command, folder) = (&self.spec.command, &self.spec.section.folder);
-        let is_built_in = matches!(self.spec.section.client, ClientPlan::BuiltIn(_));
+        let (command, folder) = (&self.spec.command, &self.spec.client.folder);
+        let is_built_in = matches!(self.spec.client.client, ClientPlan::BuiltIn(_));
         let started = match &self.addresses.valid_in {
             Some(machine) => {
                 ClientProcess::start_in(
@@ -187,8 +195,8 @@ impl<'s> ClientLauncher<'s> {
     ) -> ClientFailure {
         let (servers, why) = (&self.addresses.servers, lost.to_string());
         let has_refused = |server: &ServerPort| server.state.get().has_refused_since(began);
-        let section = &self.spec.section;
-        let has_other_ports = !section.ports.is_empty() || !section.servers.is_empty();
+        let section = &self.spec.client;
+        let has_other_ports = !section.ports.is_empty() || !self.spec.section.servers.is_empty();
         let fatal = format!("client {client} failed at {during}: {lost}");
         let known_failure = self
             .properties
@@ -220,7 +228,7 @@ fn source_name(client: usize) -> String {
 }
 
 /// Starts one client with addresses at which no server is.
-pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
+pub(crate) async fn try_client(spec: &ClientSpec) -> Result<Option<String>, String> {
     let describe = |error: std::io::Error| format!("could not test the client: {error}");
     let folder = tempfile::tempdir().map_err(describe)?;
     // The port is ours for the whole trial, so the client reaches no other program.
@@ -232,13 +240,13 @@ pub(crate) async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
         .machines
         .iter()
         .map(|name| (name.clone(), address.clone()));
-    let addresses = Addresses::of(servers, spec.section.port);
+    let addresses = Addresses::of(servers, spec.client.port);
     let launcher = ClientLauncher::new(spec, addresses, folder.path());
     let config = launcher.config(0, 0);
     let log = folder.path().join("client.log");
     let close_all = async { while listener.accept().await.is_ok() {} };
     let trial = async {
-        match preflight::check(&spec.command, &spec.section.folder, &log, &config).await {
+        match preflight::check(&spec.command, &spec.client.folder, &log, &config).await {
             Ok(()) => launcher.complete_spec().await.map(|_| None),
             Err(error) if error.is_at_start() && spec.request.has_script => {
                 Ok(Some(error.to_string()))

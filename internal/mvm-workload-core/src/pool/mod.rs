@@ -292,7 +292,7 @@ impl<'s> ClientPool<'s> {
     fn convergence_snapshot(&self) -> Option<HistorySnapshot> {
         let checker = &mut self.state().checker;
         // A replica may be delayed on purpose.
-        if checker.allows_late_reads() || self.launcher.spec.section.reads == Reads::Local {
+        if checker.allows_late_reads() || self.launcher.spec.client.reads == Reads::Local {
             checker.convergence_snapshot()
         } else {
             checker.durability_snapshot()
@@ -412,7 +412,7 @@ impl<'s> ClientPool<'s> {
         let pause = backoff.after(began.elapsed(), is_under_fault);
         // Programs may rely on a new start after an unknown outcome, to drop a connection whose
         // response is still to come.
-        let is_program = matches!(self.launcher.spec.section.client, ClientPlan::Program(_));
+        let is_program = matches!(self.launcher.spec.client.client, ClientPlan::Program(_));
         // One that has given up reconnecting must not count as a system that does not recover.
         let is_stuck = backoff.is_stuck()
             || state.slots[client].reads_only
@@ -433,7 +433,7 @@ impl<'s> ClientPool<'s> {
         program: &mut ClientProcess,
         open: &PendingOperation,
     ) -> (Answer, bool) {
-        let (kind, function) = (self.launcher.spec.section.kind, open.invocation.function);
+        let (kind, function) = (self.launcher.spec.client.kind, open.invocation.function);
         let allowed = if function == Function::Drain {
             DRAIN_TIMEOUT
         } else {

@@ -12,13 +12,13 @@ use super::{
 };
 use crate::{
     protocol::{self, Completion},
-    spec::Spec,
+    spec::ClientSpec,
 };
 
 impl ClientLauncher<'_> {
     /// Returns the workload with the client's declarations, if it needs any.
     #[boxed]
-    pub(crate) async fn complete_spec(&self) -> Result<Spec, String> {
+    pub(crate) async fn complete_spec(&self) -> Result<ClientSpec, String> {
         let Some(missing) = self.spec.faults.missing_declaration() else {
             return Ok(self.spec.clone());
         };
@@ -27,6 +27,7 @@ impl ClientLauncher<'_> {
         })?;
         self.spec
             .with_declared(declared)
+            .and_then(ClientSpec::new)
             .map_err(|error| error.to_string())
     }
 

@@ -209,7 +209,7 @@ impl<'s> ClientPool<'s> {
 
     /// Rewrites one record at a time while the clients work. Returns when the budget is spent.
     pub(super) async fn rewrite_records(&self) -> Option<()> {
-        let (launcher, section) = (&self.launcher, &self.launcher.spec.section);
+        let (launcher, section) = (&self.launcher, &self.launcher.spec.client);
         let (size, mut session) = (section.preload?, Session::new(launcher, 0));
         // Under an idle load, no write may flush or replicate an earlier one.
         let is_due = |state: &PoolState| {
@@ -239,7 +239,7 @@ impl<'s> ClientPool<'s> {
                 .state()
                 .dataset
                 .as_ref()?
-                .rewrite_interval(section.time);
+                .rewrite_interval(launcher.spec.section.time);
             sleep(paced(pause.max(interval))).await;
         }
     }

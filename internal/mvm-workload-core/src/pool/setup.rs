@@ -49,7 +49,7 @@ impl ClientLauncher<'_> {
         &self,
         allowed: Duration,
     ) -> Result<Vec<String>, ClientFailure> {
-        let read = Invocation::read(self.spec.section.kind, Value::text("k0"));
+        let read = Invocation::read(self.spec.client.kind, Value::text("k0"));
         self.ask_each_server(read.as_ref(), allowed).await
     }
 
@@ -165,7 +165,7 @@ impl<'a> Session<'a> {
 
     /// Only this stops at refused credentials. A replica may get its users later.
     async fn set_up(&mut self) -> Result<Answer, ClientFailure> {
-        let section = &self.launcher.spec.section;
+        let section = &self.launcher.spec.client;
         let has_credentials = section.user.is_some() || section.password.is_some();
         let mut first_refusal = None;
         loop {
@@ -188,7 +188,7 @@ impl<'a> Session<'a> {
     }
 
     async fn probe(&mut self, read: &Invocation) -> Result<(), ClientFailure> {
-        let kind = self.launcher.spec.section.kind;
+        let kind = self.launcher.spec.client.kind;
         let (name, line) = (function_name(kind, read.function), read.request(kind));
         while let Err(failure) = self.attempt(name, &line, OPEN_TIMEOUT).await {
             self.pause_after(failure).await?;
@@ -218,7 +218,7 @@ impl<'a> Session<'a> {
     /// A program may fail, hang or exit at any operation that it does not know. So its failure
     /// counts only if it responds properly to an operation that no client has.
     async fn must_wait(&mut self) -> bool {
-        if matches!(self.launcher.spec.section.client, ClientPlan::BuiltIn(_)) {
+        if matches!(self.launcher.spec.client.client, ClientPlan::BuiltIn(_)) {
             return true;
         }
         if self.ask(protocol::READY, OPERATION_TIMEOUT).await.is_ok() {

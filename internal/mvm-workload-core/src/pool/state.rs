@@ -25,7 +25,7 @@ use crate::{
     generator::{Generator, Invocation},
     load::Load,
     protocol::{Answer, Completion, value_of},
-    spec::Spec,
+    spec::ClientSpec,
 };
 
 /// So many draws find an operation that one client supports, but for a chance of one in a billion.
@@ -145,10 +145,10 @@ pub(crate) struct PoolState {
 }
 
 impl PoolState {
-    pub(super) fn new(spec: &Spec, seed: u64, history: File, origin: Instant) -> PoolState {
+    pub(super) fn new(spec: &ClientSpec, seed: u64, history: File, origin: Instant) -> PoolState {
         let (clients, machines) = (usize::from(spec.clients), spec.machines.len());
         // Each machine first gets a client that writes, and then one that only reads.
-        let has_reads = Invocation::read(spec.section.kind, Value::Nil).is_some();
+        let has_reads = Invocation::read(spec.client.kind, Value::Nil).is_some();
         let readers = if has_reads {
             clients.saturating_sub(machines).min(machines)
         } else {
@@ -167,7 +167,7 @@ impl PoolState {
             is_silent: false,
             is_suspended: false,
         };
-        let generator = Generator::new(spec.section.kind, seed);
+        let generator = Generator::new(spec.client.kind, seed);
         let checker = HistoryChecker::new(spec.settings());
         let mut coverage = Coverage::default();
         coverage.expect_operations(
@@ -205,7 +205,7 @@ impl PoolState {
             disturbed: Vec::new(),
             absent: BTreeSet::new(),
             damaged: Vec::new(),
-            dataset: spec.section.preload.map(|size| Dataset::new(size, seed)),
+            dataset: spec.client.preload.map(|size| Dataset::new(size, seed)),
         }
     }
 

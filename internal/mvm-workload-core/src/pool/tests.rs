@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 use mvm_check_core::checkers::Validity;
 
 use super::*;
-use crate::spec::{Request, Spec, tests::spec_in};
+use crate::spec::{ClientSpec, Request, tests::spec_in};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -80,7 +80,7 @@ for line in sys.stdin:
 
 /// Three clients of one machine that are `client.py` in a folder. A consistency level may follow
 /// the kind.
-fn spec(kind: &str, folder: &Path) -> Spec {
+fn spec(kind: &str, folder: &Path) -> ClientSpec {
     let (kind, level) = kind.split_once(", ").unwrap_or((kind, "linearizable"));
     let text = format!(
         "[machines.n1]\n[workload]\nkind = '{kind}'\nconsistency = '{level}'\nport = 1\nclients = 3\nprogram = ['python3', 'client.py']\n"
@@ -88,7 +88,7 @@ fn spec(kind: &str, folder: &Path) -> Spec {
     spec_in(folder, &text, Request::default()).unwrap()
 }
 
-fn launcher<'s>(spec: &'s Spec, folder: &Path) -> ClientLauncher<'s> {
+fn launcher<'s>(spec: &'s ClientSpec, folder: &Path) -> ClientLauncher<'s> {
     let addresses = (1..).map(|port| format!("127.0.0.1:{port}"));
     let addresses = Addresses::of(spec.machines.iter().cloned().zip(addresses), 1);
     ClientLauncher::new(spec, addresses, folder)

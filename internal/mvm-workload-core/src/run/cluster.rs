@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     pool::{Addresses, ClientLauncher, ServerPort},
-    spec::Spec,
+    spec::{ClientSpec, Spec},
 };
 
 /// Whole operating systems start within this time under KVM, and not under emulation.
@@ -33,12 +33,10 @@ const QUICK_START: Duration = Duration::from_secs(12);
 pub(super) struct RunningCluster<'r> {
     run: &'r Run,
     /// The workload, with the servers that were found.
-    pub(super) spec: Spec,
+    pub(super) spec: ClientSpec,
     pub(super) addresses: Addresses,
     /// The time that it took to form on this host.
     pub(super) first_start: Duration,
-    /// Whether a restart of a machine costs as much time as several other faults.
-    pub(super) boots_slowly: bool,
     /// The machines at which the client's `ready` succeeded before the faults.
     pub(super) ready: Vec<String>,
     /// The inputs of the checkpoint that it was restored from.
@@ -47,7 +45,7 @@ pub(super) struct RunningCluster<'r> {
 }
 
 impl<'r> RunningCluster<'r> {
-    pub(super) async fn start(run: &'r Run, spec: &Spec) -> Outcome<RunningCluster<'r>> {
+    pub(super) async fn start(run: &'r Run, spec: &ClientSpec) -> Outcome<RunningCluster<'r>> {
         let inputs = inputs::of(spec);
         // Outside of any step: if a script must start again, this future is dropped here.
         let is_restored = !spec.request.is_prepared && run.restore_formed(&inputs).await?;
@@ -59,31 +57,19 @@ impl<'r> RunningCluster<'r> {
     #[boxed]
     async fn reach(
         run: &'r Run,
-        spec: &Spec,
+        spec: &ClientSpec,
         inputs: String,
         is_restored: bool,
     ) -> Outcome<RunningCluster<'r>> {
         let clients = ClientMachine::start(run).await?.map(Arc::new);
-        // Virtual time is no evidence about this host.
-        let cache = Cache::for_user().ok().filter(|_| clients.is_none());
-        let starts = || cache.as_ref().map(durations::of_first_starts);
-        let test = spec.request.selection.label(&spec.request.test);
         let mut ready = Vec::new();
         let first_start = if is_restored {
-            // If the test has moved since, its first start is not known, and may have taken all
-            // that it was allowed.
-            let known = starts().map(|starts| starts.expected(&test));
-            known
-                .filter(|known| *known < Duration::MAX)
-                .unwrap_or(spec.section.setup / 2)
+            recall_first_start(spec)
         } else {
             let (took, formed) =
                 ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
             ready = formed;
-            if let Some(mut starts) = starts() {
-                starts.observe(&test, took);
-                starts.save();
-            }
+            remember_first_start(spec, took);
             if !spec.request.is_prepared {
                 run.keep_formed(&inputs).await?;
             }
@@ -100,7 +86,7 @@ impl<'r> RunningCluster<'r> {
             spec: spec.clone(),
             addresses,
             first_start,
-            boots_slowly: spec.has_root_disk && first_start > QUICK_START,
+
             ready,
             restored,
             _ports,
@@ -112,7 +98,7 @@ impl<'r> RunningCluster<'r> {
     }
 
     /// A restore is a jump of the clocks, after which replicas may have to connect again.
-    async fn until_ready(&self, spec: &Spec) -> Outcome<Vec<String>> {
+    async fn until_ready(&self, spec: &ClientSpec) -> Outcome<Vec<String>> {
         let launcher = ClientLauncher::for_run(spec, self.addresses.clone(), self.run);
         let allowed = spec.section.setup;
         let what = || launcher.with_errors("each server to be ready");
@@ -134,12 +120,42 @@ impl<'r> RunningCluster<'r> {
     }
 }
 
+/// Returns whether a restart of a machine costs as much time as several other faults.
+pub(super) fn boots_slowly(spec: &Spec, first_start: Duration) -> bool {
+    spec.has_root_disk && first_start > QUICK_START
+}
+
+/// Returns the time that a restored cluster took to form. If the test has moved since, that is not
+/// known, and may be all that it was allowed.
+pub(super) fn recall_first_start(spec: &Spec) -> Duration {
+    let test = spec.request.selection.label(&spec.request.test);
+    let known = host_cache().map(|cache| durations::of_first_starts(&cache).expected(&test));
+    known
+        .filter(|known| *known < Duration::MAX)
+        .unwrap_or(spec.section.setup / 2)
+}
+
+pub(super) fn remember_first_start(spec: &Spec, took: Duration) {
+    if let Some(cache) = host_cache() {
+        let mut starts = durations::of_first_starts(&cache);
+        starts.observe(&spec.request.selection.label(&spec.request.test), took);
+        starts.save();
+    }
+}
+
+/// Virtual time is no evidence about this host.
+fn host_cache() -> Option<Cache> {
+    Cache::for_user()
+        .ok()
+        .filter(|_| !mvm_clock::is_simulated())
+}
+
 /// Starts the machines that are off, and waits until the system serves. Returns how long that took,
 /// and the machines at which `ready` succeeded.
 #[boxed]
 async fn form(
     run: &Run,
-    spec: &Spec,
+    spec: &ClientSpec,
     clients: Option<&Arc<ClientMachine>>,
 ) -> Outcome<(Duration, Vec<String>)> {
     // A script that has started machines has done a part of it.
@@ -172,13 +188,13 @@ async fn form(
 
 fn open_ports(
     run: &Run,
-    spec: &Spec,
+    spec: &ClientSpec,
     clients: Option<&Arc<ClientMachine>>,
 ) -> Outcome<(Addresses, Vec<ClientPort>)> {
     let (mut addresses, mut ports) = (Addresses::default(), Vec::new());
     for machine in run.machines() {
-        for (port, place) in std::iter::once(&spec.section.port)
-            .chain(&spec.section.ports)
+        for (port, place) in std::iter::once(&spec.client.port)
+            .chain(&spec.client.ports)
             .zip(0..)
         {
             let opened = match clients {

@@ -3,22 +3,91 @@
 
 use std::time::Duration;
 
-use mvm_lab_core::fault::NemesisKind;
+use async_recursion::async_recursion as boxed;
+use mvm_clock::Instant;
+use mvm_lab_core::{
+    fault::NemesisKind,
+    scenario::{Failure, Outcome, Run},
+};
 use mvm_topology::OperationTarget;
 
-use super::{phases::RunPhases, recovery::PhaseError};
+use super::{
+    cluster::boots_slowly,
+    recovery::{PhaseError, Recovery},
+    status::with_status,
+};
 use crate::{
     coverage::OmittedFault,
-    faults::{PlannedFault, Planner, SearchRound, split_off_reboots},
-    nemesis::ScheduleOutcome,
-    spec::Source,
+    faults::{PlannedFault, Planner, SearchRound, Shape, split_off_reboots, without_clients},
+    nemesis::{CommandTraffic, FaultInjector, Nemesis, Operator, ScheduleOutcome, Traffic},
+    record::Record,
+    spec::{Source, Spec, SpecError},
 };
 
 /// The number of times that faults that did not count are drawn again.
 const CATCH_UPS: u32 = 3;
+/// The number of times that the workload's time is added for a singleton driver.
+const EXTENSIONS: u32 = 4;
+/// Quiet periods may add twice the workload's time to a run, and at least this much.
+const QUIET_BUDGET_MIN: Duration = Duration::from_secs(120);
 
-impl RunPhases<'_> {
-    pub(super) async fn inject(&mut self) -> Result<(), PhaseError> {
+pub(super) struct FaultPhase<'a> {
+    run: &'a Run,
+    spec: &'a Spec,
+    traffic: Traffic<'a>,
+    pub(super) recovery: Recovery<'a>,
+    pub(super) nemesis: Nemesis<'a>,
+    /// With the kinds that were requested and can happen.
+    pub(super) shape: Shape,
+    pub(super) left_out: Vec<OmittedFault>,
+}
+
+impl<'a> FaultPhase<'a> {
+    pub(super) fn new(
+        run: &'a Run,
+        spec: &'a Spec,
+        traffic: Traffic<'a>,
+        machines: &'a FaultInjector<'a>,
+        operator: &'a Operator<'a>,
+        first_start: Duration,
+    ) -> Outcome<FaultPhase<'a>> {
+        let mut choice = spec.faults.kinds.clone();
+        let ruled_out = OmittedFault::remove_from(&mut choice, &machines.sites)
+            .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
+        let record = Record::new(spec, run.network().seed().0);
+        let mut nemesis = Nemesis::new(run, traffic, machines, operator, &spec.faults, record);
+        if let Source::Hunt(hunt) = spec.source() {
+            nemesis.failovers = hunt.failovers();
+        }
+        let allowed = spec.faults.recovery.max(2 * first_start);
+        Ok(FaultPhase {
+            run,
+            spec,
+            traffic,
+            recovery: Recovery::new(
+                run,
+                traffic,
+                machines,
+                operator,
+                spec.request.has_script,
+                allowed,
+            ),
+            nemesis,
+            shape: spec.shape(
+                &machines.sites,
+                &choice.kinds,
+                boots_slowly(spec, first_start),
+            ),
+            left_out: [spec.left_out.clone(), ruled_out].concat(),
+        })
+    }
+
+    /// Injects all faults. They continue for a while after their time if the work `is_unfinished`.
+    #[boxed]
+    pub(super) async fn inject(
+        &mut self,
+        is_unfinished: &(dyn Fn() -> bool + Sync),
+    ) -> Result<(), PhaseError> {
         let (spec, time) = (self.spec, self.spec.section.time);
         self.remove_spares().await?;
         let mut planner = Planner::new(self.nemesis.record.seed, self.shape.clone());
@@ -28,9 +97,8 @@ impl RunPhases<'_> {
                 planner.cover(&mut schedule, &self.shape.kinds);
                 planner.cover_roles(&mut schedule, |_, _| false);
                 planner.cover_partial_cuts(&mut schedule);
-                self.pool
-                    .state()
-                    .coverage
+                self.traffic
+                    .coverage()
                     .expect_faults(&self.shape.kinds, &[]);
                 // What a single run learns serves no later episode.
                 let rounds = SearchRound::earned(time / 2, &spec.faults);
@@ -44,6 +112,11 @@ impl RunPhases<'_> {
             Source::Replay { faults, .. } => {
                 self.expect(faults);
                 self.follow(faults.clone(), time).await?;
+            }
+        }
+        for _ in 0..EXTENSIONS {
+            if is_unfinished() && !matches!(spec.source(), Source::Replay { .. }) {
+                self.follow(planner.fill(time), Duration::ZERO).await?;
             }
         }
         self.conclude_coverage();
@@ -62,7 +135,7 @@ impl RunPhases<'_> {
 
     fn expect(&self, schedule: &[PlannedFault]) {
         let kinds = Vec::from_iter(schedule.iter().map(|fault| fault.action.kind()));
-        let coverage = &mut self.pool.state().coverage;
+        let coverage = &mut self.traffic.coverage();
         coverage.expect_faults(&kinds, &self.left_out);
         if !kinds.is_empty() {
             coverage.system.expect(&self.shape.sites);
@@ -86,7 +159,7 @@ impl RunPhases<'_> {
         };
         // With a named leader, the first round shows all later faults how long to wait. Without
         // one, a round is expensive, and ordinary faults may make it needless.
-        let early = usize::from(self.pool.state().leader.is_some());
+        let early = usize::from(self.traffic.leader().is_some());
         let (early, late) = rounds.split_at(early.min(rounds.len()));
         for (rounds, schedule) in [(early, cheap), (late, slow)] {
             for round in rounds {
@@ -95,7 +168,7 @@ impl RunPhases<'_> {
             self.follow(schedule, Duration::ZERO).await?;
         }
         for _ in 0..CATCH_UPS {
-            let (coverage, mut schedule) = (self.pool.state().coverage.clone(), Vec::new());
+            let (coverage, mut schedule) = (self.traffic.coverage().clone(), Vec::new());
             planner.cover(&mut schedule, &coverage.missing_faults());
             if let Source::Seed = self.spec.source() {
                 planner.cover_roles(&mut schedule, |role, kind| {
@@ -115,7 +188,7 @@ impl RunPhases<'_> {
         }
         self.follow(schedule, Duration::ZERO).await?;
         if machines.upgrades_left() > 0 {
-            let coverage = &mut self.pool.state().coverage;
+            let coverage = &mut self.traffic.coverage();
             let why = coverage.fault_errors.get(&NemesisKind::Upgrade);
             let why = why.map_or("the faults ended early", String::as_str);
             coverage.untested = Some(format!("not all machines were upgraded: {why}"));
@@ -125,7 +198,11 @@ impl RunPhases<'_> {
 
     /// Searches each role apart: a coordinator may react at once, and the store after a minute.
     async fn search_failover(&mut self, round: SearchRound) -> Result<(), PhaseError> {
-        let leader = self.pool.state().leader.clone();
+        // Only clients show a failover.
+        if self.traffic.clients().is_none() {
+            return Ok(());
+        }
+        let leader = self.traffic.leader();
         let roles = round.probes(&self.shape, leader.as_deref(), &self.spec.faults);
         let was_timed = self.nemesis.failovers.is_timed && !(round.is_first() && roles.len() > 1);
         let mut are_timed = true;
@@ -169,16 +246,28 @@ impl RunPhases<'_> {
     /// Injects a schedule, and lets clients work until `time` at least, unless the run must end.
     async fn follow(
         &mut self,
-        schedule: Vec<PlannedFault>,
+        mut schedule: Vec<PlannedFault>,
         time: Duration,
     ) -> Result<(), PhaseError> {
         if self.nemesis.must_stop() || schedule.is_empty() && time.is_zero() {
             return Ok(());
         }
         self.nemesis.await_restarts().await?;
+        if let Traffic::Commands(_) = self.traffic {
+            let section = &self.spec.faults;
+            without_clients(&mut schedule, section.failover.unwrap_or(self.shape.every));
+        }
         self.nemesis.add(schedule);
-        while self.nemesis.work(time).await? == ScheduleOutcome::Stalled {
-            self.recovery.heal_and_wait(self.nemesis.failovers).await?;
+        loop {
+            match (self.nemesis.work(time).await?, self.traffic) {
+                (ScheduleOutcome::Stalled, _) => {
+                    self.recovery.heal_and_wait(self.nemesis.failovers).await?
+                }
+                (ScheduleOutcome::Stopped, Traffic::Commands(own)) if !self.nemesis.must_stop() => {
+                    self.keep_quiet(own).await?
+                }
+                (ScheduleOutcome::Stopped | ScheduleOutcome::Done, _) => break,
+            }
         }
         // Only then is it known which operations have succeeded.
         if !self.nemesis.operator.is_idle() && !self.nemesis.must_stop() {
@@ -187,43 +276,74 @@ impl RunPhases<'_> {
         Ok(())
     }
 
+    /// Heals everything, and waits for the end of a quiet period. The schedule's clock stops.
+    async fn keep_quiet(&mut self, commands: &CommandTraffic) -> Result<(), PhaseError> {
+        let began = Instant::now();
+        self.run.note("a quiet period begins");
+        self.recovery.heal_and_wait(self.nemesis.failovers).await?;
+        let budget = QUIET_BUDGET_MIN.max(2 * self.spec.section.time);
+        let granted = commands.quiet.grant(began.elapsed(), budget);
+        let text = || "waiting for the end of a quiet period".to_owned();
+        let has_ended = tokio::select! {
+            biased;
+            () = self.traffic.until_stop(self.spec.request.keep_going) => return Ok(()),
+            has_ended = with_status(text, granted) => has_ended,
+        };
+        if has_ended {
+            self.run.note("the quiet period ends");
+        } else {
+            commands
+                .early_end
+                .set(Some("quiet periods used up the time"));
+        }
+        Ok(())
+    }
+
     /// Leaves out the kinds that no further draw could make count, and says what was spared.
     fn conclude_coverage(&self) {
         let is_replay = matches!(self.spec.source(), Source::Replay { .. });
-        let mut state = self.pool.state();
-        for kind in state.coverage.missing_faults() {
+        let missing = self.traffic.coverage().missing_faults();
+        for kind in missing {
             let was_injected = self.nemesis.spans.iter().any(|span| span.kind == kind);
             // A damaged server may rightly refuse to start.
             let was_tried = was_injected || self.recovery.machines.has_unbootable();
-            let error = state.coverage.fault_errors.get(&kind).cloned();
+            let error = self.traffic.coverage().fault_errors.get(&kind).cloned();
             // It may have failed in the original run too, or need a fault that was shrunk away.
             if let Some(reason) = error.filter(|_| is_replay) {
                 self.run
                     .remark(format!("{kind} did not succeed in this replay"));
-                state.coverage.leave_out(OmittedFault { kind, reason });
+                self.traffic
+                    .coverage()
+                    .leave_out(OmittedFault { kind, reason });
             } else if was_tried && (is_replay || kind.damages()) {
                 let reason = "its target was not running".to_owned();
-                state.coverage.leave_out(OmittedFault { kind, reason });
+                self.traffic
+                    .coverage()
+                    .leave_out(OmittedFault { kind, reason });
             }
         }
         for &kind in &self.shape.kinds {
             let operation = self.spec.faults.declared.operation(kind);
             let targets = operation.and_then(|operation| operation.targets.as_deref());
-            if state.leader.is_none() && matches!(targets, Some([OperationTarget::Leader])) {
+            if self.traffic.leader().is_none() && matches!(targets, Some([OperationTarget::Leader]))
+            {
                 self.run.remark(format!(
                     "{kind} could not aim at the leader, because the client named none"
                 ));
             }
         }
-        if state.is_full() {
-            self.run
-                .remark("the faults end early, because a longer history could not be checked");
-        } else if !state.pacer.last_rest.is_zero() {
-            self.run.note("the clients were paced, so that the history fits into memory; short episodes (--for) run more operations");
+        if let Some(pool) = self.traffic.clients() {
+            let state = pool.state();
+            if state.is_full() {
+                self.run
+                    .remark("the faults end early, because a longer history could not be checked");
+            } else if !state.pacer.last_rest.is_zero() {
+                self.run.note("the clients were paced, so that the history fits into memory; short episodes (--for) run more operations");
+            }
         }
         // A hunt says it for all of its episodes together.
-        if !state.has_violation() && !matches!(self.spec.request.source, Source::Hunt(_)) {
-            for remark in state.coverage.system.remarks() {
+        if !self.traffic.has_violation() && !matches!(self.spec.request.source, Source::Hunt(_)) {
+            for remark in self.traffic.coverage().system.remarks() {
                 self.run.remark(remark);
             }
         }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use mvm_machine_core::cache::Cache;
-use mvm_topology::ClientPlan;
+use mvm_topology::{ClientPlan, Driver};
 
 use crate::spec::Spec;
 
@@ -17,7 +17,15 @@ const SCHEMAS: [&str; 2] = ["sql", "cql"];
 const SOURCE_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) fn of(spec: &Spec) -> String {
-    let (section, cache) = (&spec.section, Cache::for_user().ok());
+    let forbidden_logs = &spec.section.forbidden_logs;
+    let section = match &spec.section.driver {
+        Driver::Clients(section) => section,
+        Driver::Commands(named) => {
+            return serde_json::json!([spec.section.kind(), named.is_empty(), forbidden_logs])
+                .to_string();
+        }
+    };
+    let cache = Cache::for_user().ok();
     let (words, files) = match &section.client {
         ClientPlan::BuiltIn(name) => (std::slice::from_ref(name), BTreeSet::new()),
         ClientPlan::Program(words) => (
@@ -33,9 +41,9 @@ pub(super) fn of(spec: &Spec) -> String {
         section.kind,
         section.port,
         section.preload,
-        section.forbidden_logs,
+        forbidden_logs,
         spec.machines,
-        section.servers.is_empty(),
+        spec.section.servers.is_empty(),
         uses_level.then_some(section.consistency),
         [&section.user, &section.password, &section.database],
         words,

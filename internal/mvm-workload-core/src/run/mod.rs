@@ -1,6 +1,7 @@
 //! A run from its first client to its verdict: set-up, faults, recovery, final reads, check.
 
 mod cluster;
+mod commands;
 mod fault_phase;
 mod gaps;
 mod health;
@@ -24,18 +25,18 @@ use mvm_lab_core::{
     verdict::Verdict,
 };
 use mvm_text::{counted, duration::show};
-use mvm_topology::{ClientPlan, Topology};
+use mvm_topology::{ClientPlan, Driver, Topology};
 use serde_json::Value as Json;
 
 use self::{
     cluster::RunningCluster, monitor::IncidentMonitor, phases::RunPhases, status::InterruptReporter,
 };
 use crate::{
-    nemesis::{FaultInjector, Operator},
+    nemesis::{FaultInjector, Operator, Traffic},
     pool::{self, ClientFailure, ClientLauncher, ClientPool},
     process::ClientProcess,
     record::ViolationKind,
-    spec::Spec,
+    spec::{ClientSpec, Spec},
 };
 
 /// The end of a run that proved something.
@@ -57,7 +58,10 @@ impl RunResult {
 /// Returns the workload as a scenario without a script.
 pub fn scenario(spec: Spec, name: String, topology: Topology) -> Scenario {
     let clients = counted(spec.clients, "client", "clients");
-    let about = format!("a workload: {}, {clients}", spec.section.kind);
+    let about = match spec.section.client() {
+        Some(client) => format!("a workload: {}, {clients}", client.kind),
+        None => "a workload: test commands".to_owned(),
+    };
     let spec = Arc::new(spec);
     Scenario {
         name: name.into(),
@@ -79,9 +83,11 @@ pub fn scenario(spec: Spec, name: String, topology: Topology) -> Scenario {
 /// With the cause and the remedy, if it does not.
 #[boxed]
 pub async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
-    match spec.section.client {
-        ClientPlan::BuiltIn(_) => Ok(None),
-        ClientPlan::Program(_) => pool::try_client(spec).await,
+    match ClientSpec::new(spec.clone()) {
+        Ok(spec) if matches!(spec.client.client, ClientPlan::Program(_)) => {
+            pool::try_client(&spec).await
+        }
+        _ => Ok(None),
     }
 }
 
@@ -99,6 +105,11 @@ pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
 /// Like [`run`], but returns a violation as a value.
 #[boxed]
 pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult> {
+    if let Driver::Commands(named) = &requested.section.driver {
+        return commands::run_to_end(run, requested, named).await;
+    }
+    let requested =
+        &ClientSpec::new(requested.clone()).map_err(|error| Failure::trouble(&error))?;
     let monitor = IncidentMonitor::start(run, requested);
     let starting = Box::pin(RunningCluster::start(run, requested));
     let cluster = match monitor.during_start(requested, starting).await {
@@ -114,7 +125,7 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
     monitor.begin(requested).await;
     let pool = ClientPool::new(launcher, run.network().seed().0, run.began().into());
     let pool = pool.map_err(|error| Failure::trouble(&error))?;
-    let operator = Operator::new(&pool, &machines);
+    let operator = Operator::new(Traffic::Clients(&pool), &machines);
     let mut phases = RunPhases::new(run, spec, &cluster, &pool, &machines, &operator)?;
     let mut unfinished = InterruptReporter {
         run,
@@ -141,7 +152,7 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
     };
     let ended = tokio::select! {
         biased;
-        trouble = monitor.watch(&pool) => Err(trouble.into()),
+        trouble = monitor.watch(Traffic::Clients(&pool)) => Err(trouble.into()),
         ended = steps => ended,
     };
     let incidents = monitor.finish().await;
@@ -164,7 +175,7 @@ async fn set_up<'a>(
     let finding = FaultInjector::new(
         run,
         spec,
-        cluster.boots_slowly,
+        cluster::boots_slowly(spec, cluster.first_start),
         Arc::clone(&monitor.detector),
     );
     let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;

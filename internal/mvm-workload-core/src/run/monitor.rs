@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use super::{RunResult, inputs, unknown, verdict::AFTERWARDS_MS};
 use crate::{
-    incidents::{Incident, IncidentDetector, IncidentKind},
-    pool::ClientPool,
+    incidents::{Incident, IncidentDetector, IncidentKind, default_properties},
+    nemesis::Traffic,
     record::{Record, ViolationKind},
     spec::Spec,
 };
@@ -31,6 +31,8 @@ pub(super) struct IncidentMonitor<'r> {
     pub(super) detector: Arc<Mutex<IncidentDetector>>,
     /// When the checker was first seen to have a violation, on the run's clock.
     anomaly_at_ms: Mutex<Option<u64>>,
+    /// Whether crashes and exits are properties, as they are for test commands.
+    has_default_properties: bool,
     _observer: Arc<Observer>,
 }
 
@@ -44,6 +46,27 @@ pub(super) struct IncidentReport {
     /// False if trouble may have caused an anomaly, as when the kernel kills a server that keeps
     /// its data in memory.
     pub(super) is_history_trusted: bool,
+}
+
+impl IncidentReport {
+    /// Returns how a property or an incident fails the run, if one does, and the explanation.
+    pub(super) fn failure(&self) -> (Option<ViolationKind>, Vec<String>) {
+        let failure = self.incidents.iter().find(|incident| incident.fails);
+        // A crash is more often the consequence of a violated property than its cause.
+        let kind = self
+            .violated
+            .as_ref()
+            .map(|_| ViolationKind::Property)
+            .or(failure.and_then(ViolationKind::of));
+        let property = self
+            .violated
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let mut failures = Vec::from_iter(property.lines().map(str::to_owned));
+        failures.extend(failure.into_iter().flat_map(Incident::explanation));
+        (kind, failures)
+    }
 }
 
 impl<'r> IncidentMonitor<'r> {
@@ -62,6 +85,7 @@ impl<'r> IncidentMonitor<'r> {
             run,
             detector,
             anomaly_at_ms: Mutex::default(),
+            has_default_properties: spec.section.client().is_none(),
             _observer,
         }
     }
@@ -138,14 +162,19 @@ impl<'r> IncidentMonitor<'r> {
         let is_scripted = spec.request.has_script || spec.request.is_prepared;
         let kept = (!is_scripted).then_some(IncidentKind::ForbiddenLog);
         self.detector.lock().forget_all_but(kept);
+        for machine in self.run.machines().filter(|_| self.has_default_properties) {
+            for property in default_properties(machine.member().config.role()) {
+                self.run.properties().record(machine.name(), property);
+            }
+        }
         if self.has_failure() {
             // A run from the checkpoint would not see the line, and pass.
             self.run.forget_formed(&inputs::of(spec));
         }
     }
 
-    /// Reports failures to the pool, and returns if the run cannot continue.
-    pub(super) async fn watch(&self, pool: &ClientPool<'_>) -> Failure {
+    /// Reports failures to `traffic`, and returns if the run cannot continue.
+    pub(super) async fn watch(&self, traffic: Traffic<'_>) -> Failure {
         loop {
             self.check_machines().await;
             let now = self.run.recorder.elapsed();
@@ -154,9 +183,11 @@ impl<'r> IncidentMonitor<'r> {
                 return unknown(trouble);
             }
             if self.has_failure() {
-                pool.note_failed_process();
+                traffic.note_violation();
             }
-            if pool.state().checker.has_violation() {
+            if let Some(pool) = traffic.clients()
+                && pool.state().checker.has_violation()
+            {
                 self.anomaly_at_ms.lock().get_or_insert(milliseconds(now));
             }
             sleep(POLL_INTERVAL).await;
@@ -191,6 +222,18 @@ impl<'r> IncidentMonitor<'r> {
             self.run.began().into(),
         );
         self.detector.lock().settle(now);
+        if self.has_default_properties {
+            let log = self.run.properties();
+            self.detector.lock().excuse(|incident, machine| {
+                incident
+                    .as_violation(machine.role())
+                    .is_some_and(|violation| {
+                        let is_known = log.snapshot().rules().is_known_failure(&violation.name);
+                        log.record(&machine.name, violation);
+                        is_known
+                    })
+            });
+        }
     }
 
     fn has_failure(&self) -> bool {

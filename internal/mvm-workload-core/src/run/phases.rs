@@ -14,21 +14,20 @@ use mvm_text::{counted, duration::show};
 use super::{
     cluster::RunningCluster,
     downgrade_to_unknown,
+    fault_phase::FaultPhase,
     health::HealthBaseline,
     ports::failed_service,
     records,
-    recovery::{FailedRecovery, PhaseError, Recovery, describe, overload, round},
+    recovery::{FailedRecovery, PhaseError, describe, overload, round},
     status::{with_logged_status, with_status, with_wait_status},
     unknown,
 };
 use crate::{
-    coverage::OmittedFault,
-    faults::Shape,
     hunt::FAULT_STEP,
-    nemesis::{FaultInjector, Nemesis, Operator},
+    nemesis::{FaultInjector, Nemesis, Operator, Traffic},
     pool::{ClientPool, PoolState},
-    record::{Record, ViolationKind},
-    spec::{Source, Spec, SpecError},
+    record::ViolationKind,
+    spec::{ClientSpec, Source},
 };
 
 /// The kinds that can replace a leader, the quickest and mildest first.
@@ -47,54 +46,40 @@ const FINAL_TIMEOUT: [Duration; 2] = [Duration::from_secs(180), Duration::from_s
 
 pub(super) struct RunPhases<'a> {
     pub(super) run: &'a Run,
-    pub(super) spec: &'a Spec,
+    pub(super) spec: &'a ClientSpec,
     cluster: &'a RunningCluster<'a>,
     pub(super) pool: &'a ClientPool<'a>,
-    pub(super) recovery: Recovery<'a>,
-    pub(super) nemesis: Nemesis<'a>,
-    /// With the kinds that were requested and can happen.
-    pub(super) shape: Shape,
-    pub(super) left_out: Vec<OmittedFault>,
+    pub(super) faults: FaultPhase<'a>,
 }
 
 impl<'a> RunPhases<'a> {
     pub(super) fn new(
         run: &'a Run,
-        spec: &'a Spec,
+        spec: &'a ClientSpec,
         cluster: &'a RunningCluster<'a>,
         pool: &'a ClientPool<'a>,
         machines: &'a FaultInjector<'a>,
         operator: &'a Operator<'a>,
     ) -> Outcome<RunPhases<'a>> {
-        let mut choice = spec.faults.kinds.clone();
-        let ruled_out = OmittedFault::remove_from(&mut choice, &machines.sites)
-            .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
-        let record = Record::new(spec, run.network().seed().0);
-        let mut nemesis = Nemesis::new(run, pool, machines, operator, &spec.faults, record);
-        if let Source::Hunt(hunt) = spec.source() {
-            nemesis.failovers = hunt.failovers();
-        }
+        let faults = FaultPhase::new(
+            run,
+            spec,
+            Traffic::Clients(pool),
+            machines,
+            operator,
+            cluster.first_start,
+        )?;
         Ok(RunPhases {
             run,
             spec,
             cluster,
             pool,
-            recovery: Recovery::new(
-                run,
-                pool,
-                machines,
-                operator,
-                spec.request.has_script,
-                spec.faults.recovery.max(2 * cluster.first_start),
-            ),
-            nemesis,
-            shape: spec.shape(&machines.sites, &choice.kinds, cluster.boots_slowly),
-            left_out: [spec.left_out.clone(), ruled_out].concat(),
+            faults,
         })
     }
 
     pub(super) fn into_nemesis(self) -> Nemesis<'a> {
-        self.nemesis
+        self.faults.nemesis
     }
 
     /// Runs all steps. Once faults have begun, the final reads are tried whatever went wrong.
@@ -105,13 +90,13 @@ impl<'a> RunPhases<'a> {
         run.step("start the clients", self.start_clients()).await?;
         let mut ended = Ok(());
         let faults = async {
-            let (pool, position) = (self.pool, self.nemesis.position());
+            let (pool, position) = (self.pool, self.faults.nemesis.position());
             let text = || {
                 let operations = pool.state().coverage.succeeded();
                 let operations = counted(operations, "operation", "operations");
                 format!("{}; {operations} succeeded", *position.borrow())
             };
-            ended = with_status(text, self.inject()).await;
+            ended = with_status(text, self.faults.inject(&|| false)).await;
             pool.follow(None);
             let state = self.pool.state();
             match (state.checker.violation(), &ended) {
@@ -147,7 +132,7 @@ impl<'a> RunPhases<'a> {
         }
         self.compare_records().await?;
         // Last, so that clients no longer keep the machines busy.
-        baseline.confirm(&self.recovery).await
+        baseline.confirm(&self.faults.recovery).await
     }
 
     /// Names the members that listen, but are no longer ready. Clients that follow the leader may
@@ -158,7 +143,7 @@ impl<'a> RunPhases<'a> {
         if is_broken || is_decided(&self.pool.state()) {
             return;
         }
-        let machines = self.recovery.machines;
+        let machines = self.faults.recovery.machines;
         let mut members = Vec::new();
         for name in &self.cluster.ready {
             let is_excused = machines.damaged().contains(name) || machines.is_reserved(name);
@@ -166,7 +151,7 @@ impl<'a> RunPhases<'a> {
                 members.push(name.clone());
             }
         }
-        let allowed = READY_TIMEOUT.min(self.recovery.allowed);
+        let allowed = READY_TIMEOUT.min(self.faults.recovery.allowed);
         let what = || "each server to be ready again".to_owned();
         let unready = self.pool.launcher().unready(&members, allowed);
         for remark in with_wait_status(self.run, allowed, what, unready).await {
@@ -193,13 +178,13 @@ impl<'a> RunPhases<'a> {
         let is_ready =
             with_wait_status(self.run, allowed, what, self.pool.within(allowed, is_over)).await;
         // A change of the leader is a fault, which may end services.
-        if self.nemesis.record.leader_change.is_none()
+        if self.faults.nemesis.record.leader_change.is_none()
             && let Some(failure) = failed_service(self.run, self.spec).await
         {
             return Err(self.cluster.did_not_serve(failure));
         }
         if is_ready {
-            return self.nemesis.save(self.run.folder.path());
+            return self.faults.nemesis.save(self.run.folder.path());
         }
         let unserved = describe(&self.pool.state().unserved(began, &[]));
         let failure = unknown(format!(
@@ -215,13 +200,13 @@ impl<'a> RunPhases<'a> {
         let Some(mut leader) = self.pool.leader(LEADER_TIMEOUT).await else {
             return Ok(());
         };
-        let sites = &self.shape.sites;
+        let sites = &self.faults.shape.sites;
         let can_hit = |kind: &NemesisKind| {
             sites
                 .machine(&leader)
                 .is_some_and(|site| site.kinds.contains(kind))
         };
-        let mut allowed = self.nemesis.failovers.allowed(&self.spec.faults);
+        let mut allowed = self.faults.nemesis.failovers.allowed(&self.spec.faults);
         let kind = match self.spec.source() {
             Source::Hunt(hunt) if hunt.has_led_too_often(&leader, sites.count_peers(&leader)) => {
                 LEADER_CHANGE_KINDS.into_iter().find(can_hit)
@@ -239,25 +224,35 @@ impl<'a> RunPhases<'a> {
             Source::Hunt(_) | Source::Seed => None,
         };
         if let Some(kind) = kind {
-            self.nemesis.change_leader(kind, &leader, allowed).await?;
+            self.faults
+                .nemesis
+                .change_leader(self.pool, kind, &leader, allowed)
+                .await?;
             leader = self.pool.state().leader.clone().unwrap_or(leader);
         }
         if let Source::Hunt(hunt) = &self.spec.request.source {
             hunt.begins_with(&leader);
         }
-        self.nemesis.record.first_leader = Some(leader);
+        self.faults.nemesis.record.first_leader = Some(leader);
         Ok(())
     }
 
     async fn recover(&mut self) -> Result<(), PhaseError> {
-        let recovered = self.recovery.heal_and_wait(self.nemesis.failovers);
+        let recovered = self
+            .faults
+            .recovery
+            .heal_and_wait(self.faults.nemesis.failovers);
         PhaseError::step(self.run, "heal and recover", recovered).await?;
         let is_complete =
             |state: &PoolState| state.coverage.missing_operations().is_empty() || is_decided(state);
         self.pool.within(SUCCESS_TIMEOUT, is_complete).await;
         if !is_decided(&self.pool.state()) {
-            self.recovery.machines.report_unchanged_servers().await;
-            for remark in self.recovery.machines.missing_servers().await {
+            self.faults
+                .recovery
+                .machines
+                .report_unchanged_servers()
+                .await;
+            for remark in self.faults.recovery.machines.missing_servers().await {
                 self.run.remark(remark);
             }
         }
@@ -265,17 +260,17 @@ impl<'a> RunPhases<'a> {
     }
 
     async fn read_all(&self, has_recovered: bool) -> Result<(), PhaseError> {
-        let damaged = self.recovery.machines.damaged();
+        let damaged = self.faults.recovery.machines.damaged();
         self.pool.state().damaged = damaged;
         let had_violation = self.pool.state().checker.has_violation();
         let is_patient = has_recovered && !is_decided(&self.pool.state());
-        let healed = self.recovery.healed;
+        let healed = self.faults.recovery.healed;
         let allowed = if is_patient {
-            FINAL_TIMEOUT[0].max(round(self.recovery.allowed))
+            FINAL_TIMEOUT[0].max(round(self.faults.recovery.allowed))
         } else {
             FINAL_TIMEOUT[1]
         };
-        let (pool, convergence_timeout) = (self.pool, self.recovery.allowed);
+        let (pool, convergence_timeout) = (self.pool, self.faults.recovery.allowed);
         let read = |allowed| async move {
             let has_read = if has_recovered {
                 pool.read_until_converged(healed, allowed, convergence_timeout)

@@ -15,7 +15,10 @@ use mvm_topology::Container;
 use tokio::sync::watch;
 
 use super::{status::with_logged_status, unknown};
-use crate::{failed_service::FailedService, spec::Spec};
+use crate::{
+    failed_service::FailedService,
+    spec::{ClientSpec, Spec},
+};
 
 /// After this time, the status shows the result of the last attempt to connect.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,8 +29,8 @@ type ClosedPorts<'r> = watch::Sender<BTreeMap<&'r str, String>>;
 
 /// Each machine's time for its port begins when it has booted. One note names all machines that are
 /// still awaited.
-pub(super) async fn start_all(run: &Run, spec: &Spec) -> Outcome {
-    let (port, allowed) = (spec.section.port, spec.section.setup);
+pub(super) async fn start_all(run: &Run, spec: &ClientSpec) -> Outcome {
+    let (port, allowed) = (spec.client.port, spec.section.setup);
     let routers = run.lab.routers().map(|router| start_if_off(router));
     try_join_all(routers).await?;
     let closed = &ClosedPorts::default();

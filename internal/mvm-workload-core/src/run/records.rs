@@ -28,7 +28,7 @@ use crate::{
     dataset::{self, Dataset, Mismatch},
     pool::{ClientFailure, ClientLauncher, Comparison, ServerRecords},
     record::ViolationKind,
-    spec::Spec,
+    spec::ClientSpec,
 };
 
 /// The number of records that each server must return before the faults.
@@ -41,8 +41,12 @@ const DELAYED_REPLICA_WAIT: Duration = Duration::from_secs(5);
 /// Stores the records, and waits until they are replicated and on disk. They stand for old data,
 /// which even a system that flushes in the background must keep.
 #[boxed]
-pub(super) async fn preload(run: &Run, spec: &Spec, launcher: &ClientLauncher<'_>) -> Outcome {
-    let Some(size) = spec.section.preload else {
+pub(super) async fn preload(
+    run: &Run,
+    spec: &ClientSpec,
+    launcher: &ClientLauncher<'_>,
+) -> Outcome {
+    let Some(size) = spec.client.preload else {
         return Ok(());
     };
     let (began, begun) = (Instant::now(), AtomicU32::new(0));
@@ -85,10 +89,10 @@ async fn flush(machine: &Machine, allowed: Duration) -> Result<(), MachineError>
 #[boxed]
 pub(super) async fn confirm_preload(
     run: &Run,
-    spec: &Spec,
+    spec: &ClientSpec,
     launcher: &ClientLauncher<'_>,
 ) -> Outcome {
-    let Some(size) = spec.section.preload else {
+    let Some(size) = spec.client.preload else {
         return Ok(());
     };
     let (dataset, allowed) = (Dataset::new(size, 0), spec.section.setup);
@@ -112,7 +116,7 @@ pub(super) async fn confirm_preload(
     )
 }
 
-fn check_first_sample(spec: &Spec, servers: &[ServerRecords]) -> Outcome {
+fn check_first_sample(spec: &ClientSpec, servers: &[ServerRecords]) -> Outcome {
     // A delay does not explain that no server has any record.
     let has_any = servers
         .iter()
@@ -142,7 +146,10 @@ impl RunPhases<'_> {
     }
 
     async fn compare_with(&self, dataset: &Dataset) -> Result<(), PhaseError> {
-        let (allowed, mut except) = (self.recovery.allowed, self.recovery.machines.damaged());
+        let (allowed, mut except) = (
+            self.faults.recovery.allowed,
+            self.faults.recovery.machines.damaged(),
+        );
         except.extend(self.pool.state().absent.clone());
         let comparison = Comparison {
             dataset,
@@ -164,7 +171,7 @@ impl RunPhases<'_> {
         self.report_records(dataset, &servers);
         // A server that was not compared may be the only one that is not delayed.
         let is_complete =
-            servers.len() == results.len() && self.recovery.machines.damaged().is_empty();
+            servers.len() == results.len() && self.faults.recovery.machines.damaged().is_empty();
         decide(self.spec, &servers, is_complete, doubt)?;
         let is_untested = !servers.is_empty() && servers.iter().all(|server| server.compared == 0);
         match results.into_iter().find_map(Result::err) {
@@ -206,7 +213,7 @@ impl RunPhases<'_> {
 /// Fails if a record is wrong. `doubt` is a reason why a server may only be late.
 /// `is_complete` says that `servers` has all members.
 fn decide(
-    spec: &Spec,
+    spec: &ClientSpec,
     servers: &[&ServerRecords],
     is_complete: bool,
     doubt: Option<String>,
@@ -244,14 +251,14 @@ fn is_any_missing_everywhere(servers: &[&ServerRecords]) -> bool {
         .is_some_and(|common| !common.is_empty())
 }
 
-fn has_violation(spec: &Spec, server: &ServerRecords) -> bool {
+fn has_violation(spec: &ClientSpec, server: &ServerRecords) -> bool {
     server.worst().is_some_and(|worst| !is_allowed(spec, worst))
 }
 
 /// As for registers: a replica that clients read may be delayed on purpose, and a level without
 /// real time may order an earlier write last.
-fn is_allowed(spec: &Spec, mismatch: &Mismatch) -> bool {
-    let may_be_delayed = spec.section.reads == Reads::Local;
+fn is_allowed(spec: &ClientSpec, mismatch: &Mismatch) -> bool {
+    let may_be_delayed = spec.client.reads == Reads::Local;
     match mismatch {
         Mismatch::Stale { .. } => {
             may_be_delayed

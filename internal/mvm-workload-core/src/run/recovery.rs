@@ -15,7 +15,7 @@ use super::{downgrade_to_unknown, phases::is_decided, status::with_wait_status, 
 use crate::{
     faults::Failovers,
     load::Load,
-    nemesis::{FaultInjector, Operator},
+    nemesis::{FaultInjector, Operator, Traffic},
     pool::{ClientPool, PoolState},
     protocol::MISSING,
     record::ViolationKind,
@@ -89,7 +89,7 @@ impl From<Failure> for PhaseError {
 
 pub(super) struct Recovery<'a> {
     run: &'a Run,
-    pool: &'a ClientPool<'a>,
+    traffic: Traffic<'a>,
     pub(super) machines: &'a FaultInjector<'a>,
     operator: &'a Operator<'a>,
     has_script: bool,
@@ -101,7 +101,7 @@ pub(super) struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     pub(super) fn new(
         run: &'a Run,
-        pool: &'a ClientPool<'a>,
+        traffic: Traffic<'a>,
         machines: &'a FaultInjector<'a>,
         operator: &'a Operator<'a>,
         has_script: bool,
@@ -110,7 +110,7 @@ impl<'a> Recovery<'a> {
         let healed = Instant::now();
         Recovery {
             run,
-            pool,
+            traffic,
             machines,
             operator,
             has_script,
@@ -119,15 +119,27 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Heals all faults, and waits until each client and one change have succeeded.
+    /// Heals all faults, and waits until each client and one change have succeeded. Test
+    /// commands check the recovery themselves, so for them it waits only until servers listen.
     pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
-        let recovered = self.recover(failovers).await;
+        let Some(pool) = self.traffic.clients() else {
+            self.heal(failovers).await?;
+            self.machines.start_servers().await.map_err(Failure::from)?;
+            tokio::select! {
+                biased;
+                () = self.machines.await_all_servers() => {}
+                never = self.supervise() => match never {},
+            }
+            self.operator.note_recovery();
+            return Ok(());
+        };
+        let recovered = self.recover(pool, failovers).await;
         self.operator.note_recovery();
-        self.pool.set_load(Load::Normal);
+        self.traffic.set_load(Load::Normal);
         match recovered {
             // Not after an inconclusive one: a client's setup may erase a correct system's data.
             Err(PhaseError::NotRecovered(failed)) => Err(PhaseError::NotRecovered(
-                self.look_for_lost_data(failed).await,
+                self.look_for_lost_data(pool, failed).await,
             )),
             ended => ended,
         }
@@ -136,18 +148,22 @@ impl<'a> Recovery<'a> {
     /// Finds out whether the recovery failed because tables or streams are gone. Most clients do
     /// not mark such errors, so this runs `setup` again, after which the final reads show the loss.
     /// The result is always an error: a run that needed this help never passes.
-    async fn look_for_lost_data(&self, failed: FailedRecovery) -> FailedRecovery {
+    async fn look_for_lost_data(
+        &self,
+        pool: &ClientPool<'_>,
+        failed: FailedRecovery,
+    ) -> FailedRecovery {
         let excused = self.machines.damaged();
-        let mut down = self.pool.state().unserved(self.healed, &excused);
+        let mut down = pool.state().unserved(self.healed, &excused);
         if down.is_empty() {
             // Only changes fail, as when a read of a missing stream returns nothing.
-            down = self.pool.state().unserved(Instant::now(), &excused);
+            down = pool.state().unserved(Instant::now(), &excused);
         }
         let is_marked = down
             .values()
             .any(|why| why.split(':').next() == Some(MISSING));
         let what = || "the client's setup, in case what it created is gone".to_owned();
-        let repair = self.set_up_again(&down);
+        let repair = self.set_up_again(pool, &down);
         let has_helped = with_wait_status(self.run, 2 * SETUP_TIMEOUT, what, repair).await;
         let down = describe(&down);
         let needed_setup = format!(
@@ -169,13 +185,13 @@ impl<'a> Recovery<'a> {
     }
 
     /// Runs `setup` at these machines, and returns whether one of them then serves.
-    async fn set_up_again(&self, down: &BTreeMap<String, String>) -> bool {
+    async fn set_up_again(&self, pool: &ClientPool<'_>, down: &BTreeMap<String, String>) -> bool {
         let began = Instant::now();
         // New writes must not hide the loss.
-        self.pool.seal();
+        pool.seal();
         let attempts = down
             .keys()
-            .map(|machine| self.pool.set_up_again(machine, SETUP_TIMEOUT));
+            .map(|machine| pool.set_up_again(machine, SETUP_TIMEOUT));
         if !join_all(attempts).await.contains(&true) {
             return false;
         }
@@ -185,14 +201,12 @@ impl<'a> Recovery<'a> {
             let unserved = state.unserved(began, &[]);
             state.makes_progress(began, &[]) && down.keys().any(|name| !unserved.contains_key(name))
         };
-        self.pool
-            .within(SETUP_TIMEOUT.min(self.allowed), serves)
-            .await
+        pool.within(SETUP_TIMEOUT.min(self.allowed), serves).await
     }
 
-    async fn recover(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
+    async fn heal(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
         self.machines.heal().await?;
-        self.pool.set_disturbed(Vec::new());
+        self.traffic.set_disturbed(Vec::new());
         self.healed = Instant::now();
         let restart = 2 * self.machines.longest_restart();
         let allowed = self
@@ -204,24 +218,34 @@ impl<'a> Recovery<'a> {
             self.finish_operations().await?;
             self.healed = Instant::now();
         }
+        Ok(())
+    }
+
+    async fn recover(
+        &mut self,
+        pool: &ClientPool<'_>,
+        failovers: Failovers,
+    ) -> Result<(), PhaseError> {
+        self.heal(failovers).await?;
+        let (allowed, restart) = (self.allowed, 2 * self.machines.longest_restart());
         let (healed, excused) = (self.healed, self.machines.damaged());
         let is_back = |state: &PoolState| {
             state.serves_all(healed, &excused) && state.makes_progress(healed, &[])
         };
         let is_moot = async {
-            self.pool.until(is_decided).await;
+            pool.until(is_decided).await;
             sleep(DECIDED_RECOVERY_TIMEOUT.max(restart)).await;
         };
         let what = || {
             format!(
                 "the recovery; so far, {}",
-                lacks(&self.pool.state(), healed, &excused)
+                lacks(&pool.state(), healed, &excused)
             )
         };
         let mut meter = LoadMeter::start(&self.run.lab).await;
         let has_recovered = tokio::select! {
             biased;
-            has_recovered = with_wait_status(self.run, allowed, what, self.pool.within(allowed, is_back)) => has_recovered,
+            has_recovered = with_wait_status(self.run, allowed, what, pool.within(allowed, is_back)) => has_recovered,
             () = is_moot => return Ok(()),
             never = self.supervise() => match never {},
             never = meter.watch() => match never {},
@@ -232,7 +256,7 @@ impl<'a> Recovery<'a> {
         }
         // Machines that serve may well be busy. That is no excuse for one that idles and does not.
         let (down, works) = {
-            let state = self.pool.state();
+            let state = pool.state();
             (
                 state.unserved(healed, &[]),
                 state.makes_progress(healed + allowed * 3 / 4, &[]),
@@ -241,7 +265,7 @@ impl<'a> Recovery<'a> {
         let load = meter
             .load(|machine| !works || down.contains_key(machine))
             .await;
-        let state = self.pool.state();
+        let state = pool.state();
         let why = lacks(&state, healed, &excused);
         let why = format!(
             "did not recover within {} after the faults: {why}",
@@ -287,7 +311,10 @@ impl<'a> Recovery<'a> {
         let restart = 2 * self.machines.longest_restart();
         let allowed = self.allowed + 2 * self.operator.longest_timeout();
         let is_moot = async {
-            self.pool.until(is_decided).await;
+            match self.traffic {
+                Traffic::Clients(pool) => pool.until(is_decided).await,
+                Traffic::Commands(own) => _ = own.has_violation.wait_for(|has| *has).await,
+            }
             sleep((3 * DECIDED_RECOVERY_TIMEOUT).max(restart)).await;
         };
         let what = || {
@@ -320,7 +347,7 @@ impl<'a> Recovery<'a> {
         loop {
             sleep(SUPERVISE_INTERVAL).await;
             if self.healed.elapsed() >= FULL_LOAD_MAX {
-                self.pool.set_load(Load::Idle);
+                self.traffic.set_load(Load::Idle);
             }
             // If it fails, the machine is reported as not serving.
             let _ = self.machines.start_servers().await;

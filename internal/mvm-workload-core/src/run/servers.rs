@@ -18,11 +18,11 @@ use mvm_topology::{Container, MachineConfig};
 use parking_lot::Mutex;
 
 use super::{inputs, ports, status::with_logged_status, unknown};
-use crate::{faults::have_one_role, spec::Spec};
+use crate::{faults::have_one_role, spec::ClientSpec};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A machine without a container has no readiness, so it gets this time to open its ports.
-const SETTLING_TIME: Duration = Duration::from_secs(15);
+pub(super) const SETTLING_TIME: Duration = Duration::from_secs(15);
 const REMEDY: &str = "name the servers with --servers or in the workload";
 
 /// The state of the cluster in which servers are looked for.
@@ -52,8 +52,8 @@ enum CandidateState {
 
 /// Starts the machines that are off, and returns `spec` with the servers that listen or must.
 #[boxed]
-pub(super) async fn find(run: &Run, spec: &Spec, stage: ClusterStage) -> Outcome<Spec> {
-    let (machines, port, allowed) = (spec.servers(run), spec.section.port, spec.section.setup);
+pub(super) async fn find(run: &Run, spec: &ClientSpec, stage: ClusterStage) -> Outcome<ClientSpec> {
+    let (machines, port, allowed) = (spec.servers(run), spec.client.port, spec.section.setup);
     let configs = Vec::from_iter(machines.iter().map(|machine| &machine.member().config));
     if !spec.section.servers.is_empty() || configs.iter().all(|one| have_one_role(one, configs[0]))
     {
@@ -121,6 +121,7 @@ pub(super) async fn find(run: &Run, spec: &Spec, stage: ClusterStage) -> Outcome
     }
     let found = spec
         .with_servers(servers)
+        .and_then(ClientSpec::new)
         .map_err(|error| Failure::trouble(&error))?;
     if stage == ClusterStage::Formed {
         let others = listed(left_out(spec, &found));
@@ -132,8 +133,8 @@ pub(super) async fn find(run: &Run, spec: &Spec, stage: ClusterStage) -> Outcome
 }
 
 /// Fails if a machine that was left out has turned out to be a server that starts slowly.
-pub(super) async fn confirm(run: &Run, spec: &Spec, found: &Spec) -> Outcome {
-    let port = spec.section.port;
+pub(super) async fn confirm(run: &Run, spec: &ClientSpec, found: &ClientSpec) -> Outcome {
+    let port = spec.client.port;
     for name in left_out(spec, found) {
         if run.machine(name).is_listening(port).await.unwrap_or(false) {
             run.forget_formed(&inputs::of(spec));
@@ -145,7 +146,7 @@ pub(super) async fn confirm(run: &Run, spec: &Spec, found: &Spec) -> Outcome {
     Ok(())
 }
 
-fn left_out<'s>(spec: &'s Spec, found: &Spec) -> Vec<&'s String> {
+fn left_out<'s>(spec: &'s ClientSpec, found: &ClientSpec) -> Vec<&'s String> {
     Vec::from_iter(
         spec.machines
             .iter()
@@ -170,7 +171,7 @@ async fn observe(machine: &Machine, port: u16, is_ready: bool) -> Outcome<Candid
     })
 }
 
-async fn container_end(machine: &Machine) -> Option<String> {
+pub(super) async fn container_end(machine: &Machine) -> Option<String> {
     machine.member().config.container.as_ref()?;
     machine.service_ended(Container::SERVICE).await
 }

@@ -10,7 +10,7 @@ use mvm_text::duration::show;
 
 use crate::{
     pool::ClientPool,
-    spec::{Source, Spec},
+    spec::{ClientSpec, Source},
 };
 
 /// A shorter wait needs no line in the log.
@@ -76,7 +76,7 @@ pub(super) async fn record_leaders(run: &Run, pool: &ClientPool<'_>) -> Infallib
 /// Reports on a run that is dropped before its check.
 pub(super) struct InterruptReporter<'a> {
     pub(super) run: &'a Run,
-    pub(super) spec: &'a Spec,
+    pub(super) spec: &'a ClientSpec,
     pub(super) pool: Option<&'a ClientPool<'a>>,
 }
 

@@ -8,7 +8,7 @@ use mvm_lab_core::{
     fault::NemesisKind,
     scenario::{Failure, Outcome, Run},
 };
-use mvm_text::{counted, listed};
+use mvm_text::counted;
 use mvm_topology::Reads;
 use serde_json::json;
 
@@ -18,11 +18,12 @@ use super::{
 };
 use crate::{
     checker::{CheckResult, HistoryVerdict},
+    coverage::Coverage,
     incidents::{self, Incident, IncidentKind},
-    nemesis::Nemesis,
+    nemesis::{Nemesis, Traffic},
     pool::{ClientPool, PoolState},
     record::{self, ViolationKind},
-    spec::{Source, Spec},
+    spec::{ClientSpec, Source, Spec},
     totals::RunTotals,
 };
 
@@ -34,13 +35,13 @@ const LINES_SHOWN: usize = 12;
 
 pub(super) async fn conclude(
     run: &Run,
-    spec: &Spec,
+    spec: &ClientSpec,
     pool: &ClientPool<'_>,
     mut nemesis: Nemesis<'_>,
     ended: Result<(), PhaseError>,
     report: &IncidentReport,
 ) -> Outcome<RunResult> {
-    discount_shared_data(run, spec, pool);
+    discount_shared_data(run, spec, Traffic::Clients(pool));
     let (exercised, coverage) = {
         let state = pool.state();
         (
@@ -48,37 +49,20 @@ pub(super) async fn conclude(
             state.coverage.clone(),
         )
     };
-    coverage.to_string().lines().for_each(|line| run.note(line));
+    complete_record(run, spec, &mut nemesis, &coverage, report);
     run.note(match pool.state().leader {
         Some(_) => exercised.summary(),
         None => exercised.counts(),
     });
-    if let Source::Hunt(hunt) = &spec.request.source {
-        hunt.add(&coverage, nemesis.failovers);
-    }
     let record = &mut nemesis.record;
-    record.time_ms = record.time_ms.min(nemesis.now_ms + AFTERWARDS_MS);
-    (record.exercised, record.coverage) = (Some(exercised), Some(coverage.clone()));
-    let now_ms = milliseconds(run.recorder.elapsed());
-    let spans = nemesis.spans.iter().map(|span| [span.from, span.to]);
-    record.spans_ms = spans
-        .map(|span| span.map(|ns| now_ms.min(ns / 1_000_000)))
-        .collect();
-    record.property = report
-        .violated
-        .as_ref()
-        .map(|property| property.name.clone());
-    record.exits.clone_from(&report.incidents);
-    for remark in incidents::remarks(&record.exits) {
-        run.remark(remark);
-    }
+    record.exercised = Some(exercised);
     let has_operation = record
         .faults
         .iter()
         .any(|fault| matches!(fault.action.kind(), NemesisKind::Operation(_)));
     let mut end = Err(unknown("the history was not checked"));
     let step = async {
-        let gaps = (spec.section.kind == DataModel::Stream).then(|| {
+        let gaps = (spec.client.kind == DataModel::Stream).then(|| {
             let state = pool.state();
             GapSummary::of(state.checker.events(), state.finals_from())
         });
@@ -89,14 +73,14 @@ pub(super) async fn conclude(
                 .hints
                 .extend(gaps.hint(&checked.findings, has_operation));
         }
-        if ended.is_ok() && spec.section.reads != Reads::Local {
+        if ended.is_ok() && spec.client.reads != Reads::Local {
             checked.require_durability();
         }
         if checked.verdict.validity == Validity::Invalid {
             pool.state().doubt_violation();
         }
         // A replica may be behind without having lost anything.
-        if spec.section.reads == Reads::Local && !pool.state().checker.allows_late_reads() {
+        if spec.client.reads == Reads::Local && !pool.state().checker.allows_late_reads() {
             checked.lost = 0;
         }
         for note in &checked.notes {
@@ -110,18 +94,14 @@ pub(super) async fn conclude(
             });
         let decided = decide(&pool.state(), &mut checked, ended, &exercised, report);
         record.lost = Some(checked.lost).filter(|lost| *lost > 0 && decided.is_ok());
-        // The runner makes the verdict unknown if a limit of shared volumes may be the cause.
-        let is_certain = run
-            .machines()
-            .all(|machine| machine.volume_limits_met().is_empty());
         record.broken = decided
             .as_ref()
             .ok()
             .copied()
             .flatten()
-            .filter(|_| is_certain);
+            .filter(|_| is_certain(run));
         if record.broken == Some(ViolationKind::Safety) {
-            let volatile = volatile_data::hint(run, spec.section.port, &record.faults).await;
+            let volatile = volatile_data::hint(run, spec.client.port, &record.faults).await;
             for hint in checked.hints.iter().chain(&volatile) {
                 run.remark(format!("hint: {hint}"));
             }
@@ -158,15 +138,50 @@ pub(super) async fn conclude(
     end
 }
 
-fn discount_shared_data(run: &Run, spec: &Spec, pool: &ClientPool<'_>) {
+/// Prints the coverage, and adds it to the hunt and to the record, with the faults and incidents.
+pub(super) fn complete_record(
+    run: &Run,
+    spec: &Spec,
+    nemesis: &mut Nemesis<'_>,
+    coverage: &Coverage,
+    report: &IncidentReport,
+) {
+    coverage.to_string().lines().for_each(|line| run.note(line));
+    if let Source::Hunt(hunt) = &spec.request.source {
+        hunt.add(coverage, nemesis.failovers);
+    }
+    let record = &mut nemesis.record;
+    record.time_ms = record.time_ms.min(nemesis.now_ms + AFTERWARDS_MS);
+    record.coverage = Some(coverage.clone());
+    let now_ms = milliseconds(run.recorder.elapsed());
+    let spans = nemesis.spans.iter().map(|span| [span.from, span.to]);
+    record.spans_ms = spans
+        .map(|span| span.map(|ns| now_ms.min(ns / 1_000_000)))
+        .collect();
+    record.property = report
+        .violated
+        .as_ref()
+        .map(|property| property.name.clone());
+    record.exits.clone_from(&report.incidents);
+    for remark in incidents::remarks(&record.exits) {
+        run.remark(remark);
+    }
+}
+
+/// The runner makes the verdict unknown if a limit of shared volumes may be the cause.
+pub(super) fn is_certain(run: &Run) -> bool {
+    run.machines()
+        .all(|machine| machine.volume_limits_met().is_empty())
+}
+
+pub(super) fn discount_shared_data(run: &Run, spec: &Spec, traffic: Traffic<'_>) {
     let required = match spec.request.source {
         Source::Seed | Source::Hunt(_) => &spec.faults.kinds.named[..],
         Source::Replay { .. } => &[],
     };
     let is_shared = |name: &str| run.lab.machine(name).shared_data().is_some();
-    let remark = pool
-        .state()
-        .coverage
+    let remark = traffic
+        .coverage()
         .discount_shared_data(&spec.sites, is_shared, required);
     // A hunt says it for all of its episodes together.
     if let Some(remark) = remark.filter(|_| !matches!(spec.request.source, Source::Hunt(_))) {
@@ -214,20 +229,7 @@ fn decide(
     report: &IncidentReport,
 ) -> Outcome<Option<ViolationKind>> {
     let verdict = &mut checked.verdict;
-    let failure = report.incidents.iter().find(|incident| incident.fails);
-    // A crash is more often the consequence of a violated property than its cause.
-    let kind = report
-        .violated
-        .as_ref()
-        .map(|_| ViolationKind::Property)
-        .or(failure.and_then(ViolationKind::of));
-    let property = report
-        .violated
-        .as_ref()
-        .map(ToString::to_string)
-        .unwrap_or_default();
-    let mut failures = Vec::from_iter(property.lines().map(str::to_owned));
-    failures.extend(failure.into_iter().flat_map(Incident::explanation));
+    let (kind, failures) = report.failure();
     let unrecovered = match &ended {
         Err(PhaseError::NotRecovered(failed)) => Some(failed),
         _ => None,
@@ -312,18 +314,9 @@ fn lacks(state: &PoolState, exercised: &RunTotals) -> Option<String> {
     if let Some(why) = state
         .missing_operation()
         .or(state.coverage.untested.clone())
+        .or(state.coverage.describe_missing_faults())
     {
         return Some(why);
-    }
-    let missing = state.coverage.missing_faults();
-    if !missing.is_empty() {
-        let missing = missing
-            .iter()
-            .map(|kind| match state.coverage.fault_errors.get(kind) {
-                Some(error) => format!("{kind} (last error: {error})"),
-                None => kind.to_string(),
-            });
-        return Some(format!("these faults never happened: {}", listed(missing)));
     }
     let lacks = exercised.missing_coverage(exercised.faults > 0);
     let lacks = lacks.or((!state.has_changed()).then_some("no change was acknowledged"));

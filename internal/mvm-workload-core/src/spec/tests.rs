@@ -4,12 +4,14 @@ use std::path::Path;
 
 use super::*;
 
-pub(crate) fn spec_in(folder: &Path, text: &str, request: Request) -> Result<Spec, String> {
+pub(crate) fn spec_in(folder: &Path, text: &str, request: Request) -> Result<ClientSpec, String> {
     let topology = Topology::parse(text, &folder.join("topology.toml")).unwrap();
-    Spec::new(&topology, request).map_err(|error| error.to_string())
+    Spec::new(&topology, request)
+        .and_then(ClientSpec::new)
+        .map_err(|error| error.to_string())
 }
 
-fn spec(machines: &str, workload: &str) -> Result<Spec, String> {
+fn spec(machines: &str, workload: &str) -> Result<ClientSpec, String> {
     let text = format!("{machines}\n[workload]\nport = 1\n{workload}");
     spec_in(Path::new(""), &text, Request::default())
 }
@@ -140,7 +142,7 @@ fn only_machines_with_disks_are_killed() {
             ..Request::default()
         };
         let spec = spec_in(Path::new(""), &text, request).unwrap();
-        assert_eq!(listed(spec.faults.kinds.kinds), expected, "{disk}");
+        assert_eq!(listed(&spec.faults.kinds.kinds), expected, "{disk}");
     }
 }
 

@@ -7,7 +7,7 @@ use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{fault::FaultId, scenario::Outcome};
 
 use super::FaultInjector;
-use crate::faults::PlannedFault;
+use crate::{faults::PlannedFault, nemesis::Traffic};
 
 /// A server that takes longer to listen, and longer than twice any before it, may be waiting for
 /// its peers.
@@ -114,6 +114,7 @@ impl FaultInjector<'_> {
         &self,
         fault: &mut PlannedFault,
         mut ids: Vec<FaultId>,
+        traffic: Traffic<'_>,
     ) -> Outcome<Vec<FaultId>> {
         let reboots = fault.action.reboots();
         // Data and other faults change the time of a restart, so it is measured now, unless that is
@@ -128,7 +129,7 @@ impl FaultInjector<'_> {
                     .map(|name| self.await_server(fault, name)),
             )
             .await;
-            ids = self.inject_again(fault, Duration::ZERO).await;
+            ids = self.inject_again(fault, traffic, Duration::ZERO).await;
         }
         let shares = std::mem::take(&mut fault.again);
         let Some(restart) = self.state.lock().restarts[usize::from(reboots)] else {
@@ -143,7 +144,7 @@ impl FaultInjector<'_> {
             self.end(fault, &ids).await?;
             sleep(Duration::try_from_secs_f64(restart.as_secs_f64() * share).unwrap_or_default())
                 .await;
-            ids = self.inject_again(fault, restart).await;
+            ids = self.inject_again(fault, traffic, restart).await;
             if !ids.is_empty() {
                 hits.push(share);
             }
@@ -154,9 +155,17 @@ impl FaultInjector<'_> {
 
     /// A kill finds no process if it comes too early in a restart, so this keeps trying for
     /// `allowed`.
-    async fn inject_again(&self, fault: &PlannedFault, allowed: Duration) -> Vec<FaultId> {
+    async fn inject_again(
+        &self,
+        fault: &PlannedFault,
+        traffic: Traffic<'_>,
+        allowed: Duration,
+    ) -> Vec<FaultId> {
         let began = Instant::now();
         loop {
+            if traffic.wants_quiet() {
+                return Vec::new();
+            }
             match self.inject_action(fault).await {
                 Ok(injection) => return injection.ids,
                 Err(_) if began.elapsed() < allowed => sleep(REPEAT_DOWNTIME).await,

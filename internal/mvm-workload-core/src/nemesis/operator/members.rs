@@ -37,7 +37,7 @@ impl Operator<'_> {
     }
 
     async fn leave(&self, steps: &mut StepRunner<'_>) {
-        self.pool.set_absent(steps.target, true);
+        self.traffic.set_absent(steps.target, true);
         self.machines.expect_ends(steps.target, ExpectedEnds::Exits);
         steps.complete(StepName::Prepare).await;
         self.machines.expect_ends(steps.target, ExpectedEnds::All);
@@ -49,7 +49,7 @@ impl Operator<'_> {
         }
         steps.complete(StepName::Remove).await;
         // A later write of the same key would hide one that only this member had.
-        self.pool.seal();
+        self.traffic.seal();
         steps.complete(StepName::Wipe).await;
         self.await_reports(steps.target).await;
     }
@@ -68,7 +68,7 @@ impl Operator<'_> {
         steps.complete(StepName::CaughtUp).await;
         self.await_reports(name).await;
         self.machines.expect_ends(name, ExpectedEnds::None);
-        self.pool.set_absent(name, false);
+        self.traffic.set_absent(name, false);
     }
 
     /// A late report of an expected end must not count once such ends are failures again.

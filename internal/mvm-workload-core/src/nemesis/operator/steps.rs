@@ -169,8 +169,8 @@ impl<'a> StepRunner<'a> {
                 execute(self.machine(machine), &self.script(command), allowed).await?
             }
             Step::Client(_) => {
-                self.operator
-                    .pool
+                let pool = self.operator.traffic.clients();
+                pool.ok_or("the workload has no client, so the step must be a shell command")?
                     .run_step(machine, &self.request(name), allowed)
                     .await?
             }
@@ -200,12 +200,16 @@ impl<'a> StepRunner<'a> {
             .members()
             .into_iter()
             .map(|(name, address)| format!("{name}={address}"));
+        let port = self.operator.machines.port(self.target);
         let exports = shell_line(&[
             format!("MVM_TARGET={}", self.target),
             format!("MVM_TARGET_ADDRESS={}", self.address(self.target)),
             format!("MVM_TARGET_NUMBER={}", self.number()),
             format!("MVM_MEMBERS={}", Vec::from_iter(members).join(",")),
-            format!("MVM_PORT={}", self.operator.machines.spec.section.port),
+            format!(
+                "MVM_PORT={}",
+                port.map(|port| port.to_string()).unwrap_or_default()
+            ),
             format!("MVM_PREPARED={}", self.output(StepName::Prepare)),
             format!("MVM_ADDED={}", self.output(StepName::Add)),
             format!("MVM_BEGUN={}", self.output(StepName::Begin)),
@@ -241,7 +245,7 @@ impl<'a> StepRunner<'a> {
 
     /// Returns the addresses of the current members other than the target.
     fn members(&self) -> BTreeMap<String, String> {
-        let absent = self.operator.pool.state().absent.clone();
+        let absent = self.operator.traffic.absent();
         let servers = self.operator.machines.spec.machines.iter();
         let members =
             servers.filter(|name| name.as_str() != self.target && !absent.contains(*name));
@@ -276,9 +280,8 @@ impl<'a> StepRunner<'a> {
 
     fn is_disturbed(&self, machine: &str) -> bool {
         self.operator
-            .pool
-            .state()
-            .disturbed
+            .traffic
+            .disturbed()
             .iter()
             .any(|name| name == machine)
     }

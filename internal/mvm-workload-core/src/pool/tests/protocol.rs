@@ -8,7 +8,7 @@ use super::*;
 
 /// Two machines with a client each. `code` may change the `answer` of [`REGISTER`], or with
 /// `fail(error)` replace the operation.
-fn two_machines(code: &str, keys: &str) -> (TempDir, Spec) {
+fn two_machines(code: &str, keys: &str) -> (TempDir, ClientSpec) {
     let folder = tempfile::tempdir().unwrap();
     let hook = format!(
         "

@@ -1,0 +1,163 @@
+//! A run of test commands: set-up, `first_`, drivers beside the faults, recovery, the last command.
+
+mod setup;
+mod verdict;
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::join;
+use mvm_clock::Instant;
+use mvm_lab_core::scenario::{Failure, Outcome, Run};
+use mvm_text::counted;
+use mvm_topology::TestCommand;
+
+use self::setup::Harness;
+use super::{
+    RunResult, cluster::boots_slowly, fault_phase::FaultPhase, monitor::IncidentMonitor,
+    recovery::PhaseError, status::with_status, unknown,
+};
+use crate::{
+    commands::CommandRunner,
+    hunt::FAULT_STEP,
+    nemesis::{CommandTraffic, FaultInjector, Operator, Traffic},
+    record::RECORD_FILE,
+    spec::Spec,
+};
+
+/// The least time for the commands after the faults, which retry until the system has recovered.
+const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(300);
+
+#[boxed]
+pub(super) async fn run_to_end(
+    run: &Run,
+    requested: &Spec,
+    named: &[TestCommand],
+) -> Outcome<RunResult> {
+    if run.folder.path().join(RECORD_FILE).exists() {
+        return Err(unknown("a run has at most one workload"));
+    }
+    let monitor = IncidentMonitor::start(run, requested);
+    let starting = Harness::start(run, requested, named);
+    let harness = match monitor.during_start(requested, starting).await {
+        Ok(harness) => harness,
+        Err(failure) => return monitor.fail_start(requested, failure).await,
+    };
+    let (spec, first_start) = (&harness.spec, harness.first_start);
+    let detector = Arc::clone(&monitor.detector);
+    let machines = FaultInjector::new(run, spec, boots_slowly(spec, first_start), detector).await;
+    monitor.begin(requested).await;
+    // The episodes of a hunt have consecutive seeds.
+    let seed = run.network().seed().0;
+    let runner = CommandRunner::new(run, &harness.templates, seed, seed, spec.clients);
+    let shared = CommandTraffic::default();
+    let traffic = Traffic::Commands(&shared);
+    let operator = Operator::new(traffic, &machines);
+    let mut phases = CommandPhases {
+        run,
+        spec,
+        runner: &runner,
+        shared: &shared,
+        faults: FaultPhase::new(run, spec, traffic, &machines, &operator, first_start)?,
+    };
+    let ended = tokio::select! {
+        biased;
+        trouble = monitor.watch(traffic) => Err(trouble.into()),
+        (never, ()) = join(forward_quiet(run, &shared), note_end(&runner, &shared)) => match never {},
+        ended = phases.run() => ended,
+        never = operator.run() => match never {},
+    };
+    let report = monitor.finish().await;
+    phases.conclude(ended, report)
+}
+
+async fn forward_quiet(run: &Run, shared: &CommandTraffic) -> Infallible {
+    loop {
+        shared
+            .quiet
+            .request(run.properties().stop_faults_requested().await);
+    }
+}
+
+async fn note_end(runner: &CommandRunner<'_>, shared: &CommandTraffic) {
+    runner.over().await;
+    shared
+        .early_end
+        .modify(|why| _ = why.get_or_insert("the singleton driver ended"));
+}
+
+struct CommandPhases<'a> {
+    run: &'a Run,
+    spec: &'a Spec,
+    runner: &'a CommandRunner<'a>,
+    shared: &'a CommandTraffic,
+    faults: FaultPhase<'a>,
+}
+
+impl CommandPhases<'_> {
+    #[boxed]
+    async fn run(&mut self) -> Result<(), PhaseError> {
+        let (run, runner) = (self.run, self.runner);
+        let first = self.unless_violated(runner.first(self.spec.section.setup));
+        run.step("start the commands", first).await?;
+        self.faults.nemesis.save(run.folder.path())?;
+        let ended = tokio::select! {
+            biased;
+            never = runner.drive() => match never {},
+            ended = self.run_beside_drivers() => ended,
+        };
+        // A script may continue after a violation.
+        let healed = self.faults.recovery.machines.heal().await;
+        ended.and(healed.map_err(Into::into))
+    }
+
+    #[boxed]
+    async fn run_beside_drivers(&mut self) -> Result<(), PhaseError> {
+        let run = self.run;
+        PhaseError::step(run, FAULT_STEP, self.inject()).await?;
+        let recovered = self
+            .faults
+            .recovery
+            .heal_and_wait(self.faults.nemesis.failovers);
+        PhaseError::step(run, "heal and recover", recovered).await?;
+        let allowed = FINISH_TIMEOUT_MIN.max(self.faults.recovery.allowed);
+        let finished = self.unless_violated(self.runner.finish(allowed));
+        run.step("finish the commands", finished).await?;
+        self.faults
+            .recovery
+            .machines
+            .report_unchanged_servers()
+            .await;
+        Ok(())
+    }
+
+    async fn inject(&mut self) -> Result<(), PhaseError> {
+        let (runner, position) = (self.runner, self.faults.nemesis.position());
+        let text = || {
+            let commands = counted(runner.completed(), "command", "commands");
+            format!("{}; {commands} completed", *position.borrow())
+        };
+        let (began, is_unfinished) = (Instant::now(), || runner.runs_singleton());
+        with_status(text, self.faults.inject(&is_unfinished)).await?;
+        self.unless_violated(async { Ok(()) })
+            .await
+            .map_err(PhaseError::Lab)?;
+        self.assess_faults(began.elapsed());
+        Ok(())
+    }
+
+    /// Awaits `work`, which a violation ends unless the run keeps going.
+    async fn unless_violated(&self, work: impl Future<Output = Outcome>) -> Outcome {
+        if self.spec.request.keep_going {
+            return work.await;
+        }
+        tokio::select! {
+            biased;
+            _ = self.shared.has_violation.wait_for(|has| *has) => {}
+            ended = work => if self.run.properties().violation().is_none() {
+                return ended;
+            },
+        }
+        Err(Failure::broken("a violation was found"))
+    }
+}

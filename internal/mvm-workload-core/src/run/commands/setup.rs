@@ -1,0 +1,181 @@
+//! Brings a system to the point at which its test commands begin, and finds its servers.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::{
+    TryFutureExt as _,
+    future::{join_all, try_join_all},
+};
+use mvm_clock::{Instant, sleep, timeout};
+use mvm_lab_core::{
+    container_test::{TEMPLATE_DIRECTORY, has_templates},
+    machine::Machine,
+    scenario::{Failure, Outcome, Run},
+};
+use mvm_text::duration::show;
+use mvm_topology::TestCommand;
+
+use crate::{
+    commands::Templates,
+    run::{
+        cluster::{recall_first_start, remember_first_start},
+        downgrade_to_unknown, inputs, ports,
+        servers::{SETTLING_TIME, container_end},
+        status::with_wait_status,
+        unknown,
+    },
+    spec::Spec,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A system that is set up, with its test commands.
+pub(super) struct Harness {
+    /// The workload, with the servers that were found.
+    pub(super) spec: Spec,
+    pub(super) templates: Templates,
+    /// The time that the set-up took on this host.
+    pub(super) first_start: Duration,
+}
+
+impl Harness {
+    #[boxed]
+    pub(super) async fn start(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Harness> {
+        let (inputs, is_cached) = (inputs::of(spec), !spec.request.is_prepared);
+        // Outside of any step: if a script must start again, this future is dropped here.
+        let is_restored = is_cached && run.restore_formed(&inputs).await?;
+        let started = async {
+            let first_start = if is_restored {
+                recall_first_start(spec)
+            } else {
+                let took =
+                    ports::unless_a_service_fails(run, spec, set_up(run, spec, named)).await?;
+                remember_first_start(spec, took);
+                if is_cached {
+                    run.keep_formed(&inputs).await?;
+                }
+                took
+            };
+            let found = Templates::find(run, named).await;
+            let templates = found.inspect_err(|_| run.forget_formed(&inputs))?;
+            let spec = find_servers(run, spec, &templates.holders()).await?;
+            Ok(Harness {
+                spec,
+                templates,
+                first_start,
+            })
+        };
+        run.step("start the cluster", started.map_err(downgrade_to_unknown))
+            .await
+    }
+}
+
+/// Starts the machines that are off, and returns the time until the system was ready.
+#[boxed]
+async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Duration> {
+    let (began, allowed) = (Instant::now(), spec.section.setup);
+    try_join_all(run.lab.routers().map(|router| ports::start_if_off(router))).await?;
+    try_join_all(run.machines().map(|machine| ports::start_if_off(machine))).await?;
+    if named.is_empty() {
+        let what = || "a program to report setup_complete".to_owned();
+        let reported = timeout(allowed, until_setup_complete(run));
+        with_wait_status(run, allowed, what, reported).await.map_err(|_| unknown(format!(
+"no program reported setup_complete within {}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]", show(allowed))))??;
+    } else if !spec.request.is_prepared {
+        until_ready(run).await?;
+    }
+    try_join_all(run.machines().map(|machine| machine.flush_first_start())).await?;
+    Ok(began.elapsed())
+}
+
+async fn until_setup_complete(run: &Run) -> Outcome {
+    tokio::select! {
+        biased;
+        () = run.properties().setup_complete() => Ok(()),
+        hopeless = until_hopeless(run) => hopeless,
+    }
+}
+
+/// Fails once it is clear that no command will run.
+#[boxed]
+async fn until_hopeless(run: &Run) -> Outcome {
+    if !has_templates(run).await {
+        // An entrypoint may yet copy them into place.
+        until_ready(run).await?;
+        sleep(SETTLING_TIME).await;
+        if !has_templates(run).await {
+            return Err(unknown(format!(
+                "could not find test commands: no machine has {TEMPLATE_DIRECTORY}; name some in [[workload.command]], or use clients, such as --workload register --client etcd"
+            )));
+        }
+    }
+    while join_all(run.machines().map(|machine| container_end(machine)))
+        .await
+        .contains(&None)
+    {
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(unknown(
+        "all containers exited before any test command could run",
+    ))
+}
+
+async fn until_ready(run: &Run) -> Outcome {
+    try_join_all(
+        run.machines()
+            .map(|machine| until_machine_is_ready(machine)),
+    )
+    .await
+    .map(drop)
+}
+
+/// Only containers have a readiness. Other services get some time to open a port.
+async fn until_machine_is_ready(machine: &Machine) -> Outcome {
+    if machine.container().is_some() {
+        return Ok(machine.wait_until_healthy().await?);
+    }
+    let began = Instant::now();
+    while declares_services(machine)
+        && began.elapsed() < SETTLING_TIME
+        && machine.listening_ports().await?.is_empty()
+    {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// A container's entrypoint does not count, since it may only keep the container alive.
+fn declares_services(machine: &Machine) -> bool {
+    machine.container().is_none()
+        && !(machine.member().config.services.is_empty() && machine.declared_units().is_empty())
+}
+
+/// Leaves out the machines that only hold commands, unless no running machine would remain.
+#[boxed]
+async fn find_servers(run: &Run, spec: &Spec, holders: &BTreeSet<String>) -> Outcome<Spec> {
+    if !spec.section.servers.is_empty() {
+        return Ok(spec.clone());
+    }
+    let (mut running, mut servers) = (Vec::new(), Vec::new());
+    for name in &spec.machines {
+        let machine = run.machine(name);
+        if container_end(machine).await.is_some() {
+            continue;
+        }
+        running.push(name.clone());
+        if !holders.contains(name) || serves(machine).await? {
+            servers.push(name.clone());
+        }
+    }
+    let servers = if servers.is_empty() { running } else { servers };
+    spec.with_servers(servers)
+        .map_err(|error| Failure::trouble(&error))
+}
+
+async fn serves(machine: &Machine) -> Outcome<bool> {
+    Ok(match machine.container() {
+        Some(own) => !own.config.ports.is_empty() || !machine.listening_ports().await?.is_empty(),
+        None => !machine.servers_besides(None).await?.is_empty(),
+    })
+}

@@ -1,0 +1,98 @@
+//! Decides the verdict of a run of test commands, and writes its record.
+
+use std::time::Duration;
+
+use mvm_check_core::checkers::Validity;
+use mvm_lab_core::scenario::{Failure, Outcome};
+use mvm_text::{counted, listed};
+use serde_json::json;
+
+use super::CommandPhases;
+use crate::{
+    nemesis::Traffic,
+    record,
+    run::{
+        RunResult,
+        monitor::IncidentReport,
+        recovery::PhaseError,
+        unknown,
+        verdict::{complete_record, discount_shared_data, is_certain},
+    },
+    spec::Source,
+};
+
+impl CommandPhases<'_> {
+    /// Reports what the fault phase, which `took` this long, has left untested.
+    pub(super) fn assess_faults(&self, took: Duration) {
+        let (run, mut coverage) = (self.run, Traffic::Commands(self.shared).coverage());
+        if self.faults.shape.kinds.is_empty() {
+            if let Some(omitted) = self.faults.left_out.first() {
+                run.remark(format!("no faults were injected, because {}; name other kinds, such as --faults kill,pause", omitted.reason));
+            }
+            return;
+        }
+        if 2 * self.shared.quiet.spent() > took {
+            run.remark("quiet periods took most of the time for faults");
+        }
+        let Some(why) = self.shared.early_end.get() else {
+            coverage.untested = coverage
+                .untested
+                .take()
+                .or(coverage.describe_missing_faults());
+            return;
+        };
+        let (missing, is_alone) = (
+            coverage.missing_faults(),
+            matches!(self.spec.request.source, Source::Seed),
+        );
+        // A hunt demands each kind of all its episodes together.
+        if self.faults.nemesis.spans.is_empty() {
+            let untested = format!("{why} before the first fault");
+            if is_alone {
+                coverage.untested = Some(untested);
+            } else {
+                run.remark(untested);
+            }
+        } else if is_alone && !missing.is_empty() {
+            run.remark(format!("{why} before these faults: {}", listed(missing)));
+        }
+    }
+
+    pub(super) fn conclude(
+        self,
+        ended: Result<(), PhaseError>,
+        report: IncidentReport,
+    ) -> Outcome<RunResult> {
+        let (run, traffic, mut nemesis) = (
+            self.run,
+            Traffic::Commands(self.shared),
+            self.faults.nemesis,
+        );
+        discount_shared_data(run, self.spec, traffic);
+        let coverage = traffic.coverage().clone();
+        complete_record(run, self.spec, &mut nemesis, &coverage, &report);
+        let faults = counted(nemesis.spans.len(), "fault", "faults");
+        run.note(format!("{}; {faults}", self.runner.summary()));
+        let (kind, explanation) = report.failure();
+        let (record, folder) = (&mut nemesis.record, run.folder.path());
+        record.broken = kind.filter(|_| is_certain(run));
+        let written = record
+            .write(folder)
+            .and_then(|()| record::write_exits(folder, &record.exits));
+        if let Some(kind) = kind {
+            return Ok(RunResult::Violation(kind, explanation.join("\n")));
+        }
+        if let Some(why) = report.trouble {
+            return Err(unknown(why));
+        }
+        ended.map_err(|stopped| stopped.failure())?;
+        if let Some(why) = &coverage.untested {
+            return Err(unknown(format!("the run proves nothing: {why}")));
+        }
+        written.map_err(|error| Failure::trouble(&error))?;
+        let (validity, commands) = (Validity::Valid.to_string(), self.runner.completed());
+        Ok(RunResult::Passed(
+            json!({ "validity": validity, "commands": commands, "coverage": coverage }),
+        ))
+    }
+}
