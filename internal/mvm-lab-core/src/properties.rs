@@ -92,6 +92,11 @@ impl PropertyLog {
         self.add(source, assertion);
     }
 
+    /// Notes that the catalog of `machine` is incomplete.
+    pub fn note_unread_catalog(&self, machine: &str, reason: &str) {
+        self.change(|state| state.table.note_unread_catalog(machine, reason));
+    }
+
     /// Returns the properties so far.
     pub fn snapshot(&self) -> Properties {
         self.0.state.lock().table.clone()

@@ -1,5 +1,7 @@
 //! The properties of a run, or of several. `text` has their wording.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -28,12 +30,18 @@ pub struct Properties {
     pub unreadable: u64,
     /// Whether properties were left out because the table was full.
     pub truncated: bool,
+    /// The machines whose catalog could not be read in full, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unread_catalogs: BTreeMap<String, String>,
 }
 
 impl Properties {
     /// Returns whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty() && self.rules.is_empty() && self.unreadable == 0
+        self.all.is_empty()
+            && self.rules.is_empty()
+            && self.unreadable == 0
+            && self.unread_catalogs.is_empty()
     }
 
     /// Returns the properties, sorted by name.
@@ -96,6 +104,12 @@ impl Properties {
         })
     }
 
+    /// Notes that the catalog of `machine` is incomplete.
+    pub fn note_unread_catalog(&mut self, machine: &str, reason: &str) {
+        self.unread_catalogs
+            .insert(machine.to_owned(), label(reason));
+    }
+
     /// Adds the results and rules of a later run. Examples that this table has are kept.
     pub fn merge(&mut self, other: &Properties) {
         self.add_rules(&other.rules);
@@ -104,6 +118,7 @@ impl Properties {
         }
         self.setup_complete |= other.setup_complete;
         self.truncated |= other.truncated;
+        self.unread_catalogs.extend(other.unread_catalogs.clone());
         self.unreadable = self.unreadable.saturating_add(other.unreadable);
     }
 
@@ -124,6 +139,7 @@ impl Properties {
         }
         self.setup_complete |= saved.setup_complete;
         self.truncated |= saved.truncated;
+        self.unread_catalogs.extend(saved.unread_catalogs.clone());
         self.unreadable = self.unreadable.max(saved.unreadable);
         violated
     }

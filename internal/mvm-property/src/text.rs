@@ -132,6 +132,11 @@ impl Properties {
                 "{count} came without a catalog, so unreached ones may be missing here"
             ));
         }
+        for (machine, reason) in &self.unread_catalogs {
+            caveats.push(format!(
+                "could not read the catalog of {machine}, so unreached properties may be missing here: {reason}"
+            ));
+        }
         if self.unreadable > 0 {
             let count = counted(self.unreadable, "message", "messages");
             caveats.push(format!(

@@ -17,7 +17,7 @@ use mvm_text::duration::show;
 use mvm_topology::TestCommand;
 
 use crate::{
-    commands::Templates,
+    commands::{Templates, read_catalog},
     run::{
         cluster::{recall_first_start, remember_first_start},
         downgrade_to_unknown, inputs, ports,
@@ -52,6 +52,11 @@ impl Harness {
                 let took =
                     ports::unless_a_service_fails(run, spec, set_up(run, spec, named)).await?;
                 remember_first_start(spec, took);
+                let machines = run.machines();
+                join_all(Vec::from_iter(
+                    machines.map(|machine| read_catalog(run, machine, spec.section.setup)),
+                ))
+                .await;
                 if is_cached {
                     run.keep_formed(&inputs).await?;
                 }
