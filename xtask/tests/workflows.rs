@@ -23,7 +23,7 @@ const LINTERS: [&str; 4] = [
 ];
 
 /// Lines for a shell at the project's root.
-const CHECKS: [&str; 8] = [
+const CHECKS: [&str; 9] = [
     "check-jsonschema --builtin-schema vendor.github-workflows .github/workflows/*.yml",
     "check-jsonschema --builtin-schema vendor.github-actions action.yml",
     // Jobs whose names begin with a dot may have any content.
@@ -32,6 +32,7 @@ const CHECKS: [&str; 8] = [
     // `ruff.toml` names the files that it leaves out.
     "ruff check --no-cache",
     "mypy --strict --cache-dir=/dev/null packaging internal/mvm-script/tests/public.py internal/mvm-ci-core/templates/workload",
+    "mypy --strict --cache-dir=/dev/null --ignore-missing-imports internal/mvm-ci-core/templates/assertions internal/mvm-workload-core/src/commands/catalog.py",
     "for client in scenarios/*/client.py; do mypy --strict --cache-dir=/dev/null $client || exit; done",
     "cd internal/mvm-script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
 ];

@@ -39,6 +39,12 @@ pub(crate) const WORKLOAD: EmbeddedTest = shipped!(
     ["topology.toml", "server.py", "client.py"],
     "a small replicated register and its client, both in Python"
 );
+pub(crate) const ASSERTIONS: EmbeddedTest = shipped!(
+    "../templates",
+    "assertions",
+    ["topology.toml", "bank.py", "pay.sh", "requirements.txt"],
+    "a Python service with assertions, and test commands"
+);
 pub(crate) const ETCD: EmbeddedTest = shipped!(
     "../../../scenarios",
     "etcd-workload",

@@ -27,7 +27,14 @@ fn the_default_template_passes() {
 #[test]
 fn each_template_is_a_test() {
     let folder = folder();
-    for template in ["script", "workload", "etcd", "postgresql", "redis"] {
+    for template in [
+        "script",
+        "workload",
+        "assertions",
+        "etcd",
+        "postgresql",
+        "redis",
+    ] {
         run(folder.path(), &format!("init {template} new/{template}"), 0);
         run(folder.path(), &format!("test --list new/{template}"), 0);
     }
