@@ -167,7 +167,7 @@ const PACKAGES: &[Package] = &[
         Purpose::Tests,
         "pip3",
         "python3-pip",
-        "workflows and Python files are not linted",
+        "workflows and Python files are not linted, and the Antithesis SDK for Python is not tested",
     ),
     package(
         Purpose::Tests,
@@ -192,6 +192,12 @@ const PACKAGES: &[Package] = &[
         "/usr/include/openssl/ssl.h",
         "libssl-dev",
         "the client of flawless cannot be built",
+    ),
+    package(
+        Purpose::FullTier,
+        "musl-gcc",
+        "musl-tools",
+        "assertions are not tested with musl",
     ),
     package(
         Purpose::FullTier,
