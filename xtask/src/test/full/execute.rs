@@ -108,6 +108,7 @@ fn outcome(expected: Expected, status: ExitStatus, output: &str) -> Outcome {
         Expected::OneTest => (0, "test result: ok. 1 passed;".to_owned()),
         Expected::TestOf(module) => (0, format!("test {module}")),
         Expected::Verdict(verdict) => (i32::from(verdict == "failed"), format!("{verdict} in ")),
+        Expected::PassedHunt => (0, "passed".to_owned()),
         Expected::Violation => (1, "failed in ".to_owned()),
     };
     if status.code() != Some(code) {

@@ -48,6 +48,8 @@ pub(super) enum Expected {
     TestOf(&'static str),
     /// This verdict of `mvm-ci test`.
     Verdict(&'static str),
+    /// The verdict "passed" of a hunt, whose line has no duration.
+    PassedHunt,
     /// The verdict "failed" because of an anomaly in a history. A service that does not start also fails a test, but shows nothing.
     Violation,
 }
@@ -131,11 +133,14 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
     if let Build::Etcd(workload) = build {
         test.args(["--workload", workload]);
     }
+    if let Build::Hunt(duration) = build {
+        test.args(["--for", duration]);
+    }
     if let Build::Analysis = build {
         test.args(["--faults", "none", "--time", "10s"]);
     }
     let (builds, limit) = match build {
-        Build::Itself | Build::Analysis => (Vec::new(), LONG_LIMIT),
+        Build::Itself | Build::Analysis | Build::Hunt(_) => (Vec::new(), LONG_LIMIT),
         Build::Nothing | Build::Etcd(_) => (Vec::new(), TEST_LIMIT),
         Build::Containers => (vec![images()], TEST_LIMIT),
         Build::Script(path) => (vec![script(path)], LONG_LIMIT),
@@ -151,6 +156,7 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
         test,
         expected: match verdict {
             "failed" => Expected::Violation,
+            _ if matches!(build, Build::Hunt(_)) => Expected::PassedHunt,
             _ => Expected::Verdict(verdict),
         },
         limit,

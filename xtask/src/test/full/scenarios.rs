@@ -13,6 +13,8 @@ pub(super) enum Build {
     Containers,
     /// Nothing, but the test needs the program `etcd`, and runs this workload.
     Etcd(&'static str),
+    /// Nothing, but the test is a hunt of this duration.
+    Hunt(&'static str),
     /// Whatever this script for `sh` builds. It runs in the workspace's root.
     Script(&'static str),
     /// mvm-ci with the feature `p2p`, and a relay.
@@ -32,6 +34,7 @@ pub(super) const FOLDERS: &[(&str, &str, Build)] = &[
     ("etcd-cluster", "passed", Build::Etcd("register")),
     ("mvm-ci-workload", "passed", Build::Nothing),
     ("mvm-ci-members", "passed", Build::Nothing),
+    ("mvm-ci-properties", "passed", Build::Hunt("30m")),
     ("postgresql", "passed", Build::Nothing),
     ("postgresql-workload", "passed", Build::Nothing),
     ("redis-sentinel", "passed", Build::Nothing),
