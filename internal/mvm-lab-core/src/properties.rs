@@ -29,6 +29,8 @@ struct State {
     violated: Option<Property>,
     /// When each source last reported a known failure.
     known_failures: BTreeMap<String, Instant>,
+    /// The number of streams that are within a message.
+    unfinished: u64,
     is_only_printed: bool,
     is_deferred: bool,
     /// The end of the quiet periods that were requested and not yet taken.
@@ -76,9 +78,12 @@ impl PropertyLog {
     pub fn receiver(&self, source: &str) -> impl FnMut(&[u8]) + use<> {
         let (log, source, mut lines) = (self.clone(), source.to_owned(), LineBuffer::default());
         move |bytes| {
+            let before = u64::from(!lines.is_empty());
             for message in lines.push(bytes) {
                 log.receive(&source, &message);
             }
+            let after = u64::from(!lines.is_empty());
+            log.change(|state| state.unfinished = state.unfinished + after - before);
         }
     }
 
@@ -97,9 +102,12 @@ impl PropertyLog {
         self.change(|state| state.table.note_unread_catalog(machine, reason));
     }
 
-    /// Returns the properties so far.
+    /// Returns the properties so far. An unfinished message counts as unreadable.
     pub fn snapshot(&self) -> Properties {
-        self.0.state.lock().table.clone()
+        let state = self.0.state.lock();
+        let mut table = state.table.clone();
+        table.unreadable += state.unfinished;
+        table
     }
 
     /// Returns the first violated property that is no known failure.

@@ -48,6 +48,11 @@ impl LineBuffer {
         messages
     }
 
+    /// Returns whether the stream is between two messages.
+    pub fn is_empty(&self) -> bool {
+        self.message.is_empty()
+    }
+
     /// Returns the unfinished message at the end of the stream, and empties the buffer.
     pub fn finish(&mut self) -> Option<Vec<u8>> {
         let LineBuffer {

@@ -102,7 +102,6 @@ fn machine(arguments: &OneShotArgs) -> std::io::Result<MachineConfig> {
 }
 
 async fn run_attached(run: &Run, code: Arc<OnceLock<ExitCode>>) -> Outcome {
-    run.properties().print_only();
     run.start_all().await?;
     live::close();
     let client = Client::of_run(run.folder.path())

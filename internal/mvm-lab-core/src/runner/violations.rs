@@ -71,6 +71,16 @@ mod tests {
         });
     }
 
+    #[test]
+    fn a_message_that_never_ends_is_not_silent() {
+        let log = PropertyLog::new(Instant::now(), drop::<String>);
+        let mut receive = log.receiver("n1");
+        receive(&FALSE[..30]);
+        assert_eq!(log.snapshot().unreadable, 1);
+        receive(&FALSE[30..]);
+        assert_eq!(log.snapshot().unreadable, 0);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_violation_ends_the_steps_and_is_reported_once() {
         let (log, warnings) = violated(|_| {});
