@@ -24,6 +24,7 @@ mod power;
 mod programs;
 mod public_network;
 mod scripts;
+mod sdk;
 mod segments;
 mod servers;
 mod shared;
