@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use mvm_agent::client::{Event, ExitStatus, Running};
+use mvm_agent::{
+    client::{Event, ExitStatus, Running},
+    container::PID_FILE,
+};
 use mvm_clock::{Instant, Watched, sleep, timeout_at};
 use mvm_lab_core::{
     AgentError,
@@ -31,7 +34,7 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 const LEFT_BEHIND_MAX: usize = 64;
 /// The time in which the cause of a failure shows: the end of a container, or a lack of memory.
 const SETTLING: Duration = Duration::from_secs(1);
-/// The time from the announcement of a fault to its last effect on a new command.
+/// The time from the announcement of a fault to the last signal that it sends.
 const AFTERMATH: Duration = Duration::from_secs(5);
 /// The agent's words if a container cannot run a program.
 const CANNOT_RUN: &str = "mvm-ci: could not ";
@@ -80,9 +83,16 @@ impl Disturbance {
         }
     }
 
-    fn excuses(&self, began: Instant, is_container: bool) -> bool {
+    fn excuses(&self, began: Instant, is_container: bool, executed: &Executed) -> bool {
+        use ExitStatus::{Code, Signal};
+        let aftermath = match executed {
+            Executed::Exited(Signal(9 | 15) | Code(137 | 143), _) | Executed::Invalid(_) => {
+                AFTERMATH
+            }
+            _ => Duration::ZERO,
+        };
         let last = self.killed.filter(|_| is_container).max(self.other);
-        self.is_damaged || self.is_full || last.is_some_and(|last| last + AFTERMATH >= began)
+        self.is_damaged || self.is_full || last.is_some_and(|last| last + aftermath >= began)
     }
 }
 
@@ -118,7 +128,9 @@ impl<'a> Executor<'a> {
         let (began, is_container) = (Instant::now(), machine.container().is_some());
         let entrypoint = || async {
             machine.container()?;
-            machine.entrypoint_pid().await.ok()?
+            // Unlike other requests, this one waits while the machine is paused.
+            let (pid, _) = machine.agent().ok()?.download(PID_FILE, 32).await.ok()?;
+            Some(pid).filter(|pid| !pid.is_empty())
         };
         let before = entrypoint().await;
         let command = match machine.program(program) {
@@ -137,7 +149,8 @@ impl<'a> Executor<'a> {
         if let Executed::Exited(ExitStatus::Code(0), _) | Executed::Interrupted = executed {
             return executed;
         }
-        let is_excused = self.disturbed.lock()[machine.name()].excuses(began, is_container);
+        let is_excused =
+            self.disturbed.lock()[machine.name()].excuses(began, is_container, &executed);
         sleep(SETTLING).await;
         if is_excused || entrypoint().await != before {
             self.log(
@@ -240,9 +253,22 @@ mod tests {
     #[test]
     fn a_kill_excuses_only_the_commands_that_were_in_the_container() {
         let (mut disturbance, before) = (Disturbance::default(), Instant::now());
-        assert!(!disturbance.excuses(before, true));
+        let [failed, killed] =
+            [1, 137].map(|code| Executed::Exited(ExitStatus::Code(code), vec![]));
+        assert!(!disturbance.excuses(before, true, &killed));
         disturbance.observe(Activity::Killing("main"));
-        assert!(disturbance.excuses(before, true) && !disturbance.excuses(before, false));
-        assert!(!disturbance.excuses(Instant::now() + 2 * AFTERMATH, true));
+        let after = Instant::now() + AFTERMATH / 10;
+        for (began, is_container, executed, is_excused) in [
+            (before, true, &failed, true),
+            (before, false, &failed, false),
+            (after, true, &killed, true),
+            (after, true, &failed, false),
+            (after + AFTERMATH, true, &killed, false),
+        ] {
+            assert_eq!(
+                disturbance.excuses(began, is_container, executed),
+                is_excused
+            );
+        }
     }
 }

@@ -16,7 +16,8 @@ use mvm_lab_core::{
 use mvm_machine_core::status::Status;
 use mvm_property::{Assertion, Kind};
 use mvm_text::{counted, duration::show, listed};
-use mvm_topology::CommandPrefix::{Anytime, Eventually, Finally, SingletonDriver};
+use mvm_topology::CommandPrefix::{Anytime, Eventually, Finally, First, SingletonDriver};
+use mvm_topology::Container;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -59,16 +60,15 @@ struct RunnerState {
 }
 
 impl<'a> CommandRunner<'a> {
-    /// Consecutive turns go through all templates and their commands.
+    /// Consecutive seeds go through all templates and their commands.
     pub(crate) fn new(
         run: &'a Run,
         templates: &'a Templates,
-        turn: u64,
         seed: u64,
         parallel: u16,
     ) -> CommandRunner<'a> {
         let count = templates.0.len() as u64;
-        let commands = templates.0.values().nth((turn % count) as usize);
+        let commands = templates.0.values().nth((seed % count) as usize);
         let commands = commands.expect("the index is less than the count");
         let prefixes = commands.iter().map(|command| command.prefix).collect();
         let mut rng = Rng::with_seed(seed);
@@ -77,7 +77,7 @@ impl<'a> CommandRunner<'a> {
             commands,
             executor: Executor::new(run),
             state: Mutex::new(RunnerState {
-                schedule: Schedule::new(prefixes, turn / count, rng.u64(..), parallel.max(1)),
+                schedule: Schedule::new(prefixes, seed / count, rng.u64(..), parallel.max(1)),
                 rng,
                 completions: BTreeMap::new(),
                 interruptions: 0,
@@ -140,6 +140,7 @@ impl<'a> CommandRunner<'a> {
         killed.map_err(|_| unknown("a test command could not be killed"))?;
         self.executor.is_killing.set(false);
         self.check_valid()?;
+        self.check_containers().await?;
         {
             let schedule = &mut self.state.lock().schedule;
             if !schedule.has_driven() {
@@ -152,7 +153,16 @@ impl<'a> CommandRunner<'a> {
                     .remark("no finally_ command ran, because another command was interrupted");
             }
         }
-        self.run_alone(allowed, "recovery in [faults]").await
+        self.run_alone(allowed, "recovery in [faults]").await?;
+        let completed = Vec::from_iter(self.state.lock().completions.keys().copied());
+        if completed
+            .iter()
+            .all(|command| self.commands[*command].prefix == First)
+        {
+            self.run
+                .remark("no driver or check completed, so only assertions and crashes were judged");
+        }
+        Ok(())
     }
 
     pub(crate) fn summary(&self) -> String {
@@ -300,6 +310,29 @@ impl<'a> CommandRunner<'a> {
             details,
         };
         self.run.properties().record(machine, assertion);
+    }
+
+    /// Fails if a command has lost all of its containers, and so may have stopped running early.
+    async fn check_containers(&self) -> Outcome {
+        'commands: for command in self
+            .commands
+            .iter()
+            .filter(|command| command.prefix != First)
+        {
+            for (name, _) in &command.programs {
+                let machine = self.run.machine(name);
+                if machine.container().is_none()
+                    || !machine.has_service_exited(Container::SERVICE).await
+                {
+                    continue 'commands;
+                }
+            }
+            return Err(unknown(format!(
+                "{} could not run, because {} has exited; let its entrypoint end with sleep infinity",
+                command.name, command.programs[0].0
+            )));
+        }
+        Ok(())
     }
 
     fn check_valid(&self) -> Outcome {

@@ -422,7 +422,7 @@ impl Machine {
     }
 
     /// Returns the process id of the entrypoint, unless it waits for a restart or has ended.
-    pub async fn entrypoint_pid(&self) -> Result<Option<u32>, MachineError> {
+    pub(super) async fn entrypoint_pid(&self) -> Result<Option<u32>, MachineError> {
         Ok(self
             .read_file(PID_FILE)
             .await?

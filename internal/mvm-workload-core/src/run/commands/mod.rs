@@ -49,7 +49,7 @@ pub(super) async fn run_to_end(
     monitor.begin(requested).await;
     // The episodes of a hunt have consecutive seeds.
     let seed = run.network().seed().0;
-    let runner = CommandRunner::new(run, &harness.templates, seed, seed, spec.clients);
+    let runner = CommandRunner::new(run, &harness.templates, seed, spec.clients);
     let shared = CommandTraffic::default();
     let traffic = Traffic::Commands(&shared);
     let operator = Operator::new(traffic, &machines);
