@@ -385,6 +385,17 @@ impl Machine {
         self.common.recorder.record_with(event, details);
     }
 
+    /// Gives a running machine the random numbers that it would have after a restore.
+    pub(crate) async fn reseed_as_restored(&self) -> Result<(), MachineError> {
+        let is_awake = matches!(self.state.lock().lifecycle.suspension(), Suspension::None);
+        let Some(agent) = self.agent().ok().filter(|_| is_awake) else {
+            return Ok(());
+        };
+        let seed = self.next_sdk_seed(StartMethod::Restored);
+        let reseeded = agent.reseed_with(Some(seed)).await;
+        reseeded.map_err(|source| self.agent_error(source))
+    }
+
     /// Returns the seed for the random numbers of SDKs. After a restore, it does not depend on
     /// whether this lab or an earlier one has made the checkpoint.
     pub(crate) fn next_sdk_seed(&self, way: StartMethod) -> u64 {
