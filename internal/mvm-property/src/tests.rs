@@ -82,6 +82,7 @@ fn a_stream_survives_other_layouts_and_broken_lines() {
     ] {
         let mut expected = table(&good);
         expected.unreadable = unreadable;
+        assert_eq!(expected.remark().is_some(), unreadable > 0);
         assert_eq!(table(&stream), expected, "{stream}");
     }
     for whole in [&good, &pretty] {

@@ -122,6 +122,12 @@ impl Properties {
         listed(groups.map(|group| format!("{} {}", group.len(), group[0].status)))
     }
 
+    /// Returns a clause for the verdict if a violation may have been missed.
+    pub fn remark(&self) -> Option<String> {
+        (self.unreadable > 0)
+            .then(|| "an unreadable SDK message may have been a violation".to_owned())
+    }
+
     /// Returns the reasons why the table may be incomplete, and the patterns that had no effect.
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();

@@ -345,7 +345,12 @@ impl ActiveRun {
         mut interrupts: Interrupts,
     ) -> Result<Report, RunError> {
         let log = self.recorder.properties();
-        outcome = violations::include(log, outcome);
+        // Machines end one after another, which the remaining ones may report as a violation.
+        let properties = log.snapshot();
+        if properties.first_violated().is_some() {
+            outcome = violations::include(log, outcome);
+        }
+        self.recorder.remarks.lock().extend(properties.remark());
         if let Some(tracker) = &self.tracker {
             outcome = tracker.conclude(outcome);
         }
@@ -364,9 +369,7 @@ impl ActiveRun {
                 name = interrupts.next() => outcome = outcome.and(Err(interrupted(name))),
             }
         }
-        let properties = log.snapshot();
-        // A violation may arrive while the machines end.
-        let (verdict, message) = match violations::include(log, outcome) {
+        let (verdict, message) = match outcome {
             Ok(()) => (Verdict::Passed, None),
             Err(failure) => (failure.verdict, Some(failure.message)),
         };

@@ -80,11 +80,25 @@ impl AssertionFiles {
 
 impl Drop for AssertionFiles {
     fn drop(&mut self) {
-        self.read();
+        self.reader.lock().finish();
     }
 }
 
 impl Reader {
+    /// Reads the rest, so that a message that the process left unfinished counts as unreadable.
+    fn finish(&mut self) {
+        self.read();
+        if let Some((log, source)) = &self.destination {
+            for message in self
+                .files
+                .iter_mut()
+                .filter_map(|file| file.buffer.finish())
+            {
+                log.receive(source, &message);
+            }
+        }
+    }
+
     fn read(&mut self) {
         let Some((log, source)) = &self.destination else {
             return;

@@ -49,6 +49,20 @@ fn a_violation_ends_the_start() {
 }
 
 #[test]
+fn a_pass_mentions_an_unfinished_message() {
+    let test = with_client(
+        r#"if count == 1: open(os.environ['ANTITHESIS_SDK_LOCAL_OUTPUT'], 'a').write('{"antithesis_assert":{')"#,
+    );
+    for command in ["test .", "test . --for 1s"] {
+        test.expect(
+            command,
+            0,
+            "; an unreadable SDK message may have been a violation",
+        );
+    }
+}
+
+#[test]
 fn a_hunt_lists_known_failures_and_needs_all_properties() {
     let test = with_client("check('always', 'a', count != 20); check('sometimes', 'rare', False)");
     let hunt = "test . --for 1s --known-failure a";

@@ -174,6 +174,7 @@ impl Episodes<'_> {
                 "known failures",
             ));
         }
+        remarks.extend(properties.table.remark());
         text += &episode::other_remarks(&details, &remarks);
         text += &format!(
             "{passed} of {episodes} passed in {}; seed {}\n",
