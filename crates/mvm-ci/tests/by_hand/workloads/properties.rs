@@ -63,6 +63,13 @@ fn a_pass_mentions_an_unfinished_message() {
 }
 
 #[test]
+fn a_hunt_without_properties_has_no_suite_of_its_own() {
+    let test = Test::new(TOPOLOGY, "pass");
+    test.expect("test . --for 1s --junit junit.xml", 0, "passed");
+    assert!(!test.read(".", "junit.xml").contains(" hunt\""));
+}
+
+#[test]
 fn a_hunt_lists_known_failures_and_needs_all_properties() {
     let test = with_client("check('always', 'a', count != 20); check('sometimes', 'rare', False)");
     let hunt = "test . --for 1s --known-failure a";

@@ -188,6 +188,7 @@ impl Episodes<'_> {
             .rev()
             .max_by_key(rank)
             .expect("a hunt has an episode");
+        let of_episodes = worst.verdict;
         let missing = self.hunt.close();
         if worst.verdict == Verdict::Passed && is_interrupted {
             worst.verdict = Verdict::Interrupted;
@@ -215,7 +216,7 @@ impl Episodes<'_> {
             );
         }
         run::print_text(self.suite.arguments.json, &text)?;
-        self.publish(&worst, took, properties)?;
+        self.publish(&worst, of_episodes, took, properties)?;
         Ok(worst)
     }
 
@@ -223,6 +224,7 @@ impl Episodes<'_> {
     fn publish(
         &self,
         worst: &Report,
+        of_episodes: Verdict,
         took: Duration,
         properties: HuntProperties,
     ) -> CommandResult<()> {
@@ -239,7 +241,8 @@ impl Episodes<'_> {
             });
             run::print_text(false, &format!("{line}\n"))?;
         }
-        if let Some(junit) = &self.suite.junit {
+        let has_news = worst.verdict != of_episodes || !properties.table.is_empty();
+        if has_news && let Some(junit) = &self.suite.junit {
             junit.listener(&format!("{} hunt", self.name))(&TimedEvent {
                 at_ms: duration_ms as f64,
                 event: Event::RunEnded {
