@@ -115,6 +115,11 @@ impl PropertyLog {
         self.0.state.lock().violated.clone()
     }
 
+    /// Returns whether the property `name` may be violated.
+    pub fn is_known_failure(&self, name: &str) -> bool {
+        self.0.state.lock().table.rules().is_known_failure(name)
+    }
+
     /// Returns when each source last reported a known failure, which may explain a crash there.
     pub fn last_known_failures(&self) -> BTreeMap<String, Instant> {
         self.0.state.lock().known_failures.clone()

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
+    framing::shortened,
     message::{Kind, Location},
     rules::Rules,
 };
@@ -71,6 +72,21 @@ impl Property {
         self.violation()
             .or(self.first_true.as_ref())
             .or(self.first_false.as_ref())
+    }
+
+    /// Cuts the details of its examples, except those of a violation that fails the run.
+    pub(crate) fn shorten_details(&mut self, bytes_max: usize) {
+        let first_false = self
+            .first_false
+            .as_mut()
+            .filter(|_| self.status != Status::Violated);
+        for example in self.first_true.iter_mut().chain(first_false) {
+            let json = example.details.to_string();
+            let text = example.details.as_str().unwrap_or(&json);
+            if text.len() > bytes_max {
+                example.details = Value::String(shortened(text, bytes_max));
+            }
+        }
     }
 
     pub(crate) fn update_status(&mut self, rules: &Rules) {

@@ -17,6 +17,8 @@ pub const PROPERTIES_FILE: &str = "properties.json";
 pub(crate) const PROPERTIES_MAX: usize = 10_000;
 /// Further rows that only violations can take, so that a full table cannot hide a failure.
 const VIOLATIONS_RESERVE: usize = 100;
+/// Divided by the number of rows so far, it bounds the details of an example that fails no run.
+const DETAILS_BUDGET_BYTES: usize = 1 << 20;
 
 /// A bounded table of properties. It displays as lines of text, without a final line end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +148,8 @@ impl Properties {
 
     /// Returns the row of `new` if it was not violated before, and is now.
     fn add(&mut self, mut new: Property) -> Option<&Property> {
+        new.update_status(&self.rules);
+        new.shorten_details(DETAILS_BUDGET_BYTES / self.all.len().clamp(1, PROPERTIES_MAX));
         let found = self
             .all
             .binary_search_by(|old| (&old.name, old.kind).cmp(&(&new.name, new.kind)));
@@ -159,7 +163,6 @@ impl Properties {
             old.first_false = old.first_false.take().or(new.first_false);
             old.update_status(&self.rules);
         } else {
-            new.update_status(&self.rules);
             let reserve = usize::from(new.status == Status::Violated) * VIOLATIONS_RESERVE;
             if self.all.len() >= PROPERTIES_MAX + reserve {
                 self.truncated = true;

@@ -99,7 +99,7 @@ fn a_stream_survives_other_layouts_and_broken_lines() {
 }
 
 #[test]
-fn a_full_table_takes_a_violation() {
+fn a_full_table_takes_a_violation_and_cuts_other_details() {
     let Ok(Message::Assertion(mut entry)) = Message::parse(line("", ALWAYS, None, "0").as_bytes())
     else {
         panic!("not an assertion");
@@ -109,7 +109,13 @@ fn a_full_table_takes_a_violation() {
         entry.name = format!("{number:05}");
         full.record("n1", 0, entry.clone());
     }
-    full.merge(&table(line("p", ALWAYS, Some(false), "0")));
+    let long = format!("\"{}\"", "x".repeat(4000));
+    full.merge(&table(line("00000", ALWAYS, Some(true), &long)));
+    full.merge(&table(line("p", ALWAYS, Some(false), &long)));
+    let lengths = full
+        .iter()
+        .filter_map(|it| Some(it.example()?.details_text()?.len()));
+    assert_eq!(Vec::from_iter(lengths), [104, 4000]);
     assert!(full.truncated && full.first_violated().is_some());
     assert_eq!(full.iter().count(), PROPERTIES_MAX + 1);
 }

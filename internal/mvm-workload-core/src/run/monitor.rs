@@ -228,7 +228,7 @@ impl<'r> IncidentMonitor<'r> {
                 incident
                     .as_violation(machine.role())
                     .is_some_and(|violation| {
-                        let is_known = log.snapshot().rules().is_known_failure(&violation.name);
+                        let is_known = log.is_known_failure(&violation.name);
                         log.record(&machine.name, violation);
                         is_known
                     })
