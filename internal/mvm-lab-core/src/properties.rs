@@ -33,6 +33,8 @@ struct State {
     unfinished: u64,
     is_only_printed: bool,
     is_deferred: bool,
+    /// Violations from this time on are only printed.
+    distrusted_from_ms: Option<u64>,
     /// The end of the quiet periods that were requested and not yet taken.
     quiet_until: Option<Instant>,
 }
@@ -167,6 +169,12 @@ impl PropertyLog {
         self.change(|state| state.is_only_printed = true);
     }
 
+    /// Turns violations from `from_ms` on into warnings, because trouble of the lab may cause them.
+    pub fn distrust_from(&self, from_ms: u64) {
+        self.change(|state| state.distrusted_from_ms = Some(from_ms));
+        self.update(|_, _| Vec::new());
+    }
+
     /// Waits for a violation that must end the steps at once. Cancel safe.
     pub(crate) async fn ends_run(&self) {
         self.wait_for(|state| {
@@ -217,8 +225,13 @@ impl PropertyLog {
     /// Applies `edit`, which returns new violations, and prints those that no verdict will report.
     fn update(&self, edit: impl FnOnce(&mut Properties, u64) -> Vec<Property>) {
         let at_ms = u64::try_from(self.0.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let printed = self.change(|state| {
+        let (prefix, printed) = self.change(|state| {
             let mut new = edit(&mut state.table, at_ms);
+            if let Some(from_ms) = state.distrusted_from_ms {
+                let discarded = state.table.discard_violations(from_ms);
+                state.violated = state.table.first_violated().cloned();
+                return ("not counted, because the lab had trouble: ", discarded);
+            }
             if state.violated.is_none() {
                 state.violated = new.iter().find(|it| it.status == Status::Violated).cloned();
             }
@@ -226,10 +239,10 @@ impl PropertyLog {
             new.retain(|it| {
                 state.is_only_printed || it.status == Status::KnownFailure && !state.is_deferred
             });
-            new
+            ("", new)
         });
         for property in printed {
-            (self.0.warn)(property.to_string().replace('\n', "\n    "));
+            (self.0.warn)(format!("{prefix}{property}").replace('\n', "\n    "));
         }
     }
 

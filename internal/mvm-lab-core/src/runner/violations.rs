@@ -101,6 +101,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn only_a_violation_before_trouble_counts() {
+        for (trouble_ms, counts) in [(0, false), (1, true)] {
+            let (log, _) = violated(PropertyLog::defer_verdict);
+            log.distrust_from(trouble_ms);
+            log.receive("n3", FALSE);
+            assert_eq!(log.snapshot().first_violated().is_some(), counts);
+            assert_eq!(include(&log, Ok(())).is_err(), counts);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn known_failures_and_interactive_use_only_warn() {
         for (log, warnings) in [violated(know), violated(PropertyLog::print_only)] {
             assert!(watch(&log, pending()).now_or_never().is_none());

@@ -14,7 +14,7 @@ use mvm_lab_core::{
 use mvm_property::Property;
 use parking_lot::Mutex;
 
-use super::{RunResult, inputs, unknown, verdict::AFTERWARDS_MS};
+use super::{RunResult, downgrade_to_unknown, inputs, unknown, verdict::AFTERWARDS_MS};
 use crate::{
     incidents::{Incident, IncidentDetector, IncidentKind, default_properties},
     nemesis::Traffic,
@@ -25,6 +25,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The journal of a busy, emulated machine was seen to lag by 19 s.
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// A peer may notice the loss of a server this long before the lab does.
+const TROUBLE_LAG_MS: u64 = 1000;
 
 pub(super) struct IncidentMonitor<'r> {
     run: &'r Run,
@@ -106,8 +108,11 @@ impl<'r> IncidentMonitor<'r> {
 
     /// Ends a run whose set-up has failed. A violated property is saved for `replay`.
     pub(super) async fn fail_start(&self, spec: &Spec, failure: Failure) -> Outcome<RunResult> {
+        self.check_machines().await;
+        self.detector.lock().settle(Duration::MAX);
+        self.distrust_after_trouble();
         let Some(property) = self.run.properties().violation() else {
-            return Err(self.explain(failure).await);
+            return Err(self.explain(downgrade_to_unknown(failure)));
         };
         // Each run from the checkpoint would repeat a violation that happened once.
         self.run.forget_formed(&inputs::of(spec));
@@ -127,10 +132,8 @@ impl<'r> IncidentMonitor<'r> {
     }
 
     /// Adds the likely cause to a failure of the set-up.
-    async fn explain(&self, mut failure: Failure) -> Failure {
-        self.check_machines().await;
-        let mut detector = self.detector.lock();
-        detector.settle(Duration::MAX);
+    fn explain(&self, mut failure: Failure) -> Failure {
+        let detector = self.detector.lock();
         // A failure that names a service has its last lines already.
         let is_news = |incident: &&Incident| {
             let service = incident.service.as_ref();
@@ -204,6 +207,7 @@ impl<'r> IncidentMonitor<'r> {
             }
         }
         self.settle(Duration::MAX);
+        self.distrust_after_trouble();
         let (trouble, anomaly_at_ms) = (self.trouble(), *self.anomaly_at_ms.lock());
         let detector = self.detector.lock();
         let is_later = |trouble: &Incident| anomaly_at_ms.is_some_and(|ms| ms < trouble.at_ms);
@@ -233,6 +237,15 @@ impl<'r> IncidentMonitor<'r> {
                         is_known
                     })
             });
+        }
+    }
+
+    fn distrust_after_trouble(&self) {
+        let at_ms = self.detector.lock().trouble().map(|trouble| trouble.at_ms);
+        if let Some(at_ms) = at_ms {
+            self.run
+                .properties()
+                .distrust_from(at_ms.saturating_sub(TROUBLE_LAG_MS));
         }
     }
 
