@@ -132,6 +132,15 @@ impl PropertyLog {
         self.wait_for(|state| state.violated.clone()).await
     }
 
+    /// Waits until the property `name` is violated, and is no known failure. Cancel safe.
+    pub async fn violation_of(&self, name: &str) -> Property {
+        self.wait_for(|state| {
+            let mut violated = state.table.with_status(Status::Violated);
+            violated.find(|property| property.name == name).cloned()
+        })
+        .await
+    }
+
     /// Waits until a program has reported that the system is ready. Cancel safe.
     pub async fn setup_complete(&self) {
         self.wait_for(|state| state.table.setup_complete.then_some(()))

@@ -45,6 +45,8 @@ pub struct Request {
     pub clients: Option<u16>,
     /// Whether the run continues after a violation.
     pub keep_going: bool,
+    /// The property whose violation ends even a run that keeps going, unless it is a known failure.
+    pub until_property: Option<String>,
     /// The origin of the schedule.
     pub source: Source,
     /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.

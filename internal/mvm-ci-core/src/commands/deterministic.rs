@@ -60,6 +60,8 @@ pub(super) struct RunRecipe {
     time: Option<Duration>,
     clients: Option<u16>,
     keep_going: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    until_property: Option<String>,
     /// The faults and the leader change, unless they are derived from the seed.
     schedule: Option<(Vec<PlannedFault>, Option<NemesisKind>)>,
     cold: bool,
@@ -76,6 +78,7 @@ impl RunRecipe {
             time: request.time,
             clients: request.clients,
             keep_going: request.keep_going,
+            until_property: request.until_property.clone(),
             schedule: match &request.source {
                 Source::Replay {
                     faults,
@@ -115,6 +118,7 @@ impl RunRecipe {
             time: self.time,
             clients: self.clients,
             keep_going: self.keep_going,
+            until_property: self.until_property.clone(),
             source: self
                 .schedule
                 .clone()

@@ -125,6 +125,7 @@ pub(super) fn load(record: &Record) -> CommandResult<Test> {
         clients: Some(record.clients),
         // Another failure must not end the faults before the property is violated.
         keep_going: record.keep_going || record.property.is_some(),
+        until_property: record.property.clone(),
         source: Source::Replay {
             faults: record.faults.clone(),
             leader_change: record.leader_change,

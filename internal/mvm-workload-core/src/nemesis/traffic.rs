@@ -59,6 +59,14 @@ impl<'a> Traffic<'a> {
         }
     }
 
+    /// Ends the faults, also of a run that keeps going.
+    pub(crate) fn note_final_violation(self) {
+        match self {
+            Traffic::Clients(pool) => pool.note_final_violation(),
+            Traffic::Commands(own) => own.early_end.set(Some("a property was violated")),
+        }
+    }
+
     pub(crate) fn has_violation(self) -> bool {
         match self {
             Traffic::Clients(pool) => pool.state().has_violation(),
@@ -145,5 +153,8 @@ impl<'a> Traffic<'a> {
 }
 
 fn must_stop(state: &PoolState, keep_going: bool) -> bool {
-    state.died.is_some() || state.is_full() || state.has_violation() && !keep_going
+    state.died.is_some()
+        || state.is_full()
+        || state.has_final_violation
+        || state.has_violation() && !keep_going
 }

@@ -190,6 +190,11 @@ impl<'s> ClientPool<'s> {
         self.change(|state| state.has_failed_process = true);
     }
 
+    /// Notes a violation that ends even a run that keeps going.
+    pub(crate) fn note_final_violation(&self) {
+        self.change(|state| state.has_final_violation = true);
+    }
+
     /// Lets the clients begin their operations.
     pub(crate) fn begin(&self) {
         self.change(|state| state.phase = ClientPhase::Work);

@@ -129,6 +129,8 @@ pub(crate) struct PoolState {
     pub(crate) died: Option<String>,
     /// Whether an incident, such as the crash of a service, fails the run.
     pub(super) has_failed_process: bool,
+    /// Whether a violation ends even a run that keeps going.
+    pub(crate) has_final_violation: bool,
     /// The last machine that the observer named.
     pub(crate) leader: Option<String>,
     pub(crate) leader_changes: u64,
@@ -198,6 +200,7 @@ impl PoolState {
             broken: None,
             died: None,
             has_failed_process: false,
+            has_final_violation: false,
             leader: None,
             leader_changes: 0,
             leader_asked: None,

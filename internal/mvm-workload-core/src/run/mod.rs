@@ -152,7 +152,7 @@ pub(crate) async fn run_to_end(run: &Run, requested: &Spec) -> Outcome<RunResult
     };
     let ended = tokio::select! {
         biased;
-        trouble = monitor.watch(Traffic::Clients(&pool)) => Err(trouble.into()),
+        trouble = monitor.watch(requested, Traffic::Clients(&pool)) => Err(trouble.into()),
         ended = steps => ended,
     };
     let incidents = monitor.finish().await;

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use mvm_clock::{Instant, sleep};
 use mvm_lab_core::{
     activity::Observer,
@@ -92,16 +92,15 @@ impl<'r> IncidentMonitor<'r> {
         }
     }
 
-    /// Runs a part of the set-up, which a violated property ends unless the run keeps going.
+    /// Runs a part of the set-up, which a [`final_violation`] ends.
     pub(super) async fn during_start<T>(
         &self,
         spec: &Spec,
         part: impl Future<Output = Outcome<T>>,
     ) -> Outcome<T> {
-        let properties = self.run.properties();
         tokio::select! {
             biased;
-            property = properties.violated(), if !spec.request.keep_going => Err(Failure::broken(property.to_string())),
+            property = final_violation(self.run, spec) => Err(Failure::broken(property.to_string())),
             ended = part => ended,
         }
     }
@@ -177,7 +176,7 @@ impl<'r> IncidentMonitor<'r> {
     }
 
     /// Reports failures to `traffic`, and returns if the run cannot continue.
-    pub(super) async fn watch(&self, traffic: Traffic<'_>) -> Failure {
+    pub(super) async fn watch(&self, spec: &Spec, traffic: Traffic<'_>) -> Failure {
         loop {
             self.check_machines().await;
             let now = self.run.recorder.elapsed();
@@ -187,6 +186,9 @@ impl<'r> IncidentMonitor<'r> {
             }
             if self.has_failure() {
                 traffic.note_violation();
+                if final_violation(self.run, spec).now_or_never().is_some() {
+                    traffic.note_final_violation();
+                }
             }
             if let Some(pool) = traffic.clients()
                 && pool.state().checker.has_violation()
@@ -274,6 +276,15 @@ impl<'r> IncidentMonitor<'r> {
             (!machine.sync_journal(JOURNAL_TIMEOUT).await).then(|| machine.name())
         });
         join_all(synced).await.into_iter().flatten().collect()
+    }
+}
+
+/// Waits for a violated property that ends the run. Cancel safe.
+pub(super) async fn final_violation(run: &Run, spec: &Spec) -> Property {
+    match &spec.request.until_property {
+        _ if !spec.request.keep_going => run.properties().violated().await,
+        Some(name) => run.properties().violation_of(name).await,
+        None => std::future::pending().await,
     }
 }
 

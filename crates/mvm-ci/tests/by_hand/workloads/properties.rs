@@ -30,6 +30,12 @@ fn a_violation_ends_the_faults_and_only_the_same_one_reproduces_it() {
     let said = test.expect("test . --time 1h", 1, "always \"a\": false on client 0");
     let saved = test.saved(&test.run_of(&said));
     assert_eq!([&saved["broken"], &saved["property"]], ["property", "a"]);
+    let mut endless = saved.clone();
+    endless["time_ms"] = 3_600_000.into();
+    test.write(
+        &format!("{}/workload.json", test.run_of(&said)),
+        &endless.to_string(),
+    );
     set_client(
         &test,
         "check('always', 'b', f != 'setup'); check('always', 'a', count != 20)",
@@ -44,6 +50,7 @@ fn a_violation_ends_the_start() {
     let test = with_client("if f == 'setup': check('always', 'a', False); time.sleep(3600)");
     let said = test.expect("test .", 1, "always \"a\": false on client 1");
     assert_eq!(test.saved(&test.run_of(&said))["property"], "a");
+    test.expect("replay", 1, "\"a\" was violated again");
     test.write("test.py", "workload.run()");
     test.expect("test .", 1, "SafetyViolation: property violated");
 }

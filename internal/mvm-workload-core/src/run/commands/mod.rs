@@ -14,8 +14,13 @@ use mvm_topology::TestCommand;
 
 use self::setup::Harness;
 use super::{
-    RunResult, cluster::boots_slowly, fault_phase::FaultPhase, monitor::IncidentMonitor,
-    recovery::PhaseError, status::with_status, unknown,
+    RunResult,
+    cluster::boots_slowly,
+    fault_phase::FaultPhase,
+    monitor::{IncidentMonitor, final_violation},
+    recovery::PhaseError,
+    status::with_status,
+    unknown,
 };
 use crate::{
     commands::CommandRunner,
@@ -62,7 +67,7 @@ pub(super) async fn run_to_end(
     };
     let ended = tokio::select! {
         biased;
-        trouble = monitor.watch(traffic) => Err(trouble.into()),
+        trouble = monitor.watch(requested, traffic) => Err(trouble.into()),
         (never, ()) = join(forward_quiet(run, &shared), note_end(&runner, &shared)) => match never {},
         ended = phases.run() => ended,
         never = operator.run() => match never {},
@@ -146,15 +151,14 @@ impl CommandPhases<'_> {
         Ok(())
     }
 
-    /// Awaits `work`, which a violation ends unless the run keeps going.
+    /// Awaits `work`, unless a violation ends the run.
     async fn unless_violated(&self, work: impl Future<Output = Outcome>) -> Outcome {
-        if self.spec.request.keep_going {
-            return work.await;
-        }
+        let keep_going = self.spec.request.keep_going;
         tokio::select! {
             biased;
-            _ = self.shared.has_violation.wait_for(|has| *has) => {}
-            ended = work => if self.run.properties().violation().is_none() {
+            _ = final_violation(self.run, self.spec) => {}
+            _ = self.shared.has_violation.wait_for(|has| *has && !keep_going) => {}
+            ended = work => if keep_going || self.run.properties().violation().is_none() {
                 return ended;
             },
         }
