@@ -64,12 +64,7 @@ impl Run {
                 call_session(&session, call).await.unwrap_or(Ok(()))
             }
             FormationPhase::Unused | FormationPhase::Over => Ok(()),
-        }?;
-        // A replay of this run restores the checkpoint, and must draw the same numbers.
-        for machine in self.machines() {
-            machine.reseed_as_restored().await?;
         }
-        Ok(())
     }
 
     /// Keeps later runs from using the checkpoint that this run has restored or taken. The machines

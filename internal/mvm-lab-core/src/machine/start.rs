@@ -385,19 +385,21 @@ impl Machine {
         self.common.recorder.record_with(event, details);
     }
 
-    /// Gives a running machine the random numbers that it would have after a restore.
-    pub(crate) async fn reseed_as_restored(&self) -> Result<(), MachineError> {
-        let is_awake = matches!(self.state.lock().lifecycle.suspension(), Suspension::None);
-        let Some(agent) = self.agent().ok().filter(|_| is_awake) else {
-            return Ok(());
-        };
+    /// Makes the random numbers of SDKs, also after later starts, independent of the machine's
+    /// past. A run that took a checkpoint then draws the same ones as a replay that restores it.
+    #[boxed]
+    pub async fn reset_sdk_seed(&self) {
+        // No earlier seed has had this count.
+        self.state.lock().restores_and_starts = (u32::MAX.into(), 0);
         let seed = self.next_sdk_seed(StartMethod::Restored);
-        let reseeded = agent.reseed_with(Some(seed)).await;
-        reseeded.map_err(|source| self.agent_error(source))
+        if let Ok(agent) = self.awake_agent()
+            && let Err(error) = agent.reseed_with(Some(seed)).await
+        {
+            tracing::warn!(%error, "could not seed the SDKs of {}", self.name());
+        }
     }
 
-    /// Returns the seed for the random numbers of SDKs. After a restore, it does not depend on
-    /// whether this lab or an earlier one has made the checkpoint.
+    /// Returns the seed for the random numbers of SDKs.
     pub(crate) fn next_sdk_seed(&self, way: StartMethod) -> u64 {
         let seed = self.common.network.seed().0;
         let (restores, starts) = &mut self.state.lock().restores_and_starts;

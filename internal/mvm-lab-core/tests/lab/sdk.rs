@@ -26,6 +26,9 @@ async fn steps(run: &Run) -> Outcome {
     let mut seeds = BTreeSet::from([machine.succeed(SEED).await?]);
     machine.succeed(WRITER).await?;
     run.lab.checkpoint("sdk").await?;
+    machine.reset_sdk_seed().await;
+    let cold = machine.succeed(SEED).await?;
+    ensure!(seeds.insert(cold.clone()), "an old seed");
     for name in ["first", "second"] {
         run.lab.restore("sdk", WallClock::Now).await?;
         ensure!(seeds.insert(machine.succeed(SEED).await?), "an old seed");
@@ -40,6 +43,9 @@ async fn steps(run: &Run) -> Outcome {
             "{name} was lost"
         );
     }
+    run.lab.restore("sdk", WallClock::Now).await?;
+    machine.reset_sdk_seed().await;
+    ensure!(machine.succeed(SEED).await? == cold, "not the cold seed");
     Ok(())
 }
 

@@ -75,6 +75,7 @@ impl<'r> RunningCluster<'r> {
             }
             took
         };
+        reset_sdk_seeds(run).await;
         let found = servers::find(run, spec, ClusterStage::Formed).await;
         let spec = &found.inspect_err(|_| run.forget_formed(&inputs))?;
         let (addresses, _ports) = open_ports(run, spec, clients.as_ref())?;
@@ -118,6 +119,11 @@ impl<'r> RunningCluster<'r> {
             "{message}; the cluster came from a checkpoint, and the next run forms it again"
         ))
     }
+}
+
+/// Gives a cluster the same random numbers, whether it was formed or restored.
+pub(super) async fn reset_sdk_seeds(run: &Run) {
+    join_all(run.machines().map(|machine| machine.reset_sdk_seed())).await;
 }
 
 /// Returns whether a restart of a machine costs as much time as several other faults.

@@ -19,7 +19,7 @@ use mvm_topology::TestCommand;
 use crate::{
     commands::{Templates, read_catalog},
     run::{
-        cluster::{recall_first_start, remember_first_start},
+        cluster::{recall_first_start, remember_first_start, reset_sdk_seeds},
         downgrade_to_unknown, inputs, ports,
         servers::{SETTLING_TIME, container_end},
         status::with_wait_status,
@@ -62,6 +62,7 @@ impl Harness {
                 }
                 took
             };
+            reset_sdk_seeds(run).await;
             let found = Templates::find(run, named).await;
             let templates = found.inspect_err(|_| run.forget_formed(&inputs))?;
             let spec = find_servers(run, spec, &templates.holders()).await?;
