@@ -5,14 +5,25 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
+use futures_util::future::join_all;
 use mvm_lab_core::{machine::Machine, scenario::Run};
 
 const DIRECTORY: &str = "/opt/antithesis/catalog";
 const SCANNER: &str = include_str!("catalog.py");
 
-/// Adds the machine's catalog to the run's properties, or the reason why it is incomplete.
-pub(crate) async fn read_catalog(run: &Run, machine: &Machine, allowed: Duration) {
-    if !machine.is_on().await {
+/// Adds each machine's catalog to the run's properties, or the reason why it is incomplete.
+#[boxed]
+pub(crate) async fn read_catalogs(run: &Run, allowed: Duration) {
+    let reads = Vec::from_iter(
+        run.machines()
+            .map(|machine| read_catalog(run, machine, allowed)),
+    );
+    join_all(reads).await;
+}
+
+async fn read_catalog(run: &Run, machine: &Machine, allowed: Duration) {
+    if !machine.is_on().await || machine.check_awake().is_err() {
         return;
     }
     let (name, properties) = (machine.name(), run.properties());

@@ -8,4 +8,4 @@ mod runner;
 mod schedule;
 mod templates;
 
-pub(crate) use self::{catalog::read_catalog, runner::CommandRunner, templates::Templates};
+pub(crate) use self::{catalog::read_catalogs, runner::CommandRunner, templates::Templates};

@@ -22,6 +22,7 @@ use super::{
     unknown,
 };
 use crate::{
+    commands::read_catalogs,
     pool::{Addresses, ClientLauncher, ServerPort},
     spec::{ClientSpec, Spec},
 };
@@ -70,6 +71,7 @@ impl<'r> RunningCluster<'r> {
                 ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
             ready = formed;
             remember_first_start(spec, took);
+            read_catalogs(run, spec.section.setup).await;
             if !spec.request.is_prepared {
                 run.keep_formed(&inputs).await?;
             }

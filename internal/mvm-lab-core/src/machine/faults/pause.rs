@@ -130,7 +130,7 @@ impl Machine {
     }
 
     /// Fails if the machine is paused or hanging.
-    pub(crate) fn check_awake(&self) -> Result<(), MachineError> {
+    pub fn check_awake(&self) -> Result<(), MachineError> {
         match self.state.lock().lifecycle.suspension() {
             Suspension::None => Ok(()),
             Suspension::Paused => Err(MachineError::Paused {

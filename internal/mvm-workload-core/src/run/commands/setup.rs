@@ -17,7 +17,7 @@ use mvm_text::duration::show;
 use mvm_topology::TestCommand;
 
 use crate::{
-    commands::{Templates, read_catalog},
+    commands::{Templates, read_catalogs},
     run::{
         cluster::{recall_first_start, remember_first_start, reset_sdk_seeds},
         downgrade_to_unknown, inputs, ports,
@@ -52,11 +52,7 @@ impl Harness {
                 let took =
                     ports::unless_a_service_fails(run, spec, set_up(run, spec, named)).await?;
                 remember_first_start(spec, took);
-                let machines = run.machines();
-                join_all(Vec::from_iter(
-                    machines.map(|machine| read_catalog(run, machine, spec.section.setup)),
-                ))
-                .await;
+                read_catalogs(run, spec.section.setup).await;
                 if is_cached {
                     run.keep_formed(&inputs).await?;
                 }
