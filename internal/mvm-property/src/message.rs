@@ -167,10 +167,12 @@ fn assertion(fields: &Value) -> Result<Assertion, &'static str> {
             .filter(|text| !text.is_empty())
             .map(label)
     };
+    // Without a catalog, the Java SDK sends each key as its own value.
+    let file = part("file").filter(|file| file != "file");
     Ok(Assertion {
         name: name.ok_or("`message` must be a string")?.to_owned(),
         kind,
-        location: part("file").map(|file| Location {
+        location: file.map(|file| Location {
             file,
             line: place["begin_line"].as_u64().filter(|line| *line > 0),
             function: part("function"),

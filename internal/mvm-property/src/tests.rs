@@ -148,6 +148,12 @@ fn the_text_has_the_worst_first_and_says_what_may_be_missing() {
 }
 
 #[test]
+fn the_placeholder_of_the_java_sdk_is_no_location() {
+    let table = table(line("p", ALWAYS, Some(false), "null").replace("a.rs", "file"));
+    assert_eq!(table.ranked()[0].place(), None);
+}
+
+#[test]
 fn patterns_match_whole_names() {
     for pattern in ["a[b]a", "*", "a*", "*]a", "a*b*a", "**"] {
         assert!(matches(pattern, "a[b]a"), "{pattern}");
