@@ -54,10 +54,13 @@ async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
     try_join_all(run.lab.routers().map(|router| router.start())).await?;
     let started = unless_short_of_memory(run, async {
         start_all(run).await?;
-        if let Some(commands) = commands
-            && has_templates(run).await
-        {
-            return Ok(ControlFlow::Break(commands));
+        if has_templates(run).await {
+            match commands {
+                Some(commands) => return Ok(ControlFlow::Break(commands)),
+                None => {
+                    run.remark("the test commands did not run; they need the workload \"commands\"")
+                }
+            }
         }
         wait_for_all(run, &ReadinessByMachine::new())
             .await

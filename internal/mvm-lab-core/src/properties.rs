@@ -1,7 +1,11 @@
 //! Collects the assertions of a run's programs as they arrive. The runner turns them into a
 //! verdict, and `mvm-property` has the values.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use mvm_clock::Instant;
 use mvm_property::{Assertion, LineBuffer, Message, Properties, Property, Rules, Status};
@@ -35,9 +39,12 @@ struct State {
     is_deferred: bool,
     /// Violations from this time on are only printed.
     distrusted_from_ms: Option<u64>,
-    /// The end of the quiet periods that were requested and not yet taken.
-    quiet_until: Option<Instant>,
+    quiet_listener: Option<Weak<QuietListener>>,
+    has_ignored_quiet: bool,
 }
+
+/// Receives the length of each quiet period that a program asks for.
+pub type QuietListener = dyn Fn(Duration) + Send + Sync;
 
 impl PropertyLog {
     /// Creates a log whose times count from `origin`, and whose warnings go to `warn`.
@@ -58,9 +65,7 @@ impl PropertyLog {
                 self.add(source, assertion);
             }
             Ok(Message::SetupComplete) => self.change(|state| state.table.setup_complete = true),
-            Ok(Message::StopFaults(duration)) => self.change(|state| {
-                state.quiet_until = state.quiet_until.max(Some(Instant::now() + duration));
-            }),
+            Ok(Message::StopFaults(duration)) => self.request_quiet(source, duration),
             Ok(Message::Ignored) => {}
             Err(error) => {
                 let count = self.change(|state| {
@@ -147,17 +152,14 @@ impl PropertyLog {
             .await;
     }
 
-    /// Waits for a request to stop faults, and returns the time that remains of it. Pending
-    /// requests merge, and each reaches one caller. Cancel safe.
-    pub async fn stop_faults_requested(&self) -> Duration {
-        self.wait_for(|state| {
-            let remaining = state
-                .quiet_until
-                .take()?
-                .saturating_duration_since(Instant::now());
-            (!remaining.is_zero()).then_some(remaining)
-        })
-        .await
+    /// Passes requests to stop faults to `listener`, until the result is dropped.
+    pub fn on_stop_faults(
+        &self,
+        listener: impl Fn(Duration) + Send + Sync + 'static,
+    ) -> Arc<QuietListener> {
+        let listener: Arc<QuietListener> = Arc::new(listener);
+        self.0.state.lock().quiet_listener = Some(Arc::downgrade(&listener));
+        listener
     }
 
     /// Adds rules, which also apply to earlier results.
@@ -207,15 +209,22 @@ impl PropertyLog {
 
     /// Forgets the state of machines that a checkpoint replaces. Their results stay.
     pub(crate) fn forget_machines(&self) {
-        self.change(|state| {
-            state.table.setup_complete = false;
-            state.quiet_until = None;
-        });
+        self.change(|state| state.table.setup_complete = false);
     }
 
     /// Adds the results of a checkpoint, which its processes will not report again.
     pub(crate) fn restore(&self, saved: &Properties) {
         self.update(|table, at_ms| table.restore(saved, at_ms));
+    }
+
+    fn request_quiet(&self, source: &str, duration: Duration) {
+        if let Some(listener) = self.change(|state| state.quiet_listener.as_ref()?.upgrade()) {
+            listener(duration);
+        } else if !self.change(|state| std::mem::replace(&mut state.has_ignored_quiet, true)) {
+            (self.0.warn)(format!(
+                "{source} asked to stop faults, which works only during a workload of test commands"
+            ));
+        }
     }
 
     fn note_known_failure(&self, source: &str, assertion: &Assertion) {
@@ -270,5 +279,24 @@ impl PropertyLog {
             }
             changed.await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_to_stop_faults_reaches_its_listener_or_warns_once() {
+        let (sender, seen) = std::sync::mpsc::channel();
+        let warned = sender.clone();
+        let log = PropertyLog::new(Instant::now(), move |_| warned.send(None).unwrap());
+        let request = || log.receive("a", br#"{"mvm_ci_stop_faults":{"seconds":2}}"#);
+        let listener = log.on_stop_faults(move |lasts| sender.send(Some(lasts.as_secs())).unwrap());
+        request();
+        drop(listener);
+        request();
+        request();
+        assert_eq!(Vec::from_iter(seen.try_iter()), [Some(2), None]);
     }
 }

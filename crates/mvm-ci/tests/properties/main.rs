@@ -5,6 +5,7 @@
 // Helpers of tests may unwrap and print as tests do.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod commands;
 mod guest;
 mod harness;
 mod library;

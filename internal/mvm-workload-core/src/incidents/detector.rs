@@ -42,6 +42,8 @@ pub(crate) enum ExpectedEnds {
 pub(crate) struct IncidentDetector {
     machines: BTreeMap<String, WatchedMachine>,
     policies: Exits,
+    /// Whether an end by SIGKILL is only listed, because test commands may kill their servers.
+    allows_kills: bool,
     forbidden: Vec<LogPattern>,
     expected_crashes: Vec<LogPattern>,
     pending: VecDeque<PendingExit>,
@@ -84,6 +86,7 @@ impl IncidentDetector {
         IncidentDetector {
             machines: machines.collect(),
             policies: section.exits.clone(),
+            allows_kills: section.client().is_none(),
             forbidden: section.forbidden_logs.clone(),
             expected_crashes: section.expected_crashes.clone(),
             pending: VecDeque::new(),
@@ -440,6 +443,7 @@ impl IncidentDetector {
         };
         let fails = match (kind, policy) {
             (IncidentKind::Exit, ExitPolicy::Expected) => return None,
+            _ if self.allows_kills && signal_of(exit.status) == Some(SIGKILL) => false,
             (IncidentKind::Exit, ExitPolicy::Failure) => {
                 !matches!(exit.origin, ExitOrigin::Kernel(_))
             }

@@ -364,3 +364,20 @@ fn an_expected_crash_of_a_unit_needs_a_line_of_the_same_life() {
         check(EXPECTED, &console(&journal.join("\n")), expected);
     }
 }
+
+#[test]
+fn test_commands_may_kill_a_container_but_its_other_errors_fail() {
+    let text = "machines.a.image = 'a:1'\nworkload.kind = 'commands'";
+    let topology = Topology::parse(text, "t.toml".as_ref()).unwrap();
+    for (status, fails) in [(Signal(9), false), (Code(137), false), (Code(1), true)] {
+        let mut detector =
+            IncidentDetector::new(topology.workload.as_ref().unwrap(), &topology.machines);
+        detector.observe(Duration::ZERO, "a", ServiceExited("main", status));
+        detector.settle(Duration::MAX);
+        assert_eq!(
+            detector.incidents()[0].as_violation("a").is_some(),
+            fails,
+            "{status}"
+        );
+    }
+}

@@ -13,7 +13,7 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
-use mvm_clock::{Instant, sleep};
+use mvm_clock::{Instant, timeout};
 use mvm_lab_core::{
     PowerLoss,
     fault::{Fault, FaultId, NetworkFault},
@@ -205,7 +205,7 @@ impl<'r> FaultInjector<'r> {
             })
             .await
         } else {
-            sleep(lasts).await;
+            let _ = timeout(lasts, traffic.until_quiet_is_wanted()).await;
             false
         };
         let injection = if is_acknowledged {
@@ -214,6 +214,8 @@ impl<'r> FaultInjector<'r> {
             let (machines, writes) = (fault.machines.clone(), PowerLoss::Drop);
             self.inject_each(vec![Fault::PowerLoss { machines, writes }])
                 .await
+        } else if traffic.wants_quiet() {
+            Err("a quiet period begins".to_owned())
         } else {
             self.inject_action(fault).await
         };

@@ -32,9 +32,15 @@ impl QuietPeriods {
         self.requested.wait_for(Option::is_some).await;
     }
 
-    /// Waits for the end of the period, which is extended by the time that `healing` took. Returns
-    /// false as soon as all periods together have lasted for `budget`.
-    pub(crate) async fn grant(&self, healing: Duration, budget: Duration) -> bool {
+    /// Waits for the end of the period, now that all is healed. It is extended by its part that has
+    /// passed since the faults last `resumed`. Returns false as soon as all periods together have
+    /// lasted for `budget`.
+    pub(crate) async fn grant(&self, resumed: Instant, budget: Duration) -> bool {
+        let lost = self
+            .requested
+            .get()
+            .map(|(since, _)| since.max(resumed).elapsed());
+        let healing = lost.unwrap_or_default();
         while let Some((since, length)) = self.requested.get() {
             let step = length
                 .saturating_add(healing)
@@ -66,9 +72,11 @@ mod tests {
         let (quiet, began, short) = (QuietPeriods::default(), Instant::now(), STEP / 10);
         quiet.request(short);
         quiet.request(Duration::ZERO);
-        assert!(quiet.grant(short, STEP).await);
+        // Healing takes the whole period.
+        sleep(short).await;
+        assert!(quiet.grant(began, STEP).await);
         assert!(began.elapsed() >= 2 * short && !quiet.is_requested());
         quiet.request(Duration::MAX);
-        assert!(!quiet.grant(short, Duration::ZERO).await);
+        assert!(!quiet.grant(began, Duration::ZERO).await);
     }
 }

@@ -259,12 +259,13 @@ impl<'a> FaultPhase<'a> {
         }
         self.nemesis.add(schedule);
         loop {
+            let resumed = Instant::now();
             match (self.nemesis.work(time).await?, self.traffic) {
                 (ScheduleOutcome::Stalled, _) => {
                     self.recovery.heal_and_wait(self.nemesis.failovers).await?
                 }
                 (ScheduleOutcome::Stopped, Traffic::Commands(own)) if !self.nemesis.must_stop() => {
-                    self.keep_quiet(own).await?
+                    self.keep_quiet(own, resumed).await?
                 }
                 (ScheduleOutcome::Stopped | ScheduleOutcome::Done, _) => break,
             }
@@ -277,12 +278,15 @@ impl<'a> FaultPhase<'a> {
     }
 
     /// Heals everything, and waits for the end of a quiet period. The schedule's clock stops.
-    async fn keep_quiet(&mut self, commands: &CommandTraffic) -> Result<(), PhaseError> {
-        let began = Instant::now();
+    async fn keep_quiet(
+        &mut self,
+        commands: &CommandTraffic,
+        resumed: Instant,
+    ) -> Result<(), PhaseError> {
         self.run.note("a quiet period begins");
         self.recovery.heal_and_wait(self.nemesis.failovers).await?;
         let budget = QUIET_BUDGET_MIN.max(2 * self.spec.section.time);
-        let granted = commands.quiet.grant(began.elapsed(), budget);
+        let granted = commands.quiet.grant(resumed, budget);
         let text = || "waiting for the end of a quiet period".to_owned();
         let has_ended = tokio::select! {
             biased;

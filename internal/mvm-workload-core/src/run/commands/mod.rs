@@ -6,7 +6,6 @@ mod verdict;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use futures_util::future::join;
 use mvm_clock::Instant;
 use mvm_lab_core::scenario::{Failure, Outcome, Run};
 use mvm_text::counted;
@@ -17,7 +16,9 @@ use super::{
     RunResult,
     cluster::boots_slowly,
     fault_phase::FaultPhase,
+    inputs,
     monitor::{IncidentMonitor, final_violation},
+    ports,
     recovery::PhaseError,
     status::with_status,
     unknown,
@@ -43,6 +44,11 @@ pub(super) async fn run_to_end(
         return Err(unknown("a run has at most one workload"));
     }
     let monitor = IncidentMonitor::start(run, requested);
+    let shared = Arc::new(CommandTraffic::default());
+    let asked = Arc::clone(&shared);
+    let _listener = run
+        .properties()
+        .on_stop_faults(move |lasts| asked.quiet.request(lasts));
     let starting = Harness::start(run, requested, named);
     let harness = match monitor.during_start(requested, starting).await {
         Ok(harness) => harness,
@@ -52,10 +58,14 @@ pub(super) async fn run_to_end(
     let detector = Arc::clone(&monitor.detector);
     let machines = FaultInjector::new(run, spec, boots_slowly(spec, first_start), detector).await;
     monitor.begin(requested).await;
+    // The monitor forgets what ended since the set-up, and drivers would tolerate a dead server.
+    if let Some(failure) = ports::failed_service(run, requested).await {
+        run.forget_formed(&inputs::of(requested));
+        return monitor.fail_start(requested, failure).await;
+    }
     // The episodes of a hunt have consecutive seeds.
     let seed = run.network().seed().0;
     let runner = CommandRunner::new(run, &harness.templates, seed, spec.clients);
-    let shared = CommandTraffic::default();
     let traffic = Traffic::Commands(&shared);
     let operator = Operator::new(traffic, &machines);
     let mut phases = CommandPhases {
@@ -68,7 +78,7 @@ pub(super) async fn run_to_end(
     let ended = tokio::select! {
         biased;
         trouble = monitor.watch(requested, traffic) => Err(trouble.into()),
-        (never, ()) = join(forward_quiet(run, &shared), note_end(&runner, &shared)) => match never {},
+        never = note_end(&runner, &shared) => match never {},
         ended = phases.run() => ended,
         never = operator.run() => match never {},
     };
@@ -76,19 +86,12 @@ pub(super) async fn run_to_end(
     phases.conclude(ended, report)
 }
 
-async fn forward_quiet(run: &Run, shared: &CommandTraffic) -> Infallible {
-    loop {
-        shared
-            .quiet
-            .request(run.properties().stop_faults_requested().await);
-    }
-}
-
-async fn note_end(runner: &CommandRunner<'_>, shared: &CommandTraffic) {
+async fn note_end(runner: &CommandRunner<'_>, shared: &CommandTraffic) -> Infallible {
     runner.over().await;
     shared
         .early_end
         .modify(|why| _ = why.get_or_insert("the singleton driver ended"));
+    std::future::pending().await
 }
 
 struct CommandPhases<'a> {

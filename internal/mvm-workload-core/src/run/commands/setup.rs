@@ -82,8 +82,13 @@ async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Durati
     if named.is_empty() {
         let what = || "a program to report setup_complete".to_owned();
         let reported = timeout(allowed, until_setup_complete(run));
-        with_wait_status(run, allowed, what, reported).await.map_err(|_| unknown(format!(
-"no program reported setup_complete within {}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]", show(allowed))))??;
+        let Ok(ended) = with_wait_status(run, allowed, what, reported).await else {
+            let allowed = show(allowed);
+            return Err(unknown(format!(
+                "no program reported setup_complete within {allowed}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]"
+            )));
+        };
+        ended?;
     } else if !spec.request.is_prepared {
         until_ready(run).await?;
     }
