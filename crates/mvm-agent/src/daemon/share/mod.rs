@@ -53,7 +53,7 @@ pub(super) struct Served(Arc<Desk>);
 #[derive(Debug)]
 struct Desk {
     session: Mutex<Option<Nonce>>,
-    /// Readable when a session has ended, or a request of [`volumes`] is ready to be sent.
+    /// Readable when a session has begun or ended, or a request of [`volumes`] is ready to be sent.
     news: OwnedFd,
 }
 
@@ -71,6 +71,8 @@ impl Share {
     /// Has the host answer; one session at a time.
     pub(super) fn serve(&self, session: Nonce) -> Served {
         self.desk.set(Some(session));
+        // A writer of [`messages`] may have waited since the last session ended.
+        self.desk.wake();
         Served(Arc::clone(&self.desk))
     }
 }
