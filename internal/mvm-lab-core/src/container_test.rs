@@ -32,7 +32,8 @@ pub fn scenario(name: String, topology: Topology, commands: Option<Steps>) -> Sc
     let commands = commands.map(Arc::new);
     Scenario {
         name: name.into(),
-        about: "the services become healthy, also after a power loss".into(),
+        about: "the services become healthy, also after a power loss, or their test commands pass"
+            .into(),
         topology,
         prepare: None,
         run: Box::new(move |run| Box::pin(steps(run, commands.clone()))),

@@ -37,6 +37,15 @@ impl CommandPrefix {
         all.find(|prefix| name.starts_with(prefix.text()))
     }
 
+    /// Returns the prefix that a name misses by one typo, or by its case or hyphens.
+    pub fn resembled_by(name: &str) -> Option<CommandPrefix> {
+        let name = name.to_lowercase().replace('-', "_");
+        Self::ALL.into_iter().find(|prefix| {
+            let mut ends = name.match_indices('_').map(|(end, _)| end);
+            ends.any(|end| strsim::osa_distance(&name[..=end], prefix.text()) <= 1)
+        })
+    }
+
     /// Returns the prefix as it is written.
     pub fn text(self) -> &'static str {
         match self {

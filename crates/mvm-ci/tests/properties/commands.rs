@@ -44,3 +44,18 @@ fn a_server_that_ends_just_after_the_set_up_prevents_a_pass() {
         .run("! mvm-ci test .", 0)
         .has("ended before any fault (exit code 3)");
 }
+
+#[test]
+fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
+    let project = Project::new();
+    let topology = "machines.one = {}
+        workload.time = '2s'
+        workload.command = [
+          { name = 'serial_driver_x', machine = 'one', run = 'mkdir /tmp/x || { setsid sleep 999 & wait; }' },
+          { name = 'eventually_alone', machine = 'one', run = '! pidof sleep' },
+        ]";
+    project.write("topology.toml", topology);
+    project
+        .run("mvm-ci test .", 0)
+        .has("eventually_alone completes");
+}

@@ -340,7 +340,7 @@ impl WorkloadTable {
             (None, None, false) => ClientPlan::Program(self.program),
             (None, None, true) => {
                 return Err(
-                    "client is missing: client = \"etcd\", or program = [\"python3\", \"client.py\"]"
+                    "client is missing: client = \"etcd\", or program = [\"python3\", \"client.py\"]; test templates need kind = \"commands\""
                         .to_owned(),
                 );
             }

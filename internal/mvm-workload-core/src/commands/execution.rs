@@ -18,6 +18,7 @@ use mvm_lab_core::{
     activity::{Activity, Observer},
     event::Line,
     machine::Machine,
+    run_folder::shell_line,
     scenario::Run,
 };
 use mvm_machine_core::console::LineSplitter;
@@ -36,6 +37,8 @@ const LEFT_BEHIND_MAX: usize = 64;
 const SETTLING: Duration = Duration::from_secs(1);
 /// The time from the announcement of a fault to the last signal that it sends.
 const AFTERMATH: Duration = Duration::from_secs(5);
+/// This variable has the label of an execution, and marks all processes that it starts.
+const MARK: &str = "MVM_CI_COMMAND";
 /// The agent's words if a container cannot run a program.
 const CANNOT_RUN: &str = "mvm-ci: could not ";
 
@@ -133,7 +136,7 @@ impl<'a> Executor<'a> {
             Some(pid).filter(|pid| !pid.is_empty())
         };
         let before = entrypoint().await;
-        let command = match machine.program(program) {
+        let command = match machine.program(program, [(MARK.to_owned(), label.to_owned())].into()) {
             Ok(command) if before.is_some() == is_container && !self.is_killing.get() => command,
             _ => return Executed::NotStarted,
         };
@@ -204,6 +207,9 @@ impl<'a> Executor<'a> {
             stdout.finish().into_iter().chain(stderr.finish()),
         ));
         self.leave_behind(running);
+        if was_killed {
+            kill_descendants(machine, label).await;
+        }
         let Some(status) = status else {
             self.log(machine, label, "was interrupted");
             return Executed::Interrupted;
@@ -244,6 +250,22 @@ impl<'a> Executor<'a> {
             let _ = file.write_all(line.as_bytes());
         }
     }
+}
+
+/// Kills the processes that have left the group of an execution, as GNU `timeout` does.
+async fn kill_descendants(machine: &Machine, label: &str) {
+    let mark = shell_line(&[format!("{MARK}={label}")]);
+    let script = format!(
+        r#"cd /proc; found=1
+        while [ -n "$found" ]; do
+            found=
+            for pid in [0-9]*; do
+                [ -e $pid/exe ] && tr '\0' '\n' <$pid/environ | grep -Fxq {mark} && kill -9 $pid && found=1
+            done
+        done"#
+    );
+    // A machine that is gone has none.
+    let _ = machine.execute(&script).await;
 }
 
 #[cfg(test)]

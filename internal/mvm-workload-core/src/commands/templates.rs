@@ -13,6 +13,7 @@ use mvm_topology::{CommandPrefix, Container, TestCommand};
 
 use crate::run::unknown;
 
+const CR: char = '\r';
 const COMMANDS_MAX: usize = 1000;
 
 /// A command, with the program that it is in each machine that has it.
@@ -42,7 +43,9 @@ impl Templates {
         }
         if !ignored.is_empty() {
             let ignored = listed(ignored.iter().take(5).map(quoted));
-            run.remark(format!("not run for lack of a known prefix: {ignored}"));
+            run.remark(format!(
+                "not run for lack of a prefix or template: {ignored}"
+            ));
         }
         templates.0.retain(|name, commands| {
             let has_load = commands.iter().any(|command| command.prefix.meets_faults());
@@ -82,9 +85,23 @@ impl Templates {
             let path = format!("{TEMPLATE_DIRECTORY}/{template}/{file}");
             if template.starts_with("helper_") || file.starts_with("helper_") {
                 continue;
+            } else if template == "." {
+                ignored.extend(CommandPrefix::of(file).map(|_| file.to_owned()));
             } else if !self.add(template, file, machine, vec![path.clone()]) {
+                if let Some(prefix) = CommandPrefix::resembled_by(file).filter(|_| mode == "x") {
+                    return Err(format!(
+                        "{} in {machine} would never run; begin its name with {} or helper_",
+                        quoted(path),
+                        prefix.text()
+                    ));
+                }
                 // A README is not worth a remark.
                 ignored.extend((mode == "x").then(|| format!("{template}/{file}")));
+            } else if mode == "r" {
+                return Err(format!(
+                    "{} in {machine} has Windows line endings (CRLF); save it with LF",
+                    quoted(path)
+                ));
             } else if mode != "x" {
                 return Err(format!(
                     "{} in {machine} is a broken link or not executable; run chmod +x on it",
@@ -118,15 +135,17 @@ impl Templates {
     }
 }
 
-/// Returns `x/TEMPLATE/FILE` and a NUL for each executable file, and the same with `-` for others.
+/// Returns `MODE/TEMPLATE/FILE` and a NUL for each file. The mode is `x` if it is executable, `r` if
+/// it is a script with CRLF, and otherwise `-`.
 async fn list(run: &Run, machine: &Machine) -> Outcome<String> {
     if !machine.is_on().await {
         return Ok(String::new());
     }
     let script = format!(
         r#"cd {TEMPLATE_DIRECTORY} || exit 0
-        for file in */*; do
+        for file in */* ./*; do
             if [ -d "$file" ]; then continue; elif [ -x "$file" ]; then mode=x; else mode=-; fi
+            [ $mode = x ] && read -r line <"$file" && case $line in '#!'*{CR}) mode=r; esac
             printf '%s/%s\0' $mode "$file"
         done"#
     );
@@ -159,7 +178,20 @@ mod tests {
             Vec::from_iter(found.map(|command| (command.name.as_str(), command.programs.len()))),
             [("a/first_x.py", 2), ("a/finally_?", 1), ("b/anytime_x", 1)]
         );
-        let error = templates.read("n3", "-/a/serial_driver_x\0").unwrap_err();
-        assert!(error.contains("chmod +x"), "{error}");
+    }
+
+    #[test]
+    fn commands_that_would_never_run_are_reported() {
+        let read = |listing| Templates::default().read("n1", listing);
+        for (listing, words) in [
+            ("-/a/serial_driver_x", "chmod +x"),
+            ("r/a/serial_driver_x", "CRLF"),
+            ("x/a/eventualy_check", "with eventually_"),
+            ("x/a/Parallel-driver-x", "with parallel_driver_"),
+        ] {
+            assert!(read(listing).unwrap_err().contains(words), "{listing}");
+        }
+        let ignored = read("x/./finally_x\0x/./run.sh\0x/a/event_log.py").unwrap();
+        assert_eq!(ignored, ["finally_x", "a/event_log.py"]);
     }
 }

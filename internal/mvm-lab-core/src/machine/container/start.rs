@@ -2,6 +2,7 @@
 //! its hooks.
 
 use std::{
+    collections::BTreeMap,
     collections::BTreeSet,
     io::{self, Write},
     net::IpAddr,
@@ -393,16 +394,27 @@ impl Machine {
     }
 
     /// Returns the command that runs a program with its arguments: in a container as `docker exec`
-    /// does, and elsewhere as root with the machine's variables.
-    pub fn program(&self, words: &[String]) -> Result<Command, MachineError> {
+    /// does, and elsewhere as root with the machine's variables. `environment` adds to these.
+    pub fn program(
+        &self,
+        words: &[String],
+        environment: BTreeMap<String, String>,
+    ) -> Result<Command, MachineError> {
         let agent = self.agent()?;
         if let (None, [program, arguments @ ..]) = (self.container(), words) {
-            let variables = self.member().config.provision.environment.iter();
+            let variables = self
+                .member()
+                .config
+                .provision
+                .environment
+                .iter()
+                .chain(&environment);
             let command = agent.command(program).args(arguments);
             return Ok(variables.fold(command, |command, (name, value)| command.env(name, value)));
         }
         let process = self.exec_argument(&Hook {
             command: words.to_vec(),
+            environment,
             ..Hook::default()
         })?;
         Ok(agent.command(AGENT).args([MODE, EXEC, &process]))
