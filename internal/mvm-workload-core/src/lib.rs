@@ -35,6 +35,7 @@ pub mod totals;
 mod commands;
 mod dataset;
 mod failed_service;
+mod failure;
 mod lost_writes;
 mod nemesis;
 #[cfg(test)]

@@ -16,7 +16,8 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    run::{self, RunResult, unknown},
+    failure::unknown,
+    run::{self, RunResult},
     spec::{Request, Spec},
 };
 

@@ -26,7 +26,7 @@ use super::{
     schedule::{Ending, Schedule, Start},
     templates::{Command, Templates},
 };
-use crate::run::unknown;
+use crate::failure::unknown;
 
 /// The default properties of each command: the words after its name, and the kind. Each is listed
 /// once the one before it was reached.
@@ -160,7 +160,7 @@ impl<'a> CommandRunner<'a> {
             .all(|command| self.commands[*command].prefix == First)
         {
             self.run
-                .remark("no driver or check completed, so only assertions and crashes were judged");
+                .remark("no driver or check completed, so only assertions and crashes count");
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use mvm_lab_core::{
 use mvm_text::{listed, quoted};
 use mvm_topology::{CommandPrefix, Container, TestCommand};
 
-use crate::run::unknown;
+use crate::failure::unknown;
 
 const CR: char = '\r';
 const COMMANDS_MAX: usize = 1000;

@@ -20,10 +20,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join;
-use mvm_lab_core::{
-    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
-};
+use mvm_lab_core::scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture};
 use mvm_text::{counted, duration::show};
 use mvm_topology::{ClientPlan, Driver, Topology};
 use serde_json::Value as Json;
@@ -32,6 +29,7 @@ use self::{
     cluster::RunningCluster, monitor::IncidentMonitor, phases::RunPhases, status::InterruptReporter,
 };
 use crate::{
+    failure::{downgrade_to_unknown, unknown},
     nemesis::{FaultInjector, Operator, Traffic},
     pool::{self, ClientFailure, ClientLauncher, ClientPool},
     process::ClientProcess,
@@ -202,20 +200,4 @@ fn setup_failure(spec: &Spec, failure: ClientFailure) -> Failure {
         }
         fatal => fatal.into_message(),
     })
-}
-
-/// Returns a failure that is no evidence about the system.
-pub(crate) fn unknown(message: impl Into<String>) -> Failure {
-    Failure {
-        verdict: Verdict::Unknown,
-        message: message.into(),
-    }
-}
-
-/// A command of ours that fails, as on a slow host, is no violation.
-fn downgrade_to_unknown(failure: Failure) -> Failure {
-    match failure.verdict {
-        Verdict::Failed => unknown(failure.message),
-        _ => failure,
-    }
 }

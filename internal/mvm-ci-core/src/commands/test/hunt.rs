@@ -220,7 +220,7 @@ impl Episodes<'_> {
         Ok(worst)
     }
 
-    /// Adds the hunt's own verdict to JSON and JUnit: it may be unknown although all episodes passed.
+    /// Adds the hunt's own verdict to JSON and JUnit: it may differ from those of all episodes.
     fn publish(
         &self,
         worst: &Report,

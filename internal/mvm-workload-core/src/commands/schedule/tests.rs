@@ -1,3 +1,5 @@
+//! Property tests of the rules of the prefixes.
+
 use std::collections::BTreeSet;
 
 use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
