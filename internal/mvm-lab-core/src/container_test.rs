@@ -41,7 +41,7 @@ pub fn scenario(name: String, topology: Topology, commands: Option<Steps>) -> Sc
 }
 
 /// Returns whether a running machine has a directory of test templates.
-pub async fn has_templates(run: &Run) -> bool {
+async fn has_templates(run: &Run) -> bool {
     let command = format!("test -d {TEMPLATE_DIRECTORY}");
     let looks = Vec::from_iter(run.machines().map(|machine| machine.execute(&command)));
     join_all(looks)
@@ -79,6 +79,11 @@ async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
     .await?;
     run.step("start the services again", restart_all(run, &first))
         .await?;
+    if run.properties().snapshot().setup_complete {
+        run.remark(
+            "a program reported setup_complete, but only a power loss was tested; --time or --for runs it under faults",
+        );
+    }
     remark_shared_data(run, &first);
     for symptom in try_join_all(run.machines().map(|machine| machine.symptoms()))
         .await?

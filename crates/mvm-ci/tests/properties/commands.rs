@@ -59,3 +59,82 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
         .run("mvm-ci test .", 0)
         .has("eventually_alone completes");
 }
+
+/// A container without templates, which reports `setup_complete` in `file` and then runs `script`.
+fn container(file: &str, script: &str, settings: &str) -> Project {
+    let project = Project::with_harness();
+    let entrypoint = format!(
+        r#"cd $ANTITHESIS_OUTPUT_DIR
+        echo '{{"antithesis_setup": {{"status": "complete"}}}}' >>{file}
+        {script}
+        exec sleep 999"#
+    );
+    project.write("entrypoint", &entrypoint);
+    let compose = format!(
+        "x-mvm-ci: {{memory_mib: 256, {settings}}}
+services:
+  one:
+    image: oci:build:server
+    command: sh /entrypoint
+    volumes: ['./entrypoint:/entrypoint:ro']
+    healthcheck: {{test: 'test ! -e /tmp/sick', interval: 1s, timeout: 5s, retries: 1}}"
+    );
+    project.write("compose.yaml", &compose);
+    project
+}
+
+#[test]
+fn a_harness_without_templates_needs_a_result() {
+    let project = container("sdk.jsonl", "", "");
+    project.run("mvm-ci test .", 0).has("--time or --for");
+    project
+        .run("mvm-ci test . --time 1s", 3)
+        .has("no program reported the result");
+}
+
+#[test]
+fn a_misplaced_template_is_refused() {
+    let project = container("sdk.jsonl", "", "");
+    let mount = r#"sed -i "s|volumes: .|&'./commands:/opt/antithesis/v1:ro', |" compose.yaml"#;
+    project.run(mount, 0);
+    project
+        .run("mvm-ci test . --time 1s", 3)
+        .has("/opt/antithesis/v1/parallel_driver_");
+}
+
+#[test]
+fn a_message_in_another_file_counts() {
+    let script = r#"echo '{"antithesis_assert": {"message": "v", "assert_type": "always",' \
+        '"hit": true, "condition": false}}' >check.jsonl"#;
+    let project = container("sdk.json", script, "");
+    project
+        .run("mvm-ci test . --time 1s", 1)
+        .has(r#""v": false on one"#);
+    project
+        .run("mvm-ci test . --time 1s --known-failure v", 0)
+        .has("only the entrypoints");
+}
+
+#[test]
+fn a_container_must_be_healthy_again_unless_a_last_command_ran() {
+    let last = "{name: finally_x, machine: one, run: 'true'}";
+    for (last, code, words) in [
+        ("", 1, "not healthy after"),
+        (last, 0, "but not at the end"),
+    ] {
+        let driver = "{name: serial_driver_x, machine: one, run: touch /tmp/sick}";
+        let settings =
+            format!("faults: {{recovery: 1s}}, workload: {{command: [{driver}, {last}]}}");
+        container("sdk.jsonl", "", &settings)
+            .run("mvm-ci test . --time 1s", code)
+            .has(words);
+    }
+}
+
+#[test]
+fn a_server_is_started_again_without_faults() {
+    let server = "mkdir /tmp/once || exec httpd -f; nc -l -p 80 -e true";
+    project(server, "serial_driver_end", "nc web 80; sleep 1")
+        .run("mvm-ci test . --time 4s --faults none", 0)
+        .has("web: the server was not running, and is started again");
+}

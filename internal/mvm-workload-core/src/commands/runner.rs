@@ -67,9 +67,9 @@ impl<'a> CommandRunner<'a> {
         seed: u64,
         parallel: u16,
     ) -> CommandRunner<'a> {
-        let count = templates.0.len() as u64;
+        let count = templates.0.len().max(1) as u64;
         let commands = templates.0.values().nth((seed % count) as usize);
-        let commands = commands.expect("the index is less than the count");
+        let commands = commands.map(Vec::as_slice).unwrap_or_default();
         let prefixes = commands.iter().map(|command| command.prefix).collect();
         let mut rng = Rng::with_seed(seed);
         let runner = CommandRunner {
@@ -126,6 +126,15 @@ impl<'a> CommandRunner<'a> {
         self.state.lock().schedule.running().any(is_singleton)
     }
 
+    pub(crate) fn has_commands(&self) -> bool {
+        !self.commands.is_empty()
+    }
+
+    /// Returns whether the run ends with an `eventually_` or `finally_` command.
+    pub(crate) fn has_last(&self) -> bool {
+        self.state.lock().schedule.last().is_some()
+    }
+
     /// Returns the number of executions that have ended by themselves.
     pub(crate) fn completed(&self) -> u64 {
         self.state.lock().completions.values().sum()
@@ -133,6 +142,9 @@ impl<'a> CommandRunner<'a> {
 
     /// Awaits or kills the running commands, and then runs an `eventually_` or `finally_` one.
     pub(crate) async fn finish(&self, allowed: Duration) -> Outcome {
+        if self.commands.is_empty() {
+            return Ok(());
+        }
         self.await_running(allowed).await;
         self.executor.is_killing.set(true);
         let is_idle = |state: &RunnerState| state.schedule.running().next().is_none();
@@ -166,6 +178,9 @@ impl<'a> CommandRunner<'a> {
     }
 
     pub(crate) fn summary(&self) -> String {
+        if self.commands.is_empty() {
+            return "no commands".to_owned();
+        }
         let (completed, state) = (self.completed(), self.state.lock());
         format!(
             "{} completed ({} of the template's {}), {} failed, {} interrupted",

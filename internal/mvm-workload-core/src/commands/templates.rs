@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use mvm_lab_core::{
     container_test::TEMPLATE_DIRECTORY,
     machine::Machine,
@@ -24,7 +24,7 @@ pub(super) struct Command {
     pub(super) programs: Vec<(String, Vec<String>)>,
 }
 
-/// The commands of each template. There is at least one template.
+/// The commands of each template. There is none if the entrypoints are the workload.
 #[derive(Default)]
 pub(crate) struct Templates(pub(super) BTreeMap<String, Vec<Command>>);
 
@@ -58,11 +58,16 @@ impl Templates {
             has_load
         });
         if templates.0.is_empty() {
-            return Err(unknown(format!(
-                "no running machine has a driver or an anytime_ command, such as {TEMPLATE_DIRECTORY}/main/parallel_driver_load"
-            )));
+            refuse_misplaced(run).await?;
+            run.remark(format!(
+                "only the entrypoints and services ran, because no machine has {TEMPLATE_DIRECTORY}"
+            ));
         }
         Ok(templates)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Returns the machines that have commands.
@@ -133,6 +138,28 @@ impl Templates {
         }
         true
     }
+}
+
+/// Fails if a system without usable templates was probably meant to have one.
+async fn refuse_misplaced(run: &Run) -> Outcome {
+    let script = "for prefix in parallel serial singleton; do
+            find /opt/antithesis/ -maxdepth 5 -name catalog -prune -o -name ${prefix}_driver_'*' -print
+        done | head -n 1
+        ls -d /opt/antithesis/test /opt/antithesis/tests";
+    let looks = Vec::from_iter(run.machines().map(|machine| machine.execute(script)));
+    let outputs = join_all(looks).await;
+    for (machine, output) in run.machines().zip(outputs) {
+        if let Ok(output) = output
+            && let Some(path) = String::from_utf8_lossy(&output.stdout).lines().next()
+        {
+            return Err(unknown(format!(
+                "{} has {}, but no running machine has a driver or an anytime_ command at a path such as {TEMPLATE_DIRECTORY}/main/parallel_driver_load",
+                machine.name(),
+                quoted(path)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns `MODE/TEMPLATE/FILE` and a NUL for each file. The mode is `x` if it is executable, `r` if

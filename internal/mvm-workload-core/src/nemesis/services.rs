@@ -35,7 +35,8 @@ impl Services {
             None => Err("no service runs there".to_owned()),
         };
         let (mut further, mut is_auxiliary) = (Vec::new(), false);
-        if !site.kinds.is_empty() {
+        // Test commands may end a server, which the recovery must then know.
+        if !site.kinds.is_empty() || site.is_server && client.is_none() {
             match machine.servers_besides(main.as_ref().ok()).await {
                 Ok(found) if client.is_some() => further = found,
                 Ok(found) if found.is_empty() => {

@@ -44,7 +44,9 @@ pub(super) struct HealthBaseline<'r> {
 
 impl<'r> HealthBaseline<'r> {
     pub(super) async fn take(run: &'r Run, spec: &Spec) -> HealthBaseline<'r> {
-        let was_awaited = !spec.request.has_script && !spec.request.is_prepared;
+        let was_awaited = spec.section.client().is_some()
+            && !spec.request.has_script
+            && !spec.request.is_prepared;
         let mut machines = Vec::new();
         for machine in Vec::from_iter(run.machines()) {
             if !machine.has_health_check() || has_exited(machine).await {
@@ -69,6 +71,19 @@ impl<'r> HealthBaseline<'r> {
             return Ok(());
         }
         PhaseError::step(self.run, "health checks", self.wait_for_all(recovery)).await
+    }
+
+    /// Names those that fail one check now, except spares.
+    #[boxed]
+    pub(super) async fn remark_unhealthy(&self, recovery: &Recovery<'_>) {
+        for machine in &self.machines {
+            let name = machine.name();
+            if !recovery.machines.is_reserved(name) && !machine.passes_health_check().await {
+                self.run.remark(format!(
+                    "{name} was healthy before the faults, but not at the end"
+                ));
+            }
+        }
     }
 
     async fn wait_for_all(&self, recovery: &Recovery<'_>) -> Result<(), PhaseError> {

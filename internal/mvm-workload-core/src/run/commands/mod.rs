@@ -16,6 +16,7 @@ use super::{
     RunResult,
     cluster::boots_slowly,
     fault_phase::FaultPhase,
+    health::HealthBaseline,
     inputs,
     monitor::{IncidentMonitor, final_violation},
     ports,
@@ -24,7 +25,7 @@ use super::{
     unknown,
 };
 use crate::{
-    commands::CommandRunner,
+    commands::{CommandRunner, read_output_files},
     hunt::FAULT_STEP,
     nemesis::{CommandTraffic, FaultInjector, Operator, Traffic},
     record::RECORD_FILE,
@@ -82,6 +83,11 @@ pub(super) async fn run_to_end(
         ended = phases.run() => ended,
         never = operator.run() => match never {},
     };
+    for name in read_output_files(run, "antithesis_assert").await {
+        run.remark(format!(
+            "could not read all of $ANTITHESIS_OUTPUT_DIR on {name}, so a violation may have been missed; write to sdk.jsonl"
+        ));
+    }
     let report = monitor.finish().await;
     phases.conclude(ended, report)
 }
@@ -108,6 +114,7 @@ impl CommandPhases<'_> {
         let (run, runner) = (self.run, self.runner);
         let first = self.unless_violated(runner.first(self.spec.section.setup));
         run.step("start the commands", first).await?;
+        let baseline = HealthBaseline::take(run, self.spec).await;
         self.faults.nemesis.save(run.folder.path())?;
         let ended = tokio::select! {
             biased;
@@ -116,7 +123,13 @@ impl CommandPhases<'_> {
         };
         // A script may continue after a violation.
         let healed = self.faults.recovery.machines.heal().await;
-        ended.and(healed.map_err(Into::into))
+        ended.and(healed.map_err(Into::into))?;
+        if runner.has_last() {
+            // It may have stopped a service on purpose.
+            baseline.remark_unhealthy(&self.faults.recovery).await;
+            return Ok(());
+        }
+        baseline.confirm(&self.faults.recovery).await
     }
 
     #[boxed]

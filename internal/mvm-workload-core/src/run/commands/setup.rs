@@ -1,6 +1,6 @@
 //! Brings a system to the point at which its test commands begin, and finds its servers.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::{
@@ -9,7 +9,7 @@ use futures_util::{
 };
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{
-    container_test::{TEMPLATE_DIRECTORY, has_templates},
+    container_test::TEMPLATE_DIRECTORY,
     machine::Machine,
     scenario::{Failure, Outcome, Run},
 };
@@ -17,7 +17,7 @@ use mvm_text::duration::show;
 use mvm_topology::TestCommand;
 
 use crate::{
-    commands::{Templates, read_catalogs},
+    commands::{Templates, read_catalogs, read_output_files},
     run::{
         cluster::{recall_first_start, remember_first_start, reset_sdk_seeds},
         downgrade_to_unknown, inputs, ports,
@@ -29,6 +29,8 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Shorter than [`SETTLING_TIME`], after which a system may be refused.
+const OUTPUT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A system that is set up, with its test commands.
 pub(super) struct Harness {
@@ -61,7 +63,7 @@ impl Harness {
             reset_sdk_seeds(run).await;
             let found = Templates::find(run, named).await;
             let templates = found.inspect_err(|_| run.forget_formed(&inputs))?;
-            let spec = find_servers(run, spec, &templates.holders()).await?;
+            let spec = find_servers(run, spec, &templates).await?;
             Ok(Harness {
                 spec,
                 templates,
@@ -101,19 +103,36 @@ async fn until_setup_complete(run: &Run) -> Outcome {
         biased;
         () = run.properties().setup_complete() => Ok(()),
         hopeless = until_hopeless(run) => hopeless,
+        never = poll_output_files(run) => match never {},
     }
 }
 
-/// Fails once it is clear that no command will run.
+async fn poll_output_files(run: &Run) -> Infallible {
+    loop {
+        sleep(OUTPUT_INTERVAL).await;
+        read_output_files(run, "antithesis_setup").await;
+    }
+}
+
+/// Returns whether there is a sign of an SDK or of a template.
+async fn resembles_harness(run: &Run) -> bool {
+    let command = "test -d /opt/antithesis";
+    let looks = Vec::from_iter(run.machines().map(|machine| machine.execute(command)));
+    let outputs = join_all(looks).await;
+    outputs.iter().flatten().any(|output| output.success())
+        || run.properties().snapshot().iter().next().is_some()
+}
+
+/// Fails once it is clear that no workload will run.
 #[boxed]
 async fn until_hopeless(run: &Run) -> Outcome {
-    if !has_templates(run).await {
+    if !resembles_harness(run).await {
         // An entrypoint may yet copy them into place.
         until_ready(run).await?;
         sleep(SETTLING_TIME).await;
-        if !has_templates(run).await {
+        if !resembles_harness(run).await {
             return Err(unknown(format!(
-                "could not find test commands: no machine has {TEMPLATE_DIRECTORY}; name some in [[workload.command]], or use clients, such as --workload register --client etcd"
+                "could not find test commands: no machine has {TEMPLATE_DIRECTORY}, and no program reported setup_complete; name commands in [[workload.command]], or use clients, such as --workload register --client etcd"
             )));
         }
     }
@@ -158,12 +177,13 @@ fn declares_services(machine: &Machine) -> bool {
         && !(machine.member().config.services.is_empty() && machine.declared_units().is_empty())
 }
 
-/// Leaves out the machines that only hold commands, unless no running machine would remain.
+/// Leaves out the machines that only drive the system, unless no running machine would remain.
 #[boxed]
-async fn find_servers(run: &Run, spec: &Spec, holders: &BTreeSet<String>) -> Outcome<Spec> {
+async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<Spec> {
     if !spec.section.servers.is_empty() {
         return Ok(spec.clone());
     }
+    let holders = templates.holders();
     let (mut running, mut servers) = (Vec::new(), Vec::new());
     for name in &spec.machines {
         let machine = run.machine(name);
@@ -171,7 +191,8 @@ async fn find_servers(run: &Run, spec: &Spec, holders: &BTreeSet<String>) -> Out
             continue;
         }
         running.push(name.clone());
-        if !holders.contains(name) || serves(machine).await? {
+        let may_drive = templates.is_empty() || holders.contains(name);
+        if !may_drive || serves(machine).await? {
             servers.push(name.clone());
         }
     }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use mvm_check_core::checkers::Validity;
-use mvm_lab_core::scenario::{Failure, Outcome};
+use mvm_lab_core::scenario::{Failure, Outcome, Run};
 use mvm_text::{counted, listed};
 use serde_json::json;
 
 use super::CommandPhases;
 use crate::{
+    incidents::default_properties,
     nemesis::Traffic,
     record,
     run::{
@@ -73,7 +74,11 @@ impl CommandPhases<'_> {
         complete_record(run, self.spec, &mut nemesis, &coverage, &report);
         let faults = counted(nemesis.spans.len(), "fault", "faults");
         run.note(format!("{}; {faults}", self.runner.summary()));
-        let (kind, explanation) = report.failure();
+        let (mut kind, mut explanation) = report.failure();
+        if let (Err(PhaseError::NotRecovered(failed)), None) = (&ended, &report.trouble) {
+            kind = kind.or(Some(failed.kind));
+            explanation.push(failed.why.clone());
+        }
         let (record, folder) = (&mut nemesis.record, run.folder.path());
         record.broken = kind.filter(|_| is_certain(run));
         let written = record
@@ -89,10 +94,25 @@ impl CommandPhases<'_> {
         if let Some(why) = &coverage.untested {
             return Err(unknown(format!("the run proves nothing: {why}")));
         }
+        if !self.runner.has_commands() && !has_program_result(run) {
+            return Err(unknown(
+                "the run proves nothing: there are no test commands, and no program reported the result of an assertion; if that takes longer, raise --time",
+            ));
+        }
         written.map_err(|error| Failure::trouble(&error))?;
         let (validity, commands) = (Validity::Valid.to_string(), self.runner.completed());
         Ok(RunResult::Passed(
             json!({ "validity": validity, "commands": commands, "coverage": coverage }),
         ))
     }
+}
+
+/// Returns whether a property has a result, apart from the default properties of machines.
+fn has_program_result(run: &Run) -> bool {
+    let roles = run.machines().map(|machine| machine.member().config.role());
+    let defaults = Vec::from_iter(roles.flat_map(default_properties));
+    run.properties().snapshot().iter().any(|property| {
+        (property.first_true.is_some() || property.first_false.is_some())
+            && defaults.iter().all(|own| own.name != property.name)
+    })
 }
