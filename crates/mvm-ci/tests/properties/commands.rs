@@ -138,3 +138,10 @@ fn a_server_is_started_again_without_faults() {
         .run("mvm-ci test . --time 4s --faults none", 0)
         .has("web: the server was not running, and is started again");
 }
+
+#[test]
+fn a_driver_that_shows_nothing_prevents_a_pass() {
+    project(SERVER, "parallel_driver_stuck", "sleep 999")
+        .run("mvm-ci test .", 3)
+        .has("no driver completed");
+}

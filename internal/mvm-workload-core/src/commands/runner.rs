@@ -121,6 +121,18 @@ impl<'a> CommandRunner<'a> {
         self.until(|state| state.schedule.is_closing()).await;
     }
 
+    /// Returns whether there are commands, but no driver has ended by itself.
+    pub(crate) fn lacks_completion(&self) -> bool {
+        self.has_commands() && !self.state.lock().schedule.has_completed()
+    }
+
+    /// Returns the names of the default properties of the commands.
+    pub(crate) fn default_properties(&self) -> impl Iterator<Item = String> {
+        let of =
+            |command| [STARTS, COMPLETES, SUCCEEDS].map(|(words, _)| property_name(command, words));
+        self.commands.iter().flat_map(of)
+    }
+
     pub(crate) fn runs_singleton(&self) -> bool {
         let is_singleton = |one: usize| self.commands[one].prefix == SingletonDriver;
         self.state.lock().schedule.running().any(is_singleton)
@@ -165,16 +177,7 @@ impl<'a> CommandRunner<'a> {
                     .remark("no finally_ command ran, because another command was interrupted");
             }
         }
-        self.run_alone(allowed, "recovery in [faults]").await?;
-        let completed = Vec::from_iter(self.state.lock().completions.keys().copied());
-        if completed
-            .iter()
-            .all(|command| self.commands[*command].prefix == First)
-        {
-            self.run
-                .remark("no driver or check completed, so only assertions and crashes count");
-        }
-        Ok(())
+        self.run_alone(allowed, "recovery in [faults]").await
     }
 
     pub(crate) fn summary(&self) -> String {
@@ -318,7 +321,7 @@ impl<'a> CommandRunner<'a> {
         details: Value,
     ) {
         let assertion = Assertion {
-            name: format!("command {} {words}", command.name),
+            name: property_name(command, words),
             kind,
             location: None,
             condition,
@@ -358,4 +361,8 @@ impl<'a> CommandRunner<'a> {
     async fn until(&self, holds: impl Fn(&RunnerState) -> bool) {
         self.ended.wait_for(|()| holds(&self.state.lock())).await;
     }
+}
+
+fn property_name(command: &Command, words: &str) -> String {
+    format!("command {} {words}", command.name)
 }

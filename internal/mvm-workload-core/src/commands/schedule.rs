@@ -14,6 +14,8 @@ use mvm_topology::CommandPrefix::{
 
 /// A command that has run for this long may never end, so others no longer wait for its place.
 const LONG: Duration = Duration::from_secs(20);
+/// The places for parallel drivers until one has completed. More might keep all from starting up.
+const FIRST_PLACES: usize = 2;
 /// The places for `anytime_` commands.
 const ANYTIME_PLACES: usize = 2;
 
@@ -81,6 +83,7 @@ pub(super) struct Schedule {
     running: BTreeMap<Start, Duration>,
     starts: u64,
     has_driven: bool,
+    has_completed: bool,
     was_interrupted: bool,
 }
 
@@ -107,6 +110,7 @@ impl Schedule {
             running: BTreeMap::new(),
             starts: 0,
             has_driven: false,
+            has_completed: false,
             was_interrupted: false,
         }
     }
@@ -126,6 +130,11 @@ impl Schedule {
     /// Returns whether a command has run between the first and the last: a driver, if there is any.
     pub(super) fn has_driven(&self) -> bool {
         self.has_driven
+    }
+
+    /// Returns whether such a command has ended by itself.
+    pub(super) fn has_completed(&self) -> bool {
+        self.has_completed
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = usize> {
@@ -153,6 +162,7 @@ impl Schedule {
         let may_overlap = is_parallel(command)
             && young.iter().chain(&old).copied().all(is_parallel)
             && young.len() < self.places
+            && (self.has_completed || young.len() < FIRST_PLACES)
             && running < 2 * self.places_max;
         if running > 0 && !may_overlap {
             return None;
@@ -194,12 +204,20 @@ impl Schedule {
             return;
         }
         self.was_interrupted |= ending == Ending::Interrupted;
+        let load = if self.drivers.commands.is_empty() {
+            &self.anytime
+        } else {
+            &self.drivers
+        };
+        if load.commands.contains(&start.command) {
+            self.has_driven = true;
+            self.has_completed |= ending == Ending::Completed;
+        }
         match self.prefixes[start.command] {
             First => self.phase = Phase::Driving,
             Eventually | Finally => self.phase = Phase::Done,
-            SingletonDriver => (self.phase, self.has_driven) = (Phase::Closing, true),
-            ParallelDriver | SerialDriver => self.has_driven = true,
-            Anytime => self.has_driven |= self.drivers.commands.is_empty(),
+            SingletonDriver => self.phase = Phase::Closing,
+            ParallelDriver | SerialDriver | Anytime => {}
         }
     }
 

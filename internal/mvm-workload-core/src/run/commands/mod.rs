@@ -34,6 +34,8 @@ use crate::{
 
 /// The least time for the commands after the faults, which retry until the system has recovered.
 const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(300);
+/// Faults are extended for at most this long to let a first driver complete.
+const SLOW_DRIVER: Duration = Duration::from_secs(180);
 
 #[boxed]
 pub(super) async fn run_to_end(
@@ -74,6 +76,7 @@ pub(super) async fn run_to_end(
         spec,
         runner: &runner,
         shared: &shared,
+        began: run.recorder.elapsed(),
         faults: FaultPhase::new(run, spec, traffic, &machines, &operator, first_start)?,
     };
     let ended = tokio::select! {
@@ -106,6 +109,8 @@ struct CommandPhases<'a> {
     runner: &'a CommandRunner<'a>,
     shared: &'a CommandTraffic,
     faults: FaultPhase<'a>,
+    /// The time of the run at which the set-up had ended.
+    began: Duration,
 }
 
 impl CommandPhases<'_> {
@@ -158,7 +163,10 @@ impl CommandPhases<'_> {
             let commands = counted(runner.completed(), "command", "commands");
             format!("{}; {commands} completed", *position.borrow())
         };
-        let (began, is_unfinished) = (Instant::now(), || runner.runs_singleton());
+        let began = Instant::now();
+        let is_unfinished = || {
+            runner.runs_singleton() || runner.lacks_completion() && began.elapsed() < SLOW_DRIVER
+        };
         with_status(text, self.faults.inject(&is_unfinished)).await?;
         self.unless_violated(async { Ok(()) })
             .await

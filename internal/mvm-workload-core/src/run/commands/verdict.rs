@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::CommandPhases;
 use crate::{
+    commands::CommandRunner,
     incidents::default_properties,
     nemesis::Traffic,
     record,
@@ -94,7 +95,20 @@ impl CommandPhases<'_> {
         if let Some(why) = &coverage.untested {
             return Err(unknown(format!("the run proves nothing: {why}")));
         }
-        if !self.runner.has_commands() && !has_program_result(run) {
+        if self.runner.lacks_completion() {
+            // A hunt demands a completion of all its episodes together.
+            let is_alone = matches!(self.spec.request.source, Source::Seed);
+            if is_alone
+                && !self.runner.has_last()
+                && !has_program_result(run, self.runner, self.began)
+            {
+                return Err(unknown(
+                    "the run proves nothing: no driver completed, and no program reported a new result; if they are only slow, raise --time",
+                ));
+            }
+            run.remark("no driver completed");
+        }
+        if !self.runner.has_commands() && !has_program_result(run, self.runner, Duration::ZERO) {
             return Err(unknown(
                 "the run proves nothing: there are no test commands, and no program reported the result of an assertion; if that takes longer, raise --time",
             ));
@@ -107,12 +121,14 @@ impl CommandPhases<'_> {
     }
 }
 
-/// Returns whether a property has a result, apart from the default properties of machines.
-fn has_program_result(run: &Run) -> bool {
+/// Returns whether a property other than a default one has had a first result `since` that time.
+fn has_program_result(run: &Run, runner: &CommandRunner<'_>, since: Duration) -> bool {
     let roles = run.machines().map(|machine| machine.member().config.role());
-    let defaults = Vec::from_iter(roles.flat_map(default_properties));
+    let defaults = roles.flat_map(default_properties).map(|own| own.name);
+    let defaults = Vec::from_iter(defaults.chain(runner.default_properties()));
     run.properties().snapshot().iter().any(|property| {
-        (property.first_true.is_some() || property.first_false.is_some())
-            && defaults.iter().all(|own| own.name != property.name)
+        let mut results = property.first_true.iter().chain(&property.first_false);
+        results.any(|result| Duration::from_millis(result.at_ms) >= since)
+            && !defaults.contains(&property.name)
     })
 }
