@@ -1,4 +1,4 @@
-//! Reads the messages that programs wrote beside `sdk.jsonl`, the only file that the agent forwards.
+//! Reads the messages that programs wrote beside `sdk.jsonl`, which alone the agent forwards.
 
 use std::time::Duration;
 

@@ -162,8 +162,8 @@ async fn refuse_misplaced(run: &Run) -> Outcome {
     Ok(())
 }
 
-/// Returns `MODE/TEMPLATE/FILE` and a NUL for each file. The mode is `x` if it is executable, `r` if
-/// it is a script with CRLF, and otherwise `-`.
+/// Returns `MODE/TEMPLATE/FILE` and a NUL for each file. The mode is `x` if it is executable, `r`
+/// if it is a script with CRLF, and otherwise `-`.
 async fn list(run: &Run, machine: &Machine) -> Outcome<String> {
     if !machine.is_on().await {
         return Ok(String::new());
