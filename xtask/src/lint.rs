@@ -66,6 +66,8 @@ pub(crate) async fn format(runner: &mut Runner) -> anyhow::Result<()> {
 /// The command that lints the workspace.
 pub(crate) fn clippy() -> Command {
     let mut command = analysis(CLIPPY[0]);
+    // Not in `analysis`, which also reads releases that lack this crate.
+    command.args(["--features", "mvm-voidstar/preload"]);
     command.args(&CLIPPY[1..]);
     command
 }
@@ -73,11 +75,7 @@ pub(crate) fn clippy() -> Command {
 /// A cargo command that reads all code and runs none of it.
 pub(crate) fn analysis(task: &str) -> Command {
     // With the features, so that their code is linted too. The build of the tests covers the code that is used without them.
-    let mut command = cargo([
-        task,
-        "--features",
-        "mvm-ci/p2p,mvm-stepper/preload,mvm-voidstar/preload",
-    ]);
+    let mut command = cargo([task, "--features", "mvm-ci/p2p,mvm-stepper/preload"]);
     // Cargo runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
     command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
     command
