@@ -24,5 +24,6 @@ assertions.sometimes(False, "missed: sometimes false", {})
 listener = socket.create_server(("", 80))
 while True:
     with listener.accept()[0] as connection, connection.makefile() as lines:
-        check(lines.readline().strip())
-        connection.sendall(f"random {random.get_random()}\n".encode())
+        if request := lines.readline().strip():
+            check(request)
+            connection.sendall(f"random {random.get_random()}\n".encode())

@@ -21,7 +21,10 @@ fn serve() {
     assert_sometimes!(false, "missed: sometimes false");
     for connection in TcpListener::bind("0.0.0.0:80").unwrap().incoming() {
         let (mut connection, mut line) = (connection.unwrap(), String::new());
-        BufReader::new(&connection).read_line(&mut line).unwrap();
+        // The lab connects without a request, to see whether the port is open.
+        if !matches!(BufReader::new(&connection).read_line(&mut line), Ok(1..)) {
+            continue;
+        }
         check(line.trim());
         writeln!(connection, "random {}", random::get_random()).unwrap();
     }
