@@ -14,7 +14,7 @@ fn a_hunt_finds_the_planted_bug_and_replay_and_shrink_aim_at_it() {
         .has(r#"property violated: always "the backup has no gap": false on backup"#);
     // A replay repeats the faults, but not their timing.
     project
-        .run("for _ in 1 2 3 4 5; do BUG=1 mvm-ci replay; done", 1)
+        .run("for _ in $(seq 15); do BUG=1 mvm-ci replay; done", 1)
         .has(r#"the property "the backup has no gap" was violated again"#);
     project
         .run("BUG=1 mvm-ci shrink --for 4m", 0)
