@@ -14,6 +14,7 @@
 mod host;
 mod instant;
 mod simulation;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -22,7 +23,8 @@ mod watched;
 pub use self::{
     host::{blocking, on_host},
     instant::{EPOCH, Instant, unix_time},
-    simulation::{Simulation, is_simulated, seeded_number},
+    simulation::{Simulation, is_simulated},
+    streams::{derive_seed, draw, seeded_number},
     timer::{Elapsed, Sleep, Timeout, sleep, timeout, timeout_at},
     watched::Watched,
 };

@@ -11,12 +11,8 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use rand_pcg::{
-    Pcg64,
-    rand_core::{Rng, SeedableRng},
-};
 
-use crate::Instant;
+use crate::{Instant, streams::Streams};
 
 /// Work that was abandoned on other threads may delay the end of a simulation for this long.
 const SHUTDOWN_ALLOWED: Duration = Duration::from_millis(500);
@@ -28,11 +24,6 @@ thread_local! {
 /// Returns whether this thread is on virtual time.
 pub fn is_simulated() -> bool {
     CURRENT.with_borrow(Option::is_some)
-}
-
-/// Draws a number from the seed of this thread's simulation, if it has one.
-pub fn seeded_number() -> Option<u64> {
-    Simulation::with(|simulation| simulation.state().random.next_u64())
 }
 
 /// The handle with which a driver advances virtual time. Cheap to clone.
@@ -59,7 +50,7 @@ pub(crate) struct State {
     /// Whether the driver may have something to do that it has not seen.
     pub(crate) has_news: bool,
     last_number: u64,
-    random: Pcg64,
+    pub(crate) streams: Streams,
     driver: Driver,
 }
 
@@ -95,7 +86,7 @@ impl Simulation {
                 is_on_host: false,
                 has_news: false,
                 last_number: 0,
-                random: Pcg64::seed_from_u64(seed),
+                streams: Streams::new(seed),
                 driver: Driver::Nothing,
             })),
         };
@@ -146,6 +137,12 @@ impl Simulation {
         let due = std::mem::replace(&mut state.timers, later);
         drop(state);
         due.into_values().for_each(Waker::wake);
+    }
+
+    /// Starts all streams of random numbers again, from another seed.
+    #[doc(hidden)]
+    pub fn reseed(&self, seed: u64) {
+        self.state().streams = Streams::new(seed);
     }
 
     /// Ends the driver's [`Simulation::news`].

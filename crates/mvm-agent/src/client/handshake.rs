@@ -134,7 +134,7 @@ async fn listen<R: AsyncRead + Unpin>(
 /// A number no other conversation has had. It tells conversations apart and guards nothing, so the
 /// standard library's randomly seeded hasher is good enough.
 pub(super) fn fresh_nonce() -> Nonce {
-    if let Some(number) = mvm_clock::seeded_number() {
+    if let Some(number) = mvm_clock::draw("nonces") {
         return Nonce(number);
     }
     let mut hasher = RandomState::new().build_hasher();

@@ -199,7 +199,8 @@ fn shifted(time: Duration, by_us: i64) -> Duration {
 
 /// The guest seeds the random numbers of SDKs with the first eight bytes.
 fn entropy(seed: Option<u64>) -> Vec<u8> {
-    let mut entropy = host_entropy();
+    // Each guest has another seed, and so a stream of its own.
+    let mut entropy = host_entropy(&format!("entropy {}", seed.unwrap_or(0)));
     if let Some((first, seed)) = entropy.first_chunk_mut().zip(seed) {
         *first = seed.to_le_bytes();
     }
@@ -207,11 +208,11 @@ fn entropy(seed: Option<u64>) -> Vec<u8> {
 }
 
 /// Randomness for the guest; less of it, down to none, where the host has no `/dev/urandom`: the guest
-/// refuses none. In a simulation it comes from the seed.
-fn host_entropy() -> Vec<u8> {
+/// refuses none. In a simulation it comes from `stream`.
+fn host_entropy(stream: &str) -> Vec<u8> {
     use std::io::Read;
     if mvm_clock::is_simulated() {
-        let bytes = std::iter::from_fn(mvm_clock::seeded_number).flat_map(u64::to_le_bytes);
+        let bytes = std::iter::from_fn(|| mvm_clock::draw(stream)).flat_map(u64::to_le_bytes);
         return bytes.take(ENTROPY_BYTES).collect();
     }
     let mut entropy = Vec::with_capacity(ENTROPY_BYTES);

@@ -200,7 +200,7 @@ impl Conductor {
             .machines
             .values()
             .filter_map(|machine| machine.next_work(now));
-        let quantum = || plan::quantum(mvm_clock::seeded_number().unwrap_or(0));
+        let quantum = || plan::quantum(mvm_clock::draw("steps").unwrap_or(0));
         let barrier = plan::next_barrier(now, work.min(), event, quantum)?;
         let limit = match is_released {
             true => Some(now + PACED_STEP_MAX),
