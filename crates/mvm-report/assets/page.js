@@ -43,7 +43,7 @@ const axis = (view, top) => {
   return top + 24;
 };
 
-const layout = view => [axis, drawFaults, drawSteps, drawLeader, drawMachines, drawVersions, drawProperties, drawOperations, drawMarks, drawLatency, drawRate, axis]
+const layout = view => [axis, drawFaults, drawBranches, drawSteps, drawLeader, drawMachines, drawVersions, drawProperties, drawOperations, drawMarks, drawLatency, drawRate, axis]
   .reduce((top, draw) => draw(view, top), 0);
 
 let height = 0, view = null;
@@ -258,6 +258,7 @@ window.addEventListener("beforeprint", () => { document.documentElement.dataset.
 window.addEventListener("afterprint", () => { delete document.documentElement.dataset.paper; draw(); });
 if (run.focus) {
   showViolation();
+  if (samples.length) look(whole.from, whole.to);
 } else {
   const failed = run.steps.find(step => step[3]);
   moment = failed ? failed[2] ?? run.end : run.end;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    Inputs, Log, page,
+    Inputs, Log, branches, page,
     workload::{Folder, Workload},
 };
 
@@ -90,18 +90,27 @@ pub fn from_folder(folder: &Path) -> Result<Inputs, ReportError> {
 /// If the folder cannot be read or written.
 pub fn write(folder: &Path) -> Result<PathBuf, ReportError> {
     let inputs = from_folder(folder)?;
-    let workload = bounded(&folder.join("workload.json")).ok();
-    let workload = workload.and_then(|text| {
-        let current = env::current_dir().unwrap_or_default();
-        let whole = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        Workload::read(&text, in_commands(&whole, &current))
-    });
-    let page = page::render_run(&inputs, workload.as_ref());
+    let explained = bounded(&folder.join(branches::EXPLANATION)).ok();
+    let page = page::render_run(&inputs, workload(folder).as_ref(), explained.as_deref());
     let path = folder.join(REPORT);
     match fs::write(&path, page) {
         Ok(()) => Ok(path),
         Err(source) => Err(ReportError::Write { path, source }),
     }
+}
+
+/// Returns a line for each fault and event of a run between two times, in the words of its page.
+pub fn describe_interval(folder: &Path, from_ms: u64, to_ms: u64) -> Vec<String> {
+    let events = bounded(&folder.join("events.jsonl")).unwrap_or_default();
+    let story = page::story(&events, workload(folder).as_ref());
+    branches::interval(&story, from_ms as f64, to_ms as f64)
+}
+
+fn workload(folder: &Path) -> Option<Workload> {
+    let text = bounded(&folder.join("workload.json")).ok()?;
+    let current = env::current_dir().unwrap_or_default();
+    let whole = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    Workload::read(&text, in_commands(&whole, &current))
 }
 
 /// How commands that run in `current` name a folder, without the host's directories above `current`.

@@ -7,6 +7,7 @@
 //! The page of `mvm-ci check --html` is made here too, because both pages draw a checker's findings.
 
 mod bands;
+mod branches;
 mod checks;
 mod coverage;
 mod data;
@@ -25,7 +26,7 @@ mod text;
 mod workload;
 
 #[doc(hidden)]
-pub use self::checks::render_checks;
+pub use self::{branches::EXPLANATION, checks::render_checks, folder::describe_interval};
 pub use self::{
     folder::{REPORT, ReportError, from_folder, write},
     page::render,

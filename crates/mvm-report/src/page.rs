@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fmt::Write as _};
 
 use crate::{
-    Inputs, Log, coverage, data,
+    Inputs, Log, branches, coverage, data,
     events::Story,
     exits,
     findings::{self, Finding, Layout, Role, Rows},
@@ -17,12 +17,13 @@ use crate::{
 
 const STYLE: &str = include_str!("../assets/report.css");
 /// In this order: each uses those before.
-const SCRIPTS: [&str; 6] = [
+const SCRIPTS: [&str; 7] = [
     include_str!("../assets/data.js"),
     include_str!("../assets/rows.js"),
     include_str!("../assets/faults.js"),
     include_str!("../assets/marks.js"),
     include_str!("../assets/plots.js"),
+    include_str!("../assets/branches.js"),
     include_str!("../assets/page.js"),
 ];
 /// The events have this much room among the logs.
@@ -36,17 +37,27 @@ const PICTURES_MAX: usize = 20;
 ///
 /// [`Inputs`] has no `workload.json`, so only the page of [`crate::write`] has a workload's coverage and commands.
 pub fn render(inputs: &Inputs) -> String {
-    render_run(inputs, None)
+    render_run(inputs, None, None)
 }
 
-pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String {
-    let mut story = Story::read(&inputs.events);
+/// Reads the events, and adds the faults that only the workload has recorded.
+pub(crate) fn story(events: &str, workload: Option<&Workload>) -> Story {
+    let mut story = Story::read(events);
     story
         .bands
         .extend(workload.into_iter().flat_map(Workload::bands));
     story
         .bands
         .sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));
+    story
+}
+
+pub(crate) fn render_run(
+    inputs: &Inputs,
+    workload: Option<&Workload>,
+    explained: Option<&str>,
+) -> String {
+    let story = story(&inputs.events, workload);
     let lost = workload.and_then(Workload::lost);
     let outcome = Outcome::of(inputs.verdict.as_deref(), &story, lost);
     let findings = Finding::all(&outcome.findings);
@@ -76,9 +87,12 @@ pub(crate) fn render_run(inputs: &Inputs, workload: Option<&Workload>) -> String
     let summary =
         coverage.unwrap_or_default() + &properties::section(&outcome.properties) + &steps(&story);
     // A violation is explained by its time line, and a pass by what was tested.
-    page.extend(match focus {
-        Some(_) => [time_line(&story, &history), summary],
-        None => [summary, time_line(&story, &history)],
+    page.extend(match (explained.and_then(branches::section), &focus) {
+        (None, None) => [summary, time_line(&story, &history)],
+        (branches, _) => [
+            branches.unwrap_or_default() + &time_line(&story, &history),
+            summary,
+        ],
     });
     page += &logs(inputs, &story);
     page += "</main>\n<script type=\"application/json\" id=\"data\">";
