@@ -1,6 +1,6 @@
 //! The words of the command line, apart from the code that acts on them.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -147,13 +147,52 @@ pub(crate) struct BenchOptions {
     /// `queue` only: up to a million jobs in the queue, which takes a quarter of an hour more each time
     #[arg(long)]
     pub(crate) large: bool,
-    /// `containers`, `deterministic`, `hunt` and `workload` only: run this mvm-ci instead of building one
+    /// `containers`, `deterministic`, `hunt` and `workload` only: run this mvm-ci instead of building one,
+    /// and the mvm-yardstick beside it if there is one
     #[arg(long, value_name = "PATH")]
     pub(crate) program: Option<PathBuf>,
+    /// `deterministic` and `workload` only: also measure this mvm-ci, and compare with it
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) deterministic: DeterministicOptions,
     #[command(flatten)]
     pub(crate) hunt: HuntOptions,
     #[command(flatten)]
     pub(crate) workload: WorkloadOptions,
+}
+
+/// Options of `bench deterministic`.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of `deterministic`")]
+pub(crate) struct DeterministicOptions {
+    /// Parts to measure, separated by commas
+    #[arg(
+        long = "part",
+        value_delimiter = ',',
+        default_value = "operations,idle,etcd,yardstick"
+    )]
+    pub(crate) parts: Vec<Part>,
+    /// Concurrent episodes of the hunts, separated by commas [default: 1, and one per CPU]
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
+    pub(crate) jobs: Vec<NonZeroUsize>,
+    /// Episodes of a hunt for each of its jobs
+    #[arg(long, default_value = "4", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) episodes: u16,
+}
+
+/// A part of `bench deterministic`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Part {
+    /// CPU time per operation of the etcd workload, with and without `--deterministic`
+    Operations,
+    /// An hour of three idle machines
+    Idle,
+    /// Hunts of the etcd in PATH: CPU time by phase, the cost of a branch, faults per CPU hour
+    Etcd,
+    /// The same for `mvm-yardstick`
+    Yardstick,
 }
 
 /// Options of `bench hunt`.
@@ -178,9 +217,6 @@ pub(crate) struct HuntOptions {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Options of `workload`")]
 pub(crate) struct WorkloadOptions {
-    /// Also measure this mvm-ci, and compare with it
-    #[arg(long, value_name = "PATH")]
-    pub(crate) baseline: Option<PathBuf>,
     /// Test to run instead of scenarios/etcd-workload
     #[arg(long, value_name = "DIR")]
     pub(crate) test: Option<PathBuf>,
@@ -197,7 +233,7 @@ pub(crate) enum Subject {
     Cluster,
     /// A cached container image to its running entrypoint, beside a minimal machine; and a first import, beside `umoci unpack`
     Containers,
-    /// Processor time per operation of the etcd workload with and without `--deterministic`, and an hour of three idle machines
+    /// The cost of virtual time, of branches and of deterministic hunts
     Deterministic,
     /// Disks as machines see them, beside a raw file that QEMU opens itself
     Disks,

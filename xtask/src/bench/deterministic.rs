@@ -1,4 +1,5 @@
-//! `cargo xtask bench deterministic`: what virtual time costs beside host time, and how fast idle time passes.
+//! `cargo xtask bench deterministic`: what virtual time costs beside host time, and how fast idle
+//! time passes. `episodes` measures hunts.
 
 use std::fs;
 use std::path::Path;
@@ -7,11 +8,12 @@ use std::process::Command;
 use anyhow::Context;
 use serde_json::Value;
 
-use super::Sample;
 use super::run::{self, Run};
 use super::workload::{read_lines, sample};
+use super::yardstick::{CORRECT, Yardstick};
+use super::{Sample, episodes};
 use crate::cargo;
-use crate::cli::BenchOptions;
+use crate::cli::{BenchOptions, Part};
 use crate::runner::Runner;
 
 const BENCH: &str = "deterministic";
@@ -26,16 +28,39 @@ pub(super) async fn samples(
     options: &BenchOptions,
 ) -> anyhow::Result<Vec<Sample>> {
     let program = run::program(runner, options.program.as_deref()).await?;
+    let mut samples = Vec::new();
+    for part in &options.deterministic.parts {
+        samples.extend(match part {
+            Part::Operations => operations(runner, options, &program).await?,
+            Part::Idle => idle(runner, options, &program).await?,
+            Part::Etcd => {
+                let test = run::empty_folder(BENCH, "etcd")?;
+                fs::write(test.join("topology.toml"), include_str!("etcd.toml"))?;
+                episodes::samples(runner, options, &program, "etcd", &test).await?
+            }
+            Part::Yardstick => {
+                let yardstick = Yardstick::find(runner, options.program.as_deref()).await?;
+                let test = yardstick.init(&run::empty_folder(BENCH, "yardstick")?, CORRECT)?;
+                episodes::samples(runner, options, &program, "yardstick", &test).await?
+            }
+        });
+    }
+    Ok(samples)
+}
+
+async fn operations(
+    runner: &mut Runner,
+    options: &BenchOptions,
+    program: &Path,
+) -> anyhow::Result<Vec<Sample>> {
     // These only warm the cache.
     for flags in [&[][..], &["--deterministic"]] {
-        cost(runner, &program, flags, "1s").await?;
+        cost(runner, program, flags, "1s").await?;
     }
-    idle_hour(runner, &program).await?;
     let mut samples = Vec::new();
     for _ in 0..options.repetitions.get() {
-        let normal = per_operation(runner, &program, &[], "31s").await?;
-        let stepped = per_operation(runner, &program, &["--deterministic"], "6s").await?;
-        let idle = idle_hour(runner, &program).await?;
+        let normal = per_operation(runner, program, &[], "31s").await?;
+        let stepped = per_operation(runner, program, &["--deterministic"], "6s").await?;
         samples.extend([
             sample("processor time per operation, normal", "ms", normal),
             sample("processor time per operation, deterministic", "ms", stepped),
@@ -43,11 +68,25 @@ pub(super) async fn samples(
                 at_most: Some(2.0),
                 ..sample("deterministic, relative to normal", "x", stepped / normal)
             },
-            Sample {
-                at_most: Some(5.0),
-                ..sample("an hour of three idle machines", "s", idle)
-            },
         ]);
+    }
+    Ok(samples)
+}
+
+async fn idle(
+    runner: &mut Runner,
+    options: &BenchOptions,
+    program: &Path,
+) -> anyhow::Result<Vec<Sample>> {
+    // This only warms the cache.
+    idle_hour(runner, program).await?;
+    let mut samples = Vec::new();
+    for _ in 0..options.repetitions.get() {
+        let seconds = idle_hour(runner, program).await?;
+        samples.push(Sample {
+            at_most: Some(5.0),
+            ..sample("an hour of three idle machines", "s", seconds)
+        });
     }
     Ok(samples)
 }

@@ -5,18 +5,15 @@ use std::process::Command;
 use std::time::Duration;
 use std::{hint, thread};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use serde_json::Value;
 
 use super::run::{self, Run};
-use crate::cargo::cargo;
+use super::yardstick::{CORRECT, Yardstick};
 use crate::cli::BenchOptions;
 use crate::runner::Runner;
-use crate::{program, talk};
+use crate::talk;
 
-const YARDSTICK: &str = "mvm-yardstick";
-/// The name of the version without bugs.
-const CORRECT: &str = "none";
 /// A run with all bugs may miss this many, because its seeds are random.
 const MISSED_MAX: usize = 1;
 const MESSAGE_CHARACTERS_MAX: usize = 100;
@@ -40,10 +37,8 @@ pub(super) async fn hunt(runner: &mut Runner, options: &BenchOptions) -> anyhow:
         options.json.is_none(),
         "`bench hunt` does not support --json"
     );
-    runner
-        .run("build", cargo(["build", "--package", YARDSTICK]))
-        .await?;
-    let known = yardstick(&["versions"])?;
+    let yardstick = Yardstick::find(runner, options.program.as_deref()).await?;
+    let known = yardstick.versions()?;
     let bugs = choose(&known, &options.hunt.bugs)?;
     let program = run::program(runner, options.program.as_deref()).await?;
     if options.hunt.saturate {
@@ -55,7 +50,7 @@ pub(super) async fn hunt(runner: &mut Runner, options: &BenchOptions) -> anyhow:
             CORRECT => &options.hunt.correct_for,
             _ => &options.hunt.duration,
         };
-        let run = test(runner, &program, bug, duration).await?;
+        let run = test(runner, &program, &yardstick, bug, duration).await?;
         let row = Row::of(bug, &run)?;
         if is_correct(bug) && row.verdict != Verdict::Passed {
             correct = Err(run.error("the version without bugs must pass"));
@@ -107,19 +102,6 @@ fn choose<'a>(known: &'a str, chosen: &[String]) -> anyhow::Result<Vec<&'a str>>
     Ok(names)
 }
 
-/// Returns what the yardstick prints.
-fn yardstick(arguments: &[&str]) -> anyhow::Result<String> {
-    let path = program::path()?.with_file_name(YARDSTICK);
-    let output = Command::new(&path).args(arguments).output();
-    let output = output.with_context(|| format!("could not start {}", path.display()))?;
-    ensure!(
-        output.status.success(),
-        "{YARDSTICK} failed: {}",
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    Ok(String::from_utf8(output.stdout)?)
-}
-
 /// Starts two busy threads per processor. They end with this process.
 fn saturate() -> anyhow::Result<()> {
     for _ in 0..2 * thread::available_parallelism()?.get() {
@@ -135,20 +117,12 @@ fn saturate() -> anyhow::Result<()> {
 async fn test(
     runner: &mut Runner,
     program: &Path,
+    yardstick: &Yardstick,
     bug: &str,
     duration: &str,
 ) -> anyhow::Result<Run> {
     let folder = run::empty_folder("hunt", bug)?;
-    // Apart from the run folders, which are not inputs of the test.
-    let test = folder.join(bug);
-    let init = [
-        "init",
-        test.to_str()
-            .context("the target folder's path is not UTF-8")?,
-        "--bug",
-        bug,
-    ];
-    yardstick(&init)?;
+    let test = yardstick.init(&folder, bug)?;
     let mut command = Command::new(program);
     command.arg("test").arg(test).args(["--for", duration]);
     if !is_correct(bug) {

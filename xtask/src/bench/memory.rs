@@ -26,15 +26,17 @@ pub(super) async fn with_peak_mib<T>(
 
 /// A process that ends meanwhile counts as 0.
 fn descendants_kib(pid: &str) -> u64 {
+    let kib = |child: &String| own_kib(child).unwrap_or(0) + descendants_kib(child);
+    children(pid).iter().map(kib).sum()
+}
+
+pub(super) fn children(pid: &str) -> Vec<String> {
     let threads = fs::read_dir(format!("/proc/{pid}/task"));
     let threads = threads.into_iter().flatten().flatten();
     let children: String = threads
         .filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok())
         .collect();
-    children
-        .split_whitespace()
-        .map(|child| own_kib(child).unwrap_or(0) + descendants_kib(child))
-        .sum()
+    children.split_whitespace().map(str::to_owned).collect()
 }
 
 fn own_kib(pid: &str) -> Option<u64> {

@@ -5,12 +5,16 @@
 //! `containers`, `deterministic`, `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
 
 mod containers;
+mod cpu;
 mod deterministic;
+mod episodes;
 mod faults;
 mod hunt;
 mod memory;
 mod run;
+mod watch;
 mod workload;
+mod yardstick;
 
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;

@@ -14,7 +14,7 @@ use crate::{cargo, setup, talk};
 const OUTPUT: &str = "output.log";
 
 pub(super) struct Run {
-    folder: PathBuf,
+    pub(super) folder: PathBuf,
     pub(super) started: SystemTime,
     pub(super) elapsed: Duration,
     pub(super) status: ExitStatus,
@@ -45,6 +45,18 @@ pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     fs::read_to_string(file).with_context(|| format!("could not read {}", file.display()))
 }
 
+/// Prints the command, and directs its output and its runs into `folder`.
+pub(super) fn prepare(phase: &str, command: &mut Command, folder: &Path) -> io::Result<()> {
+    talk::say(format_args!("xtask: {phase}: {}", describe(command)));
+    let output = File::create(folder.join(OUTPUT))?;
+    command
+        .env("MVM_CI_RUNS", folder.join("runs"))
+        .stdin(Stdio::null())
+        .stdout(output.try_clone()?)
+        .stderr(output);
+    Ok(())
+}
+
 impl Run {
     /// Runs the command to its end, whatever its exit code.
     pub(super) async fn of(
@@ -53,13 +65,7 @@ impl Run {
         mut command: Command,
         folder: PathBuf,
     ) -> anyhow::Result<Run> {
-        talk::say(format_args!("xtask: {phase}: {}", describe(&command)));
-        let output = File::create(folder.join(OUTPUT))?;
-        command
-            .env("MVM_CI_RUNS", folder.join("runs"))
-            .stdin(Stdio::null())
-            .stdout(output.try_clone()?)
-            .stderr(output);
+        prepare(phase, &mut command, &folder)?;
         let started = SystemTime::now();
         let (status, elapsed) = runner.status(phase, command).await?;
         Ok(Run {
@@ -68,6 +74,10 @@ impl Run {
             elapsed,
             status,
         })
+    }
+
+    pub(super) fn output(&self) -> anyhow::Result<String> {
+        read(&self.folder.join(OUTPUT))
     }
 
     /// The error for a run that ended in a way that the benchmark cannot use.

@@ -41,7 +41,7 @@ pub(super) async fn samples(
     // Repetition 0 only warms the cache. The programs alternate, so that changes of the host's load affect both.
     for repetition in 0..=options.repetitions.get() {
         let ours = measure(runner, &program, &test, &format!("current-{repetition}")).await?;
-        let baseline = match &options.workload.baseline {
+        let baseline = match &options.baseline {
             Some(baseline) => {
                 Some(measure(runner, baseline, &test, &format!("baseline-{repetition}")).await?)
             }
