@@ -7,12 +7,16 @@
 //! Without the feature `preload`, this crate is only the [`protocol`], for the host's side.
 
 pub mod protocol;
+#[doc(hidden)]
+pub mod request;
 
 #[cfg(feature = "preload")]
 #[allow(unsafe_code, reason = "it calls the internal functions of a C program")]
 mod preload {
     mod barrier;
+    mod fork;
     mod host;
     mod interposed;
     mod qemu;
+    mod sandbox;
 }

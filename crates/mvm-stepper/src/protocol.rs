@@ -119,13 +119,13 @@ impl Report {
     }
 }
 
-fn encode(numbers: [i64; 4]) -> Message {
+pub(crate) fn encode(numbers: [i64; 4]) -> Message {
     let mut message = Message::default();
     message.copy_from_slice(numbers.map(i64::to_le_bytes).as_flattened());
     message
 }
 
-fn decode(message: &Message) -> [i64; 4] {
+pub(crate) fn decode(message: &Message) -> [i64; 4] {
     let (numbers, _) = message.as_chunks();
     std::array::from_fn(|index| i64::from_le_bytes(numbers[index]))
 }

@@ -29,6 +29,8 @@ pub(crate) struct Descriptors {
     pub(crate) disks: Vec<Export>,
     /// Only for a stepped machine: one per file of [`read_only_files`].
     pub(crate) served_files: Option<Vec<Export>>,
+    /// Whether the stepper may fork QEMU. It then forbids other programs by itself.
+    pub(crate) forks: bool,
 }
 
 /// Where QEMU finds a disk.
@@ -115,9 +117,10 @@ fn arguments_for(
     line.flag("-no-user-config");
     line.option("-display", "none");
     // `spawn=deny` also forbids `exec:` migration; saves and restores use `fd:`.
+    let spawn = if descriptors.forks { "allow" } else { "deny" };
     line.option(
         "-sandbox",
-        "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny",
+        format!("on,obsolete=deny,elevateprivileges=deny,spawn={spawn},resourcecontrol=deny"),
     );
     line.option("-machine", format!("{},memory-backend=ram", arch.machine));
     match spec.accelerator {
@@ -409,6 +412,7 @@ mod tests {
     fn line_for(arch: &Arch, spec: &MachineSpec) -> String {
         let descriptors = Descriptors {
             served_files: None,
+            forks: false,
             console: 10,
             monitor: 11,
             agent: 12,

@@ -149,8 +149,9 @@ pub struct Qmp {
     writer: tokio::sync::Mutex<OwnedWriteHalf>,
     waiting: Waiting,
     next_id: AtomicU64,
-    /// Never read, only subscribed to anew. The reader alone sends, so that listeners hear of its end.
+    /// Never read, only subscribed to anew. Listeners hear of the end of the last sender.
     events: broadcast::Receiver<QmpEvent>,
+    announcer: broadcast::WeakSender<QmpEvent>,
     reader: JoinHandle<()>,
     allowed: Duration,
     /// For saving or loading a state.
@@ -185,20 +186,41 @@ impl Qmp {
                 });
             }
         }
+        let (qmp, _) = Qmp::over(reader, write_half, allowed);
+        qmp.execute("qmp_capabilities", json!({})).await?;
+        Ok(qmp)
+    }
+
+    /// Returns a monitor that no QEMU serves, and the sender of its events.
+    pub(crate) fn unserved(stream: UnixStream) -> (Qmp, broadcast::Sender<QmpEvent>) {
+        let (reader, writer) = stream.into_split();
+        Qmp::over(BufReader::new(reader), writer, Duration::ZERO)
+    }
+
+    fn over(
+        reader: BufReader<OwnedReadHalf>,
+        writer: OwnedWriteHalf,
+        allowed: Duration,
+    ) -> (Qmp, broadcast::Sender<QmpEvent>) {
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         let (sender, events) = broadcast::channel(EVENTS_BUFFERED);
-        let task = tokio::spawn(read_messages(reader, Arc::clone(&waiting), sender));
+        let task = tokio::spawn(read_messages(reader, Arc::clone(&waiting), sender.clone()));
         let qmp = Qmp {
-            writer: tokio::sync::Mutex::new(write_half),
+            writer: tokio::sync::Mutex::new(writer),
             waiting,
             next_id: AtomicU64::new(1),
             events,
+            announcer: sender.downgrade(),
             reader: task,
             allowed,
             migration_allowed: MIGRATION_ALLOWED,
         };
-        qmp.execute("qmp_capabilities", json!({})).await?;
-        Ok(qmp)
+        (qmp, sender)
+    }
+
+    /// Returns a sender of events, unless they have ended.
+    pub(crate) fn announcer(&self) -> Option<broadcast::Sender<QmpEvent>> {
+        self.announcer.upgrade()
     }
 
     /// Lets saving and loading a state take as long as a boot may, if that is longer than usual.

@@ -13,10 +13,15 @@ use std::{
 };
 
 use super::{
+    fork::fork,
     host::{Host, exit},
     qemu::{self, CURRENT_PROCESSOR, CondWait, GUEST_CLOCK, HOST_CLOCK, Notifier, Opaque, Qemu},
+    sandbox,
 };
-use crate::protocol::{Barrier, NEVER, Order, Report, Step};
+use crate::{
+    protocol::{Barrier, NEVER, Order, Report, Step},
+    request::{FORKS_VARIABLE, Request, SHUTDOWN_CODE},
+};
 
 static STEPPER: OnceLock<Stepper> = OnceLock::new();
 
@@ -71,6 +76,15 @@ extern "C" fn install() {
     let Some(host) = Host::inherited() else {
         return;
     };
+    if std::env::var_os(FORKS_VARIABLE).is_some()
+        && let Err(error) = sandbox::deny_programs()
+    {
+        let _ = writeln!(
+            std::io::stderr(),
+            "could not install a seccomp filter: {error}"
+        );
+        exit(1);
+    }
     let Stepper { qemu, host, .. } = STEPPER.get_or_init(|| Stepper {
         // SAFETY: the variable holds such a function.
         real_cond_wait: unsafe {
@@ -182,11 +196,13 @@ impl Stepper {
         loop {
             self.serve_devices();
             // SAFETY: see the module's comment.
-            if unsafe { (self.qemu.shutdown_cause)() } != 0 {
-                return self.release_main_thread(MainThread::Free);
+            if let cause @ 1.. = unsafe { (self.qemu.shutdown_cause)() } {
+                // A fork has no main thread that could do it.
+                exit(SHUTDOWN_CODE + cause);
             }
             barrier = self.state(is_first);
-            order = self.host.ask(Report::Barrier(barrier));
+            self.host.tell(Report::Barrier(barrier));
+            order = self.next_order();
             if order != Order::Serve {
                 break;
             }
@@ -201,7 +217,26 @@ impl Stepper {
                 None => self.set_timer(step.until),
             },
             Order::Continue | Order::Serve => self.set_timer(barrier.now),
-            Order::Stop => self.release_main_thread(MainThread::MustStopMachine),
+            Order::Stop => self.release_main_thread(),
+        }
+    }
+
+    /// Serves the host's requests until it gives an order.
+    fn next_order(&self) -> Order {
+        const ENODEV: c_int = 19;
+        loop {
+            let message = self.host.receive();
+            match Request::decode(&message) {
+                Some(Request::Fork { descriptors }) => fork(&self.host, descriptors),
+                Some(Request::SetLink { is_up }) => {
+                    let (name, mut error) = ([&self.host.receive()[..], &[0]].concat(), null_mut());
+                    // SAFETY: the name ends in a zero.
+                    unsafe { (self.qemu.set_link)(name.as_ptr().cast(), is_up, &raw mut error) };
+                    self.host.respond(if error.is_null() { 0 } else { -ENODEV });
+                    return Order::Serve;
+                }
+                None => return Order::decode(&message).unwrap_or_else(|| exit(1)),
+            }
         }
     }
 
@@ -321,7 +356,7 @@ impl Stepper {
         self.is_stepping.store(true, SeqCst);
     }
 
-    fn release_main_thread(&self, next: MainThread) {
+    fn release_main_thread(&self) {
         self.stop_processors(self.processors());
         self.hangs.store(false, SeqCst);
         self.is_stepping.store(false, SeqCst);
@@ -330,7 +365,7 @@ impl Stepper {
             (self.qemu.enable_clock)(HOST_CLOCK, true);
             (self.qemu.wake_main_thread)();
         }
-        self.set_main_thread(next);
+        self.set_main_thread(MainThread::MustStopMachine);
     }
 
     fn set_main_thread(&self, state: MainThread) {

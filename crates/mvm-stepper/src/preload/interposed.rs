@@ -1,4 +1,5 @@
-//! Library functions that the stepper replaces, so that a step never waits for the host unnoticed, and never sees a full socket.
+//! Library functions that the stepper replaces, so that a step never waits for the host unnoticed,
+//! never sees a full socket, and can continue in a fork.
 
 use std::{
     ffi::{CStr, c_int, c_long, c_ulong, c_void},
@@ -8,36 +9,20 @@ use std::{
 
 use super::{
     barrier::host_within_step,
+    host::{IoVec, MessageHeader},
     qemu::{Opaque, dlsym},
 };
 use crate::protocol::Report;
 
 const ENOSYS: c_int = 38;
+const ENOTSOCK: c_int = 88;
+const MADV_DONTFORK: c_int = 10;
 
 #[repr(C)]
 #[derive(PartialEq, Eq)]
 struct Timespec([c_long; 2]);
 
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct IoVec {
-    base: *const u8,
-    length: usize,
-}
-
-/// `struct msghdr`, as Linux has it on 64-bit hosts.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct MessageHeader {
-    name: Opaque,
-    name_length: u32,
-    pieces: *const IoVec,
-    piece_count: usize,
-    control: Opaque,
-    control_length: usize,
-    flags: c_int,
-}
-
+type Advise = unsafe extern "C" fn(Opaque, usize, c_int) -> c_int;
 type Ppoll = unsafe extern "C" fn(Opaque, c_ulong, *const Timespec, *const c_void) -> c_int;
 type SendMessage = unsafe extern "C" fn(c_int, *const MessageHeader, c_int) -> isize;
 
@@ -52,6 +37,22 @@ fn replaced(name: &CStr) -> Opaque {
 #[unsafe(no_mangle)]
 extern "C" fn io_uring_queue_init(_entries: u32, _ring: Opaque, _flags: u32) -> c_int {
     -ENOSYS
+}
+
+/// QEMU would keep the guest's memory out of forks.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn madvise(address: Opaque, length: usize, advice: c_int) -> c_int {
+    if advice == MADV_DONTFORK {
+        return 0;
+    }
+    // SAFETY: the C library has this function, and gets the caller's arguments.
+    unsafe { std::mem::transmute::<Opaque, Advise>(replaced(c"madvise"))(address, length, advice) }
+}
+
+/// QEMU's RCU thread calls it after a sleep, and would hold the allocator's lock during a fork.
+#[unsafe(no_mangle)]
+extern "C" fn malloc_trim(_padding: usize) -> c_int {
+    0
 }
 
 /// Asks the host instead of waiting for a disk. QEMU calls it again until its request is done.
@@ -99,6 +100,10 @@ unsafe extern "C" fn sendmsg(socket: c_int, header: *const MessageHeader, flags:
             rest.pieces = pieces.as_ptr();
             match usize::try_from(real(socket, &raw const rest, flags)) {
                 Ok(sent) => skip(&mut pieces, sent),
+                // An event for the monitor, which a fork does not have.
+                Err(_) if io::Error::last_os_error().raw_os_error() == Some(ENOTSOCK) => {
+                    return total.cast_signed();
+                }
                 Err(_) => match io::Error::last_os_error().kind() {
                     io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => {}
                     _ => return -1,

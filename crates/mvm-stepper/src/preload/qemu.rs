@@ -82,6 +82,8 @@ symbols! {
     resume_processor: unsafe extern "C" fn(Opaque) = c"cpu_resume";
     /// QMP's `stop`, on the main thread. Its `Error **` may be null.
     stop_machine: unsafe extern "C" fn(Opaque) = c"qmp_stop";
+    /// QMP's `set_link`: name, whether it is up, `Error **`.
+    set_link: unsafe extern "C" fn(*const c_char, bool, *mut Opaque) = c"qmp_set_link";
     /// Not 0 once the guest has powered off, or has reset under `-action reboot=shutdown`, or QEMU has got `SIGTERM`.
     shutdown_cause: unsafe extern "C" fn() -> c_int = c"qemu_shutdown_requested_get";
     /// Has the main thread call a notifier after it has sent QMP's `SHUTDOWN` event, and before it flushes the disks.

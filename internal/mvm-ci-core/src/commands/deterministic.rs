@@ -146,30 +146,25 @@ impl RunRecipe {
     }
 }
 
-/// Runs a test on virtual time. A replay is compared with `original`, and stops early at `until`.
-pub(super) async fn run(
-    test: &Test,
-    options: RunOptions,
-    original: Option<OriginalRun>,
-    until: Option<Duration>,
-) -> CommandResult<Report> {
+/// Runs a test on virtual time. The plan gets the test, and a replay the path of its original.
+pub(super) async fn run(test: &Test, options: RunOptions, mut plan: Plan) -> CommandResult<Report> {
     let recipe = test.recipe.clone();
     let recipe = RunRecipe {
         cold: options.start == StartBy::ColdBoot,
         kernel: options.environment.kernel.as_deref().map(absolute),
         ..recipe.ok_or_else(|| DeterministicError::BuiltIn(test.scenario.name.to_string()))?
     };
-    if let Some((until, end)) = until.zip(original.as_ref().and_then(OriginalRun::duration))
+    if let Some((until, end)) = plan
+        .until
+        .zip(plan.original.as_ref().and_then(OriginalRun::duration))
         && until >= end
     {
         return Err(DeterministicError::AfterTheEnd { until, end }.into());
     }
-    let plan = Plan {
-        test: serde_json::to_value(recipe)?,
-        files: test.files.clone(),
-        original,
-        until,
-    };
+    (plan.test, plan.files) = (serde_json::to_value(recipe)?, test.files.clone());
+    if let Some(original) = &plan.original {
+        plan.path = original.path().to_vec();
+    }
     Ok(simulation::run(Arc::clone(&test.scenario), options, plan).await?)
 }
 

@@ -11,7 +11,7 @@ use mvm_lab_core::{
     report,
     runner::{self, Report, RunOptions},
     seed::Seed,
-    simulation::OriginalRun,
+    simulation::{OriginalRun, Plan},
     verdict::Verdict,
 };
 use mvm_text::quoted;
@@ -159,7 +159,12 @@ pub(super) async fn replay_exactly(
     test.try_client().await?;
     recipe.apply(&mut options)?;
     options.seed = Some(original.seed());
-    deterministic::run(&test, options, Some(original), until).await
+    let plan = Plan {
+        original: Some(original),
+        until,
+        ..Plan::default()
+    };
+    deterministic::run(&test, options, plan).await
 }
 
 /// Runs the workload in `record`, deterministically if `recipe` is given.
@@ -174,5 +179,5 @@ pub(super) async fn replay_workload(
         return Ok(runner::run(&test.scenario, options).await?);
     };
     recipe.apply(&mut options)?;
-    deterministic::run(&test, options, None, None).await
+    deterministic::run(&test, options, Plan::default()).await
 }

@@ -4,8 +4,10 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
+use mvm_machine_core::stepping::Change;
 use mvm_text::quoted;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,13 +17,22 @@ use crate::{run_folder::RunFolderError, seed::Seed};
 
 /// The file's name. Only the folder of a deterministic run has it.
 pub const RECORD: &str = "simulation.json";
-pub(super) const VERSION: u32 = 1;
+/// Version 1 has no path, and its runs drew all random numbers from one stream.
+pub(super) const VERSION: u32 = 2;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SimulationRecord {
     pub(super) version: u32,
     pub(super) seed: u64,
     pub(super) test: Value,
+    #[serde(default)]
+    pub(super) path: Vec<Change>,
+    /// When each change was applied. The run ended before any further ones.
+    #[serde(default)]
+    pub(super) applied_ns: Vec<u64>,
+    /// Whether its machines were copies from a saved state.
+    #[serde(default)]
+    pub(super) resumed: bool,
     /// Hashes by input name, such as "QEMU", "the image of n1" or "the file test.py".
     pub(super) inputs: BTreeMap<String, String>,
     /// The last running hash of each machine.
@@ -95,20 +106,45 @@ impl OriginalRun {
         &self.record.test
     }
 
+    /// Returns its path.
+    pub fn path(&self) -> &[Change] {
+        &self.record.path
+    }
+
+    /// Returns the changes that were applied at or before a virtual time.
+    pub fn path_until(&self, at: Duration) -> Vec<Change> {
+        let applied = self.record.path.iter().zip(&self.record.applied_ns);
+        let early = applied.take_while(|(_, ns)| Duration::from_nanos(**ns) <= at);
+        early.map(|(change, _)| change.clone()).collect()
+    }
+
+    /// Returns whether it started from a saved state.
+    pub const fn was_resumed(&self) -> bool {
+        self.record.resumed
+    }
+
+    /// Returns whether it was exact, if it is a replay.
+    pub const fn is_exact(&self) -> Option<bool> {
+        self.record.exact
+    }
+
+    /// Returns the last line of its failure, without paths.
+    pub fn failure(&self) -> Option<&str> {
+        self.record.end.as_ref()?.failure.as_deref()
+    }
+
     /// Returns the virtual time at which it ended, unless it was killed.
-    pub fn duration(&self) -> Option<std::time::Duration> {
-        Some(std::time::Duration::from_nanos(
-            self.record.end.as_ref()?.at_ns,
-        ))
+    pub fn duration(&self) -> Option<Duration> {
+        Some(Duration::from_nanos(self.record.end.as_ref()?.at_ns))
     }
 }
 
 fn parse(text: &[u8]) -> io::Result<SimulationRecord> {
     let record: Value = serde_json::from_slice(text)?;
     match record["version"].as_u64() {
-        Some(version) if version != u64::from(VERSION) => Err(io::Error::other(format!(
-            "it has version {version}, and this program reads {VERSION}"
-        ))),
+        Some(version) if !(1..=u64::from(VERSION)).contains(&version) => Err(io::Error::other(
+            format!("it has version {version}, and this program reads 1 to {VERSION}"),
+        )),
         _ => Ok(serde_json::from_value(record)?),
     }
 }

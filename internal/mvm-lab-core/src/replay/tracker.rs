@@ -92,11 +92,18 @@ impl ReplayTracker {
             .original
             .as_ref()
             .map(|original| File::open(&original.steps).map_err(failed(&original.steps)));
+        let is_older = plan
+            .original
+            .as_ref()
+            .is_some_and(|original| original.record.version < VERSION);
         let state = Arc::new(Mutex::new(TrackerState {
             record: SimulationRecord {
                 version: VERSION,
                 seed: seed.0,
                 test: plan.test,
+                path: plan.path,
+                applied_ns: Vec::new(),
+                resumed: false,
                 inputs: BTreeMap::new(),
                 machines: BTreeMap::new(),
                 end: None,
@@ -113,11 +120,13 @@ impl ReplayTracker {
             recorder: recorder.clone(),
         }));
         conductor.trace(StepTracer(Arc::clone(&state)));
-        if let Some(until) = plan.until {
-            conductor.release_at(until);
-        }
         let text = "deterministic run: all times are virtual".to_owned();
         recorder.record(Event::Note { text });
+        if is_older {
+            state
+                .lock()
+                .note_change("the way in which the original's older mvm-ci drew random numbers");
+        }
         Ok(ReplayTracker { state, conductor })
     }
 
@@ -136,11 +145,7 @@ impl ReplayTracker {
                 .get(&name)
                 .map_or(is_new && original.end.is_some(), |before| *before != hash)
         {
-            if state.changed.len() < INPUTS_SHOWN {
-                let text = format!("this is not the same run as the original: {name} differs");
-                state.recorder.record(Event::Warning { text });
-            }
-            state.changed.push(name.clone());
+            state.note_change(&name);
         }
         state.record.inputs.insert(name, hash);
     }
@@ -263,13 +268,21 @@ impl ReplayTracker {
             .map_or(Verdict::Passed, |failure| failure.verdict);
         let (hashes, elapsed) = (self.conductor.hashes(), self.conductor.elapsed());
         let state = &mut *self.state.lock();
+        let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        state.record.applied_ns = self
+            .conductor
+            .change_times()
+            .into_iter()
+            .map(nanoseconds)
+            .collect();
+        state.record.resumed = self.conductor.was_resumed();
         let hex = |hash: &[u8]| String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
         state.record.machines = hashes
             .iter()
             .map(|(name, hash)| (name.clone(), hex(hash)))
             .collect();
         state.record.end = Some(RunEnd {
-            at_ns: u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX),
+            at_ns: nanoseconds(elapsed),
             verdict: verdict.word().to_owned(),
             failure: outcome.as_ref().err().map(failure_summary),
         });
@@ -301,6 +314,14 @@ impl ReplayTracker {
 impl TrackerState {
     fn note(&self, text: String) {
         self.recorder.record(Event::Note { text });
+    }
+
+    fn note_change(&mut self, input: &str) {
+        if self.changed.len() < INPUTS_SHOWN {
+            let text = format!("this is not the same run as the original: {input} differs");
+            self.recorder.record(Event::Warning { text });
+        }
+        self.changed.push(input.to_owned());
     }
 
     fn compare(&mut self, outcome: Outcome) -> Outcome {
@@ -354,6 +375,17 @@ format!("the replay is not exact: {why}")
         let steps = self.steps.divergence.as_ref().map(ToString::to_string);
         let all = Vec::from_iter(inputs.chain(steps));
         (!all.is_empty()).then(|| all.join("; "))
+    }
+}
+
+/// Waits until a run has left the tape that leads to its saved state.
+pub(crate) async fn mismatch() -> Failure {
+    let Some(conductor) = Conductor::current() else {
+        return std::future::pending().await;
+    };
+    Failure {
+        verdict: Verdict::Unknown,
+        message: conductor.mismatch().await,
     }
 }
 

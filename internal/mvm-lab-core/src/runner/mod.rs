@@ -24,7 +24,7 @@ use crate::{
     formation::ClusterFormation,
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
-    replay::{Plan, ReplayTracker},
+    replay::{self, Plan, ReplayTracker},
     run_folder::{RunFolder, RunFolderError, VerdictFile, shell_line},
     scenario::{Failure, Outcome, Preparation, Run, Scenario},
     seed::{SEED_VARIABLE, Seed, SeedError},
@@ -163,6 +163,7 @@ pub async fn run_steps(
         // was closed.
         biased;
         name = interrupts.next() => (None, Err(interrupted(name))),
+        failure = replay::mismatch() => (None, Err(failure)),
         attempted = active.attempt(topology, preparation, steps) => attempted,
     };
     active.end(run, outcome, interrupts).await

@@ -4,6 +4,7 @@
 //! nondeterministic settings, and `replay` records and compares runs. See `docs/deterministic.md`.
 
 mod clients;
+mod states;
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -11,10 +12,11 @@ use async_recursion::async_recursion as boxed;
 use mvm_machine_core::{
     accelerator::Accelerator,
     stepping::{
-        self, Hurry,
-        probe::{Probed, probe},
+        self, Caching, Conductor, Hurry,
+        probe::{Probed, probe, probe_forks},
     },
 };
+use parking_lot::Mutex;
 
 use crate::{
     environment::{self, AcceleratorRequest, UnfitError},
@@ -23,6 +25,8 @@ use crate::{
     scenario::Scenario,
     seed::Seed,
 };
+
+pub use mvm_machine_core::stepping::{Change, Moment, SavedStates, Usage};
 
 pub use self::clients::ClientMachine;
 pub use crate::replay::{OriginalRun, OriginalRunError, Plan, RECORD};
@@ -73,24 +77,44 @@ pub async fn run(
     options.seed = Some(seed);
     options.environment.accelerator = AcceleratorRequest::Only(Accelerator::Tcg);
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
-    tokio::select! {
+    let caching = states::caching(&plan, seed).map_err(SimulationError::Refused)?;
+    let mut caching = tokio::select! {
         biased;
-        checked = check_qemu(options.environment.kernel.clone()) => checked?,
+        checked = check_qemu(options.environment.kernel.clone(), caching) => checked?,
         signal = interrupts.next() => return Err(SimulationError::Interrupted(signal)),
-    }
-    let hurry = Hurry::default();
-    let work = async move |_: &_| runner::run_with(&scenario, options, Some(plan)).await;
-    let mut running = std::pin::pin!(stepping::run(seed.0, hurry.clone(), work));
-    let ran = tokio::select! {
-        biased;
-        ran = &mut running => ran,
-        // The run gets the signal, too, unless it waits for a QEMU that does not respond.
-        _ = interrupts.next() => {
-            hurry.set();
-            running.await
-        }
     };
-    Ok(ran.map_err(SimulationError::Thread)??)
+    let options = Arc::new(Mutex::new(options));
+    loop {
+        let (scenario, plan, caching) = (Arc::clone(&scenario), plan.clone(), caching.take());
+        let (options, saved) = (states::attempt_options(&options), plan.states.clone());
+        let work = async move |conductor: &Conductor| {
+            conductor.follow(plan.path.clone(), plan.until, caching);
+            let report = runner::run_with(&scenario, options, Some(plan)).await;
+            report.map(|report| (states::is_void(conductor, report.verdict), report))
+        };
+        let hurry = Hurry::default();
+        let mut running = std::pin::pin!(stepping::run(seed.0, hurry.clone(), work));
+        let ran = tokio::select! {
+            biased;
+            // The run gets the signal, too, unless it waits for a QEMU that does not respond.
+            _ = interrupts.next() => {
+                hurry.set();
+                running.await
+            }
+            ran = &mut running => ran,
+        };
+        let (is_void, report) = ran.map_err(SimulationError::Thread)??;
+        if !is_void {
+            return Ok(report);
+        }
+        let why = report
+            .message
+            .as_deref()
+            .unwrap_or("the test ended before it");
+        tracing::warn!("could not use a saved state, so the run starts from its beginning: {why}");
+        saved.iter().for_each(SavedStates::distrust);
+        let _ = std::fs::remove_dir_all(report.folder);
+    }
 }
 
 /// Describes the first setting that would make the run depend on the host, if any.
@@ -120,14 +144,25 @@ fn host_dependency(scenario: &Scenario, options: &RunOptions) -> Option<String> 
     Some(why.to_owned())
 }
 
-async fn check_qemu(kernel: Option<PathBuf>) -> Result<(), SimulationError> {
+/// Probes QEMU, and returns `caching` if its forks work too.
+async fn check_qemu(
+    kernel: Option<PathBuf>,
+    caching: Option<Caching>,
+) -> Result<Option<Caching>, SimulationError> {
     let found = mvm_clock::blocking(|| environment::find_tools(kernel)).await;
     let (cache, qemu, kernel) = found.map_err(|error| SimulationError::Thread(error.into()))??;
-    match probe(&cache, &qemu.path, &kernel).await {
-        Probed::Deterministic => Ok(()),
-        Probed::Unfit(why) => Err(SimulationError::Qemu {
-            qemu: qemu.path,
-            why,
-        }),
+    let qemu = qemu.path;
+    if let Probed::Unfit(why) = probe(&cache, &qemu, &kernel).await {
+        return Err(SimulationError::Qemu { qemu, why });
     }
+    if let Some(Caching { states, .. }) = &caching
+        && let Probed::Unfit(why) = probe_forks(&cache, &qemu, &kernel).await
+        && states.disable()
+    {
+        let qemu = qemu.display();
+        tracing::warn!(
+            "each run starts from its beginning, because {qemu} cannot save states: {why}"
+        );
+    }
+    Ok(caching.filter(|caching| caching.states.is_enabled()))
 }

@@ -256,7 +256,7 @@ impl Process {
                 source,
             }
         };
-        let mut sockets = Sockets::new(inherited);
+        let mut sockets = Sockets::new(&spec, inherited);
         let (console, guest_console) = sockets.channel().map_err(prepare("the console"))?;
         let (monitor, guest_monitor) = sockets.direct().map_err(prepare("the monitor"))?;
         let (agent, guest_agent) = sockets.channel().map_err(prepare("the agent channel"))?;
@@ -298,6 +298,7 @@ impl Process {
             nics,
             disks,
             served_files: sockets.is_stepped().then_some(exported),
+            forks: sockets.forks,
         };
         // An emulated guest on a busy host can measure a thirtieth of its TSC's rate, and then its
         // clocks run thirty times too fast. Our measurement varies, so it is in no cache key.
@@ -324,7 +325,7 @@ impl Process {
             in_small_pages(&mut command);
         }
         let monitor = UnixStream::from_std(monitor).map_err(prepare("the monitor"))?;
-        let child = sockets.spawn(&spec.name, command)?;
+        let child = sockets.spawn(&spec, command)?;
         Ok(Process {
             spec,
             child,
@@ -346,9 +347,14 @@ impl Process {
         let Some(stepped) = self.child.as_stepped() else {
             return Qmp::connect(monitor, MONITOR_ALLOWED).await;
         };
-        let qmp = stepped
-            .serving_disks(Qmp::connect(monitor, STEPPED_ALLOWED))
-            .await?;
+        let mut unused = Some(monitor);
+        let mut socket = || unused.take().expect("it is either connected or not");
+        let connecting = async { Qmp::connect(socket(), STEPPED_ALLOWED).await };
+        let Some(qmp) = stepped.serving_disks(connecting).await.transpose()? else {
+            let (qmp, events) = Qmp::unserved(socket());
+            stepped.announce_to(Some(events));
+            return Ok(qmp);
+        };
         if stepped.has_stepper() {
             return Ok(qmp);
         }

@@ -68,10 +68,13 @@ impl Emulator {
     }
 
     /// Awaits work with the monitor of a machine whose guest is stopped.
-    pub(super) async fn with_monitor<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn with_monitor<E>(
+        &self,
+        work: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
         match self {
             Emulator::Free(_) => work.await,
-            Emulator::Stepped(machine, _) => machine.serving_disks(work).await,
+            Emulator::Stepped(machine, _) => machine.serving_disks(work).await.unwrap_or(Ok(())),
         }
     }
 
@@ -87,6 +90,7 @@ impl Emulator {
     pub(super) async fn go(&self, qmp: &Qmp) -> Result<(), QmpError> {
         self.with_monitor(qmp.resume()).await?;
         if let Some(machine) = self.as_stepped() {
+            machine.announce_to(qmp.announcer());
             machine.start();
         }
         Ok(())

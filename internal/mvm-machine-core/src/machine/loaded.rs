@@ -19,6 +19,7 @@ use crate::{
     qemu::Start,
     qmp::{Qmp, QmpError, StateMemory},
     state_pipe,
+    stepping::Conductor,
 };
 
 /// Why a saved state could not be loaded.
@@ -152,9 +153,11 @@ impl Loaded {
         let piped = File::open(&state.path).and_then(state_pipe::from_file);
         let (pipe, mut copying) = piped.map_err(&unread)?;
         let loading = Self::load_from(pipe, state.memory, owner, spec, nic_sockets, allowed);
+        // On a tape, no QEMU reads the pipe.
+        let is_read = !Conductor::current().is_some_and(|conductor| conductor.is_on_tape());
         tokio::select! {
             loaded = loading => loaded,
-            Err(source) = copying.done() => Err(unread(source)),
+            Err(source) = copying.done(), if is_read => Err(unread(source)),
         }
     }
 
@@ -179,10 +182,13 @@ impl Loaded {
         let loading = async {
             let mut qmp = qmp?;
             qmp.be_patient(allowed);
-            qmp.load(descriptor, memory).await?;
+            process
+                .child
+                .with_monitor(qmp.load(descriptor, memory))
+                .await?;
             Ok::<Qmp, QmpError>(qmp)
         };
-        match process.child.with_monitor(loading).await {
+        match loading.await {
             Ok(qmp) => Ok(Loaded { process, qmp }),
             // A QEMU that cannot load ends; why is in its log.
             Err(QmpError::Closed { .. }) => {

@@ -94,9 +94,10 @@ impl Parted {
 pub(super) async fn end(qmp: &Qmp, child: &Emulator, allowed: Duration) {
     // It closes the monitor as it goes.
     let quit = async {
-        qmp.quit().await.is_ok() && mvm_clock::timeout(allowed, child.wait()).await.is_ok()
+        qmp.quit().await.map_err(drop)?;
+        mvm_clock::timeout(allowed, child.end()).await.map_err(drop)
     };
-    if !child.with_monitor(quit).await {
+    if child.with_monitor(quit).await.is_err() {
         child.kill();
     }
 }

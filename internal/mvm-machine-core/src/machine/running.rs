@@ -116,10 +116,10 @@ impl Running {
 
     /// Waits until QEMU has answered its monitor; an error if it does not within the monitor's bound.
     pub async fn settle(&self) -> Result<(), QmpError> {
-        let answer = self.parts.qmp.run_status();
         match self.parts.child.as_stepped() {
-            None => answer.await.map(drop),
-            Some(machine) => machine.at_barrier(answer).await.map(drop),
+            None => self.parts.qmp.run_status().await.map(drop),
+            // It finishes its work before each barrier.
+            Some(_) => Ok(()),
         }
     }
 
@@ -189,11 +189,22 @@ impl Running {
     ///
     /// If the monitor does not answer. What the command came to is in its words.
     pub async fn monitor_command(&self, command: &str) -> Result<String, QmpError> {
-        let answer = self.parts.qmp.human_monitor(command);
-        match self.parts.child.as_stepped() {
-            None => answer.await,
-            Some(machine) if command.starts_with("set_link ") => machine.at_barrier(answer).await,
-            Some(_) => Err(QmpError::Refused {
+        let Some(machine) = self.parts.child.as_stepped() else {
+            return self.parts.qmp.human_monitor(command).await;
+        };
+        match Vec::from_iter(command.split_whitespace())[..] {
+            ["set_link", name, state @ ("on" | "off")] => match machine
+                .set_link(name.trim_matches('"'), state == "on")
+                .await
+            {
+                Some(true) => Ok(String::new()),
+                Some(false) => Ok(format!("Error: Device '{name}' not found\r\n")),
+                None => Err(QmpError::Closed {
+                    command: command.to_owned(),
+                }),
+            },
+            ["set_link", ..] => Ok("Expected a name, and 'on' or 'off'\r\n".to_owned()),
+            _ => Err(QmpError::Refused {
                 command: command.to_owned(),
                 class: "deterministic run".to_owned(),
                 description:

@@ -11,17 +11,18 @@ use std::{
 };
 
 use mvm_disk::{Chain, Layer};
+use mvm_stepper::request::FORKS_VARIABLE;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::UnixStream,
 };
 
-use super::{LaunchError, emulator::Emulator};
+use super::{LaunchError, MachineSpec, Memory, emulator::Emulator};
 use crate::{
     data_disk::{self, DataDisk, DataDiskError},
     process::Keeper,
     qemu::Export,
-    stepping::{self, Conductor, Peer, Pipe, Wire},
+    stepping::{self, Conductor, Peer, Pipe, Port, Qemu, Wire},
 };
 
 /// A byte stream to a guest.
@@ -57,14 +58,24 @@ pub(super) struct Sockets {
     conductor: Option<Conductor>,
     inherited: Vec<OwnedFd>,
     wires: Vec<Wire>,
+    ports: Vec<Port>,
+    /// Whether the run saves states of this machine.
+    pub(super) forks: bool,
 }
 
 impl Sockets {
-    pub(super) fn new(inherited: Vec<OwnedFd>) -> Sockets {
+    pub(super) fn new(spec: &MachineSpec, inherited: Vec<OwnedFd>) -> Sockets {
+        let conductor = Conductor::current();
+        // Forks would share a file.
+        let is_private = !matches!(spec.memory, Memory::Own(_));
         Sockets {
-            conductor: Conductor::current(),
+            forks: conductor
+                .as_ref()
+                .is_some_and(|conductor| conductor.wants_forks(is_private)),
+            conductor,
             inherited,
             wires: Vec::new(),
+            ports: Vec::new(),
         }
     }
 
@@ -106,10 +117,10 @@ impl Sockets {
         })
     }
 
-    /// Starts QEMU.
+    /// Starts QEMU, unless a tape answers for it.
     pub(super) fn spawn(
         mut self,
-        name: &str,
+        spec: &MachineSpec,
         mut command: Command,
     ) -> Result<Emulator, LaunchError> {
         let Some(conductor) = self.conductor else {
@@ -118,20 +129,26 @@ impl Sockets {
             ));
         };
         let unprepared = |source| LaunchError::Prepare {
-            machine: name.to_owned(),
+            machine: spec.name.clone(),
             what: "the stepper",
             source,
         };
-        let (control, stepper) = stepping::preload(&mut command).map_err(unprepared)?;
-        self.inherited.extend(stepper);
-        let child = Keeper::get()?.spawn(command, self.inherited)?;
-        let stepped = conductor.adopt(name, child, control, self.wires);
-        Ok(Emulator::stepped(stepped.map_err(unprepared)?))
+        let mut qemu = None;
+        if !conductor.is_on_tape() {
+            let (control, stepper) = stepping::preload(&mut command).map_err(unprepared)?;
+            command.envs(self.forks.then_some((FORKS_VARIABLE, "1")));
+            self.inherited.extend(stepper);
+            let child = Keeper::get()?.spawn(command, self.inherited)?;
+            qemu = Some(Qemu::new(child, control, self.ports));
+        }
+        let stepped = conductor.adopt(&spec.name, &spec.qemu_log, qemu, self.wires);
+        Ok(Emulator::stepped(stepped))
     }
 
     fn wire(&mut self, peer: Peer) -> io::Result<RawFd> {
-        let (wire, theirs) = Wire::to(peer)?;
-        self.wires.push(wire);
+        let (port, theirs) = Port::inherited()?;
+        self.wires.push(Wire::to(peer));
+        self.ports.push(port);
         Ok(self.inherit(theirs))
     }
 

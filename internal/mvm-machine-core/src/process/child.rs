@@ -1,11 +1,12 @@
 //! One child process: awaits its end, kills it when dropped, and ends what it leaves behind.
 
-use std::{io, os::unix::process::ExitStatusExt, thread};
+use std::{io, thread};
 
 use rustix::{
     io::retry_on_intr,
     process::{
-        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, kill_process_group, pidfd_open, waitid,
+        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group,
+        pidfd_open, waitid, waitpid,
     },
 };
 use tokio::sync::watch;
@@ -52,9 +53,8 @@ pub struct Child {
 
 impl Child {
     /// Takes the child over; a thread of its own waits for its end.
-    pub(super) fn adopt(mut child: std::process::Child) -> io::Result<Child> {
-        let pid = child.id();
-        let raw = Pid::from_child(&child);
+    pub(super) fn adopt(raw: Pid) -> io::Result<Child> {
+        let pid = raw.as_raw_nonzero().get().cast_unsigned();
         // The child is not reaped before this, so its number cannot have passed to another process.
         let brake = Brake::new(pid, pidfd_open(raw, PidfdFlags::empty())?);
         let (publish, exit) = watch::channel(None);
@@ -62,11 +62,15 @@ impl Child {
             .name(format!("mvm-wait-{pid}"))
             .spawn(move || {
                 kill_left_behind(raw);
-                let status = child.wait();
-                let exit = status.map_or(Exit::Signal(0), |status| match status.code() {
-                    Some(code) => Exit::Code(code),
-                    None => Exit::Signal(status.signal().unwrap_or(0)),
-                });
+                let status = retry_on_intr(|| waitpid(Some(raw), WaitOptions::empty()));
+                let exit =
+                    status
+                        .ok()
+                        .flatten()
+                        .map_or(Exit::Signal(0), |(_, status)| match status.exit_status() {
+                            Some(code) => Exit::Code(code),
+                            None => Exit::Signal(status.terminating_signal().unwrap_or(0)),
+                        });
                 publish.send_replace(Some(exit));
             })?;
         Ok(Child {
@@ -109,6 +113,16 @@ impl Child {
 
     /// Waits until the child has ended. Blocks.
     pub fn join(mut self) -> Exit {
+        self.reap()
+    }
+
+    /// Kills the child unless it has ended, and returns how it ended. Blocks.
+    pub(crate) fn kill_and_wait(&mut self) -> Exit {
+        self.kill();
+        self.reap()
+    }
+
+    fn reap(&mut self) -> Exit {
         if let Some(reaper) = self.reaper.take() {
             // Its thread cannot panic.
             let _ = reaper.join();
@@ -132,11 +146,7 @@ fn kill_left_behind(leader: Pid) {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        self.kill();
-        if let Some(reaper) = self.reaper.take() {
-            // A killed child ends at once; its thread cannot panic.
-            let _ = reaper.join();
-        }
+        self.kill_and_wait();
         if let Ok(keeper) = Keeper::get() {
             keeper.watcher.forget_process(self.pid);
         }

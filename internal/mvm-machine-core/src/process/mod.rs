@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 
 pub use brake::{Brake, Held};
 pub use child::{Child, Exit};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, getpid, setpgid};
 pub(crate) use spawn::in_small_pages;
 use watcher::Watcher;
 
@@ -108,7 +108,7 @@ impl Keeper {
         spawn_through(&self.orders, command, inherited)
             .and_then(|child| {
                 self.watcher.watch_process(child.id());
-                Child::adopt(child)
+                Child::adopt(Pid::from_child(&child))
             })
             .map_err(|source| ProcessError::Spawn { program, source })
     }
@@ -119,8 +119,25 @@ impl Keeper {
         let program = command.get_program().to_string_lossy().into_owned();
         spawn::dies_with_parent(&mut command, Signal::TERM);
         spawn_through(&self.orders, command, Vec::new())
-            .and_then(Child::adopt)
+            .and_then(|child| Child::adopt(Pid::from_child(&child)))
             .map_err(|source| ProcessError::Spawn { program, source })
+    }
+
+    /// Takes over a process that one of our children has forked as its sibling.
+    pub(crate) fn adopt_fork(&self, pid: i32) -> io::Result<Child> {
+        let foreign = || {
+            io::Error::other(
+                "the fork is not our child, as when a wrapper starts QEMU without exec",
+            )
+        };
+        let raw = Pid::from_raw(pid)
+            .filter(|pid| *pid != getpid())
+            .ok_or_else(foreign)?;
+        // It must not end with the group of its original. This fails for any other process than a
+        // child that has executed no program.
+        setpgid(Some(raw), Some(raw)).map_err(|_| foreign())?;
+        self.watcher.watch_process(pid.cast_unsigned());
+        Child::adopt(raw)
     }
 
     /// Has `path` removed, file or tree, when the guard is dropped or this process ends.

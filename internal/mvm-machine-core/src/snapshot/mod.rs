@@ -306,6 +306,7 @@ impl Snapshot {
             // The disks of all machines are served in the same way.
             disks: Vec::new(),
             served_files: is_stepped.then(Vec::new),
+            forks: false,
         };
         let arguments = qemu::arguments(&alike, Start::Cold, &descriptors);
         let key = arguments

@@ -9,13 +9,14 @@ use std::{
 
 use mvm_clock::{Simulation, Watched};
 use mvm_disk::{Server, ServerError};
-use mvm_stepper::protocol::{Order, Report};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     Hurry,
+    branch::Branch,
     machine::{Machine, Phase},
     plan,
+    tape::Answer,
     wire::Wire,
 };
 
@@ -41,6 +42,10 @@ pub struct Conductor {
     pub(super) simulation: Simulation,
     state: Arc<Mutex<State>>,
     is_released: Arc<Watched<bool>>,
+    /// The number of changes that were applied, and of branch points that were passed.
+    pub(super) applied: Arc<Watched<usize>>,
+    pub(super) points: Arc<Watched<usize>>,
+    pub(super) mismatch: Arc<Watched<Option<String>>>,
 }
 
 // The released API is unwind safe, and parking_lot's locks do not imply that.
@@ -52,14 +57,15 @@ pub(super) struct State {
     /// In the order of their starts.
     pub(super) machines: BTreeMap<u64, Machine>,
     pub(super) started: u64,
+    pub(super) branch: Branch,
     devices: Vec<Device>,
     disks: Option<Server>,
-    hashes: BTreeMap<String, [u8; 32]>,
+    pub(super) hashes: BTreeMap<String, [u8; 32]>,
     trace: Option<Box<dyn Trace>>,
-    release_at: Option<Duration>,
+    pub(super) release_at: Option<Duration>,
     /// How many need a released simulation to run.
     attendants: usize,
-    hurry: Hurry,
+    pub(super) hurry: Hurry,
     buffer: Vec<u8>,
 }
 
@@ -81,6 +87,9 @@ impl Conductor {
                 ..State::default()
             })),
             is_released: Arc::default(),
+            applied: Arc::default(),
+            points: Arc::default(),
+            mismatch: Arc::default(),
         };
         CURRENT.set(Some(conductor.clone()));
         let conducting = tokio::spawn(conductor.clone().conduct());
@@ -138,14 +147,10 @@ impl Conductor {
         self.simulation.elapsed()
     }
 
-    /// Has the simulation released at this virtual time; see [`Conductor::release`].
-    pub fn release_at(&self, at: Duration) {
-        self.state().release_at = Some(at);
-    }
-
     /// Ends the deterministic part, so that people can look into the machines. No more steps are hashed. Time is paused, except
     /// during an [`Attendance`], and then passes no faster than the host's.
     pub fn release(&self) {
+        self.state().branch.end();
         self.is_released.set(true);
     }
 
@@ -186,6 +191,10 @@ impl Conductor {
     /// Advances to the next barrier, and returns by how much; `None` if there is nothing to do. Blocks.
     fn step(&self) -> Option<Duration> {
         let (mut state, now) = (self.state(), self.simulation.elapsed());
+        if let Err(why) = self.mismatch.get().map_or_else(|| state.resume(now), Err) {
+            self.mismatch.set(Some(why));
+            return None;
+        }
         if state.is_any(Phase::Starting) {
             self.finish_steps(state, now, !self.is_released.get());
             return Some(Duration::ZERO);
@@ -193,6 +202,9 @@ impl Conductor {
         let is_released = self.is_released.get();
         if is_released && state.attendants == 0 {
             return None;
+        }
+        if self.advance_path(&mut state, now) {
+            return Some(Duration::ZERO);
         }
         let device = state.run_devices().map(|due| now + due);
         let event = device.into_iter().chain(self.simulation.next_timer()).min();
@@ -208,7 +220,11 @@ impl Conductor {
         };
         let until = limit.map_or(barrier, |limit| barrier.min(limit.max(now)));
         if until < barrier {
-            self.release();
+            if !is_released {
+                state.save(now);
+                state.branch.end();
+            }
+            self.is_released.set(true);
         }
         for machine in state.machines.values_mut() {
             if machine
@@ -231,9 +247,10 @@ impl Conductor {
             let is_alive = state.await_barrier(number, at);
             state.end_step(number, is_hashed.then_some(at));
             if !is_alive {
-                state.end_machine(number);
+                state.end_machine(number, true);
             }
         }
+        state.branch.turn += 1;
         drop(state);
         self.simulation.advance_to(at);
     }
@@ -276,38 +293,43 @@ impl State {
         let hurry = self.hurry.clone();
         loop {
             let machine = self.machine(number);
-            match machine.report(&hurry) {
-                Some(Report::Barrier(barrier)) => {
+            match machine.ask(|qemu| qemu.finish_step(&hurry)) {
+                Answer::Barrier(barrier) => {
                     machine.reach(barrier, at);
                     return true;
                 }
-                Some(Report::Full) => {
-                    machine.wires.iter_mut().for_each(Wire::read_output);
-                    machine.order(Order::Continue);
-                }
-                Some(Report::Blocked) => {
+                Answer::Blocked => {
                     machine.end_step();
                     self.run_devices();
                     if !self.machine(number).continue_with_disks() {
                         return true;
                     }
                 }
-                Some(Report::Loaded) | None => return false,
+                Answer::Gone | Answer::Done(_) | Answer::Exit(_) => return false,
             }
         }
     }
 
-    /// Has a machine at a barrier do its main thread's work. The number of calls depends on the host, so it is not hashed.
-    pub(super) fn serve(&mut self, number: u64, now: Duration) {
-        let machine = self.machines.get_mut(&number);
-        let Some(machine) = machine.filter(|machine| machine.phase == Phase::AtBarrier) else {
-            return;
-        };
-        machine.order(Order::Serve);
-        match self.await_barrier(number, now) {
-            true => self.machine(number).hasher = blake3::Hasher::new(),
-            false => self.end_machine(number),
+    /// Sets a link of a machine at a barrier. Returns whether it has that link, unless it has ended.
+    pub(super) fn set_link(
+        &mut self,
+        number: u64,
+        name: &str,
+        is_up: bool,
+        now: Duration,
+    ) -> Option<bool> {
+        let machine = self.machines.get_mut(&number)?;
+        machine
+            .hasher
+            .update(name.as_bytes())
+            .update(&[is_up.into()]);
+        let answer =
+            machine.ask(|qemu| Answer::Done(qemu.set_link(name, is_up, &self.hurry)).into());
+        if !self.await_barrier(number, now) {
+            self.end_machine(number, true);
+            return None;
         }
+        Some(answer == Answer::Done(true))
     }
 
     fn end_step(&mut self, number: u64, hashed_at: Option<Duration>) {
@@ -325,9 +347,10 @@ impl State {
         }
     }
 
-    pub(super) fn end_machine(&mut self, number: u64) {
+    /// Removes a machine, which `is_gone` by itself or is killed now.
+    pub(super) fn end_machine(&mut self, number: u64, is_gone: bool) {
         if let Some(machine) = self.machines.remove(&number) {
-            machine.end();
+            machine.end(is_gone);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::{
     future::{pending, poll_fn},
     io,
     os::unix::net::UnixStream,
+    path::Path,
     sync::Arc,
     task::Poll,
     time::Duration,
@@ -12,14 +13,19 @@ use std::{
 
 use mvm_clock::{Watched, on_host};
 use mvm_stepper::protocol::Order;
-use tokio::io::Interest;
+use tokio::{io::Interest, sync::broadcast};
 
 use super::{
     Conductor, Pipe, SHIFT,
-    machine::{LOOK_INTERVAL, Machine, Phase},
+    machine::{Machine, Phase},
+    qemu::Qemu,
+    tape::{Answer, Reply},
     wire::Wire,
 };
-use crate::process::{Child, Exit};
+use crate::{process::Exit, qmp::QmpEvent};
+
+/// Linux has no process ids from here on. Machines that start on a tape get these.
+const UNUSED_PIDS: u32 = 1 << 22;
 
 /// Cheap to clone; it may outlive the machine.
 #[derive(Clone)]
@@ -41,26 +47,29 @@ impl Conductor {
         Pipe::new(self.simulation.clone())
     }
 
-    /// Takes over a QEMU that was started with its guest stopped.
+    /// Takes over a QEMU that was started with its guest stopped. On a tape, there is none.
     pub(crate) fn adopt(
         &self,
         name: &str,
-        child: Child,
-        control: UnixStream,
+        log: &Path,
+        qemu: Option<Qemu>,
         wires: Vec<Wire>,
-    ) -> io::Result<Stepped> {
-        control.set_read_timeout(Some(LOOK_INTERVAL))?;
-        let machine = Machine::new(name.to_owned(), child, control, wires);
+    ) -> Stepped {
         let mut state = self.state();
         state.started += 1;
-        let stepped = Stepped {
+        let (number, tape) = (state.started, state.branch.tape.clone());
+        let pid = qemu
+            .as_ref()
+            .map_or(UNUSED_PIDS + number as u32, |qemu| qemu.child.pid());
+        let machine = Machine::new(number, name.to_owned(), log.to_owned(), qemu, wires, tape);
+        let exit = Arc::clone(&machine.exit);
+        state.machines.insert(number, machine);
+        Stepped {
             conductor: self.clone(),
-            number: state.started,
-            pid: machine.child.pid(),
-            exit: Arc::clone(&machine.exit),
-        };
-        state.machines.insert(stepped.number, machine);
-        Ok(stepped)
+            number,
+            pid,
+            exit,
+        }
     }
 }
 
@@ -86,7 +95,12 @@ impl Stepped {
 
     /// Returns whether QEMU has loaded the stepper. Its monitor must have answered, and this is asked once.
     pub(crate) fn has_stepper(&self) -> bool {
-        self.with(|machine| machine.has_stepper()) == Some(true)
+        self.with(|machine| machine.qemu.as_ref().is_none_or(Qemu::has_stepper)) == Some(true)
+    }
+
+    /// Has its shutdown announced to the listeners of its monitor.
+    pub(crate) fn announce_to(&self, events: Option<broadcast::Sender<QmpEvent>>) {
+        self.with(|machine| machine.events = events);
     }
 
     /// Steps the machine from now on. QEMU has got `cont`.
@@ -99,7 +113,8 @@ impl Stepped {
         self.with(|machine| {
             if machine.phase == Phase::AtBarrier {
                 machine.order(Order::Stop);
-                machine.phase = Phase::Stopped;
+                machine.tape.stop();
+                (machine.phase, machine.events) = (Phase::Stopped, None);
             }
         });
     }
@@ -133,7 +148,7 @@ impl Stepped {
     /// Returns once QEMU has ended.
     pub(crate) fn kill(&self) {
         self.conductor.simulation.notify();
-        self.conductor.state().end_machine(self.number);
+        self.conductor.state().end_machine(self.number, false);
     }
 
     pub(crate) fn try_exit(&self) -> Option<Exit> {
@@ -144,58 +159,67 @@ impl Stepped {
     pub(crate) async fn end(self) {
         // The conductor gets no reports from a stopped machine.
         if self.is_stopped()
-            && let Some(end) = self.with(|machine| machine.child.end())
+            && let Some(Some(end)) = self.with(|machine| Some(machine.qemu.as_ref()?.child.end()))
         {
-            self.serving_disks(end).await;
+            self.serving_disks(async {
+                end.await;
+                Err::<(), ()>(())
+            })
+            .await;
             self.kill();
         }
         self.exit.wait_for(Option::is_some).await;
     }
 
     /// Awaits work with a stopped machine's monitor, on the host. QEMU reads its disks when it starts, and flushes them when it stops,
-    /// so they answer at once meanwhile.
-    pub(crate) async fn serving_disks<T>(&self, work: impl Future<Output = T>) -> T {
+    /// so they answer at once meanwhile. On a tape, only that is repeated, and the result is `None`.
+    pub(crate) async fn serving_disks<T, E>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Option<Result<T, E>> {
         on_host(async {
-            tokio::select! {
-                biased;
-                done = work => done,
-                never = self.serve_disks() => match never {},
+            if self.conductor.is_on_tape() {
+                while self.answer_disks() {}
+                // Other tasks ran while QEMU worked.
+                tokio::task::yield_now().await;
+                return None;
             }
+            let done = tokio::select! {
+                biased;
+                never = self.serve_disks() => match never {},
+                done = work => done,
+            };
+            self.with(|machine| match done {
+                Ok(_) => _ = machine.ask(|_| Answer::Done(true).into()),
+                Err(_) => machine.tape.stop(),
+            });
+            Some(done)
         })
         .await
     }
 
-    /// Awaits work with a running machine's monitor, which is carried out at a barrier.
-    pub(crate) async fn at_barrier<T>(&self, work: impl Future<Output = T>) -> T {
-        const INTERVAL: Duration = Duration::from_millis(1);
-        let is_within_step =
-            |machine: &mut Machine| matches!(machine.phase, Phase::Starting | Phase::Blocked);
-        while self.with(is_within_step) == Some(true) {
-            mvm_clock::sleep(INTERVAL).await;
+    /// Sets a link at the next barrier. Returns whether it has that link, unless it has ended.
+    pub(crate) async fn set_link(&self, name: &str, is_up: bool) -> Option<bool> {
+        while self.with(|machine| machine.phase != Phase::AtBarrier)? {
+            mvm_clock::sleep(Duration::from_millis(1)).await;
         }
         let now = self.conductor.elapsed();
-        let mut work = std::pin::pin!(work);
-        on_host(async {
-            loop {
-                let done = mvm_clock::timeout(INTERVAL, &mut work).await;
-                self.conductor.state().serve(self.number, now);
-                if let Ok(done) = done {
-                    return done;
-                }
-            }
-        })
-        .await
+        self.conductor
+            .state()
+            .set_link(self.number, name, is_up, now)
     }
 
     async fn serve_disks(&self) -> Infallible {
-        let watch = |wire: &Wire| {
-            let socket = UnixStream::from(wire.socket.try_clone()?);
+        let watch = |qemu: &Qemu, index: usize| {
+            let socket = UnixStream::from(qemu.ports[index].socket.try_clone()?);
             socket.set_nonblocking(true)?;
             tokio::net::UnixStream::from_std(socket)
         };
-        let sockets: io::Result<Vec<_>> = self
-            .with(|machine| machine.disks().map(watch).collect())
-            .unwrap_or(Ok(Vec::new()));
+        let sockets = self.with(|machine| {
+            let (qemu, disks) = (machine.qemu.as_ref()?, machine.disks().into_iter());
+            Some(disks.map(|index| watch(qemu, index)).collect())
+        });
+        let sockets: io::Result<Vec<_>> = sockets.flatten().unwrap_or(Ok(Vec::new()));
         let sockets = match sockets {
             Ok(sockets) => sockets,
             Err(error) => {
@@ -218,16 +242,25 @@ impl Stepped {
         .await
     }
 
-    /// When that happens depends on the host, so it is not hashed.
-    fn answer_disks(&self) {
-        let for_disks = |act: fn(&mut Wire, &mut blake3::Hasher)| {
-            self.with(|machine| {
-                let disks = machine.wires.iter_mut().filter(|wire| wire.is_disk());
-                disks.for_each(|wire| act(wire, &mut blake3::Hasher::new()));
-            })
-        };
-        for_disks(Wire::end_step);
+    /// Returns false if the tape has no more requests. When they come depends on the host, so they
+    /// are not hashed.
+    fn answer_disks(&self) -> bool {
+        let answer = self.with(|machine| {
+            let disks = machine.disks();
+            let answer = machine.ask(|qemu| Reply {
+                output: qemu.read(disks),
+                ..Answer::Blocked.into()
+            });
+            machine.end_step();
+            answer
+        });
         self.conductor.state().run_devices();
-        for_disks(Wire::deliver_now);
+        self.with(|machine| {
+            if answer == Some(Answer::Blocked) {
+                machine.deliver(Wire::is_disk);
+            }
+            machine.hasher.reset();
+        });
+        answer == Some(Answer::Blocked)
     }
 }

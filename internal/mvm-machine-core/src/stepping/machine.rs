@@ -1,22 +1,29 @@
-//! One stepped QEMU as the conductor sees it: its orders and reports, and its clock's place in the simulation's.
+//! One machine as the conductor sees it, whether a QEMU or a tape answers for it.
 
-use std::{
-    io::{self, Read, Write},
-    os::unix::net::UnixStream,
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use mvm_clock::Watched;
-use mvm_stepper::protocol::{Barrier, Message, NEVER, Order, Report, Step};
+use mvm_stepper::{
+    protocol::{Barrier, NEVER, Order, Step},
+    request::SHUTDOWN_CODE,
+};
+use serde_json::json;
+use tokio::sync::broadcast;
 
-use super::{Hurry, wire::Wire};
-use crate::process::{Child, Exit};
+use super::{
+    qemu::Qemu,
+    tape::{Answer, Reply, Tape},
+    wire::Wire,
+};
+use crate::{process::Exit, qmp::QmpEvent};
 
-/// How long the conductor waits for a report before it looks whether its run is to end.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// A step takes milliseconds. A QEMU that needs ten minutes is killed.
-const LOOKS_MAX: u32 = 3000;
+/// The values of QEMU's `ShutdownCause` with which a running machine ends.
+const SHUTDOWN_CAUSES: [(i32, &str); 4] = [
+    (4, "host-signal"),
+    (6, "guest-shutdown"),
+    (7, "guest-reset"),
+    (8, "guest-panic"),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -33,7 +40,12 @@ pub(super) enum Phase {
 
 pub(super) struct Machine {
     pub(super) name: String,
-    pub(super) child: Child,
+    /// QEMU's standard error.
+    pub(super) log: PathBuf,
+    /// `None` while the tape answers.
+    pub(super) qemu: Option<Qemu>,
+    /// Reaches the listeners of its monitor, which a tape and a fork do not have.
+    pub(super) events: Option<broadcast::Sender<QmpEvent>>,
     pub(super) exit: Arc<Watched<Option<Exit>>>,
     pub(super) wires: Vec<Wire>,
     pub(super) phase: Phase,
@@ -44,7 +56,8 @@ pub(super) struct Machine {
     pub(super) last: Barrier,
     /// Of the current step.
     pub(super) hasher: blake3::Hasher,
-    control: UnixStream,
+    number: u64,
+    pub(super) tape: Tape,
     /// The simulation's time less the guest's, in nanoseconds.
     offset: i64,
     hangs: bool,
@@ -52,14 +65,18 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(
+        number: u64,
         name: String,
-        child: Child,
-        control: UnixStream,
+        log: PathBuf,
+        qemu: Option<Qemu>,
         wires: Vec<Wire>,
+        tape: Tape,
     ) -> Machine {
         Machine {
             name,
-            child,
+            log,
+            qemu,
+            events: None,
             exit: Arc::default(),
             wires,
             phase: Phase::Stopped,
@@ -71,16 +88,51 @@ impl Machine {
                 instructions: 0,
             },
             hasher: blake3::Hasher::new(),
-            control,
+            number,
+            tape,
             offset: 0,
             hangs: false,
         }
     }
 
-    /// Returns whether QEMU has loaded the stepper. Its monitor must have answered, and this is asked once.
-    pub(super) fn has_stepper(&self) -> bool {
-        let is_there = rustix::io::ioctl_fionread(&self.control).is_ok_and(|bytes| bytes > 0);
-        is_there && self.report(&Hurry::default()) == Some(Report::Loaded)
+    /// Asks QEMU and records its reply, or takes the reply from the tape. Blocks.
+    pub(super) fn ask(&mut self, question: impl FnOnce(&mut Qemu) -> Reply) -> Answer {
+        let mut take = |reply: &Reply| {
+            for (index, bytes) in &reply.output {
+                let Some(wire) = self.wires.get_mut(*index) else {
+                    return Answer::Gone;
+                };
+                wire.output.extend_from_slice(bytes);
+            }
+            if let Some(unread) = &reply.unread {
+                for (index, wire) in self.wires.iter_mut().enumerate() {
+                    wire.has_unread = unread.contains(&index);
+                }
+            }
+            reply.answer
+        };
+        let Some(qemu) = &mut self.qemu else {
+            return self.tape.play(self.number, take);
+        };
+        let reply = question(qemu);
+        let answer = take(&reply);
+        self.tape.record(self.number, reply);
+        answer
+    }
+
+    /// Gives QEMU the input of the chosen wires, and returns whether there are any.
+    pub(super) fn deliver(&mut self, is_chosen: fn(&Wire) -> bool) -> bool {
+        let mut is_any = false;
+        for (index, wire) in self.wires.iter_mut().enumerate() {
+            if is_chosen(wire) {
+                wire.deliver(&mut self.hasher, |bytes| match &mut self.qemu {
+                    Some(qemu) => qemu.ports[index].write(bytes),
+                    None => bytes.len(),
+                });
+                is_any = true;
+            }
+        }
+        is_any
     }
 
     /// Returns when it has work next.
@@ -90,7 +142,7 @@ impl Machine {
             Phase::AtBarrier if self.has_input() => Some(now),
             Phase::AtBarrier if self.last.next == NEVER => None,
             Phase::AtBarrier => Some(duration(self.last.next.saturating_add(self.offset))),
-            Phase::Blocked => self.disks().any(Wire::has_input).then_some(now),
+            Phase::Blocked => self.wires.iter().any(has_disk_input).then_some(now),
             Phase::Stopped | Phase::Starting | Phase::Running => None,
         }
     }
@@ -99,8 +151,9 @@ impl Machine {
         self.hangs != (self.holders > 0) || self.wires.iter().any(Wire::has_input)
     }
 
-    pub(super) fn disks(&self) -> impl Iterator<Item = &Wire> {
-        self.wires.iter().filter(|wire| wire.is_disk())
+    /// Returns the indexes of its disks' wires.
+    pub(super) fn disks(&self) -> Vec<usize> {
+        Vec::from_iter((0..self.wires.len()).filter(|index| self.wires[*index].is_disk()))
     }
 
     /// Gives it its input, and lets it run from `now` to `until`.
@@ -110,9 +163,7 @@ impl Machine {
             return;
         }
         let has_input = self.has_input();
-        for wire in &mut self.wires {
-            wire.deliver(&mut self.hasher);
-        }
+        self.deliver(Wire::has_input);
         self.hangs = self.holders > 0;
         self.order(Order::Run(Step {
             input_at: has_input.then(|| nanoseconds(now) - self.offset),
@@ -124,10 +175,7 @@ impl Machine {
 
     /// Continues a blocked step if a disk has answered, and returns whether one has.
     pub(super) fn continue_with_disks(&mut self) -> bool {
-        let mut has_answer = false;
-        for wire in self.wires.iter_mut().filter(|wire| wire.is_disk()) {
-            has_answer |= wire.deliver(&mut self.hasher);
-        }
+        let has_answer = self.deliver(has_disk_input);
         self.phase = Phase::Blocked;
         if has_answer {
             self.order(Order::Continue);
@@ -159,37 +207,44 @@ impl Machine {
         }
     }
 
-    /// A QEMU that is gone shows when its report is read.
     pub(super) fn order(&self, order: Order) {
-        let _ = (&self.control).write_all(&order.encode());
-    }
-
-    /// Waits for the next report; `None` if QEMU has ended, or was killed for not sending one. Blocks.
-    pub(super) fn report(&self, hurry: &Hurry) -> Option<Report> {
-        let mut message = Message::default();
-        for _ in 0..LOOKS_MAX {
-            // A message is written at once, so a read that times out has taken no part of one.
-            match (&self.control).read_exact(&mut message) {
-                Ok(()) => return Report::decode(&message),
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return None,
-                Err(_) if hurry.is_set() => return None,
-                Err(_) => {}
-            }
+        if let Some(qemu) = &self.qemu {
+            qemu.order(order);
         }
-        tracing::warn!(
-            "the QEMU of {} is killed: it did not finish a step in 10 minutes",
-            self.name
-        );
-        None
     }
 
     /// Kills QEMU unless it has ended, and wakes its waiters. Blocks.
-    pub(super) fn end(self) {
-        self.child.kill();
-        let exit = self.child.join();
+    pub(super) fn end(mut self, is_gone: bool) {
+        let mut exit = match self.ask(|qemu| Answer::Exit(qemu.child.kill_and_wait()).into()) {
+            Answer::Exit(exit) => exit,
+            _ => Exit::Signal(0),
+        };
+        let mut causes = SHUTDOWN_CAUSES.into_iter();
+        let cause = causes.find(|(cause, _)| exit == Exit::Code(SHUTDOWN_CODE + cause));
+        let is_by_guest = cause.is_some_and(|(_, reason)| reason.starts_with("guest"));
+        // What the host did to QEMU would not happen in a run from the root.
+        if is_gone && !is_by_guest {
+            self.tape.stop();
+        }
+        if let Some((_, reason)) = cause {
+            exit = Exit::Code(0);
+            let (name, now) = ("SHUTDOWN".to_owned(), mvm_clock::unix_time());
+            let message = json!({
+                "event": name,
+                "data": { "guest": is_by_guest, "reason": reason },
+                "timestamp": { "seconds": now.as_secs(), "microseconds": now.subsec_micros() },
+            });
+            if let Some(events) = &self.events {
+                let _ = events.send(QmpEvent { name, message });
+            }
+        }
         drop(self.wires);
         self.exit.set(Some(exit));
     }
+}
+
+fn has_disk_input(wire: &Wire) -> bool {
+    wire.is_disk() && wire.has_input()
 }
 
 fn nanoseconds(time: Duration) -> i64 {

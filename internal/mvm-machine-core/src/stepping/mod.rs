@@ -9,13 +9,18 @@
 //! Everything on a thread within [`run`] is stepped: machines, disks and waits need no other code than on host time.
 //! `docs/design/stepping.md` has the design.
 
+mod branch;
 mod conductor;
 mod handle;
 mod library;
 mod machine;
+mod path;
 mod pipe;
 mod plan;
 pub mod probe;
+mod qemu;
+mod saved;
+mod tape;
 mod wire;
 
 use std::{
@@ -31,12 +36,16 @@ use mvm_clock::Simulation;
 use tokio::sync::oneshot;
 
 pub use self::{
+    branch::Caching,
     conductor::{Attendance, Conductor, Trace},
+    path::{Change, Moment},
     pipe::Pipe,
+    saved::{SavedStates, Usage},
 };
 pub(crate) use self::{
     handle::Stepped,
     library::{library_key, preload},
+    qemu::{Port, Qemu},
     wire::{Peer, Wire},
 };
 

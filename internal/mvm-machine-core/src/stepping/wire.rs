@@ -1,10 +1,6 @@
 //! One socket of a stepped QEMU, and what is behind it. Bytes cross it only between steps, in amounts that no host setting changes.
 
-use std::{
-    collections::VecDeque,
-    io,
-    os::{fd::OwnedFd, unix::net::UnixStream},
-};
+use std::{collections::VecDeque, os::fd::OwnedFd};
 
 use rustix::{
     buffer::spare_capacity,
@@ -14,7 +10,7 @@ use rustix::{
 use super::Pipe;
 
 /// The most that a guest gets on one wire in one step: about a gigabit per second. An empty socket always takes it.
-const INPUT_BYTES_MAX: usize = 64 << 10;
+pub(super) const INPUT_BYTES_MAX: usize = 64 << 10;
 /// Beyond this, the frames for a guest that takes none stay in the switch, which drops them in the end.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 const READ_BYTES: usize = 256 << 10;
@@ -27,69 +23,53 @@ pub(crate) enum Peer {
 }
 
 pub(crate) struct Wire {
-    pub(super) socket: OwnedFd,
-    /// A copy of QEMU's end, which shows how much QEMU has not read.
-    guest_end: OwnedFd,
+    /// Whether QEMU has input that it has not read.
+    pub(super) has_unread: bool,
     peer: Peer,
     /// For the guest.
     input: VecDeque<u8>,
     /// Of the current step.
-    output: Vec<u8>,
+    pub(super) output: Vec<u8>,
     /// For the peer.
     unsent: VecDeque<u8>,
 }
 
 impl Wire {
-    /// Returns a wire, and the end for QEMU.
-    pub(crate) fn to(peer: Peer) -> io::Result<(Wire, OwnedFd)> {
-        let (socket, guest_end) = UnixStream::pair()?;
-        // The kernel doubles it, and its default limit is larger.
-        rustix::net::sockopt::set_socket_send_buffer_size(&socket, 2 * INPUT_BYTES_MAX)?;
-        let wire = Wire {
-            socket: socket.into(),
-            guest_end: guest_end.try_clone()?.into(),
+    pub(crate) const fn to(peer: Peer) -> Wire {
+        Wire {
+            has_unread: false,
             peer,
             input: VecDeque::new(),
             output: Vec::new(),
             unsent: VecDeque::new(),
-        };
-        Ok((wire, guest_end.into()))
+        }
     }
 
     pub(super) const fn is_disk(&self) -> bool {
         matches!(self.peer, Peer::Disk(_))
     }
 
-    /// Whether [`Wire::deliver`] would write something.
+    /// Whether it has input for QEMU, and that has read all earlier input.
     pub(super) fn has_input(&self) -> bool {
-        !self.input.is_empty() && rustix::io::ioctl_fionread(&self.guest_end) == Ok(0)
+        !self.input.is_empty() && !self.has_unread
     }
 
-    /// Writes input to QEMU, if that has read all earlier input. Returns whether it did.
-    pub(super) fn deliver(&mut self, hasher: &mut blake3::Hasher) -> bool {
-        let has_input = self.has_input();
-        if has_input {
-            self.deliver_now(hasher);
-        }
-        has_input
-    }
-
-    pub(super) fn deliver_now(&mut self, hasher: &mut blake3::Hasher) {
+    /// Gives input to `write`, which returns how much it took.
+    pub(super) fn deliver(
+        &mut self,
+        hasher: &mut blake3::Hasher,
+        write: impl FnOnce(&[u8]) -> usize,
+    ) {
         let is_disk = self.is_disk();
         let input = self.input.make_contiguous();
-        let sent = send(&self.socket, &input[..input.len().min(INPUT_BYTES_MAX)]);
+        let sent = write(&input[..input.len().min(INPUT_BYTES_MAX)]);
         hash(hasher, &input[..sent], is_disk);
         self.input.drain(..sent);
-    }
-
-    /// Reads what QEMU has written so far.
-    pub(super) fn read_output(&mut self) {
-        receive(&self.socket, &mut self.output);
+        self.has_unread |= sent > 0;
     }
 
     /// Passes on all output of a step.
     pub(super) fn end_step(&mut self, hasher: &mut blake3::Hasher) {
-        self.read_output();
         hash(hasher, &self.output, self.is_disk());
         match &self.peer {
             Peer::Lab(_) if self.output.is_empty() => {}
@@ -145,7 +125,7 @@ fn hash(hasher: &mut blake3::Hasher, bytes: &[u8], is_disk: bool) {
 }
 
 /// Returns how much the socket took. One whose other end is gone takes nothing.
-fn send(socket: &OwnedFd, bytes: &[u8]) -> usize {
+pub(super) fn send(socket: &OwnedFd, bytes: &[u8]) -> usize {
     match bytes {
         [] => 0,
         _ => {
@@ -155,7 +135,7 @@ fn send(socket: &OwnedFd, bytes: &[u8]) -> usize {
 }
 
 /// Appends all that a socket has.
-fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) {
+pub(super) fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) {
     loop {
         bytes.reserve(READ_BYTES);
         let received = rustix::net::recv(socket, spare_capacity(bytes), RecvFlags::DONTWAIT);

@@ -191,7 +191,7 @@ impl Suite<'_> {
     /// Runs a test on real time, or on virtual time with `--deterministic`.
     pub(super) async fn run_test(&self, test: &Test, options: RunOptions) -> CommandResult<Report> {
         if self.arguments.deterministic {
-            deterministic::run(test, options, None, None).await
+            deterministic::run(test, options, Default::default()).await
         } else {
             Ok(runner::run(&test.scenario, options).await?)
         }
