@@ -109,6 +109,11 @@ impl Coverage {
         self.left_out.push(omitted);
     }
 
+    /// Stops expecting all kinds that have not happened.
+    pub(crate) fn forget_missing_faults(&mut self) {
+        self.faults.retain(|count| !count.targets.is_empty());
+    }
+
     pub(crate) fn count_hit(&mut self, fault: &PlannedFault, sites: &Sites) {
         let kind = fault.action.kind();
         self.count_fault(kind, fault.target);

@@ -1,5 +1,7 @@
-//! A hunt: many short runs of one workload, the episodes, that share a planner and add up their
+//! A hunt: many short runs of one workload, the episodes, that share a schedule and add up their
 //! coverage.
+
+mod episode;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,12 +9,13 @@ use std::{
 };
 
 use mvm_lab_core::fault::NemesisKind;
-use mvm_topology::FaultSection;
 use parking_lot::Mutex;
 
+pub use self::episode::Episode;
+use self::episode::MissingFaults;
 use crate::{
     coverage::{Coverage, OmittedFault},
-    faults::{Failovers, PlannedFault, Planner, SearchRound},
+    faults::{Failovers, Shape, Sites},
 };
 
 /// The default duration of an episode's faults: about one stretch of the planner.
@@ -27,15 +30,27 @@ pub struct Hunt(Mutex<HuntState>);
 #[derive(Debug, Default)]
 struct HuntState {
     seed: u64,
-    /// Only the first episode knows the machines' servers, and what its script asks for.
-    planner: Option<Planner>,
+    /// Only an episode knows the machines' servers, and what its script asks for.
+    sites: Option<Sites>,
     is_closing: bool,
-    /// The time of the faults of all episodes that have begun.
-    planned: Duration,
-    rounds_taken: usize,
+    /// The number of episodes that were planned.
+    episodes: u32,
     coverage: Coverage,
     first_leaders: BTreeMap<String, u32>,
     failovers: Failovers,
+}
+
+impl HuntState {
+    fn missing(&self) -> MissingFaults {
+        let mut of_roles = BTreeSet::new();
+        for site in self.sites.iter().flat_map(|sites| &sites.0) {
+            let kinds = site.essential_kinds().into_iter();
+            of_roles.extend(kinds.map(|kind| (site.role_name(), kind)));
+        }
+        of_roles.retain(|(role, kind)| !self.coverage.system.has_hit(role, *kind));
+        let kinds = self.coverage.missing_faults();
+        MissingFaults { kinds, of_roles }
+    }
 }
 
 impl Hunt {
@@ -79,63 +94,30 @@ impl Hunt {
     /// Returns the essential kinds that have not hit a role yet, such as `kill of db`.
     pub fn missing_of_roles(&self) -> BTreeSet<String> {
         let state = self.0.lock();
-        let sites = state.planner.as_ref().map(|planner| &planner.shape.sites);
+        let sites = state.sites.as_ref();
         sites
             .map(|sites| state.coverage.system.missing(sites))
             .unwrap_or_default()
     }
 
-    /// Draws the faults of the next episode, for the system of its `own` planner.
-    pub(crate) fn episode(
-        &self,
-        own: &Planner,
-        time: Duration,
-        left_out: &[OmittedFault],
-    ) -> Vec<PlannedFault> {
-        let shape = &own.shape;
-        let state = &mut *self.0.lock();
-        state.coverage.expect_faults(&shape.kinds, left_out);
-        let planner = state
-            .planner
-            .get_or_insert_with(|| Planner::new(state.seed, shape.clone()));
-        let mut kinds = shape.kinds.clone();
-        // One slow reboot may take as long as all other kinds together.
-        if shape.boots_slowly && state.planned.is_zero() && !kinds.iter().all(|kind| kind.reboots())
-        {
-            kinds.retain(|kind| !kind.reboots());
-        }
-        planner.reshape(own, kinds);
-        if !state.is_closing {
-            let mut schedule = planner.fill(time);
-            if state.planned.is_zero() {
-                planner.cover_partial_cuts(&mut schedule);
-            }
-            state.planned += time;
-            return schedule;
-        }
-        let mut schedule = Vec::new();
-        planner.cover(&mut schedule, &state.coverage.missing_faults());
-        let system = &state.coverage.system;
-        planner.cover_roles(&mut schedule, |role, kind| system.has_hit(role, kind));
-        schedule
-    }
-
-    /// Returns the rounds of the search for a failover that are due.
-    pub(crate) fn take_rounds(&self, section: &FaultSection) -> Vec<SearchRound> {
+    /// Plans the next episode. A normal run asks for it; a deterministic one has it in its path.
+    pub fn next_episode(&self) -> Episode {
         let mut state = self.0.lock();
-        let earned = SearchRound::earned(state.planned, section).into_iter();
-        let due = Vec::from_iter(earned.skip(state.rounds_taken));
-        state.rounds_taken += due.len();
-        due
+        state.episodes += 1;
+        Episode {
+            hunt_seed: state.seed,
+            part: state.episodes - 1,
+            missing: state.is_closing.then(|| state.missing()),
+            failovers: state.failovers,
+            first_leaders: state.first_leaders.clone(),
+        }
     }
 
-    /// Returns whether an episode should replace this leader first: all start from one checkpoint,
-    /// and so with one leader.
-    pub(crate) fn has_led_too_often(&self, leader: &str, machines: usize) -> bool {
-        let state = self.0.lock();
-        let episodes: u32 = state.first_leaders.values().sum();
-        let led = state.first_leaders.get(leader).copied().unwrap_or(0);
-        led as usize * machines > episodes as usize
+    /// Notes the faults that the episodes must cover together.
+    pub(crate) fn expect(&self, shape: &Shape, left_out: &[OmittedFault]) {
+        let mut state = self.0.lock();
+        state.coverage.expect_faults(&shape.kinds, left_out);
+        state.sites = Some(shape.sites.clone());
     }
 
     pub(crate) fn begins_with(&self, leader: &str) {
@@ -145,10 +127,6 @@ impl Hunt {
             .first_leaders
             .entry(leader.to_owned())
             .or_default() += 1;
-    }
-
-    pub(crate) fn failovers(&self) -> Failovers {
-        self.0.lock().failovers
     }
 
     /// Adds the coverage of an episode that was interrupted.

@@ -4,7 +4,7 @@
 //! ```text
 //!  spec ─▶ run: form or restore ─▶ faults ─▶ recovery ─▶ final reads ─▶ check ─▶ record
 //!           │                        ▲
-//!           │                 faults::Planner (one for all episodes of a hunt)
+//!           │                 faults::Planner (one schedule for all episodes of a hunt)
 //!           ├── pool: generator ══ JSON lines ══ client processes ── forwarded ports ── machines
 //!           └── nemesis: the schedule, on the lab
 //! ```
@@ -19,6 +19,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod branch;
 pub mod checker;
 pub mod clients;
 pub mod coverage;

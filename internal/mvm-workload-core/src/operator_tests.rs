@@ -134,13 +134,10 @@ fn a_member_is_removed_while_it_runs_is_down_or_is_cut_off() {
 #[test]
 fn each_episode_has_a_whole_rollout_with_faults_between_its_steps() {
     for (more, rolls_back) in [("", false), (", 'downgrade'", true)] {
-        let own = Planner::new(
-            1,
-            shape(3, &format!("kinds = ['default', 'upgrade'{more}]")),
-        );
+        let shape = shape(3, &format!("kinds = ['default', 'upgrade'{more}]"));
         let hunt = Hunt::new(1);
         for _ in 0..20 {
-            let schedule = hunt.episode(&own, EPISODE, &[]);
+            let schedule = hunt.next_episode().schedule(&shape, EPISODE);
             let is_step = |fault: &PlannedFault| fault.action.kind().changes_version();
             let [early, late] = split_off_reboots(schedule);
             assert!(late.is_empty());

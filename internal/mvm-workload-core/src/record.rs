@@ -47,6 +47,9 @@ pub struct Record {
     pub digests: BTreeMap<String, String>,
     /// The run's seed.
     pub seed: u64,
+    /// The number that chose the template and the test commands, unless the seed did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<u64>,
     /// The workload.
     pub kind: WorkloadKind,
     /// The name of the level that the history is checked for. Older records lack it.
@@ -62,10 +65,10 @@ pub struct Record {
     /// Whether the run continues after a violation.
     #[serde(default)]
     pub keep_going: bool,
-    /// The fault that replaced the leader before the clients began.
+    /// The fault that replaced the leader before the schedule began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_change: Option<NemesisKind>,
-    /// The leader when the clients began.
+    /// The leader when the schedule began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_leader: Option<String>,
     /// The faults that happened.
@@ -169,6 +172,7 @@ impl Record {
             selection: spec.request.selection.clone(),
             digests: BTreeMap::new(),
             seed,
+            turn: spec.request.turn,
             kind: section.kind(),
             consistency: spec.settings().map(|settings| settings.level.to_string()),
             at_least_once: section.client().is_some_and(|client| client.at_least_once),

@@ -81,10 +81,14 @@ fn the_shortest_run_hits_each_role_and_cuts_between_roles() {
 #[test]
 fn a_hunt_ends_with_what_its_roles_still_lack() {
     let shape = shape("machines = 'all', kinds = ['kill']");
-    let (hunt, planner) = (Hunt::new(1), Planner::new(1, shape.clone()));
+    let hunt = Hunt::new(1);
+    hunt.expect(&shape, &[]);
     let run_episode = || {
         let mut coverage = Coverage::default();
-        for fault in hunt.episode(&planner, Duration::from_millis(1), &[]) {
+        for fault in hunt
+            .next_episode()
+            .schedule(&shape, Duration::from_millis(1))
+        {
             coverage.count_hit(&fault, &shape.sites);
         }
         hunt.add_coverage(&coverage);
@@ -98,8 +102,10 @@ fn a_hunt_ends_with_what_its_roles_still_lack() {
 
 #[test]
 fn a_hunt_cuts_the_leader_from_the_coordinator_until_a_failover() {
-    let planner = Planner::new(1, shape("machines = 'all'"));
-    let first = Hunt::new(1).episode(&planner, Duration::from_millis(1), &[]);
+    let shape = shape("machines = 'all'");
+    let first = Hunt::new(1)
+        .next_episode()
+        .schedule(&shape, Duration::from_millis(1));
     assert!(
         first
             .iter()
@@ -167,7 +173,7 @@ fn slow_reboots_come_last() {
     let mut planner = Planner::new(1, shape("machines = 'all'"));
     let reboots = |faults: &[PlannedFault]| faults.iter().any(|fault| fault.action.reboots());
     let hunt = Hunt::new(1);
-    let episodes = [(); 2].map(|()| hunt.episode(&planner, 10 * MINUTE, &[]));
+    let episodes = [(); 2].map(|()| hunt.next_episode().schedule(&planner.shape, 10 * MINUTE));
     assert!(!reboots(&episodes[0]) && reboots(&episodes[1]));
 
     let schedule = planner.fill(10 * MINUTE);

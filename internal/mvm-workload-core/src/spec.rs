@@ -49,6 +49,8 @@ pub struct Request {
     pub until_property: Option<String>,
     /// The origin of the schedule.
     pub source: Source,
+    /// The [turn](crate::record::Record::turn) of the episode that the run repeats.
+    pub turn: Option<u64>,
     /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.
     pub is_prepared: bool,
     /// Whether a script runs first. It may write files for the client, and start servers by hand.
@@ -61,13 +63,13 @@ pub enum Source {
     /// The run draws them from its seed.
     #[default]
     Seed,
-    /// The run is one episode of a hunt.
+    /// The run is one episode of a hunt, and adds its coverage to it.
     Hunt(Arc<Hunt>),
     /// The run repeats an earlier one.
     Replay {
         /// The schedule.
         faults: Vec<PlannedFault>,
-        /// The fault that replaced the leader before the clients began.
+        /// The fault that replaced the leader before the schedule began.
         leader_change: Option<NemesisKind>,
     },
 }
@@ -284,15 +286,6 @@ impl Spec {
             ..self.section.clone()
         });
         Spec::new(&topology, self.request.clone())
-    }
-
-    /// Returns where the faults come from. An episode of a deterministic hunt depends on its seed
-    /// alone, not on the episodes before it.
-    pub(crate) fn source(&self) -> &Source {
-        match &self.request.source {
-            Source::Hunt(_) if mvm_clock::is_simulated() => &Source::Seed,
-            source => source,
-        }
     }
 
     /// Returns the machines that clients use.

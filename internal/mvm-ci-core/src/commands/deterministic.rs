@@ -64,6 +64,8 @@ pub(super) struct RunRecipe {
     until_property: Option<String>,
     /// The faults and the leader change, unless they are derived from the seed.
     schedule: Option<(Vec<PlannedFault>, Option<NemesisKind>)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    turn: Option<u64>,
     cold: bool,
     kernel: Option<PathBuf>,
 }
@@ -86,6 +88,7 @@ impl RunRecipe {
                 } => Some((faults.clone(), *leader_change)),
                 Source::Seed | Source::Hunt(_) => None,
             },
+            turn: request.turn,
             cold: false,
             kernel: None,
         }
@@ -117,6 +120,7 @@ impl RunRecipe {
             faults: self.faults.clone(),
             time: self.time,
             clients: self.clients,
+            turn: self.turn,
             keep_going: self.keep_going,
             until_property: self.until_property.clone(),
             source: self

@@ -123,6 +123,7 @@ pub(super) fn load(record: &Record) -> CommandResult<Test> {
         kind: Some(record.kind),
         time: Some(Duration::from_millis(record.time_ms)),
         clients: Some(record.clients),
+        turn: record.turn,
         // Another failure must not end the faults before the property is violated.
         keep_going: record.keep_going || record.property.is_some(),
         until_property: record.property.clone(),

@@ -60,15 +60,16 @@ struct RunnerState {
 }
 
 impl<'a> CommandRunner<'a> {
-    /// Consecutive seeds go through all templates and their commands.
+    /// Consecutive turns go through all templates and their commands.
     pub(crate) fn new(
         run: &'a Run,
         templates: &'a Templates,
+        turn: u64,
         seed: u64,
         parallel: u16,
     ) -> CommandRunner<'a> {
         let count = templates.0.len().max(1) as u64;
-        let commands = templates.0.values().nth((seed % count) as usize);
+        let commands = templates.0.values().nth((turn % count) as usize);
         let commands = commands.map(Vec::as_slice).unwrap_or_default();
         let prefixes = commands.iter().map(|command| command.prefix).collect();
         let mut rng = Rng::with_seed(seed);
@@ -77,7 +78,7 @@ impl<'a> CommandRunner<'a> {
             commands,
             executor: Executor::new(run),
             state: Mutex::new(RunnerState {
-                schedule: Schedule::new(prefixes, seed / count, rng.u64(..), parallel.max(1)),
+                schedule: Schedule::new(prefixes, turn / count, rng.u64(..), parallel.max(1)),
                 rng,
                 completions: BTreeMap::new(),
                 interruptions: 0,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use mvm_lab_core::fault::NemesisKind::{Hang, Partition, Pause, Stop};
 use mvm_topology::FaultSection;
+use serde::{Deserialize, Serialize};
 
 use super::{Action, PlannedFault, Shape, Site, Target, millis};
 
@@ -23,7 +24,7 @@ const ROUNDS_WITH_LEADER: u32 = 3;
 const ROUNDS_MAX: u32 = 6;
 
 /// The observed failovers of a system.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failovers {
     longest: Option<Duration>,
     /// Whether one followed a cut or a pause. Peers may notice a killed server much sooner.

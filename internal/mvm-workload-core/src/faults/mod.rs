@@ -8,6 +8,7 @@
 mod action;
 mod burst;
 mod casting;
+mod continuation;
 mod cover;
 mod eligibility;
 mod failover;

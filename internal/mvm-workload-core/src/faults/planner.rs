@@ -78,7 +78,7 @@ pub struct Planner {
     /// The place in `scopes` of the burst that is being drawn.
     pub(super) place: usize,
     /// The only machine whose data is damaged: no system survives that on a majority.
-    pub(super) damaged: String,
+    pub(crate) damaged: String,
     places: UsageCounts<usize>,
     solos: UsageCounts<NemesisKind>,
     /// These are counted for each scope.
@@ -130,14 +130,9 @@ impl Planner {
         }
     }
 
-    /// Continues with the system and the damaged machine of an episode's own planner, and with some
-    /// of its kinds.
-    pub(crate) fn reshape(&mut self, episode: &Planner, kinds: Vec<NemesisKind>) {
-        self.shape = Shape {
-            kinds,
-            ..episode.shape.clone()
-        };
-        self.damaged.clone_from(&episode.damaged);
+    /// Continues with another machine to damage, and with other kinds.
+    pub(crate) fn reshape(&mut self, damaged: String, kinds: Vec<NemesisKind>) {
+        (self.damaged, self.shape.kinds) = (damaged, kinds);
         self.scopes = Scope::all(&self.shape, &self.damaged);
         self.solo = self.solo.filter(|kind| self.has(*kind));
     }

@@ -2,6 +2,7 @@
 //! it to the lab. `operator` runs the steps of operations and member changes beside them.
 
 mod admission;
+mod changes;
 mod injector;
 mod operator;
 mod position;
@@ -13,6 +14,7 @@ mod waits;
 mod wrong_server;
 
 pub(crate) use self::{
+    changes::Origin,
     injector::FaultInjector,
     operator::Operator,
     quiet::QuietPeriods,

@@ -12,7 +12,7 @@ use futures_util::{
     future::{join_all, try_join},
     stream::FuturesUnordered,
 };
-use mvm_clock::{Instant, Watched, sleep};
+use mvm_clock::{Instant, Watched, timeout};
 use mvm_lab_core::{
     fault::FaultId,
     scenario::{Failure, Outcome, Run},
@@ -21,14 +21,18 @@ use mvm_topology::FaultSection;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    FaultInjector, Traffic,
+    FaultInjector, Origin, Traffic,
     admission::burst_reconfigures,
     injector::Injection,
     operator::{Operator, Procedure},
     position::{ScheduleClock, SchedulePosition},
 };
 use crate::{
-    faults::{Action, Casting, Failovers, FaultLayer, PlannedFault, machines_needed, millis},
+    branch::{self, ChangeReader, fault_point},
+    faults::{
+        Action, Casting, Failovers, FaultLayer, PlannedFault, Shape, machines_needed, millis,
+        without_clients,
+    },
     load::Load,
     pool::ScheduleProgress,
     record::Record,
@@ -62,6 +66,12 @@ pub(crate) struct Nemesis<'a> {
     pub(super) machines: &'a FaultInjector<'a>,
     pub(crate) operator: &'a Operator<'a>,
     pub(super) section: &'a FaultSection,
+    /// With the kinds that were requested and can happen.
+    pub(crate) shape: Shape,
+    pub(crate) origin: Origin,
+    pub(crate) changes: ChangeReader,
+    /// The length of the schedules that are drawn and will follow the present one.
+    pub(crate) later_ms: u64,
     pub(crate) failovers: Failovers,
     pub(crate) record: Record,
     /// The faults on the clock of the history.
@@ -70,7 +80,7 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) now_ms: u64,
     queue: VecDeque<PlannedFault>,
     active: Vec<ActiveFault>,
-    casting: Casting<'a>,
+    pub(super) casting: Casting<'a>,
     pub(super) created: Instant,
     pub(super) last_end: Instant,
     /// The system has had its time to work after so many of the recorded faults.
@@ -100,6 +110,7 @@ impl<'a> Nemesis<'a> {
         machines: &'a FaultInjector<'a>,
         operator: &'a Operator<'a>,
         section: &'a FaultSection,
+        shape: Shape,
         record: Record,
     ) -> Nemesis<'a> {
         Nemesis {
@@ -108,6 +119,10 @@ impl<'a> Nemesis<'a> {
             machines,
             operator,
             section,
+            shape,
+            origin: Origin::Seed,
+            changes: ChangeReader::default(),
+            later_ms: 0,
             failovers: Failovers::default(),
             record,
             spans: Vec::new(),
@@ -127,10 +142,14 @@ impl<'a> Nemesis<'a> {
         self.position.subscribe()
     }
 
-    pub(super) fn publish_position(&self, clock: ScheduleClock) {
+    pub(super) fn end_ms(&self) -> u64 {
         let active = self.active.iter().map(|active| &active.fault);
         let ends = active.chain(&self.queue).map(PlannedFault::end_ms);
-        let end_ms = ends.fold(self.time_ms.max(self.now_ms), u64::max);
+        ends.fold(self.time_ms.max(self.now_ms), u64::max)
+    }
+
+    pub(super) fn publish_position(&self, clock: ScheduleClock) {
+        let end_ms = self.end_ms();
         if let Some(pool) = self.traffic.clients() {
             pool.follow(Some(ScheduleProgress {
                 done: Duration::from_millis(self.now_ms),
@@ -161,20 +180,20 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    /// Adds a schedule whose times count from now.
-    pub(crate) fn add(&mut self, schedule: Vec<PlannedFault>) {
-        self.queue.extend(schedule);
-        self.queue
-            .make_contiguous()
-            .sort_by_key(|fault| fault.at_ms);
+    /// Sets the next faults, whose times count from now. Clients work until `time` at least.
+    pub(crate) fn set_schedule(&mut self, mut schedule: Vec<PlannedFault>, time: Duration) {
+        if let Traffic::Commands(_) = self.traffic {
+            let hold = self.section.failover.unwrap_or(self.shape.every);
+            without_clients(&mut schedule, hold);
+        }
+        schedule.sort_by_key(|fault| fault.at_ms);
+        (self.queue, self.time_ms) = (schedule.into(), millis(time));
         self.postpone(self.now_ms);
     }
 
-    /// Injects the faults that were added, and lets clients work until `time` at least. No fault is
-    /// in force afterwards.
+    /// Injects the rest of the schedule. No fault is in force afterwards.
     #[boxed]
-    pub(crate) async fn work(&mut self, time: Duration) -> Outcome<ScheduleOutcome> {
-        self.time_ms = millis(time);
+    pub(crate) async fn work(&mut self) -> Outcome<ScheduleOutcome> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let (busy, machines) = (&Watched::default(), self.machines);
         let is_over = &Watched::default();
@@ -210,6 +229,7 @@ impl<'a> Nemesis<'a> {
         // The recorded fault whose failover is awaited before the clock runs again.
         let mut deposed: Option<usize> = None;
         loop {
+            self.apply_changes()?;
             let first_end = self
                 .active
                 .iter()
@@ -230,6 +250,9 @@ impl<'a> Nemesis<'a> {
                 if !self.advance_to(due_ms).await {
                     return Ok(ScheduleOutcome::Stopped);
                 }
+                if self.changes.is_due() {
+                    continue;
+                }
             }
             if let Some((_, place)) = ends {
                 self.repeat(place).await?;
@@ -247,14 +270,15 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Lets the clock run. Returns false if the run must end first.
+    /// Lets the clock run, at most until the next change. Returns false if the run must end first.
     async fn advance_to(&mut self, due_ms: u64) -> bool {
         let (began, lasts) = (Instant::now(), Duration::from_millis(due_ms - self.now_ms));
         self.publish_position(ScheduleClock::RunsSince(began));
-        let is_due = self.unless_stopped(sleep(lasts)).await.is_some();
+        let wait = timeout(lasts, self.changes.until_due());
+        let continues = self.unless_stopped(wait).await.is_some();
         self.now_ms += u64::try_from(began.elapsed().min(lasts).as_millis()).unwrap_or(0);
         self.publish_position(ScheduleClock::Stopped);
-        is_due
+        continues
     }
 
     pub(super) async fn unless_stopped<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
@@ -319,12 +343,12 @@ impl<'a> Nemesis<'a> {
                 .is_none()
                 .then_some(ScheduleOutcome::Stopped));
         }
-        self.queue.pop_front();
         fault.at_ms = self.now_ms;
         self.publish_position(ScheduleClock::Stopped);
-        if self.active.is_empty() {
-            self.change_load(fault.load).await;
+        if self.active.is_empty() && !self.change_load(fault.load).await {
+            return Ok(None);
         }
+        self.queue.pop_front();
         // The remaining members may be too few for a failover.
         fault.until_failover &= !self.operator.is_changing_members();
         if fault.until_failover && fault.failover_limit_ms.is_none() {
@@ -347,6 +371,7 @@ impl<'a> Nemesis<'a> {
                     *deposed = Some(self.spans.len());
                 }
                 self.began(fault, ids, from)?;
+                branch::pass(&fault_point(self.record.faults.len())).await;
                 self.await_steps().await;
             }
             Err(why) => {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mvm_clock::{Instant, sleep};
+use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{fault::NemesisKind, scenario::Outcome};
 
 use super::{Nemesis, position::ScheduleClock, timeline::EndingQueue};
@@ -74,12 +74,19 @@ impl Nemesis<'_> {
             .await;
     }
 
-    /// Sets the load of a burst, and lets it take effect.
-    pub(super) async fn change_load(&self, load: Load) {
+    /// Sets the load of a burst, and lets it take effect. Returns false if a change of the schedule
+    /// is due instead of the burst.
+    pub(super) async fn change_load(&self, load: Load) -> bool {
         if load != Load::Normal {
             self.traffic.set_load(load);
-            sleep((self.section.every / 5).min(Duration::from_secs(1))).await;
+            let lead = (self.section.every / 5).min(Duration::from_secs(1));
+            let _ = timeout(lead, self.changes.until_due()).await;
         }
+        let is_dropped = self.changes.is_due();
+        if is_dropped {
+            self.traffic.set_load(Load::Normal);
+        }
+        !is_dropped
     }
 
     /// Waits until other machines have taken over from those of the recorded fault at `place`.
@@ -151,8 +158,8 @@ impl Nemesis<'_> {
         ))));
     }
 
-    /// Takes the leader out with a fault of `kind` until another machine leads, before clients
-    /// begin.
+    /// Takes the leader out with a fault of `kind` until another machine leads, before the
+    /// schedule begins.
     pub(crate) async fn change_leader(
         &mut self,
         pool: &ClientPool<'_>,

@@ -200,6 +200,11 @@ impl<'s> ClientPool<'s> {
         self.change(|state| state.phase = ClientPhase::Work);
     }
 
+    /// Has the clients wait for [`ClientPool::begin`] again.
+    pub(crate) fn pause(&self) {
+        self.change(|state| state.phase = ClientPhase::Ready);
+    }
+
     /// Notes which machines faults cut off or hold now.
     pub(crate) fn set_disturbed(&self, machines: Vec<String>) {
         self.change(|state| state.disturbed = machines);

@@ -17,9 +17,11 @@ use super::{
     status::with_status,
 };
 use crate::{
+    branch::{self, ChangeReader, FORMED, FaultChange},
     coverage::OmittedFault,
-    faults::{PlannedFault, Planner, SearchRound, Shape, split_off_reboots, without_clients},
-    nemesis::{CommandTraffic, FaultInjector, Nemesis, Operator, ScheduleOutcome, Traffic},
+    faults::{PlannedFault, Planner, SearchRound, split_off_reboots},
+    hunt::Episode,
+    nemesis::{CommandTraffic, FaultInjector, Nemesis, Operator, Origin, ScheduleOutcome, Traffic},
     record::Record,
     spec::{Source, Spec, SpecError},
 };
@@ -37,8 +39,8 @@ pub(super) struct FaultPhase<'a> {
     traffic: Traffic<'a>,
     pub(super) recovery: Recovery<'a>,
     pub(super) nemesis: Nemesis<'a>,
-    /// With the kinds that were requested and can happen.
-    pub(super) shape: Shape,
+    /// Known once the cluster has formed.
+    pub(super) episode: Option<Episode>,
     pub(super) left_out: Vec<OmittedFault>,
 }
 
@@ -55,9 +57,22 @@ impl<'a> FaultPhase<'a> {
         let ruled_out = OmittedFault::remove_from(&mut choice, &machines.sites)
             .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
         let record = Record::new(spec, run.network().seed().0);
-        let mut nemesis = Nemesis::new(run, traffic, machines, operator, &spec.faults, record);
-        if let Source::Hunt(hunt) = spec.source() {
-            nemesis.failovers = hunt.failovers();
+        let shape = spec.shape(
+            &machines.sites,
+            &choice.kinds,
+            boots_slowly(spec, first_start),
+        );
+        let mut nemesis = Nemesis::new(
+            run,
+            traffic,
+            machines,
+            operator,
+            &spec.faults,
+            shape,
+            record,
+        );
+        if let Source::Replay { .. } = spec.request.source {
+            nemesis.origin = Origin::Replay;
         }
         let allowed = spec.faults.recovery.max(2 * first_start);
         Ok(FaultPhase {
@@ -73,13 +88,34 @@ impl<'a> FaultPhase<'a> {
                 allowed,
             ),
             nemesis,
-            shape: spec.shape(
-                &machines.sites,
-                &choice.kinds,
-                boots_slowly(spec, first_start),
-            ),
+            episode: None,
             left_out: [spec.left_out.clone(), ruled_out].concat(),
         })
+    }
+
+    /// Passes [`FORMED`], and learns whether the run is an episode. Nothing before may depend on
+    /// that, because deterministic episodes share that part.
+    pub(super) async fn pass_formed(&mut self) -> Outcome {
+        branch::pass(FORMED).await;
+        let mut changes = ChangeReader::default();
+        while let Some(change) = changes.take()? {
+            if let FaultChange::Episode(episode) = change {
+                self.episode = Some(episode);
+            }
+        }
+        if let Source::Hunt(hunt) = &self.spec.request.source {
+            hunt.expect(&self.nemesis.shape, &self.left_out);
+            if !mvm_clock::is_simulated() {
+                self.episode = Some(hunt.next_episode());
+            }
+        }
+        if let Some(episode) = &self.episode {
+            self.nemesis.failovers = episode.failovers;
+            if self.nemesis.origin == Origin::Seed {
+                self.nemesis.origin = Origin::Episode;
+            }
+        }
+        Ok(())
     }
 
     /// Injects all faults. They continue for a while after their time if the work `is_unfinished`.
@@ -90,34 +126,39 @@ impl<'a> FaultPhase<'a> {
     ) -> Result<(), PhaseError> {
         let (spec, time) = (self.spec, self.spec.section.time);
         self.remove_spares().await?;
-        let mut planner = Planner::new(self.nemesis.record.seed, self.shape.clone());
-        match spec.source() {
-            Source::Seed => {
+        let mut planner = Planner::new(self.nemesis.record.seed, self.nemesis.shape.clone());
+        match (&spec.request.source, &self.episode) {
+            (Source::Seed | Source::Hunt(_), None) => {
                 let mut schedule = planner.fill(time);
-                planner.cover(&mut schedule, &self.shape.kinds);
+                planner.cover(&mut schedule, &self.nemesis.shape.kinds);
                 planner.cover_roles(&mut schedule, |_, _| false);
                 planner.cover_partial_cuts(&mut schedule);
                 self.traffic
                     .coverage()
-                    .expect_faults(&self.shape.kinds, &[]);
+                    .expect_faults(&self.nemesis.shape.kinds, &[]);
                 // What a single run learns serves no later episode.
                 let rounds = SearchRound::earned(time / 2, &spec.faults);
                 self.follow_drawn(schedule, &rounds, &mut planner).await?;
             }
-            Source::Hunt(hunt) => {
-                let schedule = hunt.episode(&planner, time, &self.left_out);
-                let rounds = hunt.take_rounds(&spec.faults);
+            (Source::Seed | Source::Hunt(_), Some(episode)) => {
+                let schedule = episode.schedule(&self.nemesis.shape, time);
+                let rounds = episode.rounds(time, &spec.faults);
+                planner = episode.planner(&self.nemesis.shape);
                 self.follow_drawn(schedule, &rounds, &mut planner).await?;
             }
-            Source::Replay { faults, .. } => {
+            (Source::Replay { faults, .. }, _) => {
                 self.expect(faults);
                 self.follow(faults.clone(), time).await?;
             }
         }
         for _ in 0..EXTENSIONS {
-            if is_unfinished() && !matches!(spec.source(), Source::Replay { .. }) {
+            if is_unfinished() && self.nemesis.origin != Origin::Replay {
                 self.follow(planner.fill(time), Duration::ZERO).await?;
             }
+        }
+        // A change may have come during the recovery after the last fault.
+        while self.nemesis.changes.is_due() && !self.nemesis.must_stop() {
+            self.work().await?;
         }
         self.conclude_coverage();
         Ok(())
@@ -138,7 +179,7 @@ impl<'a> FaultPhase<'a> {
         let coverage = &mut self.traffic.coverage();
         coverage.expect_faults(&kinds, &self.left_out);
         if !kinds.is_empty() {
-            coverage.system.expect(&self.shape.sites);
+            coverage.system.expect(&self.nemesis.shape.sites);
         }
     }
 
@@ -152,7 +193,7 @@ impl<'a> FaultPhase<'a> {
         if schedule.is_empty() {
             return self.follow(schedule, self.spec.section.time).await;
         }
-        let [cheap, slow] = if self.shape.boots_slowly {
+        let [cheap, slow] = if self.nemesis.shape.boots_slowly {
             split_off_reboots(schedule)
         } else {
             [schedule, Vec::new()]
@@ -161,16 +202,20 @@ impl<'a> FaultPhase<'a> {
         // one, a round is expensive, and ordinary faults may make it needless.
         let early = usize::from(self.traffic.leader().is_some());
         let (early, late) = rounds.split_at(early.min(rounds.len()));
+        let length_ms =
+            |part: &[PlannedFault]| part.iter().map(PlannedFault::end_ms).fold(0, u64::max);
+        self.nemesis.later_ms = length_ms(&cheap) + length_ms(&slow);
         for (rounds, schedule) in [(early, cheap), (late, slow)] {
             for round in rounds {
                 self.search_failover(*round).await?;
             }
+            self.nemesis.later_ms = self.nemesis.later_ms.saturating_sub(length_ms(&schedule));
             self.follow(schedule, Duration::ZERO).await?;
         }
         for _ in 0..CATCH_UPS {
             let (coverage, mut schedule) = (self.traffic.coverage().clone(), Vec::new());
             planner.cover(&mut schedule, &coverage.missing_faults());
-            if let Source::Seed = self.spec.source() {
+            if self.nemesis.origin == Origin::Seed {
                 planner.cover_roles(&mut schedule, |role, kind| {
                     coverage.system.has_hit(role, kind)
                 });
@@ -187,7 +232,8 @@ impl<'a> FaultPhase<'a> {
             planner.append_alone(&mut schedule, NemesisKind::Upgrade);
         }
         self.follow(schedule, Duration::ZERO).await?;
-        if machines.upgrades_left() > 0 {
+        let is_changed = self.nemesis.origin == Origin::Change || self.nemesis.changes.is_due();
+        if machines.upgrades_left() > 0 && !is_changed {
             let coverage = &mut self.traffic.coverage();
             let why = coverage.fault_errors.get(&NemesisKind::Upgrade);
             let why = why.map_or("the faults ended early", String::as_str);
@@ -203,7 +249,7 @@ impl<'a> FaultPhase<'a> {
             return Ok(());
         }
         let leader = self.traffic.leader();
-        let roles = round.probes(&self.shape, leader.as_deref(), &self.spec.faults);
+        let roles = round.probes(&self.nemesis.shape, leader.as_deref(), &self.spec.faults);
         let was_timed = self.nemesis.failovers.is_timed && !(round.is_first() && roles.len() > 1);
         let mut are_timed = true;
         for probes in roles {
@@ -243,24 +289,29 @@ impl<'a> FaultPhase<'a> {
         Ok(())
     }
 
-    /// Injects a schedule, and lets clients work until `time` at least, unless the run must end.
+    /// Injects a schedule, and lets clients work until `time` at least, unless the run must end or
+    /// a change has replaced all of its schedules.
     async fn follow(
         &mut self,
-        mut schedule: Vec<PlannedFault>,
+        schedule: Vec<PlannedFault>,
         time: Duration,
     ) -> Result<(), PhaseError> {
-        if self.nemesis.must_stop() || schedule.is_empty() && time.is_zero() {
+        if self.nemesis.must_stop()
+            || self.nemesis.origin == Origin::Change
+            || schedule.is_empty() && time.is_zero()
+        {
             return Ok(());
         }
         self.nemesis.await_restarts().await?;
-        if let Traffic::Commands(_) = self.traffic {
-            let section = &self.spec.faults;
-            without_clients(&mut schedule, section.failover.unwrap_or(self.shape.every));
-        }
-        self.nemesis.add(schedule);
+        self.nemesis.set_schedule(schedule, time);
+        self.work().await
+    }
+
+    /// Injects the rest of the schedule, with the recoveries and quiet periods that it needs.
+    async fn work(&mut self) -> Result<(), PhaseError> {
         loop {
             let resumed = Instant::now();
-            match (self.nemesis.work(time).await?, self.traffic) {
+            match (self.nemesis.work().await?, self.traffic) {
                 (ScheduleOutcome::Stalled, _) => {
                     self.recovery.heal_and_wait(self.nemesis.failovers).await?
                 }
@@ -305,7 +356,7 @@ impl<'a> FaultPhase<'a> {
 
     /// Leaves out the kinds that no further draw could make count, and says what was spared.
     fn conclude_coverage(&self) {
-        let is_replay = matches!(self.spec.source(), Source::Replay { .. });
+        let is_replay = matches!(self.nemesis.origin, Origin::Replay | Origin::Change);
         let missing = self.traffic.coverage().missing_faults();
         for kind in missing {
             let was_injected = self.nemesis.spans.iter().any(|span| span.kind == kind);
@@ -326,7 +377,7 @@ impl<'a> FaultPhase<'a> {
                     .leave_out(OmittedFault { kind, reason });
             }
         }
-        for &kind in &self.shape.kinds {
+        for &kind in &self.nemesis.shape.kinds {
             let operation = self.spec.faults.declared.operation(kind);
             let targets = operation.and_then(|operation| operation.targets.as_deref());
             if self.traffic.leader().is_none() && matches!(targets, Some([OperationTarget::Leader]))
@@ -346,7 +397,7 @@ impl<'a> FaultPhase<'a> {
             }
         }
         // A hunt says it for all of its episodes together.
-        if !self.traffic.has_violation() && !matches!(self.spec.request.source, Source::Hunt(_)) {
+        if !self.traffic.has_violation() && self.episode.is_none() {
             for remark in self.traffic.coverage().system.remarks() {
                 self.run.remark(remark);
             }

@@ -163,7 +163,18 @@ impl<'a> RunPhases<'a> {
         // `setup` has run again since the records were stored.
         let confirmed = records::confirm_preload(self.run, self.spec, self.pool.launcher()).await;
         confirmed.map_err(|failure| self.cluster.did_not_serve(failure))?;
+        // Branches then share the start of the clients, and the translated code of operations.
+        if mvm_clock::is_simulated() {
+            self.await_clients().await?;
+        }
+        self.faults.pass_formed().await?;
         self.choose_leader().await.map_err(downgrade_to_unknown)?;
+        self.await_clients().await?;
+        self.faults.nemesis.save(self.run.folder.path())
+    }
+
+    /// Lets the clients work, and waits until each has succeeded.
+    async fn await_clients(&self) -> Outcome {
         let (began, allowed) = (Instant::now(), self.spec.section.setup);
         self.pool.begin();
         let is_over = |state: &PoolState| {
@@ -184,7 +195,7 @@ impl<'a> RunPhases<'a> {
             return Err(self.cluster.did_not_serve(failure));
         }
         if is_ready {
-            return self.faults.nemesis.save(self.run.folder.path());
+            return Ok(());
         }
         let unserved = describe(&self.pool.state().unserved(began, &[]));
         let failure = unknown(format!(
@@ -194,23 +205,19 @@ impl<'a> RunPhases<'a> {
         Err(self.cluster.did_not_serve(failure))
     }
 
-    /// Replaces the leader of the checkpoint, if it has led too many episodes or the original run
-    /// replaced it.
+    /// Replaces the first leader, if it has led too many episodes or the original run replaced it.
     async fn choose_leader(&mut self) -> Outcome {
         let Some(mut leader) = self.pool.leader(LEADER_TIMEOUT).await else {
             return Ok(());
         };
-        let sites = &self.faults.shape.sites;
+        let sites = &self.faults.nemesis.shape.sites;
         let can_hit = |kind: &NemesisKind| {
             sites
                 .machine(&leader)
                 .is_some_and(|site| site.kinds.contains(kind))
         };
         let mut allowed = self.faults.nemesis.failovers.allowed(&self.spec.faults);
-        let kind = match self.spec.source() {
-            Source::Hunt(hunt) if hunt.has_led_too_often(&leader, sites.count_peers(&leader)) => {
-                LEADER_CHANGE_KINDS.into_iter().find(can_hit)
-            }
+        let kind = match &self.spec.request.source {
             Source::Replay {
                 faults,
                 leader_change,
@@ -221,9 +228,16 @@ impl<'a> RunPhases<'a> {
                     .fold(allowed, Duration::max);
                 leader_change.filter(can_hit)
             }
-            Source::Hunt(_) | Source::Seed => None,
+            Source::Hunt(_) | Source::Seed => self
+                .faults
+                .episode
+                .as_ref()
+                .filter(|episode| episode.has_led_too_often(&leader, sites.count_peers(&leader)))
+                .and_then(|_| LEADER_CHANGE_KINDS.into_iter().find(can_hit)),
         };
         if let Some(kind) = kind {
+            // This fault is not part of the schedule, so operations must not depend on it.
+            self.pool.pause();
             self.faults
                 .nemesis
                 .change_leader(self.pool, kind, &leader, allowed)

@@ -20,7 +20,7 @@ use crate::{
     checker::{CheckResult, HistoryVerdict},
     coverage::Coverage,
     incidents::{self, Incident, IncidentKind},
-    nemesis::{Nemesis, Traffic},
+    nemesis::{Nemesis, Origin, Traffic},
     pool::{ClientPool, PoolState},
     record::{self, ViolationKind},
     spec::{ClientSpec, Source, Spec},
@@ -41,7 +41,7 @@ pub(super) async fn conclude(
     ended: Result<(), PhaseError>,
     report: &IncidentReport,
 ) -> Outcome<RunResult> {
-    discount_shared_data(run, spec, Traffic::Clients(pool));
+    discount_shared_data(run, spec, nemesis.origin, Traffic::Clients(pool));
     let (exercised, coverage) = {
         let state = pool.state();
         (
@@ -174,17 +174,17 @@ pub(super) fn is_certain(run: &Run) -> bool {
         .all(|machine| machine.volume_limits_met().is_empty())
 }
 
-pub(super) fn discount_shared_data(run: &Run, spec: &Spec, traffic: Traffic<'_>) {
-    let required = match spec.request.source {
-        Source::Seed | Source::Hunt(_) => &spec.faults.kinds.named[..],
-        Source::Replay { .. } => &[],
+pub(super) fn discount_shared_data(run: &Run, spec: &Spec, origin: Origin, traffic: Traffic<'_>) {
+    let required = match origin {
+        Origin::Seed | Origin::Episode => &spec.faults.kinds.named[..],
+        Origin::Replay | Origin::Change => &[],
     };
     let is_shared = |name: &str| run.lab.machine(name).shared_data().is_some();
     let remark = traffic
         .coverage()
         .discount_shared_data(&spec.sites, is_shared, required);
     // A hunt says it for all of its episodes together.
-    if let Some(remark) = remark.filter(|_| !matches!(spec.request.source, Source::Hunt(_))) {
+    if let Some(remark) = remark.filter(|_| origin != Origin::Episode) {
         run.remark(remark);
     }
 }

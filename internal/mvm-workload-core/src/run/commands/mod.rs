@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     commands::{CommandRunner, read_output_files},
-    hunt::FAULT_STEP,
+    hunt::{Episode, FAULT_STEP},
     nemesis::{CommandTraffic, FaultInjector, Operator, Traffic},
     record::RECORD_FILE,
     spec::Spec,
@@ -66,18 +66,21 @@ pub(super) async fn run_to_end(
         run.forget_formed(&inputs::of(requested));
         return monitor.fail_start(requested, failure).await;
     }
-    // The episodes of a hunt have consecutive seeds.
-    let seed = run.network().seed().0;
-    let runner = CommandRunner::new(run, &harness.templates, seed, spec.clients);
     let traffic = Traffic::Commands(&shared);
     let operator = Operator::new(traffic, &machines);
+    let mut faults = FaultPhase::new(run, spec, traffic, &machines, &operator, first_start)?;
+    faults.pass_formed().await?;
+    let record = &mut faults.nemesis.record;
+    record.turn = record.turn.or(faults.episode.as_ref().map(Episode::turn));
+    let (turn, seed) = (record.turn.unwrap_or(record.seed), record.seed);
+    let runner = CommandRunner::new(run, &harness.templates, turn, seed, spec.clients);
     let mut phases = CommandPhases {
         run,
         spec,
         runner: &runner,
         shared: &shared,
         began: run.recorder.elapsed(),
-        faults: FaultPhase::new(run, spec, traffic, &machines, &operator, first_start)?,
+        faults,
     };
     let ended = tokio::select! {
         biased;

@@ -11,7 +11,7 @@ use super::CommandPhases;
 use crate::{
     commands::CommandRunner,
     incidents::default_properties,
-    nemesis::Traffic,
+    nemesis::{Origin, Traffic},
     record,
     run::{
         RunResult,
@@ -20,14 +20,13 @@ use crate::{
         unknown,
         verdict::{complete_record, discount_shared_data, is_certain},
     },
-    spec::Source,
 };
 
 impl CommandPhases<'_> {
     /// Reports what the fault phase, which `took` this long, has left untested.
     pub(super) fn assess_faults(&self, took: Duration) {
         let (run, mut coverage) = (self.run, Traffic::Commands(self.shared).coverage());
-        if self.faults.shape.kinds.is_empty() {
+        if self.faults.nemesis.shape.kinds.is_empty() {
             if let Some(omitted) = self.faults.left_out.first() {
                 run.remark(format!("no faults were injected, because {}; name other kinds, such as --faults kill,pause", omitted.reason));
             }
@@ -45,7 +44,7 @@ impl CommandPhases<'_> {
         };
         let (missing, is_alone) = (
             coverage.missing_faults(),
-            matches!(self.spec.request.source, Source::Seed),
+            self.faults.nemesis.origin == Origin::Seed,
         );
         // A hunt demands each kind of all its episodes together.
         if self.faults.nemesis.spans.is_empty() {
@@ -70,7 +69,7 @@ impl CommandPhases<'_> {
             Traffic::Commands(self.shared),
             self.faults.nemesis,
         );
-        discount_shared_data(run, self.spec, traffic);
+        discount_shared_data(run, self.spec, nemesis.origin, traffic);
         let coverage = traffic.coverage().clone();
         complete_record(run, self.spec, &mut nemesis, &coverage, &report);
         let faults = counted(nemesis.spans.len(), "fault", "faults");
@@ -97,7 +96,7 @@ impl CommandPhases<'_> {
         }
         if self.runner.lacks_completion() {
             // A hunt demands a completion of all its episodes together.
-            let is_alone = matches!(self.spec.request.source, Source::Seed);
+            let is_alone = nemesis.origin == Origin::Seed;
             if is_alone
                 && !self.runner.has_last()
                 && !has_program_result(run, self.runner, self.began)

@@ -1,0 +1,150 @@
+//! The plan of one episode. The run turns it into faults, because only a formed cluster shows which
+//! faults can hit it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use mvm_clock::derive_seed;
+use mvm_lab_core::fault::NemesisKind;
+use mvm_topology::FaultSection;
+use serde::{Deserialize, Serialize};
+
+use crate::faults::{Failovers, PlannedFault, Planner, SearchRound, Shape};
+
+/// An episode draws all earlier parts of its schedule again, so a new one begins after this many.
+const PARTS_MAX: u32 = 256;
+
+/// Everything that an episode takes from its hunt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Episode {
+    pub(super) hunt_seed: u64,
+    /// Its part of the hunt's schedule, from 0.
+    pub(super) part: u32,
+    /// A closing episode injects these instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) missing: Option<MissingFaults>,
+    pub(crate) failovers: Failovers,
+    /// The number of earlier episodes that began with each leader.
+    pub(super) first_leaders: BTreeMap<String, u32>,
+}
+
+/// The kinds that have not happened in a hunt: at all, and to a role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MissingFaults {
+    pub(super) kinds: Vec<NemesisKind>,
+    pub(super) of_roles: BTreeSet<(String, NemesisKind)>,
+}
+
+impl Episode {
+    /// Draws the episode's faults, if each part of the schedule fills `time`.
+    pub(crate) fn schedule(&self, shape: &Shape, time: Duration) -> Vec<PlannedFault> {
+        let mut schedule = Vec::new();
+        if let Some(missing) = &self.missing {
+            let mut planner = self.planner(shape);
+            planner.cover(&mut schedule, &missing.kinds);
+            planner.cover_roles(&mut schedule, |role, kind| {
+                !missing.of_roles.contains(&(role.to_owned(), kind))
+            });
+            return schedule;
+        }
+        let first = self.part - self.part % PARTS_MAX;
+        let seed = derive_seed(self.hunt_seed, &format!("schedule {first}"));
+        let mut planner = Planner::new(seed, shape.clone());
+        for part in first..=self.part {
+            let mut kinds = shape.kinds.clone();
+            // One slow reboot may take as long as all other kinds together.
+            if shape.boots_slowly && part == 0 && !kinds.iter().all(|kind| kind.reboots()) {
+                kinds.retain(|kind| !kind.reboots());
+            }
+            planner.reshape(self.planner_of(part, shape).damaged, kinds);
+            schedule = planner.fill(time);
+            if part == 0 {
+                planner.cover_partial_cuts(&mut schedule);
+            }
+        }
+        schedule
+    }
+
+    /// Returns a planner for further faults, which damages the same machine as the schedule.
+    pub(crate) fn planner(&self, shape: &Shape) -> Planner {
+        self.planner_of(self.part, shape)
+    }
+
+    fn planner_of(&self, part: u32, shape: &Shape) -> Planner {
+        let seed = derive_seed(self.hunt_seed, &format!("part {part}"));
+        Planner::new(seed, shape.clone())
+    }
+
+    /// Returns the rounds of the search for a failover that become due with this part.
+    pub(crate) fn rounds(&self, time: Duration, section: &FaultSection) -> Vec<SearchRound> {
+        if self.missing.is_some() {
+            return Vec::new();
+        }
+        let before = time.saturating_mul(self.part);
+        let taken = match self.part {
+            0 => 0,
+            _ => SearchRound::earned(before, section).len(),
+        };
+        SearchRound::earned(before.saturating_add(time), section).split_off(taken)
+    }
+
+    /// Returns the number by which the episodes take turns with test commands.
+    pub(crate) fn turn(&self) -> u64 {
+        self.hunt_seed.wrapping_add(u64::from(self.part) + 1)
+    }
+
+    /// Returns whether the episode should replace this leader first: many start from one formed
+    /// cluster, and so with one leader.
+    pub(crate) fn has_led_too_often(&self, leader: &str, machines: usize) -> bool {
+        let episodes: u32 = self.first_leaders.values().sum();
+        let led = self.first_leaders.get(leader).copied().unwrap_or(0);
+        led as usize * machines > episodes as usize
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use NemesisKind::{Corrupt, Hang, Kill, Partition};
+
+    use super::*;
+    use crate::hunt::{EPISODE, Hunt};
+
+    fn shape(kinds: &[NemesisKind]) -> Shape {
+        Shape::uniform(&["a", "b", "c"].map(String::from), kinds, EPISODE / 6)
+    }
+
+    #[test]
+    fn saved_episodes_are_consecutive_parts_of_one_schedule() {
+        let (hunt, shape) = (Hunt::new(7), shape(&[Partition, Kill, Hang]));
+        let mut whole = Planner::new(derive_seed(7, "schedule 0"), shape.clone());
+        for turn in 8..20 {
+            let saved = serde_json::to_string(&hunt.next_episode()).unwrap();
+            let episode: Episode = serde_json::from_str(&saved).unwrap();
+            assert_eq!(episode.schedule(&shape, EPISODE), whole.fill(EPISODE));
+            assert_eq!(episode.turn(), turn);
+        }
+    }
+
+    #[test]
+    fn each_episode_damages_one_machine_and_a_hunt_all() {
+        let (hunt, shape, mut all) = (Hunt::new(1), shape(&[Corrupt]), BTreeSet::new());
+        for _ in 0..30 {
+            let episode = hunt.next_episode();
+            let mut faults = episode.schedule(&shape, EPISODE);
+            faults.extend(episode.planner(&shape).fill(EPISODE));
+            let damaged = BTreeSet::from_iter(faults.into_iter().flat_map(|fault| fault.machines));
+            assert_eq!(damaged.len(), 1);
+            all.extend(damaged);
+        }
+        assert_eq!(all.len(), 3);
+    }
+
+    #[test]
+    fn each_round_of_the_search_for_a_failover_is_due_once() {
+        let (hunt, section) = (Hunt::new(1), FaultSection::default());
+        let due = [(); 7].map(|()| hunt.next_episode().rounds(EPISODE, &section).len());
+        assert_eq!(due, [1, 1, 0, 1, 0, 0, 1]);
+    }
+}
