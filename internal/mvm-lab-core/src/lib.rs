@@ -53,6 +53,7 @@ mod journal;
 mod ledger;
 mod machine_key;
 mod replay;
+mod reseeding;
 mod scheduler_times;
 
 pub use cluster_test::test_cluster;

@@ -9,6 +9,7 @@ use std::{
     hash::{BuildHasher, Hasher},
 };
 
+use mvm_machine_core::stepping::Conductor;
 use mvm_text::quoted;
 
 /// The environment variable that sets the seed, to repeat an earlier run's choices.
@@ -51,6 +52,15 @@ impl Seed {
     /// The standard library seeds its hasher at random, which is good enough.
     fn draw() -> Seed {
         Seed(RandomState::new().build_hasher().finish())
+    }
+
+    /// Returns the seed that the path of a deterministic run has set last, or else this one.
+    pub(crate) fn latest(self) -> Seed {
+        let changes = Conductor::current().map(|conductor| conductor.changes());
+        let mut latest_first = changes.unwrap_or_default().into_iter().rev();
+        latest_first
+            .find_map(|change| change.seed)
+            .map_or(self, Seed)
     }
 
     /// Derives a distinct seed for the choice with this `number`.

@@ -110,6 +110,9 @@ impl Dataset {
     /// are never rewritten, because a rewrite would hide their loss.
     pub(crate) fn begin_rewrite(&mut self) -> Option<RecordVersion> {
         self.bytes_left = self.bytes_left.checked_sub(self.cost())?;
+        if let Some(seed) = mvm_clock::draw("rewrites") {
+            self.random.seed(seed);
+        }
         let record = 2 * self.random.u32(0..self.size.records.div_ceil(2)) + 1;
         self.rewrites += 1;
         let version = self.rewrites;

@@ -144,6 +144,11 @@ impl Generator {
         generator
     }
 
+    /// Draws the next operations from another seed.
+    pub(crate) fn reseed(&mut self, seed: u64) {
+        self.random.seed(seed);
+    }
+
     /// Returns the account names of a bank; empty for other workloads.
     pub fn accounts(kind: DataModel) -> Vec<String> {
         match kind {

@@ -401,7 +401,7 @@ impl Machine {
 
     /// Returns the seed for the random numbers of SDKs.
     pub(crate) fn next_sdk_seed(&self, way: StartMethod) -> u64 {
-        let seed = self.common.network.seed().0;
+        let seed = self.common.network.seed().latest().0;
         let (restores, starts) = &mut self.state.lock().restores_and_starts;
         if way == StartMethod::Restored {
             (*restores, *starts) = (*restores + 1, 0);

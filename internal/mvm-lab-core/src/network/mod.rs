@@ -437,7 +437,7 @@ impl SharedNetwork {
     /// Returns the next seed in a sequence that the run's seed determines.
     fn next_choice(&self) -> u64 {
         let number = self.minorities_drawn.fetch_add(1, Ordering::Relaxed);
-        self.seed.of_choice(number)
+        self.seed.latest().of_choice(number)
     }
 }
 

@@ -261,6 +261,7 @@ impl ActiveRun {
             tokio::select! {
                 biased;
                 () = self.stop_early(&run) => std::future::pending().await,
+                never = crate::reseeding::follow_path(&run.lab) => match never {},
                 outcome = violations::watch(run.properties(), &mut steps) => outcome,
             }
         };

@@ -16,7 +16,7 @@ use std::{
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
     boot::INIT_PATH,
-    client::{Command, Identity},
+    client::{Agent, Command, Identity},
     protocol::SHARED_FOLDER,
     sdk::{DIRECTORY, LIBRARY},
 };
@@ -36,6 +36,7 @@ use crate::{
     lab::StartBy,
     machine::{ClientPort, Machine},
     replay::{ReplayTracker, files_of},
+    reseeding::on_each_seed,
     scenario::{Failure, Outcome, Run},
 };
 
@@ -151,6 +152,7 @@ impl ClientMachine {
             recorder.properties().receiver(NAME),
             move |text| recorder.record(Event::Warning { text }),
         ));
+        serving.spawn(follow_path(agent.clone()));
         let mount = format!(
             "set -e; mkdir -p {ROOT} /run/work /run/changes/usr/lib /run/changes{DIRECTORY}
             for file in {INIT_PATH} {LIBRARY}; do cp $file /run/changes$file; done
@@ -221,4 +223,11 @@ impl ClientMachine {
             .arg(folder.to_string_lossy())
             .args(words.iter().map(|word| word.to_string_lossy()))
     }
+}
+
+/// Gives the clients new random numbers with each seed of the run's path.
+async fn follow_path(agent: Agent) {
+    let agent = &agent;
+    // If the machine has ended, its clients report that.
+    on_each_seed(move |_| async move { _ = agent.reseed().await }).await;
 }

@@ -256,13 +256,17 @@ impl<'a> CommandRunner<'a> {
 
     fn next(&self, is_alone: bool) -> Option<Start> {
         let schedule = &mut self.state.lock().schedule;
+        if let Some(seed) = mvm_clock::draw("order of commands") {
+            schedule.reseed(seed);
+        }
         let is_due = schedule.alone().is_some() == is_alone;
         is_due.then(|| schedule.next(self.run.recorder.elapsed()))?
     }
 
     async fn execute(&self, start: Start) {
         let command = &self.commands[start.command];
-        let mut rng = self.state.lock().rng.fork();
+        let drawn = mvm_clock::draw(&format!("command {}", start.command));
+        let mut rng = drawn.map_or_else(|| self.state.lock().rng.fork(), Rng::with_seed);
         // Checks must leave the machine to the drivers.
         let pause_ms = if command.prefix == Anytime { 1000 } else { 50 };
         sleep(Duration::from_millis(rng.u64(..pause_ms))).await;

@@ -115,6 +115,11 @@ impl Schedule {
         }
     }
 
+    /// Makes the next choices from another seed.
+    pub(super) fn reseed(&mut self, seed: u64) {
+        self.rng.seed(seed);
+    }
+
     /// Returns the command that must now run alone: a `first_`, `eventually_` or `finally_` one.
     pub(super) fn alone(&self) -> Option<usize> {
         match self.phase {

@@ -72,10 +72,10 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUND_PAUSE: u32 = 20;
 
 /// Returns the pause before a client's next operation, which is at least `pause`.
-fn paced(pause: Duration) -> Duration {
+fn paced(client: usize, pause: Duration) -> Duration {
     // Every third one follows at once. Otherwise no read would come soon enough after a write to
     // see a replica lag.
-    if mvm_clock::seeded_number().is_none_or(|number| number % 3 == 0) {
+    if mvm_clock::draw(&format!("pace of client {client}")).is_none_or(|number| number % 3 == 0) {
         return pause;
     }
     let late = (mvm_clock::unix_time() + pause).as_nanos() % SIMULATED_PACE.as_nanos();
@@ -318,8 +318,10 @@ impl<'s> ClientPool<'s> {
             let pause = loop {
                 self.rest().await;
                 match self.operate(client, &mut program, &mut backoff).await {
-                    Next::Continue(pause) => sleep(paced(pause)).await,
-                    Next::Retry(pause) => self.back_off(client, &backoff, paced(pause)).await,
+                    Next::Continue(pause) => sleep(paced(client, pause)).await,
+                    Next::Retry(pause) => {
+                        self.back_off(client, &backoff, paced(client, pause)).await
+                    }
                     Next::Restart(pause) => break pause,
                 }
             };

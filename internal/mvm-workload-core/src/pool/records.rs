@@ -240,7 +240,7 @@ impl<'s> ClientPool<'s> {
                 .dataset
                 .as_ref()?
                 .rewrite_interval(launcher.spec.section.time);
-            sleep(paced(pause.max(interval))).await;
+            sleep(paced(launcher.observer(), pause.max(interval))).await;
         }
     }
 }

@@ -253,6 +253,9 @@ impl PoolState {
             (true, false) => 1,
             (true, true) => 8,
         };
+        if let Some(seed) = mvm_clock::draw(&format!("operations of client {client}")) {
+            self.generator.reseed(seed);
+        }
         let mut draws = (0..DRAWS_MAX).map_while(|_| {
             if slot.reads_only {
                 self.generator.next_read(client)

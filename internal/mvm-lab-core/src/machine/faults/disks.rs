@@ -381,6 +381,9 @@ pub(super) fn likelihood(probability: f64) -> Likelihood {
 impl Machine {
     /// The seed of the next random choice about disks.
     pub(super) fn next_choice(&self) -> u64 {
+        if let Some(seed) = mvm_clock::draw(&format!("disks of {}", self.name())) {
+            return seed;
+        }
         let number = self.common.choices.fetch_add(1, Ordering::Relaxed);
         self.common.network.seed().of_choice(number)
     }
