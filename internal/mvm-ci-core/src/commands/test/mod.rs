@@ -2,6 +2,8 @@
 //!
 //! `suite` schedules the runs, and `hunt` runs the episodes of `--for`.
 
+mod branching;
+mod confirmation;
 mod episode;
 mod hunt;
 mod hunt_properties;

@@ -1,0 +1,273 @@
+//! Replays the failure of a deterministic episode without saved states, before it is reported.
+//!
+//! If the two differ, the replay takes the episode's place. So a defect of saved states can make a
+//! hunt unknown, but cannot fail it.
+
+use std::{fs, path::Path, sync::Arc};
+
+use mvm_lab_core::{
+    event::{Event, EventDetails, Listener, StepOutcome, TimedEvent},
+    interrupts::Interrupts,
+    run_folder::shell_line,
+    runner::{KeepRunning, OWN_FOLDER, Report, RunOptions},
+    simulation::{OriginalRun, Plan, SavedStates},
+    verdict::Verdict,
+};
+use mvm_property::PROPERTIES_FILE;
+use parking_lot::Mutex;
+use serde_json::{Map, Value};
+
+use super::super::{
+    deterministic::{self, RunRecipe},
+    latest, run,
+};
+use crate::{
+    cli::TestArgs,
+    command_error::{CommandError, CommandResult},
+};
+
+/// The directory in a replay's own that keeps an episode which it did not repeat.
+const UNCONFIRMED: &str = "unconfirmed";
+
+/// Keeps an episode's verdict from its listeners until it is certain.
+pub(super) struct Confirmation<'a> {
+    arguments: &'a TestArgs,
+    number: u64,
+    interrupts: Interrupts,
+    events: Arc<Mutex<EventGate>>,
+}
+
+impl<'a> Confirmation<'a> {
+    /// Takes over the listeners of an episode that has not begun.
+    pub(super) fn prepare(
+        arguments: &'a TestArgs,
+        number: u64,
+        options: &mut RunOptions,
+    ) -> CommandResult<Confirmation<'a>> {
+        let (events, listener) = EventGate::create(std::mem::take(&mut options.listeners));
+        // The user must learn of the machines that wait for inspection.
+        events.lock().stays_open = options.stay != KeepRunning::Never;
+        options.listeners.push(listener);
+        Ok(Confirmation {
+            arguments,
+            number,
+            interrupts: Interrupts::listen()?,
+            events,
+        })
+    }
+
+    /// Returns the report that counts, and passes the rest of its events on.
+    pub(super) async fn conclude(mut self, mut episode: Report, states: &SavedStates) -> Report {
+        if episode.verdict == Verdict::Failed {
+            let original = OriginalRun::read(&episode.folder).ok().flatten();
+            let needs_replay = original.as_ref().is_none_or(OriginalRun::was_resumed);
+            match self.confirm(original, &episode.folder).await {
+                Ok(None) => {}
+                Ok(Some(replay)) => {
+                    states.distrust();
+                    episode = replay;
+                }
+                Err(why) if needs_replay => self.make_unknown(&mut episode, &why),
+                Err(why) => self.warn(&format!(
+                    "failed without a saved state, and was not replayed: {why}"
+                )),
+            }
+        }
+        self.events.lock().release();
+        episode
+    }
+
+    /// Withdraws a failure that no run without saved states has shown.
+    fn make_unknown(&self, episode: &mut Report, why: &CommandError) {
+        let folder = shell_line(&[episode.folder.to_string_lossy().into_owned()]);
+        let doubt = format!(
+            "failed from a saved state, and was not replayed: {why}; confirm it with: mvm-ci replay {folder}"
+        );
+        self.warn(&doubt);
+        let text = format!(
+            "the episode {doubt}\n{}",
+            episode.message.take().unwrap_or_default()
+        );
+        for stamped in &mut self.events.lock().held {
+            stamped.details.properties = Default::default();
+            match &mut stamped.event {
+                Event::StepEnded {
+                    outcome: StepOutcome::Failed { verdict, .. },
+                    ..
+                } => *verdict = Verdict::Unknown,
+                Event::RunEnded {
+                    verdict, message, ..
+                } => (*verdict, *message) = (Verdict::Unknown, Some(text.clone())),
+                _ => {}
+            }
+        }
+        if let Err(error) = write_unknown(&episode.folder, &text) {
+            tracing::warn!("could not change the verdict in {folder}: {error}");
+        }
+        (episode.verdict, episode.message) = (Verdict::Unknown, Some(text));
+    }
+
+    /// Returns the replay's report if it takes the place of the episode in `folder`.
+    async fn confirm(
+        &mut self,
+        original: Option<OriginalRun>,
+        folder: &Path,
+    ) -> CommandResult<Option<Report>> {
+        if !self.interrupts.take().is_empty() {
+            return Err(CommandError::failed("the hunt was interrupted"));
+        }
+        self.note("failed; replaying it from the beginning, without saved states")?;
+        let original = original.ok_or_else(|| CommandError::failed("it has no record"))?;
+        let (events, listener) = EventGate::create(Vec::new());
+        let replay = self.replay(original.clone(), folder, listener).await?;
+        let again = OriginalRun::read(&replay.folder)?;
+        match again.as_ref().and_then(OriginalRun::is_exact) {
+            Some(true) => {
+                let _ = fs::remove_dir_all(&replay.folder);
+                self.note("failed again, and the replay is exact")?;
+            }
+            Some(false)
+                if again
+                    .as_ref()
+                    .is_some_and(|run| run.has_course_of(&original)) =>
+            {
+                self.note("failed again with the same steps, although an input has changed")?;
+                set_aside(&replay.folder, &folder.join("replay"));
+            }
+            Some(false) if original.was_resumed() => {
+                self.warn("took another course without saved states, so only that replay counts");
+                self.events.lock().held = std::mem::take(&mut events.lock().held);
+                set_aside(folder, &replay.folder.join(UNCONFIRMED));
+                return Ok(Some(replay));
+            }
+            Some(false) => {
+                self.warn("failed without a saved state, but its replay is not exact");
+                set_aside(&replay.folder, &folder.join("replay"));
+            }
+            None => {
+                let _ = fs::remove_dir_all(&replay.folder);
+                return Err(CommandError::failed(replay.message.unwrap_or_default()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Loads the test as `mvm-ci replay` does, so the replay adds nothing to the hunt's coverage.
+    async fn replay(
+        &self,
+        original: OriginalRun,
+        folder: &Path,
+        listener: Listener,
+    ) -> CommandResult<Report> {
+        let test = RunRecipe::read(&original, folder)?.load(folder, None)?;
+        let command = vec!["replay".to_owned(), OWN_FOLDER.to_owned()];
+        let options = RunOptions {
+            runs: folder.parent().unwrap_or(folder).to_owned(),
+            seed: Some(original.seed()),
+            ..run::options(&self.arguments.run, command, listener)
+        };
+        let plan = Plan {
+            original: Some(original),
+            ..Plan::default()
+        };
+        deterministic::run(&test, options, plan).await
+    }
+
+    fn note(&self, what: &str) -> CommandResult<()> {
+        let text = format!("episode {} {what}", self.number);
+        run::print_text(self.arguments.json, &format!("{text}\n"))?;
+        self.events.lock().insert(Event::Note { text });
+        Ok(())
+    }
+
+    fn warn(&self, what: &str) {
+        let text = format!("episode {} {what}", self.number);
+        self.events.lock().insert(Event::Warning { text });
+    }
+}
+
+fn write_unknown(folder: &Path, message: &str) -> CommandResult<()> {
+    let path = folder.join("verdict.json");
+    let mut file: Map<String, Value> = serde_json::from_slice(&fs::read(&path)?)?;
+    file.insert("verdict".to_owned(), Verdict::Unknown.word().into());
+    file.insert("exit_code".to_owned(), Verdict::Unknown.exit_code().into());
+    file.insert("message".to_owned(), message.into());
+    fs::write(path, format!("{:#}\n", Value::Object(file)))?;
+    // The hunt would report a violation in this file as its own. `verdict.json` has a copy.
+    let _ = fs::remove_file(folder.join(PROPERTIES_FILE));
+    mvm_report::write(folder)?;
+    Ok(())
+}
+
+/// Keeps a run as evidence, where `replay` and `shrink` do not take it for the latest failure.
+fn set_aside(folder: &Path, target: &Path) {
+    let marked = fs::write(folder.join(latest::CANDIDATE), "");
+    if let Err(error) = marked.and_then(|()| fs::rename(folder, target)) {
+        tracing::warn!("could not move {}: {error}", folder.display());
+    }
+}
+
+/// Passes a run's events on, up to its first failed step or its end. It holds the rest.
+struct EventGate {
+    listeners: Vec<Listener>,
+    held: Vec<TimedEvent>,
+    stays_open: bool,
+    /// The time of the last event that passed.
+    at_ms: f64,
+}
+
+impl EventGate {
+    /// Also returns the listener that feeds the gate.
+    fn create(listeners: Vec<Listener>) -> (Arc<Mutex<EventGate>>, Listener) {
+        let gate = Arc::new(Mutex::new(EventGate {
+            listeners,
+            held: Vec::new(),
+            stays_open: false,
+            at_ms: 0.0,
+        }));
+        let fed = Arc::clone(&gate);
+        (gate, Box::new(move |stamped| fed.lock().receive(stamped)))
+    }
+
+    fn receive(&mut self, stamped: &TimedEvent) {
+        // A run that could not reach its saved state starts again.
+        if let Event::RunStarted { .. } = stamped.event {
+            self.held.clear();
+        }
+        let closes = match &stamped.event {
+            Event::StepEnded {
+                outcome: StepOutcome::Failed { verdict, .. },
+                ..
+            } => *verdict == Verdict::Failed && !self.stays_open,
+            event => matches!(event, Event::RunEnded { .. }),
+        };
+        if closes || !self.held.is_empty() {
+            self.held.push(stamped.clone());
+        } else {
+            self.pass(stamped);
+        }
+    }
+
+    /// Passes an event on before those that are held.
+    fn insert(&mut self, event: Event) {
+        let (at_ms, details) = (self.at_ms, EventDetails::default());
+        self.pass(&TimedEvent {
+            at_ms,
+            event,
+            details,
+        });
+    }
+
+    fn release(&mut self) {
+        for stamped in std::mem::take(&mut self.held) {
+            self.pass(&stamped);
+        }
+    }
+
+    fn pass(&mut self, stamped: &TimedEvent) {
+        self.at_ms = stamped.at_ms;
+        for listener in &mut self.listeners {
+            listener(stamped);
+        }
+    }
+}
