@@ -34,7 +34,7 @@ const CHECKS: [&str; 9] = [
     "mypy --strict --cache-dir=/dev/null packaging internal/mvm-script/tests/public.py internal/mvm-ci-core/templates/workload",
     "mypy --strict --cache-dir=/dev/null --ignore-missing-imports internal/mvm-ci-core/templates/assertions internal/mvm-workload-core/src/commands/catalog.py",
     "for client in scenarios/*/client.py; do mypy --strict --cache-dir=/dev/null $client || exit; done",
-    "cd internal/mvm-script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
+    "cd internal/mvm-script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci_driver/bisection.py mvm_ci_driver/timeline.py mvm_ci_driver/travel.py mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
 ];
 
 fn root() -> PathBuf {

@@ -65,6 +65,7 @@ impl From<RunOptions> for internal::RunOptions {
             start: options.start,
             seed: options.seed,
             stay: options.stay,
+            inspector: None,
             listeners: options
                 .listeners
                 .into_iter()

@@ -3,6 +3,7 @@
 mod check;
 mod cluster;
 mod container;
+mod debug;
 mod flow;
 mod generate;
 mod groups;
@@ -40,6 +41,7 @@ pub use self::{
         BackupCommand, ClusterArgs, ClusterCommand, DrainArgs, FetchArgs, MemberArgs, OneNodeArgs,
     },
     container::{ComposeArgs, OneShotArgs, PullArgs, RunCommandArgs},
+    debug::DebugArgs,
     flow::{
         CancelFlowArgs, DeployArgs, EngineArgs, FlowArgs, FlowCommand, FlowUpArgs, ListFlowArgs,
         ModuleRef, OneFlowArgs, ReplayArgs, RetryFlowArgs, SendArgs, StartArgs, StartWhat,
@@ -110,6 +112,8 @@ pub enum Command {
     Check(CheckArgs),
     /// Opens a Python prompt on a cluster, with the functions of test scripts
     Repl(ReplArgs),
+    /// Opens a Python prompt that goes to any time of a deterministic run
+    Debug(DebugArgs),
     /// Starts machines and keeps them running until Ctrl-C
     Up(UpArgs),
     /// Opens a terminal in a machine of a running lab

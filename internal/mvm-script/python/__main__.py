@@ -1,5 +1,5 @@
-"""Started by the engine: `python3 FOLDER check SCRIPT`, or `run SCRIPT` or `repl [SCRIPT]` with the
-engine on an inherited socket.
+"""Started by the engine: `python3 FOLDER check SCRIPT`, or `run SCRIPT`, `repl [SCRIPT]` or
+`debug RUN` with the engine on an inherited socket.
 """
 
 import builtins
@@ -30,12 +30,18 @@ def main(arguments: List[str]) -> int:
         sys.stdout = Printed(engine)
     names["__name__"] = "__main__"
     names["__builtins__"] = builtins
+    if arguments[0] == "debug":
+        from mvm_ci_driver import travel
+
+        travel.run(engine, names, arguments[1])
+        return 0
     path = arguments[1] if len(arguments) > 1 else None
     names["test_script"] = lambda: script.execute(path, names)
     names["run_tests"] = names["test_script"]
     if arguments[0] == "repl":
         from mvm_ci_driver import repl
 
+        names["test_script"] = names["run_tests"] = repl.outlived(names["test_script"])
         repl.run(engine, names)
         verdict, message = "passed", None
     else:

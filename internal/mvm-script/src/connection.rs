@@ -31,11 +31,28 @@ use crate::{
 /// Scripts are trusted, but a line holds only one command and is bounded anyway.
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Begins the work for a request. Dropping the future cancels it.
+pub(crate) type Answer<'a, 's> = &'a (dyn Fn(Value) -> BoxFuture<'s, RequestResult> + Sync);
+
+/// Begins the work for a request of a script.
+pub(crate) fn answer<'s>(
+    session: &'s ScriptSession<'_>,
+    attempt: Option<&'s ScriptAttempt<'_>>,
+    ask: Value,
+) -> BoxFuture<'s, RequestResult> {
+    Box::pin(async move {
+        match attempt {
+            Some(attempt) => attempt.answer(session, ask).await,
+            None => session.dispatch(ScriptRequest::read(ask)?).await,
+        }
+    })
+}
+
 /// Serves requests until the script finishes or disconnects, and returns its result if it sent one.
 /// Log lines from `shown` are forwarded to the prompt.
 pub(crate) async fn serve(
-    session: &ScriptSession<'_>,
-    attempt: Option<&ScriptAttempt<'_>>,
+    answer: Answer<'_, '_>,
+    take_result: &(dyn Fn() -> Option<ScriptResult> + Sync),
     stream: UnixStream,
     mut shown: Option<UnboundedReceiver<String>>,
 ) -> io::Result<Option<ScriptResult>> {
@@ -44,17 +61,17 @@ pub(crate) async fn serve(
     loop {
         let written = tokio::select! {
             biased;
-            answer = calls.next() => write(&mut writer, &answer).await,
+            response = calls.next() => respond(&mut writer, &mut shown, &response).await,
             line = reader.next() => match line? {
                 Some(line) => {
-                    calls.take(session, attempt, line);
+                    calls.take(answer, line);
                     continue;
                 }
-                None => return Ok(session.take_result()),
+                None => return Ok(take_result()),
             },
-            Some(line) = next(&mut shown) => write(&mut writer, &json!({ "event": { "line": line } })).await,
+            Some(line) = next(&mut shown) => show(&mut writer, &line).await,
         };
-        let finished = session.take_result();
+        let finished = take_result();
         if finished.is_some() || written.is_err() {
             return Ok(finished);
         }
@@ -93,7 +110,7 @@ pub(crate) async fn serve_in_turns(
         };
         lines
             .into_iter()
-            .for_each(|line| calls.take(session, attempt, line));
+            .for_each(|line| calls.take(&|ask| answer(session, attempt, ask), line));
         let recorder = &session.run.recorder;
         let mut next = tokio::select! {
             biased;
@@ -113,12 +130,7 @@ struct PendingRequests<'s> {
 }
 
 impl<'s> PendingRequests<'s> {
-    fn take(
-        &mut self,
-        session: &'s ScriptSession<'_>,
-        attempt: Option<&'s ScriptAttempt<'_>>,
-        line: DriverMessage,
-    ) {
+    fn take(&mut self, answer: Answer<'_, 's>, line: DriverMessage) {
         match line {
             DriverMessage::Cancel { cancel } => self
                 .handles
@@ -128,13 +140,7 @@ impl<'s> PendingRequests<'s> {
             DriverMessage::Request { id, ask } => {
                 let (handle, registration) = AbortHandle::new_pair();
                 self.handles.insert(id, handle);
-                let work = async move {
-                    match attempt {
-                        Some(attempt) => attempt.answer(session, ask).await,
-                        None => session.dispatch(ScriptRequest::read(ask)?).await,
-                    }
-                };
-                let work = Abortable::new(work, registration);
+                let work = Abortable::new(answer(ask), registration);
                 self.futures.push(Box::pin(async move { (id, work.await) }));
             }
             DriverMessage::Wait { .. } => {}
@@ -204,6 +210,22 @@ async fn next(shown: &mut Option<UnboundedReceiver<String>>) -> Option<String> {
         Some(lines) => lines.recv().await,
         None => pending().await,
     }
+}
+
+/// Writes a response, after the log lines that came before it.
+async fn respond(
+    writer: &mut OwnedWriteHalf,
+    shown: &mut Option<UnboundedReceiver<String>>,
+    response: &ScriptResponse,
+) -> io::Result<()> {
+    for _ in 0..shown.as_ref().map_or(0, UnboundedReceiver::len) {
+        show(writer, &next(shown).await.unwrap_or_default()).await?;
+    }
+    write(writer, response).await
+}
+
+async fn show(writer: &mut OwnedWriteHalf, line: &str) -> io::Result<()> {
+    write(writer, &json!({ "event": { "line": line } })).await
 }
 
 async fn write(writer: &mut OwnedWriteHalf, message: &impl Serialize) -> io::Result<()> {

@@ -16,6 +16,10 @@ const FILES: &[(&str, &str)] = &[
         include_str!("../python/mvm_ci_driver/__init__.py"),
     ),
     (
+        "bisection.py",
+        include_str!("../python/mvm_ci_driver/bisection.py"),
+    ),
+    (
         "duration.py",
         include_str!("../python/mvm_ci_driver/duration.py"),
     ),
@@ -52,6 +56,14 @@ const FILES: &[(&str, &str)] = &[
     (
         "simulation.py",
         include_str!("../python/mvm_ci_driver/simulation.py"),
+    ),
+    (
+        "timeline.py",
+        include_str!("../python/mvm_ci_driver/timeline.py"),
+    ),
+    (
+        "travel.py",
+        include_str!("../python/mvm_ci_driver/travel.py"),
     ),
     (
         "waiting.py",
@@ -129,6 +141,11 @@ mod tests {
     #[test]
     fn waits_for_the_console_miss_no_line() {
         check(include_str!("../tests/console.py"));
+    }
+
+    #[test]
+    fn the_debugger_steps_by_events_and_bisects() {
+        check(include_str!("../tests/travel.py"));
     }
 
     #[test]

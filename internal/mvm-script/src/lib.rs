@@ -9,11 +9,12 @@
 //!
 //! `wire` defines the requests, and `dispatch` routes them to `lifecycle`, `faults`, `commands`,
 //! `waits`, `files` and `network`. `firewall` and `shaping` warn about ineffective commands.
-//! `preparation` caches the requests before a workload.
+//! `preparation` caches the requests before a workload, and `debugger` serves `mvm-ci debug`.
 
 mod command_output;
 mod commands;
 mod connection;
+mod debugger;
 mod dispatch;
 mod driver;
 mod faults;
@@ -35,6 +36,7 @@ mod workload;
 
 pub use self::{
     commands::shell_command,
+    debugger::{Debugger, Replayer},
     python::PythonError,
     scenarios::{Prompt, ScriptError, ScriptTest, topology_file},
     workload::{Workload, WorkloadFuture},

@@ -59,6 +59,9 @@ impl ScriptSession<'_> {
         &self,
         machine: &'m Arc<ScriptMachine>,
     ) -> Result<&'m Arc<Machine>, RequestError> {
+        if !self.starts_on_demand {
+            machine.running().await?.check_awake()?;
+        }
         let turn = machine.lock_after_start().await?;
         if !machine.is_up().await {
             if let Some(error) = machine.inner.take_lost() {

@@ -37,7 +37,8 @@ use tokio::{
 };
 
 use crate::{
-    connection, driver,
+    connection::{self, Answer},
+    driver,
     preparation::{Preparation, ScriptAttempt},
     session::ScriptSession,
     wire::ScriptVerdict,
@@ -205,6 +206,39 @@ pub(crate) async fn run(
     outcome.map_err(|failure| attribute_failure(failure, session.take_start_error()))
 }
 
+/// Runs the debugger's prompt for the run in `folder` until it exits, and prints `lines` above it.
+pub(crate) async fn run_debugger(
+    folder: &Path,
+    answer: Answer<'_, 'static>,
+    lines: Option<UnboundedReceiver<String>>,
+) -> Outcome {
+    let started = PythonProcess::spawn(|python| {
+        python.arg("debug").arg(folder);
+        Ok(())
+    });
+    let python = started.map_err(|error| Failure::trouble(&error))?;
+    // Only the exit counts: the connection breaks whenever Python exits with lines unread.
+    let _ = connection::serve(answer, &|| None, python.engine, lines).await;
+    python.child.wait().await;
+    match python.child.try_exit() {
+        Some(Exit::Code(0)) => Ok(()),
+        exit => Err(early_exit(exit)),
+    }
+}
+
+/// Describes the end of a Python process that sent no result.
+fn early_exit(exit: Option<Exit>) -> Failure {
+    Failure::broken(match exit {
+        // A terminal that closes sends SIGHUP to the prompt, which is in the foreground.
+        Some(Exit::Signal(signal)) if signal == Signal::HUP.as_raw() => {
+            return interrupted(Interrupt::HangUp);
+        }
+        Some(Exit::Code(code)) => format!("the script ended Python with exit code {code}"),
+        Some(Exit::Signal(signal)) => format!("Python was killed by signal {signal}"),
+        None => "the script closed Python's connection to the engine".to_owned(),
+    })
+}
+
 /// Attributes a script's failure to a machine that did not start, if there is one. Such a failure
 /// is no evidence against the system under test.
 fn attribute_failure(failure: Failure, failed_start: Option<MachineError>) -> Failure {
@@ -236,36 +270,51 @@ impl PythonProcess {
         task: PythonTask,
         quiet: &Arc<AtomicBool>,
     ) -> Result<PythonProcess, PythonError> {
+        let mut output = Vec::new();
+        let mut shown = None;
+        let process = PythonProcess::spawn(|python| {
+            if mvm_clock::is_simulated() {
+                python.env(SEED_VARIABLE, run.network().seed().to_string());
+            }
+            match task {
+                PythonTask::Script(script) => {
+                    python.arg("run").arg(script).stdin(Stdio::null());
+                    let (stdout, stderr) = (io::pipe()?, io::pipe()?);
+                    python.stdout(stdout.1).stderr(stderr.1);
+                    for reader in [stdout.0, stderr.0] {
+                        output.push(log_output(reader, &run.recorder, Arc::clone(quiet))?);
+                    }
+                }
+                PythonTask::Prompt { script, lines } => {
+                    python.arg("repl").args(script);
+                    shown = Some(lines);
+                }
+            }
+            Ok(())
+        })?;
+        Ok(PythonProcess {
+            output,
+            shown,
+            ..process
+        })
+    }
+
+    /// Starts the driver, with the arguments that `configure` adds.
+    fn spawn(
+        configure: impl FnOnce(&mut Command) -> io::Result<()>,
+    ) -> Result<PythonProcess, PythonError> {
         let folder = scratch::folder()?;
         driver::write(folder.path())?;
         let (engine, theirs) = pair()?;
         let mut python = command(folder.path());
-        if mvm_clock::is_simulated() {
-            python.env(SEED_VARIABLE, run.network().seed().to_string());
-        }
         python.env(ENGINE_VARIABLE, theirs.as_raw_fd().to_string());
-        let mut output = Vec::new();
-        let mut shown = None;
-        match task {
-            PythonTask::Script(script) => {
-                python.arg("run").arg(script).stdin(Stdio::null());
-                let (stdout, stderr) = (io::pipe()?, io::pipe()?);
-                python.stdout(stdout.1).stderr(stderr.1);
-                for reader in [stdout.0, stderr.0] {
-                    output.push(log_output(reader, &run.recorder, Arc::clone(quiet))?);
-                }
-            }
-            PythonTask::Prompt { script, lines } => {
-                python.arg("repl").args(script);
-                shown = Some(lines);
-            }
-        }
+        configure(&mut python)?;
         let child = Keeper::get()?.spawn(python, vec![theirs])?;
         Ok(PythonProcess {
             child,
             engine,
-            output,
-            shown,
+            output: Vec::new(),
+            shown: None,
             _folder: folder,
         })
     }
@@ -285,7 +334,9 @@ impl PythonProcess {
             if mvm_clock::is_simulated() {
                 connection::serve_in_turns(session, attempt, self.engine, allowed).await
             } else {
-                connection::serve(session, attempt, self.engine, self.shown).await
+                let answer = |ask| connection::answer(session, attempt, ask);
+                let take_result = || session.take_result();
+                connection::serve(&answer, &take_result, self.engine, self.shown).await
             }
         };
         let served = tokio::select! {
@@ -312,15 +363,7 @@ impl PythonProcess {
                 verdict: finished.end.into(),
                 message: finished.message.unwrap_or_default(),
             }),
-            // A terminal that closes sends SIGHUP to the prompt, which is in the foreground.
-            None if self.child.try_exit() == Some(Exit::Signal(Signal::HUP.as_raw())) => {
-                Err(interrupted(Interrupt::HangUp))
-            }
-            None => Err(Failure::broken(match self.child.try_exit() {
-                Some(Exit::Code(code)) => format!("the script ended Python with exit code {code}"),
-                Some(Exit::Signal(signal)) => format!("Python was killed by signal {signal}"),
-                None => "the script closed Python's connection to the engine".to_owned(),
-            })),
+            None => Err(early_exit(self.child.try_exit())),
         }
     }
 }

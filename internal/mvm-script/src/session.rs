@@ -41,6 +41,9 @@ pub(crate) struct ScriptSession<'r> {
     /// The preparation's mode at the script's start; `None` if it is not cached.
     preparation_mode: Option<PreparationMode>,
     pub(crate) machines: BTreeMap<String, Arc<ScriptMachine>>,
+    /// Whether a command starts a machine that is off, and waits for one that is paused. In the
+    /// debugger it fails instead.
+    pub(crate) starts_on_demand: bool,
     /// Background commands, by number.
     pub(crate) started: SyncMutex<HashMap<u64, Arc<BackgroundCommand>>>,
     pub(crate) numbers: AtomicU64,
@@ -70,6 +73,7 @@ impl<'r> ScriptSession<'r> {
             workload,
             preparation_mode,
             machines: machines.collect(),
+            starts_on_demand: true,
             started: SyncMutex::default(),
             numbers: AtomicU64::new(1),
             captures: SyncMutex::default(),

@@ -11,7 +11,10 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "init", "test", "demo", "replay", "shrink", "report", "check",
         ],
     ),
-    ("Explore machines", &["run", "repl", "up", "ssh", "console"]),
+    (
+        "Explore machines",
+        &["run", "repl", "debug", "up", "ssh", "console"],
+    ),
     ("Prepare the host", &["doctor", "image"]),
     (
         "Run the CI coordinator",

@@ -4,6 +4,7 @@ mod attach;
 mod check;
 mod cluster;
 mod connect;
+mod debug;
 mod demo;
 mod deterministic;
 mod doctor;
@@ -101,6 +102,7 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
         },
         Command::Client(arguments) => Plain.run(workload::client(arguments)),
         Command::Repl(arguments) => Plain.run(repl::repl(arguments)),
+        Command::Debug(arguments) => Plain.run(debug::debug(arguments)),
         Command::Up(arguments) => Plain.run(up::up(arguments)),
         Command::Ssh(arguments) => Plain.run(attach::ssh(arguments)),
         Command::Console(arguments) => Plain.run(attach::console(arguments)),

@@ -147,7 +147,7 @@ impl Machine {
     }
 
     /// Returns whether an operation, such as a start or a checkpoint, is using QEMU.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         self.try_qemu().is_none()
     }
 

@@ -259,6 +259,14 @@ impl ReplayTracker {
         state.note("script, clients and faults stay as they are; the machines run only while a shell is open".to_owned());
     }
 
+    /// Describes the differences from the original so far.
+    pub(crate) fn difference(&self) -> Option<String> {
+        let state = self.state.lock();
+        let ends_differently = state.record.exact == Some(false);
+        let end = ends_differently.then(|| "the original ended differently".to_owned());
+        state.difference().or(end)
+    }
+
     /// Completes the record. A passing replay that diverged gets the verdict unknown, since it
     /// proves nothing about the original.
     pub(crate) fn conclude(&self, outcome: Outcome) -> Outcome {

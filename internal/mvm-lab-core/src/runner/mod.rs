@@ -1,6 +1,7 @@
 //! Runs one scenario, from inspecting the host to the verdict, and cleans up all but its run
 //! folder.
 
+mod inspection;
 mod preparation;
 mod violations;
 
@@ -31,6 +32,8 @@ use crate::{
     verdict::Verdict,
 };
 
+pub use self::inspection::{Inspector, Stop};
+
 /// A placeholder for the run folder in [`RunOptions::command`]. No real argument contains a NUL
 /// byte.
 pub const OWN_FOLDER: &str = "\0";
@@ -55,6 +58,8 @@ pub struct RunOptions {
     pub listeners: Vec<Listener>,
     /// The listener for lines of guest output.
     pub lines: Option<LineListener>,
+    /// Gets the machines of a replay where it stops or ends.
+    pub inspector: Option<Arc<dyn Inspector>>,
 }
 
 impl RunOptions {
@@ -72,6 +77,7 @@ impl RunOptions {
             stay: KeepRunning::Never,
             listeners: Vec::new(),
             lines: None,
+            inspector: None,
         }
     }
 }
@@ -278,14 +284,17 @@ impl ActiveRun {
         (Some(run), outcome)
     }
 
-    /// Waits until a replay reaches its stop time, then prints how to attach to its machines.
+    /// Waits until a replay reaches its stop time, then offers its machines for inspection.
     async fn stop_early(&self, run: &Run) {
         let Some(tracker) = &self.tracker else {
             return std::future::pending().await;
         };
         tracker.stopped().await;
         run.properties().print_only();
-        print_attach_instructions(run, &Ok(()));
+        match &self.options.inspector {
+            Some(inspector) => inspector.inspect(run, Stop::of(run, None)).await,
+            None => print_attach_instructions(run, &Ok(())),
+        }
     }
 
     /// Inspects the host and builds the lab. Also returns the preparation if it still has to run.
@@ -358,7 +367,16 @@ impl ActiveRun {
         }
         if let Some(run) = run {
             let conductor = Conductor::current();
-            if self.options.stay.applies_to(&outcome) {
+            // A run that ends on a tape has no machines, and will start again.
+            if let Some(inspector) = &self.options.inspector
+                && !conductor.as_ref().is_some_and(Conductor::is_on_tape)
+            {
+                log.print_only();
+                conductor.iter().for_each(Conductor::release);
+                inspector
+                    .inspect(&run, Stop::of(&run, Some(&outcome)))
+                    .await;
+            } else if self.options.stay.applies_to(&outcome) {
                 log.print_only();
                 conductor.iter().for_each(Conductor::release);
                 print_attach_instructions(&run, &outcome);

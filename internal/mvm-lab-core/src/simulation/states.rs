@@ -77,6 +77,7 @@ pub(super) fn attempt_options(shared: &Arc<Mutex<RunOptions>>) -> RunOptions {
         environment: options.environment.clone(),
         listeners: vec![Box::new(listener)],
         lines: options.lines.is_some().then_some(lines),
+        inspector: options.inspector.clone(),
         ..*options
     }
 }

@@ -65,15 +65,19 @@ class Machine:
 
     def __init__(self, engine: Engine, log: Logger, told: Dict[str, Any]) -> None:
         self._engine = engine
+        self.logger = log
+        self.name: str = told["name"]
+        self.clock = Clock(self)
+        self._enter(told)
+
+    def _enter(self, told: Dict[str, Any]) -> None:
+        """Binds the machine to a run. The debugger has another one after each move."""
         # The number of console lines that waits have consumed, and the consumed partial line.
         self._console_at = 0
         self._console_begun = ""
-        self.logger = log
-        self.name: str = told["name"]
         self.out_dir = Path(told["out_dir"])
         self.tmp_dir = self.out_dir
         self.shared_dir = Path(told["shared_dir"])
-        self.clock = Clock(self)
 
     def __repr__(self) -> str:
         return f"<machine {self.name}>"

@@ -114,17 +114,16 @@ def outlived(script: Callable[[], None]) -> Callable[[], None]:
     return run
 
 
-def run(engine: Engine, names: Dict[str, Any]) -> None:
+def run(engine: Engine, names: Dict[str, Any], banner: str = BANNER) -> None:
     take_terminal()
     above = Above()
     engine.on_event = lambda event: above.show(event["line"])
     remember(names)
     prompt = Prompt(names)
     prompt.raw_input = above.ask  # type: ignore[method-assign]
-    names["test_script"] = names["run_tests"] = outlived(names["test_script"])
     machines = ", ".join(machine.name for machine in names["machines"])
     try:
-        prompt.interact(banner=BANNER.format(machines=machines), exitmsg="")
+        prompt.interact(banner=banner.format(machines=machines), exitmsg="")
     except SystemExit:
         # exit() and quit() end the prompt normally.
         pass

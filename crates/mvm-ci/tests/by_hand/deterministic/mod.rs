@@ -1,5 +1,6 @@
 //! `--deterministic`, with real machines.
 
+mod debug;
 mod refusals;
 mod scenarios;
 mod scripts;

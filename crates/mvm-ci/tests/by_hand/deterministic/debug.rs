@@ -1,0 +1,122 @@
+//! `mvm-ci debug`, with piped input and at a terminal.
+
+use std::{fs, process::Command};
+
+use super::{MVM_CI, Ran, Test};
+use crate::pty::Pty;
+
+const SCRIPT: &str = r#"
+import os, time
+n1.succeed("echo one > /tmp/a")
+time.sleep(1)
+with n1.pause():
+    time.sleep(1)
+time.sleep(1)
+n1.succeed("echo two > /tmp/a")
+time.sleep(1)
+if os.path.exists("block"):
+    os.read(os.pipe()[0], 1)
+n1.succeed("grep one /tmp/a")
+"#;
+
+fn failed_run() -> Test {
+    let test = Test::new(&[("topology.toml", "[machines.n1]\n"), ("test.py", SCRIPT)]);
+    test.expect("test . --deterministic --seed 1", 1, "grep one");
+    test
+}
+
+/// Pipes the first string of each pair to the prompt, which must print the second. The prompt must
+/// leave no files.
+#[track_caller]
+fn check(test: &Test, dialogue: &[(&str, &str)]) {
+    let lines = dialogue.iter().map(|(line, _)| format!("{line}\n"));
+    let input = "import sys; sys.stderr = sys.stdout\n".to_owned() + &String::from_iter(lines);
+    test.write("input", &input);
+    let temporary = tempfile::tempdir().unwrap();
+    let mut command = test.command("debug");
+    command.env("TMPDIR", temporary.path());
+    command.env("XDG_STATE_HOME", test.path());
+    command.stdin(fs::File::open(test.path().join("input")).unwrap());
+    let said = Ran::of(&mut command).expect(0, "Machines: n1").said;
+    let mut outputs = said.split(">>> ").skip(2);
+    for (line, expected) in dialogue {
+        let output = outputs.next().expect(&said);
+        assert!(output.contains(expected), "{line}: {output}\nin {said}");
+    }
+    assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 0);
+    let runs = fs::read_dir(test.path().join("mvm-ci-runs")).unwrap();
+    assert_eq!(runs.flatten().filter(|run| run.path().is_dir()).count(), 1);
+}
+
+#[test]
+fn a_move_discards_what_the_prompt_did() {
+    let read = "n1.succeed('cat /tmp/a')";
+    check(
+        &failed_run(),
+        &[
+            ("goto(events('echo two')[0])", "exact so far"),
+            (read, r"'two\n'"),
+            ("n1.succeed('echo mine > /tmp/a')", "''"),
+            (read, r"'mine\n'"),
+            ("goto('end')", "the end (failed), exact"),
+            (read, r"'two\n'"),
+            ("step(-2)", "exact so far"),
+            (read, r"'one\n'"),
+            ("step(-1)", "paused"),
+            (read, "it is paused"),
+            ("goto(99)", "is not within the run"),
+        ],
+    );
+}
+
+#[test]
+fn bisect_finds_the_write_and_a_changed_test_is_reported() {
+    let test = failed_run();
+    check(
+        &test,
+        &[
+            ("at = bisect(n1, '! grep two /tmp/a')", "begins to fail"),
+            ("0 <= events('echo two')[0].time - at < 0.1", "True"),
+            ("bisect(n1, 'true', 1.5, 1.9)", "it is paused"),
+            ("now() == at", "True"),
+        ],
+    );
+    test.write("test.py", &SCRIPT.replace("echo one", "echo three"));
+    check(&test, &[("goto(1)", "NOT EXACT: the file test.py differs")]);
+}
+
+#[test]
+fn ctrl_c_keeps_the_copy_that_a_shell_has_changed() {
+    let test = failed_run();
+    test.write("block", "");
+    let mut base = Command::new("setsid");
+    base.current_dir(test.path())
+        .env("XDG_STATE_HOME", test.path());
+    let mut pty = Pty::start(base, &[MVM_CI, "debug"]);
+    pty.see(">>> ");
+    pty.type_in("goto(1); n1.shell_interact()\n");
+    pty.see("# ");
+    pty.type_in("echo $((6 * 7)) > /tmp/a; exit\n");
+    for (line, sign) in [
+        ("goto('end')\n", "going to"),
+        ("n1.succeed('echo is $((1 + 1)) >&2; sleep 999')\n", "is 2"),
+    ] {
+        pty.see(">>> ");
+        pty.type_in(line);
+        pty.see(sign);
+        pty.type_in("\x03");
+        pty.see("KeyboardInterrupt");
+    }
+    pty.see(">>> ");
+    pty.type_in("now(), n1.succeed('cat /tmp/a')\n");
+    pty.see(r"(1.0, '42\n')");
+    pty.type_in("exit()\n");
+    assert_eq!(pty.end().code, Some(0));
+}
+
+#[test]
+fn other_directories_are_refused() {
+    let test = Test::new(&[("events.jsonl", "")]);
+    test.expect("debug .", 2, "the run was not deterministic");
+    test.expect("debug missing", 2, "it is not a run directory");
+}

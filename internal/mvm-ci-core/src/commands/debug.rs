@@ -1,0 +1,126 @@
+//! `mvm-ci debug`: loads a deterministic run, and replays it for each move of `mvm_script`'s prompt.
+
+use std::{
+    path::{Path, PathBuf},
+    pin::pin,
+    process::ExitCode,
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use mvm_lab_core::{
+    interrupts::Interrupts,
+    runner::{self, Report, RunError, RunOptions},
+    scenario::Failure,
+    simulation::{OriginalRun, Plan, SavedStates},
+    verdict::Verdict,
+};
+use mvm_script::{Debugger, ScriptError};
+use mvm_text::quoted;
+
+use super::{
+    deterministic::{self, RunRecipe},
+    latest, run,
+    workload::Test,
+};
+use crate::{
+    cli::{AcceleratorArg, DebugArgs, RunArgs},
+    command_error::{CommandError, CommandResult, exit_code},
+    exit_codes::UNFIT,
+};
+
+/// States are spread over the whole run, so a move executes at most this fraction of it again.
+const STATES_PER_RUN: u32 = 40;
+/// Executing a shorter time costs less than the rest of a move.
+const SAVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The interval for a run that was killed, and so has no recorded length.
+const SAVE_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+enum DebugError {
+    #[error("could not debug {}: it is not a run directory", quoted(.0.display()))]
+    NoRun(PathBuf),
+    #[error(
+        "could not debug {}: the run was not deterministic; run the test with --deterministic",
+        quoted(.0.display())
+    )]
+    NotDeterministic(PathBuf),
+}
+
+exit_code!(USAGE for DebugError);
+
+pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
+    let lab = RunArgs {
+        cold: false,
+        capture: false,
+        accelerator: AcceleratorArg::Auto,
+        kernel: arguments.kernel,
+        display: None,
+        runs: arguments.runs,
+    };
+    let folder = latest::run_folder(&arguments.folder, &lab, false, |_| true)?;
+    let original = read(&folder)?;
+    let recipe = RunRecipe::read(&original, &folder)?;
+    let replays = &Replays {
+        test: recipe.load(&folder, arguments.test.as_deref())?,
+        recipe,
+        original,
+        kernel: lab.kernel,
+        states: SavedStates::new(),
+    };
+    replays.test.try_client().await?;
+    let replayer = move |options: RunOptions, until: Option<Duration>| {
+        replays.run(options, until).map(failure_of).boxed_local()
+    };
+    let debugger = Debugger::new(&replayer, run::colours()).map_err(ScriptError::from)?;
+    let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
+    let interrupted = pin!(interrupts.next().map(runner::interrupted));
+    let outcome = debugger.run(&folder, interrupted).await;
+    outcome.map_err(|failure| CommandError::new(failure.verdict.exit_code(), failure))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn read(folder: &Path) -> CommandResult<OriginalRun> {
+    if !folder.join("events.jsonl").is_file() {
+        return Err(DebugError::NoRun(folder.to_owned()).into());
+    }
+    let original = OriginalRun::read(folder)?;
+    Ok(original.ok_or_else(|| DebugError::NotDeterministic(folder.to_owned()))?)
+}
+
+/// The inputs and saved states that all replays of one prompt share.
+struct Replays {
+    test: Test,
+    recipe: RunRecipe,
+    original: OriginalRun,
+    kernel: Option<PathBuf>,
+    states: SavedStates,
+}
+
+impl Replays {
+    async fn run(&self, mut options: RunOptions, until: Option<Duration>) -> CommandResult<Report> {
+        options.seed = Some(self.original.seed());
+        options.environment.kernel.clone_from(&self.kernel);
+        self.recipe.apply(&mut options)?;
+        let end = self.original.duration();
+        let interval = end.map_or(SAVE_INTERVAL_DEFAULT, |end| end / STATES_PER_RUN);
+        let plan = Plan {
+            original: Some(self.original.clone()),
+            until: until.filter(|until| end.is_none_or(|end| *until < end)),
+            states: Some(self.states.clone()),
+            save_every: Some(interval.max(SAVE_INTERVAL_MIN)),
+            ..Plan::default()
+        };
+        deterministic::run(&self.test, options, plan).await
+    }
+}
+
+/// Returns the reason why a replay ended before the prompt had left it.
+fn failure_of(ended: CommandResult<Report>) -> Failure {
+    let (verdict, message) = match ended {
+        Ok(report) => (report.verdict, report.message.unwrap_or_default()),
+        Err(error) if error.exit_code() == UNFIT => (Verdict::Unfit, error.to_string()),
+        Err(error) => (Verdict::Unknown, error.to_string()),
+    };
+    Failure { verdict, message }
+}

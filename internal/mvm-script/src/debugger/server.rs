@@ -1,0 +1,112 @@
+//! Serves the prompt's requests against a replay that has stopped, on that replay's thread.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use futures_util::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
+use mvm_lab_core::{
+    runner::{Inspector, Stop},
+    scenario::Run,
+    verdict::Verdict,
+};
+use mvm_machine_core::stepping::Conductor;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, mpsc::UnboundedReceiver, oneshot};
+
+use super::TravelVerb;
+use crate::{
+    session::ScriptSession,
+    wire::{MachineVerb, RequestError, RequestResult, ScriptRequest},
+};
+
+/// A request of the prompt. Closing `reply` cancels it.
+pub(super) struct Call {
+    pub(super) ask: Value,
+    pub(super) reply: oneshot::Sender<RequestResult>,
+}
+
+pub(super) struct ReplayServer {
+    /// Holds at most one call for each thread of the prompt.
+    calls: Mutex<UnboundedReceiver<Call>>,
+    pub(super) has_stopped: Arc<AtomicBool>,
+}
+
+impl ReplayServer {
+    pub(super) fn new(calls: UnboundedReceiver<Call>) -> ReplayServer {
+        ReplayServer {
+            calls: Mutex::new(calls),
+            has_stopped: Arc::default(),
+        }
+    }
+}
+
+impl Inspector for ReplayServer {
+    fn inspect<'a>(&'a self, run: &'a Run, stop: Stop<'a>) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.has_stopped.store(true, Ordering::Relaxed);
+            let mut session = ScriptSession::new(run, None, None);
+            session.starts_on_demand = false;
+            let mut calls = self.calls.lock().await;
+            let mut serving = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(()) = serving.next() => {}
+                    call = calls.recv() => match call {
+                        Some(call) => serving.push(serve(&session, &stop, call)),
+                        None => break,
+                    },
+                }
+            }
+        })
+    }
+}
+
+/// Virtual time passes only while a call waits.
+async fn serve(session: &ScriptSession<'_>, stop: &Stop<'_>, call: Call) {
+    let Call { ask, mut reply } = call;
+    let _attendance = Conductor::current().and_then(|conductor| conductor.attend());
+    let result = tokio::select! {
+        biased;
+        () = reply.closed() => return,
+        result = answer(session, stop, ask) => result,
+    };
+    // The prompt may have cancelled the call since.
+    let _ = reply.send(result);
+}
+
+async fn answer(session: &ScriptSession<'_>, stop: &Stop<'_>, ask: Value) -> RequestResult {
+    if matches!(TravelVerb::of(&ask), Some(TravelVerb::Position)) {
+        return Ok(position(session.run, stop));
+    }
+    let request = ScriptRequest::read(ask)?;
+    if let ScriptRequest::Machine(name, verb) = &request
+        && !matches!(verb, MachineVerb::Console { .. })
+    {
+        let machine = session.machine(name)?;
+        // Only an operation that the prompt has begun is certain to end.
+        if machine.inner.is_busy() && machine.turn.try_lock().is_ok() {
+            return Err(RequestError::machine(format!(
+                "could not use machine {name}: it is starting or stopping at this time"
+            )));
+        }
+    }
+    session.dispatch(request).await
+}
+
+fn position(run: &Run, stop: &Stop<'_>) -> Value {
+    let end = stop.outcome.map(|outcome| match outcome {
+        Ok(()) => json!({ "verdict": Verdict::Passed }),
+        Err(failure) => json!({ "verdict": failure.verdict, "message": failure.message }),
+    });
+    json!({
+        "at_us": stop.at.as_micros(),
+        "clock_us": run.recorder.elapsed().as_micros(),
+        "difference": stop.difference,
+        "end": end,
+        "out_dir": run.folder.path().to_string_lossy(),
+        "shared_dir": run.folder.shared().to_string_lossy(),
+    })
+}
