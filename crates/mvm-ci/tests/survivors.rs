@@ -29,11 +29,11 @@ struct Run {
 impl Run {
     /// Starts a scenario with a temporary folder of its own, and waits until its machines are up.
     fn started() -> Run {
-        Run::until("simple-network", "resumed from a snapshot")
+        Run::until(&["simple-network"], "resumed from a snapshot")
     }
 
     /// The same with a workload, until its clients work. They do not end when their input does.
-    fn with_clients(folder: &Path) -> Run {
+    fn with_clients(folder: &Path, flags: &[&str]) -> Run {
         let topology = r#"
             workload = { kind = "queue", program = ["sh", "client.sh"], port = 80, clients = 2, time = "1h" }
             [machines.one]
@@ -42,13 +42,16 @@ impl Run {
         let client = r#"while read -r line; do echo '{"type": "ok"}'; done; exec sleep 600"#;
         fs::write(folder.join("topology.toml"), topology).unwrap();
         fs::write(folder.join("client.sh"), client).unwrap();
-        Run::until(folder.to_str().unwrap(), "ok    start the clients")
+        let arguments = [&[folder.to_str().unwrap(), "--json"], flags].concat();
+        Run::until(&arguments, "inject faults")
     }
 
-    fn until(test: &str, words: &str) -> Run {
+    fn until(arguments: &[&str], words: &str) -> Run {
         let temporary = tempfile::tempdir().unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
-            .args(["test", test, "--runs"])
+            .arg("test")
+            .args(arguments)
+            .arg("--runs")
             .arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("runs"))
             .env("TMPDIR", temporary.path())
             .stdout(Stdio::piped())
@@ -161,6 +164,21 @@ fn nothing_survives_an_interrupted_runner() {
 #[test]
 fn no_client_of_a_workload_survives_its_runner() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    Run::with_clients(folder.path()).kill();
-    Run::with_clients(folder.path()).interrupt();
+    Run::with_clients(folder.path(), &[]).kill();
+    Run::with_clients(folder.path(), &[]).interrupt();
+}
+
+#[test]
+fn no_saved_state_survives_its_hunt() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    for end in [Run::kill, Run::interrupt] {
+        let run = Run::with_clients(folder.path(), &["--deterministic", "--for=1h", "--jobs=1"]);
+        let is_fork = |process: &PathBuf| {
+            let status = fs::read_to_string(process.join("status")).unwrap_or_default();
+            let program = fs::read_link(process.join("exe")).unwrap_or_default();
+            status.contains("Threads:\t1\n") && program.to_string_lossy().contains("qemu")
+        };
+        assert!(run.survivors().iter().any(is_fork));
+        end(run);
+    }
 }

@@ -4,6 +4,7 @@ mod debug;
 mod refusals;
 mod scenarios;
 mod scripts;
+mod states;
 mod workloads;
 
 use std::{
