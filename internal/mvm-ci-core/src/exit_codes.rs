@@ -136,7 +136,10 @@ pub const CHECK_EXIT_CODES: &[(u8, &str)] = &[
 pub const SHRINK_EXIT_CODES: &[(u8, &str)] = &[
     (0, "the run failed again; the smallest schedule is printed"),
     (USAGE, "usage: the folder has no failed run of a workload"),
-    (UNKNOWN, "unknown: the run did not fail again"),
+    (
+        UNKNOWN,
+        "unknown: the run did not fail again, or the result did not replay exactly",
+    ),
     (
         INTERRUPTED,
         "interrupted: Ctrl-C ended the search; the smallest schedule so far is printed",

@@ -6,6 +6,9 @@
 //! (Wald's sequential test). Faults are removed first, many at once and then one by one; the others
 //! are moved forward and made shorter; and clients are removed. In the end, fresh runs measure how
 //! often the result fails: the runs that got it accepted were selected for failing.
+//!
+//! A deterministic candidate costs only the time after its first difference from the best case. So
+//! an exact search works from the last fault to the first, and leaves earlier faults as they are.
 
 use crate::faults::PlannedFault;
 
@@ -126,6 +129,8 @@ pub struct Search {
     step: ShrinkStep,
     /// Whether a case has the same outcome in every run.
     is_exact: bool,
+    /// The cases that an exact search has run.
+    tried: Vec<Case>,
 }
 
 impl Search {
@@ -141,6 +146,7 @@ impl Search {
             evidence: 0.0,
             step: ShrinkStep::First,
             is_exact: false,
+            tried: Vec::new(),
         }
     }
 
@@ -194,6 +200,9 @@ impl Search {
     /// a run without a verdict.
     pub fn record_result(&mut self, failed: bool) {
         self.tally.add(failed);
+        if self.is_exact {
+            self.tried.push(self.candidate.clone());
+        }
         if self.step == ShrinkStep::Measure {
             self.measured = self.tally;
             if self.tally.runs >= MEASURED_RUNS {
@@ -228,6 +237,21 @@ impl Search {
         }
     }
 
+    /// Records that [`Search::next`] of an exact search failed in the same way, after these faults.
+    /// A run may skip faults, move them, or end before them.
+    pub fn record_failure(&mut self, happened: Vec<PlannedFault>) {
+        let count = happened.len();
+        let is_shorter = count < self.candidate.faults.len();
+        self.tried.push(self.candidate.clone());
+        self.candidate.faults = happened;
+        self.best = self.candidate.clone();
+        self.record_result(true);
+        if is_shorter {
+            let size = count.div_ceil(2);
+            self.begin(ShrinkStep::Remove { size, at: 0 });
+        }
+    }
+
     /// Chooses the step after one that was accepted or rejected.
     fn advance(&mut self, is_accepted: bool) {
         let next = match (self.step, is_accepted) {
@@ -259,6 +283,7 @@ impl Search {
         self.evidence = 0.0;
         let mut candidate = self.best.clone();
         let count = candidate.faults.len();
+        let place = |at: usize| if self.is_exact { count - 1 - at } else { at };
         loop {
             step = match step {
                 ShrinkStep::Remove { size: 0, .. } => ShrinkStep::Blank { at: 0 },
@@ -267,6 +292,14 @@ impl Search {
                     size: if size == 1 { 0 } else { size.div_ceil(2) },
                     at: 0,
                 },
+                ShrinkStep::Remove { size, at } if self.is_exact => {
+                    let first = count.saturating_sub(at + size);
+                    candidate.faults.drain(first..count - at);
+                    for later in first..candidate.faults.len() {
+                        candidate.narrow_gap(later, GAP_MS);
+                    }
+                    break;
+                }
                 ShrinkStep::Remove { size, at } => {
                     candidate.faults.drain(at..count.min(at + size));
                     candidate = candidate.without_gaps();
@@ -276,7 +309,7 @@ impl Search {
                     ShrinkStep::Forward { at: 0, half: false }
                 }
                 ShrinkStep::Blank { at } => {
-                    candidate.faults.remove(at);
+                    candidate.faults.remove(place(at));
                     if candidate != candidate.clone().without_gaps() {
                         break;
                     }
@@ -285,9 +318,9 @@ impl Search {
                 }
                 ShrinkStep::Forward { at, .. } if at >= count => ShrinkStep::Shorten { at: 0 },
                 ShrinkStep::Forward { at, half } => {
-                    let gap_ms = candidate.gap_ms(at);
+                    let gap_ms = candidate.gap_ms(place(at));
                     if gap_ms > 2 * GAP_MS {
-                        candidate.narrow_gap(at, if half { gap_ms / 2 } else { GAP_MS });
+                        candidate.narrow_gap(place(at), if half { gap_ms / 2 } else { GAP_MS });
                         break;
                     }
                     ShrinkStep::Forward {
@@ -297,7 +330,7 @@ impl Search {
                 }
                 ShrinkStep::Shorten { at } if at >= count => ShrinkStep::Clients { half: true },
                 ShrinkStep::Shorten { at } => {
-                    let lasts_ms = &mut candidate.faults[at].lasts_ms;
+                    let lasts_ms = &mut candidate.faults[place(at)].lasts_ms;
                     if *lasts_ms / 2 >= SHORTEST_MS {
                         *lasts_ms /= 2;
                         break;
@@ -319,6 +352,9 @@ impl Search {
         }
         self.step = step;
         self.candidate = candidate;
+        if self.is_searching() && self.tried.contains(&self.candidate) {
+            self.advance(false);
+        }
     }
 }
 
@@ -409,6 +445,29 @@ mod tests {
         }
         let faults = &search.best().0.faults;
         assert!(faults.len() == 1 && faults[0].at_ms < 18_000, "{faults:?}");
+    }
+
+    #[test]
+    fn an_exact_search_keeps_prefixes_and_runs_no_case_twice() {
+        let mut original = case(9);
+        for fault in &mut original.faults {
+            fault.lasts_ms = 2000;
+        }
+        let (mut search, mut ran) = (Search::exact(original.clone()), Vec::new());
+        while let Some(case) = search.next().cloned() {
+            assert!(!ran.contains(&case), "{case:?}");
+            let place = |name: &str| case.faults.iter().position(|one| one.machines[0] == name);
+            // The run ends at the violation.
+            match place("n3").and(place("n7")).filter(|_| case.clients >= 2) {
+                Some(last) => search.record_failure(case.faults[..=last].to_vec()),
+                None => search.record_result(false),
+            }
+            ran.push(case);
+        }
+        assert_eq!(ran[1].faults, original.faults[..4]);
+        let best = search.best().0;
+        let spans = Vec::from_iter(best.faults.iter().map(|one| (one.at_ms, one.lasts_ms)));
+        assert_eq!((spans, best.clients), (vec![(500, 1000), (3000, 1000)], 2));
     }
 
     #[test]

@@ -385,7 +385,7 @@ fn help_tells_every_flag() {
             Exit codes:
                 0  the run failed again; the smallest schedule is printed
                 2  usage: the folder has no failed run of a workload
-                3  unknown: the run did not fail again
+                3  unknown: the run did not fail again, or the result did not replay exactly
               130  interrupted: Ctrl-C ended the search; the smallest schedule so far is printed
             exit 0
         "#]],

@@ -58,7 +58,7 @@ pub(super) struct RunRecipe {
     workload: Option<String>,
     faults: Option<FaultChoice>,
     time: Option<Duration>,
-    clients: Option<u16>,
+    pub(super) clients: Option<u16>,
     keep_going: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until_property: Option<String>,

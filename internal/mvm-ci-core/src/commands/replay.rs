@@ -8,6 +8,7 @@ use std::{
 };
 
 use mvm_lab_core::{
+    event::{Event, Listener},
     report,
     runner::{self, Report, RunOptions},
     seed::Seed,
@@ -60,14 +61,20 @@ pub(super) async fn replay(mut arguments: ReplayRunArgs) -> CommandResult<ExitCo
     }
     let options = run::options(&arguments.run, command, listener);
     let report = if let Some(original) = OriginalRun::read(folder)? {
-        replay_exactly(original, folder, path, options, arguments.until).await?
+        let root = RunRoot::load(&original, folder, path, None)?;
+        let plan = Plan {
+            original: Some(original),
+            until: arguments.until,
+            ..Plan::default()
+        };
+        root.run(options, plan).await?
     } else {
         if arguments.until.is_some() && folder.is_dir() {
             return Err(DeterministicError::NotDeterministic.into());
         }
         let record = read(folder, path)?;
         load(&record)?.try_client().await?;
-        replay_workload(&record, options, None).await?
+        replay_workload(&record, options).await?
     };
     if let Ok(original) = Record::read(folder)
         && let Some(property) = &original.property
@@ -147,38 +154,56 @@ pub(super) fn check_test(path: &Path, selection: &Selection) -> Result<(), NoTes
     }
 }
 
-/// Repeats the deterministic run in `folder`, and compares the two.
-pub(super) async fn replay_exactly(
-    original: OriginalRun,
-    folder: &Path,
-    path: Option<&Path>,
-    mut options: RunOptions,
-    until: Option<Duration>,
-) -> CommandResult<Report> {
-    let recipe = RunRecipe::read(&original, folder)?;
-    let test = recipe.load(folder, path)?;
-    test.try_client().await?;
-    recipe.apply(&mut options)?;
-    options.seed = Some(original.seed());
-    let plan = Plan {
-        original: Some(original),
-        until,
-        ..Plan::default()
-    };
-    deterministic::run(&test, options, plan).await
+/// The test and the seed of a deterministic run, from which its replays and branches start.
+pub(super) struct RunRoot {
+    test: Test,
+    recipe: RunRecipe,
+    seed: Seed,
 }
 
-/// Runs the workload in `record`, deterministically if `recipe` is given.
+impl RunRoot {
+    /// Loads the test of the run in `folder`. `path` and `clients` override the recorded ones.
+    pub(super) fn load(
+        original: &OriginalRun,
+        folder: &Path,
+        path: Option<&Path>,
+        clients: Option<u16>,
+    ) -> CommandResult<RunRoot> {
+        let mut recipe = RunRecipe::read(original, folder)?;
+        recipe.clients = clients.or(recipe.clients);
+        Ok(RunRoot {
+            test: recipe.load(folder, path)?,
+            recipe,
+            seed: original.seed(),
+        })
+    }
+
+    pub(super) async fn run(&self, mut options: RunOptions, plan: Plan) -> CommandResult<Report> {
+        // A replay comes before any branch.
+        if plan.original.is_some() {
+            self.test.try_client().await?;
+        }
+        self.recipe.apply(&mut options)?;
+        options.seed = Some(self.seed);
+        deterministic::run(&self.test, options, plan).await
+    }
+}
+
+/// Returns a listener that prints only warnings, which say why a replay is not exact.
+pub(super) fn print_warnings(json: bool) -> Listener {
+    Box::new(move |timed| {
+        if let Event::Warning { text } = &timed.event {
+            // The command's next line reports an error of the output.
+            let _ = run::print_text(json, &format!("warning: {text}\n"));
+        }
+    })
+}
+
+/// Runs the workload in `record` on the host's clock.
 pub(super) async fn replay_workload(
     record: &Record,
     mut options: RunOptions,
-    recipe: Option<&RunRecipe>,
 ) -> CommandResult<Report> {
     options.seed = Some(Seed(record.seed));
-    let test = load(record)?;
-    let Some(recipe) = recipe else {
-        return Ok(runner::run(&test.scenario, options).await?);
-    };
-    recipe.apply(&mut options)?;
-    deterministic::run(&test, options, Plan::default()).await
+    Ok(runner::run(&load(record)?.scenario, options).await?)
 }

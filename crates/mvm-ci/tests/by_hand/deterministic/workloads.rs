@@ -30,7 +30,6 @@ fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candid
     assert!(!shrunk.said.contains(", run 2: "), "{}", shrunk.said);
 
     test.write("client.sh", &CLIENT.replace("values=() ", ""));
-    test.expect(&format!("shrink {}", ran.name()), 3, "did not fail again");
     let changed = test.expect(&format!("replay {}", ran.name()), 3, "client.sh differs");
     assert!(!changed.said.contains(EXACT));
 }
@@ -68,4 +67,39 @@ fn operations_replay_exactly_and_shrink_to_the_harmful_one() {
         "the smallest: 1 fault",
     );
     assert!(shrunk.said.contains("one: restart"), "{}", shrunk.said);
+}
+
+#[test]
+fn shrinking_an_older_run_falls_back_to_its_recorded_faults() {
+    let test = Test::new(&[("topology.toml", TOPOLOGY), ("client.sh", CLIENT)]);
+    let ran = test.expect("test . --deterministic --seed 1", 1, "process ");
+    let mut record = ran.record();
+    record["version"] = 1.into();
+    // Its replay has no faults, and so misses the failure.
+    record["test"]["schedule"] = serde_json::json!([[], null]);
+    test.write(
+        &format!("{}/simulation.json", ran.name()),
+        &record.to_string(),
+    );
+    test.expect("shrink", 0, "older mvm-ci")
+        .expect(0, "trying the recorded faults")
+        .expect(0, "the smallest: 1 fault");
+    test.expect("replay", 1, EXACT);
+
+    test.write("client.sh", &CLIENT.replace("values=() ", ""));
+    test.expect(&format!("shrink {}", ran.name()), 3, "did not fail again");
+}
+
+#[test]
+fn shrinking_works_on_an_episode_and_on_its_own_result() {
+    let test = Test::new(&[("topology.toml", TOPOLOGY), ("client.sh", CLIENT)]);
+    test.expect(
+        "test . --deterministic --seed 1 --for 5m --jobs 1",
+        1,
+        "process ",
+    );
+    for _ in 0..2 {
+        test.expect("shrink", 0, "the smallest: 1 fault")
+            .expect(0, "1 client; its replay from the start is exact");
+    }
 }

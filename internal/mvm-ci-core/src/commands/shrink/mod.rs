@@ -1,6 +1,8 @@
 //! `mvm-ci shrink`: runs the candidates of the search for a smaller schedule that fails, and prints
 //! the result.
 
+mod branches;
+
 use std::{
     fmt::Write as _,
     fs,
@@ -10,9 +12,10 @@ use std::{
 };
 
 use mvm_lab_core::{
+    event::Listener,
     interrupts::Interrupts,
     run_folder::shell_line,
-    runner::{self, Report},
+    runner::{self, Report, RunOptions},
     simulation::OriginalRun,
     verdict::Verdict,
 };
@@ -24,7 +27,8 @@ use mvm_workload_core::{
     shrink::{Case, MEASURED_RUNS, Search, Tally},
 };
 
-use super::{deterministic::RunRecipe, latest, replay, run};
+use self::branches::CandidateBranches;
+use super::{latest, replay, run};
 use crate::{
     cli::ShrinkArgs,
     command_error::{CommandResult, exit_code},
@@ -32,6 +36,8 @@ use crate::{
 
 /// This many consecutive runs without a verdict count as one run that did not fail.
 const UNKNOWN_MAX: u32 = 3;
+/// The number of seeds for the recorded faults of a deterministic run whose replay did not fail.
+const RETRIES: u64 = 3;
 /// The time that clients continue after a candidate's last fault.
 const AFTER_FAULTS_MS: u64 = 2000;
 
@@ -54,7 +60,11 @@ struct Shrinker<'a> {
     arguments: &'a ShrinkArgs,
     record: Record,
     /// Set if the original run was deterministic, in which case the candidates are too.
-    recipe: Option<RunRecipe>,
+    branches: Option<CandidateBranches<'a>>,
+    /// The number of runs of a deterministic original that have missed its failure.
+    misses: u64,
+    /// Whether the deterministic result replays exactly, once that is known.
+    is_exact: Option<bool>,
     search: Search,
     ending: StopReason,
     /// The last run of the smallest case that failed.
@@ -67,10 +77,8 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
     arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
     let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
     let original = OriginalRun::read(&arguments.folder)?;
-    let recipe = original
-        .map(|original| RunRecipe::read(&original, &arguments.folder))
-        .transpose()?;
-    let search = match recipe {
+    let branches = original.map(|run| CandidateBranches::new(&arguments, run, record.clone()));
+    let search = match branches {
         Some(_) => Search::exact,
         None => Search::new,
     };
@@ -84,13 +92,15 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
         )?;
     }
     let mut shrinker = Shrinker {
-        recipe,
+        branches,
+        misses: 0,
+        is_exact: None,
         arguments: &arguments,
         search: search(Case {
             faults: record.faults.clone(),
             clients: record.clients,
         }),
-        // The first violation is enough.
+        // The first violation is enough. Branches keep the settings of their root instead.
         record: Record {
             keep_going: false,
             ..record
@@ -99,15 +109,25 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
         smallest: arguments.folder.clone(),
     };
     replay::load(&shrinker.record)?.try_client().await?;
-    let searched = shrinker.search().await;
-    // The result may be the original run, which has no such file.
-    let _ = fs::remove_file(shrinker.smallest.join(latest::CANDIDATE));
+    let searched = async {
+        shrinker.search().await?;
+        shrinker.confirm().await
+    }
+    .await;
+    let is_trouble = shrinker.is_exact == Some(false);
+    if !is_trouble {
+        // The result may be the original run, which has no such file.
+        let _ = fs::remove_file(shrinker.smallest.join(latest::CANDIDATE));
+    }
     // Print the best result so far even if the search ended with an error.
     if searched.is_ok() || shrinker.search.is_reproduced() {
         run::print_text(false, &shrinker.conclusion(searched.is_ok()))?;
     }
     searched?;
-    let verdict = match (shrinker.ending, shrinker.search.is_reproduced()) {
+    let verdict = match (
+        shrinker.ending,
+        shrinker.search.is_reproduced() && !is_trouble,
+    ) {
         (StopReason::Interrupted, _) => Verdict::Interrupted,
         (_, false) => Verdict::Unknown,
         (_, true) => Verdict::Passed,
@@ -122,16 +142,18 @@ impl Shrinker<'_> {
         let mut interrupts = Interrupts::listen()?;
         let (mut unknown, mut last_took) = (0, Duration::ZERO);
         let mut last_failure: Option<(Case, PathBuf)> = None;
+        // The time for the replay of a deterministic result.
+        let mut reserved = Duration::ZERO;
         let status = Status::new("shrinking");
         loop {
             let (limit, smallest) = (show(allowed), describe(self.search.best().0));
             status.set(format_args!(
                 "shrinking for up to {limit}; the smallest so far: {smallest}"
             ));
-            let left = allowed.saturating_sub(began.elapsed());
+            let left = allowed.saturating_sub(began.elapsed() + reserved);
             // Reserve the last part of the time limit for measuring the result's failure rate.
             let is_late =
-                self.recipe.is_none() && left <= (last_took * MEASURED_RUNS).min(allowed / 3);
+                self.branches.is_none() && left <= (last_took * MEASURED_RUNS).min(allowed / 3);
             if self.search.is_searching()
                 && (left.is_zero() || is_late && self.search.is_reproduced())
             {
@@ -154,9 +176,10 @@ impl Shrinker<'_> {
             last_took = started.elapsed();
             if report.verdict == Verdict::Interrupted {
                 self.ending = StopReason::Interrupted;
+                return Ok(());
             }
             // A deterministic run would come to no verdict again, unless the host was the cause.
-            let may_differ = self.recipe.is_none() || report.verdict != Verdict::Unknown;
+            let may_differ = self.branches.is_none() || report.verdict != Verdict::Unknown;
             unknown = if failed.is_none() && may_differ {
                 unknown + 1
             } else {
@@ -165,11 +188,24 @@ impl Shrinker<'_> {
             if unknown % UNKNOWN_MAX > 0 {
                 continue;
             }
-            if failed == Some(true) {
-                last_failure = Some((case, report.folder));
-            }
             let before = self.search.best().0.clone();
-            self.search.record_result(failed == Some(true));
+            match (&mut self.branches, failed == Some(true)) {
+                (Some(branches), true) => {
+                    let happened = branches.accept(&report.folder)?.faults.clone();
+                    reserved = reserved.max(last_took).min(allowed / 3);
+                    self.search.record_failure(happened);
+                    self.smallest = report.folder;
+                }
+                (Some(_), false) if !self.search.is_reproduced() && self.misses < RETRIES => {
+                    self.misses += 1;
+                    run::print_text(false, "    trying the recorded faults with another seed\n")?;
+                }
+                (None, true) => {
+                    last_failure = Some((case, report.folder));
+                    self.search.record_result(true);
+                }
+                (_, false) => self.search.record_result(false),
+            }
             if *self.search.best().0 != before {
                 run::print_text(false, "    accepted as the smallest so far\n")?;
             }
@@ -180,6 +216,44 @@ impl Shrinker<'_> {
                 self.smallest.clone_from(folder);
             }
         }
+    }
+
+    /// Replays a deterministic result from the root. If that is exact, it becomes the result.
+    async fn confirm(&mut self) -> CommandResult<()> {
+        let Some(branches) = self
+            .branches
+            .as_ref()
+            .filter(|_| self.search.is_reproduced())
+        else {
+            return Ok(());
+        };
+        self.is_exact = branches.is_confirmed().then_some(true);
+        if self.is_exact.is_some() || self.ending == StopReason::Interrupted {
+            return Ok(());
+        }
+        run::print_text(false, "replaying the smallest from the start\n")?;
+        let report = branches
+            .confirm(self.options(replay::print_warnings(false)))
+            .await?;
+        self.mark(&report)?;
+        self.is_exact = OriginalRun::read(&report.folder)?.and_then(|run| run.is_exact());
+        if report.verdict == Verdict::Interrupted {
+            self.ending = StopReason::Interrupted;
+        } else if *self.is_exact.get_or_insert(false) {
+            self.smallest = report.folder;
+        }
+        Ok(())
+    }
+
+    fn options(&self, listener: Listener) -> RunOptions {
+        let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
+        run::options(&self.arguments.run, command, listener)
+    }
+
+    /// Marks a run as a candidate for the original's property.
+    fn mark(&self, report: &Report) -> CommandResult<()> {
+        fs::write(report.folder.join(latest::CANDIDATE), "")?;
+        Ok(self.record.pass_property_to(&report.folder)?)
     }
 
     /// Explains why a candidate that has failed is not the result.
@@ -200,16 +274,25 @@ impl Shrinker<'_> {
             time_ms: last_end_ms.unwrap_or(0).saturating_add(AFTER_FAULTS_MS),
             ..self.record.clone()
         };
-        let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
-        let options = run::options(&self.arguments.run, command, Box::new(|_| {}));
-        let (folder, path) = (&self.arguments.folder, self.arguments.test.as_deref());
-        // The test or the host may have changed since.
-        let report = match OriginalRun::read(folder)?.filter(|_| !self.search.is_reproduced()) {
-            Some(original) => replay::replay_exactly(original, folder, path, options, None).await?,
-            None => replay::replay_workload(&record, options, self.recipe.as_ref()).await?,
+        let options = self.options(Box::new(|_| {}));
+        let report = match &self.branches {
+            None => replay::replay_workload(&record, options).await?,
+            Some(branches) if self.search.is_reproduced() => {
+                branches.run(&record, None, options).await?
+            }
+            // The test, the host or this program may have changed since.
+            Some(branches) if self.misses == 0 => {
+                branches
+                    .replay(self.options(replay::print_warnings(false)))
+                    .await?
+            }
+            Some(branches) => {
+                branches
+                    .run(&self.record, Some(self.misses), options)
+                    .await?
+            }
         };
-        fs::write(report.folder.join(latest::CANDIDATE), "")?;
-        self.record.pass_property_to(&report.folder)?;
+        self.mark(&report)?;
         // A script may expect the failure: then it passes with it, and not without.
         let failed = match (
             Record::read(&report.folder).ok().filter(|found| {
@@ -246,11 +329,11 @@ impl Shrinker<'_> {
         let (case, Tally { runs, failed }) = self.search.best();
         let ending = match self.ending {
             _ if !is_orderly => "the search ended with an error",
-            StopReason::Finished if self.recipe.is_some() && !self.search.is_reproduced() => {
+            StopReason::Finished if self.branches.is_some() && !self.search.is_reproduced() => {
                 "the run did not fail again; `mvm-ci replay` says what has changed"
             }
             StopReason::Finished
-                if self.recipe.is_none() && self.search.measured().is_none() && failed < 2 =>
+                if self.branches.is_none() && self.search.measured().is_none() && failed < 2 =>
             {
                 "the run fails too rarely to be shrunk"
             }
@@ -261,9 +344,12 @@ impl Shrinker<'_> {
             StopReason::Interrupted => "the search was interrupted",
         };
         let rate = match self.search.measured() {
-            _ if self.recipe.is_some() && self.search.is_reproduced() => {
-                "it is deterministic, so it fails in every replay".to_owned()
+            _ if self.branches.is_some() && self.search.is_reproduced() => match self.is_exact {
+                Some(true) => "its replay from the start is exact",
+                Some(false) => "the lab had trouble: its replay from the start is not exact",
+                None => "it was not replayed from the start",
             }
+            .to_owned(),
             Some(_) => format!(
                 "it failed in {failed} of {}",
                 counted(runs, "fresh run", "fresh runs")
@@ -274,6 +360,9 @@ impl Shrinker<'_> {
             ),
         };
         let mut text = format!("\n{ending}\nthe smallest: {}; {rate}\n", describe(case));
+        if let Some(kind) = self.record.leader_change {
+            let _ = writeln!(text, "{:>10}  a change of the leader by {kind}", "first");
+        }
         for fault in &case.faults {
             let _ = writeln!(text, "{:>8.1} s  {fault}", fault.at_ms as f64 / 1000.0);
         }
