@@ -141,7 +141,7 @@ released_args! {
 
 released_subcommands! {
     /// Subcommands of `mvm-ci`.
-    enum Command without ["init", "run", "worker"] {
+    enum Command without ["explain", "init", "run", "worker"] {
         Serve(ServeArgs) = "serve",
         Job(JobArgs) = "job",
         Schedule(ScheduleArgs) = "schedule",

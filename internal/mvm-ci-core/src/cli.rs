@@ -58,7 +58,7 @@ pub use self::{
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
     value::TimeArg,
     worker::WorkerArgs,
-    workload::{ClientArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
+    workload::{ClientArgs, ExplainArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
 pub(crate) use self::{groups::with_grouped_help, workload::LATEST};
 
@@ -105,6 +105,8 @@ pub enum Command {
     Replay(ReplayRunArgs),
     /// Searches for a smaller fault schedule with which a workload run still fails
     Shrink(ShrinkArgs),
+    /// Finds the time at which the failure of a deterministic run became certain
+    Explain(ExplainArgs),
     /// Runs a workload client on standard input and output
     #[command(hide = true)]
     Client(ClientArgs),
@@ -455,7 +457,7 @@ fn serve_help() -> String {
 
 fn exit_codes() -> String {
     format!(
-        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `run`, `shrink` and `worker` have their own, too.",
+        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `explain`, `run`, `shrink` and `worker` have their own, too.",
         codes(EXIT_CODES)
     )
 }

@@ -146,6 +146,23 @@ pub const SHRINK_EXIT_CODES: &[(u8, &str)] = &[
     ),
 ];
 
+/// The table of `mvm-ci explain`.
+pub const EXPLAIN_EXIT_CODES: &[(u8, &str)] = &[
+    (0, "the branches support a finding, which is printed"),
+    (
+        USAGE,
+        "usage: the directory has no failed deterministic run",
+    ),
+    (
+        UNKNOWN,
+        "unknown: the run did not replay, or too few branches had a verdict",
+    ),
+    (
+        INTERRUPTED,
+        "interrupted: Ctrl-C ended the search; the results so far are saved",
+    ),
+];
+
 /// The code for a call that failed.
 pub const fn of_error(error: &ClientError) -> u8 {
     match error {
@@ -177,6 +194,7 @@ mod tests {
         for (commands, table) in [
             ("`test`, `replay`, others", EXIT_CODES),
             ("`shrink`", SHRINK_EXIT_CODES),
+            ("`explain`", EXPLAIN_EXIT_CODES),
             ("`check`", CHECK_EXIT_CODES),
             ("`run`", RUN_EXIT_CODES),
             ("`job`, `schedule`, `cluster`", NODE_EXIT_CODES),

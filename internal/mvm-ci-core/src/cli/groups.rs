@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Run tests",
         &[
-            "init", "test", "demo", "replay", "shrink", "report", "check",
+            "init", "test", "demo", "replay", "shrink", "explain", "report", "check",
         ],
     ),
     (

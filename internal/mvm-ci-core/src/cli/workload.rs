@@ -1,6 +1,6 @@
-//! The flags of workloads in `mvm-ci test`, and of `mvm-ci replay`, `shrink` and `client`.
+//! The flags of workloads in `mvm-ci test`, and of `replay`, `shrink`, `explain` and `client`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use clap::{
     Args, ValueEnum,
@@ -16,7 +16,10 @@ use mvm_topology::{WorkloadKind, WorkloadSection};
 use mvm_workload_core::clients;
 
 use super::{RunArgs, check::choice, value::Choice};
-use crate::{command_error::exit_code, exit_codes::SHRINK_EXIT_CODES};
+use crate::{
+    command_error::exit_code,
+    exit_codes::{EXPLAIN_EXIT_CODES, SHRINK_EXIT_CODES},
+};
 
 const NO_FAULTS: &str = "none";
 
@@ -233,6 +236,31 @@ pub struct ShrinkArgs {
     /// Time limit for the search; Ctrl-C ends it sooner, and keeps the smallest schedule so far
     #[arg(long = "for", value_name = "DURATION", default_value = "30m", value_parser = super::lifetime)]
     pub time: Duration,
+    /// Lab settings.
+    #[command(flatten)]
+    pub run: RunArgs,
+}
+
+/// Flags of `mvm-ci explain`.
+#[derive(Debug, Args)]
+#[command(after_help = super::codes(EXPLAIN_EXIT_CODES))]
+pub struct ExplainArgs {
+    /// The directory of a deterministic run that failed, or a directory of runs to take the latest
+    /// such run from; `latest` takes it from --runs
+    #[arg(value_name = "RUN", default_value = LATEST)]
+    pub folder: PathBuf,
+    /// Path of the test, if the run was on another host [default: the recorded path]
+    #[arg(long, value_name = "DIR")]
+    pub test: Option<PathBuf>,
+    /// Time limit for the search; Ctrl-C ends it sooner, and keeps the results so far
+    #[arg(long = "for", value_name = "DURATION", default_value = "30m", value_parser = super::lifetime)]
+    pub time: Duration,
+    /// Number of parallel branches [default: one for each CPU]
+    #[arg(long, value_name = "RUNS")]
+    pub jobs: Option<NonZeroUsize>,
+    /// Writes the results to standard output as a line of JSON
+    #[arg(long)]
+    pub json: bool,
     /// Lab settings.
     #[command(flatten)]
     pub run: RunArgs,

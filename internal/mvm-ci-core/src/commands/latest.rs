@@ -23,7 +23,7 @@ pub(super) const CANDIDATE: &str = "shrink-candidate";
 
 /// No failed run was found.
 #[derive(Debug, thiserror::Error)]
-#[error("could not find a failed run of a workload in {}; name a run folder", quoted(.0.display()))]
+#[error("could not find a failed run in {} that this command can use; name a run folder", quoted(.0.display()))]
 struct NoRun(PathBuf);
 
 exit_code!(USAGE for NoRun);
@@ -65,7 +65,7 @@ fn can_be_replayed(folder: &Path) -> bool {
 }
 
 /// Only the verdict counts: a script may expect a violation, or fail without one.
-fn has_failed(folder: &Path) -> bool {
+pub(super) fn has_failed(folder: &Path) -> bool {
     let text = fs::read(folder.join("verdict.json")).unwrap_or_default();
     serde_json::from_slice(&text).is_ok_and(|file: Value| file["verdict"] == Verdict::Failed.word())
 }

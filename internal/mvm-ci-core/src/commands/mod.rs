@@ -8,6 +8,7 @@ mod debug;
 mod demo;
 mod deterministic;
 mod doctor;
+mod explain;
 mod flow;
 mod generate;
 mod hangup;
@@ -94,6 +95,7 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
             plain_if(arguments.json || arguments.until.is_some()).run(replay::replay(arguments))
         }
         Command::Shrink(arguments) => Progress.run(shrink::shrink(arguments)),
+        Command::Explain(arguments) => plain_if(arguments.json).run(explain::explain(arguments)),
         Command::Image(command) => Progress.run(image::image(command)),
         Command::Run(arguments) => match (arguments.job, arguments.one_shot) {
             (Some(folder), _) => Plain.run(job_runner::run(&folder)),

@@ -133,6 +133,11 @@ impl OriginalRun {
         self.record.end.as_ref()?.failure.as_deref()
     }
 
+    /// Returns whether it took the same steps to the same end as `other`, whatever its inputs.
+    pub fn has_course_of(&self, other: &OriginalRun) -> bool {
+        self.record.machines == other.record.machines && self.record.end == other.record.end
+    }
+
     /// Returns the virtual time at which it ended, unless it was killed.
     pub fn duration(&self) -> Option<Duration> {
         Some(Duration::from_nanos(self.record.end.as_ref()?.at_ns))

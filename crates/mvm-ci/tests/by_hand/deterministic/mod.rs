@@ -1,6 +1,7 @@
 //! `--deterministic`, with real machines.
 
 mod debug;
+mod explain;
 mod refusals;
 mod scenarios;
 mod scripts;

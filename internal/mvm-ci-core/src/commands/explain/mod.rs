@@ -1,0 +1,273 @@
+//! `mvm-ci explain`: branches a failed deterministic run at several times, and reports when its
+//! failure became certain.
+
+mod failure;
+mod findings;
+mod path;
+mod samples;
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    num::NonZeroUsize,
+    path::Path,
+    process::ExitCode,
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream};
+use mvm_lab_core::{
+    event::{Listener, milliseconds},
+    interrupts::Interrupts,
+    runner::RunOptions,
+    scratch,
+    simulation::{OriginalRun, Plan, SavedStates},
+    verdict::Verdict,
+};
+use mvm_machine_core::status::Status;
+use mvm_text::{counted, duration::show, listed, quoted};
+use mvm_workload_core::record::Record;
+use serde::Serialize;
+
+use self::{
+    failure::FailureSignature,
+    findings::{Finding, FindingKind},
+    samples::{BranchOutcome, Sample, Samples},
+};
+use super::{
+    latest,
+    replay::{self, RunRoot},
+    run,
+};
+use crate::{
+    cli::ExplainArgs,
+    command_error::{CommandError, CommandResult, ErrorContext as _},
+    exit_codes::{INTERRUPTED, UNKNOWN, USAGE},
+};
+
+/// The replay saves this many states, at equal distances.
+const STATES: u32 = 16;
+
+/// The reason why a run cannot be explained.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("could not explain {0}: it is not the directory of a deterministic run")]
+    NotDeterministic(String),
+    #[error("could not explain the run: it did not fail")]
+    NotFailed,
+    #[error("could not explain the run: its replay took another course, and ended as {0}")]
+    Irreproducible(&'static str),
+}
+
+impl From<Refusal> for CommandError {
+    fn from(error: Refusal) -> Self {
+        let is_input = !matches!(error, Refusal::Irreproducible(_));
+        Self::new(if is_input { USAGE } else { UNKNOWN }, error).with_hint(
+            "`mvm-ci test DIR --deterministic` makes a run that can be explained if it fails",
+        )
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Ending {
+    Finished,
+    OutOfTime,
+    Interrupted,
+    Error,
+}
+
+/// The content of `explain.json`.
+#[derive(Serialize)]
+struct Explanation {
+    version: u32,
+    ending: Ending,
+    samples: Vec<Sample>,
+    findings: Vec<Finding>,
+}
+
+struct Explainer<'a> {
+    arguments: &'a ExplainArgs,
+    original: OriginalRun,
+    workload: Option<Record>,
+    root: RunRoot,
+    states: SavedStates,
+    /// The temporary parent of the branches' run directories.
+    runs: &'a Path,
+}
+
+pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCode> {
+    let is_deterministic = |folder: &Path| matches!(OriginalRun::read(folder), Ok(Some(_)));
+    arguments.folder = latest::run_folder(
+        &arguments.folder,
+        &arguments.run,
+        arguments.json,
+        is_deterministic,
+    )?;
+    let folder = &arguments.folder;
+    let original = OriginalRun::read(folder)?
+        .ok_or_else(|| Refusal::NotDeterministic(quoted(folder.display()).to_string()))?;
+    let end = original.duration().filter(|_| latest::has_failed(folder));
+    let mut samples = Samples::new(milliseconds(end.ok_or(Refusal::NotFailed)?));
+    let root = RunRoot::load(&original, folder, arguments.test.as_deref(), None)?;
+    let runs = scratch::folder().context("could not create a temporary directory")?;
+    let explainer = Explainer {
+        arguments: &arguments,
+        original,
+        workload: Record::read(folder).ok(),
+        root,
+        states: SavedStates::new(),
+        runs: runs.path(),
+    };
+    let mut interrupts = Interrupts::listen()?;
+    let ended = tokio::select! {
+        biased;
+        _ = interrupts.next() => Ok(Ending::Interrupted),
+        () = tokio::time::sleep(arguments.time) => Ok(Ending::OutOfTime),
+        ended = explainer.search(&mut samples) => ended,
+    };
+    let ending = ended.as_ref().map_or(Ending::Error, |ending| *ending);
+    // Without a branch, an earlier explanation stays.
+    let is_conclusive = !samples.all().is_empty() && publish(&arguments, &samples, ending)?;
+    let notice = match ended? {
+        Ending::OutOfTime => "the search ran out of time; a longer --for runs more branches\n",
+        Ending::Interrupted => "the search was interrupted\n",
+        Ending::Finished | Ending::Error => "",
+    };
+    run::print_text(arguments.json, notice)?;
+    Ok(ExitCode::from(match (ending, is_conclusive) {
+        (Ending::Interrupted, _) => INTERRUPTED,
+        (_, false) => UNKNOWN,
+        (_, true) => 0,
+    }))
+}
+
+impl Explainer<'_> {
+    async fn search(&self, samples: &mut Samples) -> CommandResult<Ending> {
+        let ExplainArgs {
+            json, time, jobs, ..
+        } = *self.arguments;
+        let _status = Status::new(format!("explaining for up to {}", show(time)));
+        let Some(failure) = self.replay().await? else {
+            return Ok(Ending::Interrupted);
+        };
+        let jobs = jobs.or_else(|| std::thread::available_parallelism().ok());
+        loop {
+            let round = samples.next_round();
+            if round.is_empty() {
+                return Ok(Ending::Finished);
+            }
+            let mut times = Vec::from_iter(round.iter().map(|(at_ms, _)| findings::time(*at_ms)));
+            times.dedup();
+            let count = counted(round.len(), "branch", "branches");
+            run::print_text(json, &format!("running {count} from {}\n", listed(times)))?;
+            let mut branches = stream::iter(round)
+                .map(|(at_ms, number)| self.branch(at_ms, number, &failure))
+                .buffer_unordered(jobs.map_or(1, NonZeroUsize::get));
+            while let Some(ended) = branches.next().await {
+                let Some((at_ms, outcome)) = ended? else {
+                    return Ok(Ending::Interrupted);
+                };
+                samples.add(at_ms, outcome);
+            }
+        }
+    }
+
+    /// Replays the run to save its states. Returns its failure, unless a signal came.
+    async fn replay(&self) -> CommandResult<Option<FailureSignature>> {
+        run::print_text(self.arguments.json, "replaying the run\n")?;
+        let plan = Plan {
+            original: Some(self.original.clone()),
+            states: Some(self.states.clone()),
+            save_every: self
+                .original
+                .duration()
+                .map(|end| (end / STATES).max(Duration::from_millis(1))),
+            ..Plan::default()
+        };
+        let options = self.options(replay::print_warnings(self.arguments.json));
+        let report = self.root.run(options, plan).await?;
+        let replayed = OriginalRun::read(&report.folder)?;
+        match report.verdict {
+            Verdict::Interrupted => Ok(None),
+            Verdict::Unfit => Err(CommandError::new(
+                report.verdict.exit_code(),
+                anyhow::Error::msg(report.message.unwrap_or_default()),
+            )),
+            _ if replayed.is_some_and(|run| run.has_course_of(&self.original)) => {
+                Ok(Some(FailureSignature::of(&report)?))
+            }
+            verdict => Err(Refusal::Irreproducible(verdict.word()).into()),
+        }
+    }
+
+    /// Runs one branch. Returns its time and its outcome, unless a signal came.
+    async fn branch(
+        &self,
+        at_ms: u64,
+        number: u32,
+        failure: &FailureSignature,
+    ) -> CommandResult<Option<(u64, BranchOutcome)>> {
+        let seed =
+            mvm_clock::derive_seed(self.original.seed().0, &format!("explain {at_ms} {number}"));
+        let path = path::branch_path(&self.original, self.workload.as_ref(), at_ms, seed);
+        let plan = Plan {
+            path,
+            states: Some(self.states.clone()),
+            ..Plan::default()
+        };
+        let report = self.root.run(self.options(Box::new(|_| {})), plan).await?;
+        if report.verdict == Verdict::Interrupted {
+            return Ok(None);
+        }
+        let outcome = failure.classify(&report);
+        if let (BranchOutcome::Unknown, Some(why)) = (outcome, &report.message) {
+            let (at, why) = (
+                findings::time(at_ms),
+                why.lines().next().unwrap_or_default(),
+            );
+            run::print_text(
+                self.arguments.json,
+                &format!("    a branch from {at} is unknown: {why}\n"),
+            )?;
+        }
+        // Any rest is removed with its parent.
+        let _ = fs::remove_dir_all(&report.folder);
+        Ok(Some((at_ms, outcome)))
+    }
+
+    fn options(&self, listener: Listener) -> RunOptions {
+        RunOptions {
+            runs: self.runs.to_owned(),
+            ..run::options(&self.arguments.run, Vec::new(), listener)
+        }
+    }
+}
+
+/// Prints and saves the results. Returns whether they support any conclusion.
+fn publish(arguments: &ExplainArgs, samples: &Samples, ending: Ending) -> CommandResult<bool> {
+    let (folder, mut findings) = (&arguments.folder, findings::of(samples));
+    for finding in findings.iter_mut().filter(|one| one.from_ms < one.to_ms) {
+        finding.events = mvm_report::describe_interval(folder, finding.from_ms, finding.to_ms);
+    }
+    let is_conclusive = findings
+        .iter()
+        .any(|one| one.kind != FindingKind::Inconclusive);
+    let samples = samples.all();
+    run::print_text(arguments.json, &findings::text(&samples, &findings))?;
+    let line = serde_json::to_string(&Explanation {
+        version: 1,
+        ending,
+        samples,
+        findings,
+    })? + "\n";
+    let path = folder.join(mvm_report::EXPLANATION);
+    fs::write(&path, &line)
+        .with_context(|| format!("could not write {}", quoted(path.display())))?;
+    let page = mvm_report::write(folder)?;
+    run::print_text(arguments.json, &format!("\nreport: {}\n", page.display()))?;
+    if arguments.json {
+        io::stdout().write_all(line.as_bytes())?;
+    }
+    Ok(is_conclusive)
+}
