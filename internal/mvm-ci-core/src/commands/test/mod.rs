@@ -9,6 +9,7 @@ mod hunt;
 mod hunt_properties;
 mod junit_file;
 mod list;
+mod search;
 mod suite;
 mod unnamed;
 
