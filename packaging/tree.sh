@@ -21,6 +21,6 @@ mv "$TREE/completions/_mvm-ci" "$zsh/"
 mv "$TREE/completions/mvm-ci.fish" "$fish/"
 rmdir "$TREE/completions"
 
-cp -R README.md CHANGELOG.md docs scenarios "$documents/"
+cp -R README.md CHANGELOG.md docs scenarios packaging/hunt "$documents/"
 cp LICENSE-APACHE LICENSE-MIT "$documents/licences/"
 python3 packaging/licences.py >"$documents/licences/libraries.txt"

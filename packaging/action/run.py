@@ -69,12 +69,31 @@ class Suite(NamedTuple):
 
 
 def main() -> int:
-    steps = {"install": install, "test": test}
+    steps = {"install": install, "test": merge if is_merge() else test}
     try:
+        check_inputs()
         return steps[sys.argv[1]]()
     except (Problem, OSError) as problem:
         annotate(str(problem), title="mvm-ci")
         return 1
+
+
+def check_inputs() -> None:
+    has_tests, shard = bool(os.environ.get("INPUT_TESTS")), os.environ.get("INPUT_SHARD")
+    if os.environ.get("INPUT_MERGE", "") not in ("", "true", "false"):
+        raise Problem("`merge` must be true or false")
+    if is_merge() and (has_tests or shard):
+        raise Problem("`merge` needs a step of its own, without `tests` and `shard`")
+    if re.search(r"(^|\s)--(shard|hunt-id)\b", os.environ.get("INPUT_ARGUMENTS", "")):
+        raise Problem("use the inputs `shard` and `hunt` instead of --shard and --hunt-id")
+    if shard and not has_tests:
+        raise Problem("`shard` needs `tests`")
+    if shard and not re.fullmatch(r"auto|[0-9]+/[0-9]+", shard):
+        raise Problem(f"`shard` must be auto or I/N, such as 1/4, not {shard}")
+    if os.environ.get("INPUT_HUNT") and not (shard or is_merge()):
+        raise Problem("`hunt` needs `shard` or `merge`")
+    if not re.fullmatch(r"[A-Za-z0-9_-]+", hunt_name()):
+        raise Problem("`hunt` may have only letters, digits, - and _")
 
 
 # Installing.
@@ -86,6 +105,10 @@ def install() -> int:
     program().unlink(missing_ok=True)
     program().symlink_to(given_program() or released_program(folder.parent))
     add_line("GITHUB_PATH", str(folder))
+    if is_merge():
+        add_line("GITHUB_OUTPUT", f"shard-pattern={hunt_artifact('shard-*')}")
+        add_line("GITHUB_OUTPUT", f"downloads={downloads()}")
+        return 0
     install_packages()
     open_kvm()
     if not succeeds(program(), "doctor"):
@@ -238,12 +261,39 @@ def digest(text: str) -> str:
 def test() -> int:
     if os.environ.get("RESTORED_CACHE"):
         mend_restored(cache_folder())
-    results = Path(tempfile.mkdtemp(prefix="mvm-ci-runs-", dir=os.environ["RUNNER_TEMP"]))
-    junit, runs = results / "junit.xml", results / "runs"
-    arguments = [*tests(), *shlex.split(os.environ.get("INPUT_ARGUMENTS", "")), "--junit", str(junit)]
-    exit_code, complaint = run(["test", *arguments], runs)
-    outcomes = {events.parent: read_outcome(events.parent) for events in sorted(runs.glob("*/events.jsonl"))}
-    suites = read_report(junit, list(outcomes.values()))
+    runs, shard = new_runs(), own_shard()
+    exit_code, text = report(["test", *tests()], ["--shard", shard, *hunt_id()] if shard else [], runs)
+    failed = {folder: outcome for folder, outcome in read_outcomes(runs).items() if outcome.get("verdict") != "passed"}
+    if shard:
+        # Under a name of its own, a failure is not replaced when the job runs again.
+        suffix = f"-failed-{os.environ['GITHUB_RUN_ATTEMPT']}" if has_failure(exit_code, runs) else ""
+        keep_hunt(runs, f"shard-{shard.replace('/', '-of-')}{suffix}")
+        text += f"\nThis is shard {shard}. The merge has the verdict of the hunt.\n"
+    elif failed:
+        archive = pack(list(failed), runs.parent)
+        text += repetition([outcome["command"] for outcome in failed.values() if outcome])
+        text += f"\nThe run folders are in the artifact `{archive.name}`.\n"
+        add_line("GITHUB_OUTPUT", f"failures={archive}")
+    if accelerator := accelerator_of(runs):
+        text += f"\nThe machines ran with {plain(accelerator)}.\n"
+    add_line("GITHUB_STEP_SUMMARY", text)
+    if prefix := os.environ.get("CACHE_PREFIX"):
+        add_line("GITHUB_OUTPUT", f"cache-key={prefix}{content_digest(cache_folder())}")
+    return exit_code
+
+
+def new_runs() -> Path:
+    runs = Path(tempfile.mkdtemp(prefix="mvm-ci-runs-", dir=os.environ["RUNNER_TEMP"]), "runs")
+    runs.mkdir()
+    return runs
+
+
+def report(command: list[str], options: list[str], runs: Path) -> tuple[int, str]:
+    """Runs mvm-ci, annotates its problems, and returns its exit code and summary."""
+    junit = runs.with_name("junit.xml")
+    arguments = shlex.split(os.environ.get("INPUT_ARGUMENTS", ""))
+    exit_code, complaint = run([*command, *arguments, "--junit", str(junit), *options], runs)
+    suites = read_report(junit, list(read_outcomes(runs).values()))
     for suite in suites:
         for case in suite.problems():
             annotate(case.headline, f"{suite.name}: {case.name} ({case.verdict})", *place(case.message))
@@ -252,21 +302,9 @@ def test() -> int:
     else:
         complaint = complaint or f"mvm-ci ended with exit code {exit_code}"
         annotate(complaint, title="mvm-ci")
-    failed = {folder: outcome for folder, outcome in outcomes.items() if outcome.get("verdict") != "passed"}
-    archive = pack(list(failed), results) if failed else None
-    text = summary(suites, complaint or MEANINGS.get(exit_code, ""))
-    text += repetition([outcome["command"] for outcome in failed.values() if outcome])
-    if archive:
-        text += f"\nThe run folders are in the artifact `{archive.name}`.\n"
-        add_line("GITHUB_OUTPUT", f"failures={archive}")
-    if accelerator := accelerator_of(runs):
-        text += f"\nThe machines ran with {plain(accelerator)}.\n"
-    add_line("GITHUB_STEP_SUMMARY", text)
     add_line("GITHUB_OUTPUT", f"exit-code={exit_code}")
     add_line("GITHUB_OUTPUT", f"junit={junit}")
-    if prefix := os.environ.get("CACHE_PREFIX"):
-        add_line("GITHUB_OUTPUT", f"cache-key={prefix}{content_digest(cache_folder())}")
-    return exit_code
+    return exit_code, summary(suites, complaint or MEANINGS.get(exit_code, ""))
 
 
 def tests() -> Iterator[str]:
@@ -307,6 +345,14 @@ def pass_on(talk: IO[str], complaints: list[str]) -> None:
         print(line, end="", flush=True)
         if line.startswith(("mvm-ci: ", "error: ")):
             complaints.append(line.strip().removeprefix("mvm-ci: "))
+
+
+def event_files(runs: Path) -> list[Path]:
+    return sorted([*runs.glob("*/events.jsonl"), *runs.glob("shard-*-of-*/*/events.jsonl")])
+
+
+def read_outcomes(runs: Path) -> dict[Path, dict[str, Any]]:
+    return {events.parent: read_outcome(events.parent) for events in event_files(runs)}
 
 
 def read_outcome(folder: Path) -> dict[str, Any]:
@@ -411,12 +457,68 @@ def plain(text: str) -> str:
 
 def accelerator_of(runs: Path) -> str:
     """What executed the machines, and why."""
-    for events in runs.glob("*/events.jsonl"):
+    for events in event_files(runs):
         with events.open(errors="replace") as lines:
             for line in lines:
                 if '"event":"environment"' in line:
                     return str(json.loads(line)["accelerator"])
     return ""
+
+
+# Hunts on several runners.
+
+
+def merge() -> int:
+    runs = new_runs()
+    for archive in sorted(downloads().rglob("*.tar.gz")):
+        # The merge reports a shard that cannot be unpacked as missing.
+        succeeds("tar", "--extract", "--gzip", "--file", archive, "--directory", runs.parent)
+    exit_code, text = report(["merge", str(runs)], hunt_id(), runs)
+    keep_hunt(runs, "merge")
+    text += f"\nThe report and the run directories are in the artifact `{hunt_artifact('merge')}`.\n"
+    add_line("GITHUB_STEP_SUMMARY", text)
+    return exit_code
+
+
+def has_failure(exit_code: int, runs: Path) -> bool:
+    """A shard that was cancelled or killed may have found one before."""
+    return exit_code == 1 or any(outcome.get("verdict") == "failed" for outcome in read_outcomes(runs).values())
+
+
+def is_merge() -> bool:
+    return os.environ.get("INPUT_MERGE") == "true"
+
+
+def own_shard() -> str:
+    """Returns I/N, or an empty string if this job is no shard."""
+    shard = os.environ.get("INPUT_SHARD", "")
+    if shard != "auto":
+        return shard
+    return f"{int(os.environ.get('MATRIX_INDEX') or 0) + 1}/{os.environ.get('MATRIX_TOTAL') or 1}"
+
+
+def hunt_name() -> str:
+    return os.environ.get("INPUT_HUNT") or "hunt"
+
+
+def hunt_id() -> list[str]:
+    """The id stays when jobs run again, so that a lost shard can be repeated alone."""
+    return ["--hunt-id", f"{os.environ['GITHUB_RUN_ID']}-{hunt_name()}"]
+
+
+def hunt_artifact(part: str) -> str:
+    """No name of a hunt has a dot, so the pattern of one hunt matches no artifact of another."""
+    return f"mvm-ci-{hunt_name()}.{part}"
+
+
+def downloads() -> Path:
+    return Path(os.environ["RUNNER_TEMP"], "mvm-ci/shards", hunt_name())
+
+
+def keep_hunt(runs: Path, part: str) -> None:
+    """Has all of `runs` uploaded, whatever the verdict."""
+    add_line("GITHUB_OUTPUT", f"hunt-artifact={hunt_artifact(part)}")
+    add_line("GITHUB_OUTPUT", f"hunt-archive={pack([runs], runs.parent)}")
 
 
 # The cache.

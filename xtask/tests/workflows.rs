@@ -23,12 +23,15 @@ const LINTERS: [&str; 4] = [
 ];
 
 /// Lines for a shell at the project's root.
-const CHECKS: [&str; 9] = [
-    "check-jsonschema --builtin-schema vendor.github-workflows .github/workflows/*.yml",
+const CHECKS: [&str; 11] = [
+    "check-jsonschema --builtin-schema vendor.github-workflows .github/workflows/*.yml packaging/hunt/github.yml",
     "check-jsonschema --builtin-schema vendor.github-actions action.yml",
     // Jobs whose names begin with a dot may have any content.
     "sed 's/^[.]mvm-ci:/job:/' packaging/gitlab.yml | check-jsonschema --builtin-schema vendor.gitlab-ci --default-filetype yaml -",
-    "zizmor --offline --no-progress --quiet .github action.yml",
+    "sed 's/^[.]hunt:/job:/' packaging/hunt/gitlab.yml | check-jsonschema --builtin-schema vendor.gitlab-ci --default-filetype yaml -",
+    "zizmor --offline --no-progress --quiet .github action.yml packaging/hunt/github.yml",
+    // The full tier gives this template and that of Kubernetes to the real engines.
+    "sh -n packaging/hunt/slurm.sh",
     // `ruff.toml` names the files that it leaves out.
     "ruff check --no-cache",
     "mypy --strict --cache-dir=/dev/null packaging internal/mvm-script/tests/public.py internal/mvm-ci-core/templates/workload",
@@ -218,9 +221,9 @@ fn a_failure_is_shown_at_its_line_and_its_run_folder_kept() {
         ::error file=scenarios/fails/test.py,line=3,title=fails%3A a look (failed)::Failed: 1 < 2
         exit status: 1
         --- GITHUB_OUTPUT
-        failures=TEMP/RUNS/RUNS.tar.gz
         exit-code=1
         junit=TEMP/RUNS/junit.xml
+        failures=TEMP/RUNS/RUNS.tar.gz
         --- GITHUB_STEP_SUMMARY
         ### mvm-ci: 0 of 1 passed
 
@@ -258,9 +261,9 @@ fn an_unknown_end_is_not_a_failure_of_the_test() {
         ::error title=unknown%3A a look (unknown)::MachineError: one did not boot
         exit status: 3
         --- GITHUB_OUTPUT
-        failures=TEMP/RUNS/RUNS.tar.gz
         exit-code=3
         junit=TEMP/RUNS/junit.xml
+        failures=TEMP/RUNS/RUNS.tar.gz
         --- GITHUB_STEP_SUMMARY
         ### mvm-ci: 0 of 1 passed
 
@@ -306,6 +309,82 @@ fn a_test_that_is_not_there_is_an_error() {
         could not find scenarios/none
     "#]],
     );
+}
+
+/// Returns an output of a step.
+fn output(runner: &Runner, name: &str) -> String {
+    let text = fs::read_to_string(runner.path("GITHUB_OUTPUT")).unwrap();
+    let mut outputs = text.lines().filter_map(|line| line.split_once('='));
+    outputs.find(|(key, _)| *key == name).unwrap().1.to_owned()
+}
+
+#[test]
+fn the_merge_gets_the_shards_that_passed_and_those_that_failed() {
+    let runner = Runner::new();
+    let program = stand_ins().join("mvm-ci");
+    let merge = [
+        ("GITHUB_RUN_ID", "7"),
+        ("INPUT_MERGE", "true"),
+        ("INPUT_PROGRAM", program.to_str().unwrap()),
+    ];
+    let text = runner.step("install", &merge);
+    assert!(!text.contains("apt-get"), "{text}");
+    assert_eq!(output(&runner, "shard-pattern"), "mvm-ci-hunt.shard-*");
+    let downloads = PathBuf::from(output(&runner, "downloads"));
+    let text = runner.step("test", &merge);
+    assert!(text.contains("exit status: 3\n"), "{text}");
+
+    for (test, shard, artifact) in [
+        ("scenarios/passes", "auto", "mvm-ci-hunt.shard-1-of-2"),
+        (
+            "scenarios/fails",
+            "2/2",
+            "mvm-ci-hunt.shard-2-of-2-failed-1",
+        ),
+    ] {
+        let inputs = [
+            ("GITHUB_RUN_ID", "7"),
+            ("GITHUB_RUN_ATTEMPT", "1"),
+            ("INPUT_SHARD", shard),
+            ("INPUT_TESTS", test),
+            ("MATRIX_INDEX", "0"),
+            ("MATRIX_TOTAL", "2"),
+        ];
+        let text = runner.step("test", &inputs);
+        assert!(text.contains("The machines ran with KVM"), "{text}");
+        assert_eq!(output(&runner, "hunt-artifact"), artifact);
+        let archive = PathBuf::from(output(&runner, "hunt-archive"));
+        let directory = downloads.join(artifact);
+        fs::create_dir_all(&directory).unwrap();
+        fs::copy(&archive, directory.join(archive.file_name().unwrap())).unwrap();
+    }
+    let text = runner.step("test", &merge);
+    for expected in [
+        "merge --hunt-id 7-hunt\n--shard 1/2 --hunt-id 7-hunt\n--shard 2/2 --hunt-id 7-hunt\n",
+        "exit status: 1\n",
+        "hunt-artifact=mvm-ci-hunt.merge\n",
+    ] {
+        assert!(text.contains(expected), "no {expected:?} in\n{text}");
+    }
+}
+
+#[test]
+fn bad_inputs_of_a_hunt_are_refused_before_the_installation() {
+    for (inputs, complaint) in [
+        ("INPUT_MERGE=yes", "must be true or false"),
+        ("INPUT_MERGE=true INPUT_TESTS=a", "a step of its own"),
+        ("INPUT_MERGE=true INPUT_HUNT=a.b", "only letters"),
+        ("INPUT_ARGUMENTS=--shard=1/2", "use the inputs"),
+        ("INPUT_HUNT=a", "needs `shard` or `merge`"),
+        ("INPUT_SHARD=auto", "needs `tests`"),
+        ("INPUT_SHARD=2 INPUT_TESTS=a", "must be auto or I/N"),
+    ] {
+        let inputs = inputs.split(' ').filter_map(|input| input.split_once('='));
+        let inputs: Vec<_> = inputs.chain([("INPUT_PROGRAM", "absent")]).collect();
+        let text = Runner::new().step("install", &inputs);
+        assert!(text.contains(complaint), "{text}");
+        assert!(text.ends_with("exit status: 1\n"), "{text}");
+    }
 }
 
 #[test]
