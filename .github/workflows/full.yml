@@ -80,7 +80,7 @@ jobs:
         with:
           shared-key: full
           save-if: false
-      - name: Install micromamba, with which the tests install Gitea
+      - name: Install micromamba, with which the tests install Gitea and Kubernetes
         working-directory: /tmp
         run: |
           curl -fsSL -o micromamba.tar.bz2 https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.9.0-0.tar.bz2
