@@ -17,6 +17,7 @@ mod findings;
 mod focus;
 mod folder;
 mod history;
+mod hunt;
 mod json;
 mod outcome;
 mod page;
@@ -25,6 +26,8 @@ mod queue;
 mod text;
 mod workload;
 
+#[doc(hidden)]
+pub use self::hunt::render_hunt;
 #[doc(hidden)]
 pub use self::{branches::EXPLANATION, checks::render_checks, folder::describe_interval};
 pub use self::{

@@ -39,7 +39,7 @@ impl Verdict {
         }
     }
 
-    fn named(name: &str) -> Option<Verdict> {
+    pub(crate) fn named(name: &str) -> Option<Verdict> {
         Some(match name {
             "passed" => Verdict::Passed,
             "failed" => Verdict::Failed,

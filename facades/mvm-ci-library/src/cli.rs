@@ -41,7 +41,7 @@ released_args! {
     }
 
     /// Arguments of `mvm-ci test`.
-    struct TestArgs without ["deterministic", "ComposeArgs"] {
+    struct TestArgs without ["deterministic", "ShardArgs", "ComposeArgs"] {
         scenarios: Vec<String> = many,
         list: bool = required,
         filter: Option<String> = optional,
@@ -54,7 +54,7 @@ released_args! {
         warm: usize = required,
         run: RunArgs = nested,
         workload: WorkloadArgs = nested,
-    } defaults [deterministic, compose]
+    } defaults [deterministic, shards, compose]
 
     /// Arguments of `mvm-ci replay`.
     struct ReplayRunArgs without ["until"] {
@@ -141,7 +141,7 @@ released_args! {
 
 released_subcommands! {
     /// Subcommands of `mvm-ci`.
-    enum Command without ["explain", "init", "run", "worker"] {
+    enum Command without ["explain", "init", "merge", "run", "worker"] {
         Serve(ServeArgs) = "serve",
         Job(JobArgs) = "job",
         Schedule(ScheduleArgs) = "schedule",

@@ -13,6 +13,7 @@ mod lab;
 mod machine_job;
 mod node;
 mod schedule;
+mod shard;
 mod value;
 mod worker;
 mod workload;
@@ -56,11 +57,12 @@ pub use self::{
     machine_job::{MachineArgs, NetworkArg},
     node::NodeArgs,
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
+    shard::{MergeArgs, ShardArg, ShardArgs},
     value::TimeArg,
     worker::WorkerArgs,
     workload::{ClientArgs, ExplainArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
-pub(crate) use self::{groups::with_grouped_help, workload::LATEST};
+pub(crate) use self::{groups::with_grouped_help, shard::SHARDS_MAX, workload::LATEST};
 
 /// The output of `--version`. Packagers set `MVM_CI_COMMIT` to a commit and its date. Development
 /// builds leave it unset, because changing it recompiles this crate.
@@ -147,6 +149,8 @@ pub enum Command {
     ///
     /// It keeps trying while no node answers, and stops a job whose lease it cannot renew.
     Worker(WorkerArgs),
+    /// Combines the shards of a hunt into one verdict and report
+    Merge(MergeArgs),
 }
 
 /// Flags of `mvm-ci serve`. All but `restore` are also configuration keys and environment
@@ -296,8 +300,8 @@ pub struct TestArgs {
     /// is named
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// Number of parallel runs or episodes; the longest start first [default: half as many as there
-    /// are processors]
+    /// Number of parallel runs or episodes; the longest start first. Without it, a deterministic
+    /// hunt uses all CPUs, as far as memory allows [default: half as many as there are processors]
     #[arg(long, value_name = "RUNS")]
     pub jobs: Option<NonZeroUsize>,
     /// Number of times to run each test
@@ -340,6 +344,9 @@ pub struct TestArgs {
     // The heading of `workload` would otherwise apply to the fields after it.
     #[arg(long, help_heading = None)]
     pub deterministic: bool,
+    /// The part of a hunt to run.
+    #[command(flatten)]
+    pub shards: ShardArgs,
     /// Selection of compose files.
     #[command(flatten)]
     pub compose: ComposeArgs,

@@ -163,6 +163,23 @@ pub const EXPLAIN_EXIT_CODES: &[(u8, &str)] = &[
     ),
 ];
 
+/// The exit codes of `mvm-ci merge`.
+pub(crate) const MERGE_EXIT_CODES: &[(u8, &str)] = &[
+    (
+        0,
+        "passed: all shards passed, and together have the required coverage",
+    ),
+    (FAILED, "failed: an episode of this hunt failed"),
+    (
+        USAGE,
+        "usage: the command line is wrong, or the output cannot be written",
+    ),
+    (
+        UNKNOWN,
+        "unknown: a shard is missing, repeated, foreign or unfinished, or the hunt is unknown",
+    ),
+];
+
 /// The code for a call that failed.
 pub const fn of_error(error: &ClientError) -> u8 {
     match error {
@@ -193,6 +210,7 @@ mod tests {
         let page = include_str!("../../../docs/exit-codes.md");
         for (commands, table) in [
             ("`test`, `replay`, others", EXIT_CODES),
+            ("`merge`", MERGE_EXIT_CODES),
             ("`shrink`", SHRINK_EXIT_CODES),
             ("`explain`", EXPLAIN_EXIT_CODES),
             ("`check`", CHECK_EXIT_CODES),

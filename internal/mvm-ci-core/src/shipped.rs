@@ -166,8 +166,9 @@ impl EmbeddedTest {
         let folder = runs.join(".scenarios").join(self.name);
         fs::create_dir_all(&folder)?;
         for (name, content) in self.files {
-            // Another run may be reading the file.
-            let partial = folder.join(format!(".{name}.{}", std::process::id()));
+            // Another run may be reading the file. Shards in containers may have one process ID.
+            let now = jiff::Timestamp::now().as_nanosecond();
+            let partial = folder.join(format!(".{name}.{}.{now}", std::process::id()));
             fs::write(&partial, content)?;
             fs::rename(&partial, folder.join(name))?;
         }

@@ -34,6 +34,7 @@ pub mod properties;
 pub mod report;
 pub mod run_folder;
 pub mod runner;
+pub mod runs_directory;
 pub mod scenario;
 pub mod scratch;
 pub mod seed;

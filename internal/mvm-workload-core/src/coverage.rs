@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use self::{
     shared_data::{StorageHit, tests_storage},
-    system::SystemCoverage,
+    system::{SystemCoverage, add_counts},
 };
 use crate::faults::{PlannedFault, Sites, Target};
 
@@ -151,24 +151,30 @@ impl Coverage {
     }
 
     /// Adds the counts of another run.
-    pub(crate) fn add(&mut self, other: &Coverage) {
+    pub fn add(&mut self, other: &Coverage) {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
         for FaultCount { kind, targets } in &other.faults {
-            let sums = self.targets(*kind);
-            for (target, count) in targets {
-                *sums.entry(*target).or_default() += count;
-            }
+            add_counts(self.targets(*kind), targets.clone());
         }
         for count in &other.operations {
             let sum = self.operation(&count.f);
             (sum.ok, sum.fail, sum.info) = (
-                sum.ok + count.ok,
-                sum.fail + count.fail,
-                sum.info + count.info,
+                sum.ok.saturating_add(count.ok),
+                sum.fail.saturating_add(count.fail),
+                sum.info.saturating_add(count.info),
             );
             sum.unsupported |= count.unsupported;
         }
+    }
+
+    /// Returns clauses for a hunt's verdict line about what no episode hit or saw.
+    pub fn remarks(&self) -> Vec<String> {
+        let mut remarks = self.system.remarks();
+        if self.system.lacks_failover() {
+            remarks.push("no failover was seen".to_owned());
+        }
+        remarks
     }
 
     pub(crate) fn succeeded(&self) -> u64 {
@@ -176,7 +182,7 @@ impl Coverage {
     }
 
     /// Returns the kinds that were requested and never happened.
-    pub(crate) fn missing_faults(&self) -> Vec<NemesisKind> {
+    pub fn missing_faults(&self) -> Vec<NemesisKind> {
         let missing = self.faults.iter().filter(|count| count.targets.is_empty());
         missing
             .map(|count| count.kind)

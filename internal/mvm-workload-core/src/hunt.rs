@@ -67,18 +67,6 @@ impl Hunt {
         self.0.lock().coverage.clone()
     }
 
-    /// Returns clauses for the verdict line about what no episode hit or saw.
-    pub fn remarks(&self) -> Vec<String> {
-        let system = &self.0.lock().coverage.system;
-        let mut remarks = system.remarks();
-        remarks.extend(
-            system
-                .lacks_failover()
-                .then(|| "no failover was seen".to_owned()),
-        );
-        remarks
-    }
-
     /// Returns how many episodes began with each leader.
     pub fn first_leaders(&self) -> BTreeMap<String, u32> {
         self.0.lock().first_leaders.clone()

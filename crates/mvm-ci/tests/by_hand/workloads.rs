@@ -6,6 +6,7 @@ mod incidents;
 mod operations;
 mod properties;
 mod records;
+mod shards;
 mod targets;
 
 use std::{fs, path::PathBuf, process::Command};

@@ -21,6 +21,7 @@ mod invariants;
 mod life;
 mod loopback;
 mod members;
+mod merge;
 mod node;
 mod pages;
 #[path = "../../../../internal/mvm-node-core/tests/support/ports.rs"]

@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Run tests",
         &[
-            "init", "test", "demo", "replay", "shrink", "explain", "report", "check",
+            "init", "test", "merge", "demo", "replay", "shrink", "explain", "report", "check",
         ],
     ),
     (

@@ -1,12 +1,15 @@
-//! Finds the run for `replay` and `shrink` if no run folder is named.
+//! Finds the run for `replay` and `shrink` if no run folder is named, and the shards for `merge`.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
 };
 
-use mvm_lab_core::{run_folder::shell_line, simulation::RECORD, verdict::Verdict};
+use mvm_lab_core::{
+    run_folder::shell_line, runs_directory::SHARD_FILE, simulation::RECORD, verdict::Verdict,
+};
 use mvm_text::quoted;
 use mvm_workload_core::record::RECORD_FILE;
 use serde_json::Value;
@@ -20,6 +23,9 @@ use crate::{
 /// An empty file in the runs of `shrink`, except its result. They may have failed by chance, or in
 /// another way.
 pub(super) const CANDIDATE: &str = "shrink-candidate";
+
+/// Enough for `ARTIFACT/RUNS/SHARD`, and a wrong directory is still refused quickly.
+const SHARD_DEPTH_MAX: usize = 3;
 
 /// No failed run was found.
 #[derive(Debug, thiserror::Error)]
@@ -55,9 +61,40 @@ fn latest_failed(runs: &Path, fits: fn(&Path) -> bool) -> Option<PathBuf> {
 }
 
 fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(runs).into_iter().flatten().flatten();
-    let folders = entries.map(|entry| entry.path());
-    folders.filter(|folder| can_be_replayed(folder))
+    let roots = [runs.to_owned()];
+    let parents = find_shards(&roots, SHARD_DEPTH_MAX)
+        .into_iter()
+        .chain(roots);
+    parents
+        .flat_map(children)
+        .filter(|folder| can_be_replayed(folder))
+}
+
+/// Returns the canonical directories of shards, at most `depth` levels below `roots`.
+pub(super) fn find_shards(roots: &[PathBuf], depth: usize) -> BTreeSet<PathBuf> {
+    let mut shards = BTreeSet::new();
+    let roots = roots.iter().flat_map(fs::canonicalize);
+    let mut waiting = Vec::from_iter(roots.map(|root| (root, depth)));
+    while let Some((path, depth)) = waiting.pop() {
+        if path.join(SHARD_FILE).is_file() {
+            shards.extend(path.canonicalize());
+        } else if depth > 0 && !path.is_symlink() && !is_run(&path) {
+            // Links may form cycles, and a run has files that guests wrote.
+            waiting.extend(children(path).map(|child| (child, depth - 1)));
+        }
+    }
+    shards
+}
+
+pub(super) fn is_run(directory: &Path) -> bool {
+    ["events.jsonl", "again.txt"]
+        .iter()
+        .all(|file| directory.join(file).exists())
+}
+
+pub(super) fn children(directory: PathBuf) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
 }
 
 fn can_be_replayed(folder: &Path) -> bool {

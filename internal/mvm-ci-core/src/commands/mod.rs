@@ -109,6 +109,7 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
         Command::Ssh(arguments) => Plain.run(attach::ssh(arguments)),
         Command::Console(arguments) => Plain.run(attach::console(arguments)),
         Command::Doctor(arguments) => Plain.run(doctor::doctor(arguments)),
+        Command::Merge(arguments) => Plain.run(async { test::merge(&arguments) }),
         Command::Report(arguments) => Plain.run(async { report::report(&arguments) }),
         Command::Generate(arguments) => Plain.run(async { generate::generate(&arguments) }),
         Command::Token(command) => Plain.run(async { token::token(command) }),

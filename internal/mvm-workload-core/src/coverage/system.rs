@@ -22,7 +22,7 @@ pub(crate) struct SystemCoverage {
     /// Clauses about the others.
     pub(super) spared: BTreeSet<String>,
     /// The roles and kinds of faults that happened but do not count. Drawing them again is futile.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     discounted: BTreeSet<(String, NemesisKind)>,
     /// The kinds that can hit only other machines, by reason.
     partly_left_out: BTreeMap<String, BTreeSet<NemesisKind>>,
@@ -173,9 +173,10 @@ impl SystemCoverage {
     }
 }
 
-fn add_counts<K: Ord>(sums: &mut BTreeMap<K, u64>, counts: BTreeMap<K, u64>) {
+pub(super) fn add_counts<K: Ord>(sums: &mut BTreeMap<K, u64>, counts: BTreeMap<K, u64>) {
     for (key, count) in counts {
-        *sums.entry(key).or_default() += count;
+        let sum = sums.entry(key).or_default();
+        *sum = sum.saturating_add(count);
     }
 }
 

@@ -1,34 +1,36 @@
-//! `mvm-ci test --for`: runs episodes of one workload until the time is over or one fails, and
-//! prints what all of them covered.
+//! `mvm-ci test --for`: runs episodes of one workload until the time is over or one fails.
+//! `conclusion` has the verdict.
 
 use std::{
+    collections::BTreeSet,
+    path::PathBuf,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use mvm_clock::derive_seed;
 use mvm_lab_core::{
-    event::{Event, EventDetails, Listener, TimedEvent, milliseconds},
+    event::{Event, Listener, milliseconds},
     interrupts::Interrupts,
     report,
-    run_folder::shell_line,
     runner::{self, Report},
     seed::Seed,
     verdict::Verdict,
 };
 use mvm_machine_core::status::Status;
-use mvm_text::{counted, duration::show, listed};
+use mvm_text::duration::show;
 use mvm_workload_core::{
     hunt::{FAULT_STEP, Hunt},
-    record::{excerpt, read_properties},
+    record::RECORD_FILE,
 };
-use serde_json::json;
+use parking_lot::Mutex;
 
 use super::{
     super::{run, workload::Test},
-    episode::{self, EpisodeDetails},
-    hunt_properties::HuntProperties,
-    severity,
+    branching::Branches,
+    conclusion::{Conclusion, Scope},
+    hunt_result::{Episode, HuntResult},
     suite::Suite,
 };
 use crate::command_error::CommandResult;
@@ -38,88 +40,160 @@ const UNKNOWN_MAX: usize = 3;
 /// The maximum number of extra episodes after the time limit, to cover missing fault kinds.
 const EXTRA_EPISODES_MAX: u32 = 2;
 
-/// The episodes of one test.
-pub(super) struct Episodes<'a> {
-    pub(super) suite: &'a Suite<'a>,
-    pub(super) name: &'a str,
-    pub(super) test: &'a Test,
-    pub(super) hunt: &'a Arc<Hunt>,
-    pub(super) seed: Seed,
+/// The planner and the seeds of one test's episodes.
+pub(super) struct HuntSetup {
+    pub(super) hunt: Arc<Hunt>,
+    /// The path of the test.
+    pub(super) path: PathBuf,
+    /// The seed that the user gives to all shards.
+    seed: Seed,
+    /// The source of all other seeds. It is a hash, so neighbouring seeds and shards share nothing.
+    shard_seed: Seed,
 }
 
-impl Episodes<'_> {
-    /// Returns the report of the worst episode, with the verdict of the whole hunt. Episodes that
-    /// have begun run to their end. `allowed` counts from the first fault.
-    pub(super) async fn run(&self, allowed: Duration) -> CommandResult<Report> {
+impl HuntSetup {
+    /// A hunt without shards is shard 1.
+    pub(super) fn new(path: PathBuf, seed: Seed, shard: u32) -> HuntSetup {
+        let shard_seed = Seed(derive_seed(seed.0, &format!("shard {shard}")));
+        let hunt = Arc::new(Hunt::new(derive_seed(shard_seed.0, "planner")));
+        HuntSetup {
+            hunt,
+            path,
+            seed,
+            shard_seed,
+        }
+    }
+
+    fn episode_seed(&self, number: u64) -> Seed {
+        Seed(derive_seed(self.shard_seed.0, &format!("episode {number}")))
+    }
+}
+
+/// The episodes of one test.
+pub(super) struct Episodes<'a> {
+    suite: &'a Suite<'a>,
+    name: &'a str,
+    test: &'a Test,
+    setup: &'a HuntSetup,
+    jobs: usize,
+    /// Only a deterministic hunt has them.
+    branches: Option<Branches>,
+    first_fault: Arc<OnceLock<Instant>>,
+    printed_warnings: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl<'a> Episodes<'a> {
+    pub(super) fn new(
+        suite: &'a Suite<'a>,
+        name: &'a str,
+        test: &'a Test,
+        setup: &'a HuntSetup,
+    ) -> Episodes<'a> {
+        let jobs = suite.episode_jobs(&test.scenario.topology);
+        let is_deterministic = suite.arguments.deterministic;
+        Episodes {
+            suite,
+            name,
+            test,
+            setup,
+            jobs,
+            branches: is_deterministic.then(|| Branches::new(setup.shard_seed, jobs)),
+            first_fault: Arc::default(),
+            printed_warnings: Arc::default(),
+        }
+    }
+
+    /// Returns the directory of the worst episode, with the verdict of the whole hunt. Episodes
+    /// that have begun run to their end. `allowed` counts from the first fault, and `save` gets the
+    /// result after each episode.
+    pub(super) async fn run(
+        &self,
+        allowed: Duration,
+        save: impl Fn(&HuntResult) -> CommandResult<()>,
+    ) -> CommandResult<Report> {
         let mut interrupts = Interrupts::listen()?;
-        let began = Instant::now();
+        let (began, hunt) = (Instant::now(), &self.setup.hunt);
         let _status = Status::new(format_args!(
             "running episodes for {} from the first fault",
             show(allowed)
         ));
-        let (mut running, mut reports) = (FuturesUnordered::new(), Vec::new());
-        let (mut started, mut late, mut is_interrupted) = (0, 0, false);
-        let first_fault = Arc::new(OnceLock::new());
-        let mut found_after = None;
+        let (mut running, mut result) = (FuturesUnordered::new(), HuntResult::default());
+        let (mut started, mut late, mut first_error) = (0, 0, None);
         loop {
-            is_interrupted |= !interrupts.take().is_empty();
-            // The first episode forms the cluster alone, and shows mistakes of the test once.
-            let jobs = if reports.is_empty() {
-                1
-            } else {
-                self.suite.jobs()
-            };
-            while running.len() < jobs && (started == 0 || !is_interrupted) && !is_decided(&reports)
-            {
-                let spent = first_fault.get().unwrap_or(&began).elapsed();
+            while first_error.is_none() && running.len() < self.wanted_jobs(&result) {
+                let spent = self.first_fault.get().unwrap_or(&began).elapsed();
                 if started > 0 && spent >= allowed {
                     if !running.is_empty()
                         || late == EXTRA_EPISODES_MAX
-                        || self.hunt.close().is_empty() && self.hunt.missing_of_roles().is_empty()
+                        || hunt.close().is_empty() && hunt.missing_of_roles().is_empty()
                     {
                         break;
                     }
                     late += 1;
                 }
                 started += 1;
-                running.push(self.episode(started, Arc::clone(&first_fault)));
+                running.push(self.episode(started));
             }
-            let Some(report) = running.next().await else {
+            let Some(ended) = running.next().await else {
                 break;
             };
-            let report = report?;
-            if report.verdict == Verdict::Failed {
-                found_after.get_or_insert(began.elapsed());
+            if !result.has_failed() {
+                result.duration_ms = milliseconds(began.elapsed());
             }
-            reports.push(report);
+            let added = ended
+                .and_then(|(number, took, report)| Ok(result.add_episode(number, took, report)?));
+            result.update_coverage(hunt);
+            result.interrupted |= !interrupts.take().is_empty();
+            first_error = first_error.or(added.err()).or(save(&result).err());
         }
-        self.conclude(
-            reports,
-            found_after.unwrap_or(began.elapsed()),
-            is_interrupted,
-        )
+        match first_error {
+            Some(error) if !result.has_failed() => return Err(error),
+            Some(error) => tracing::warn!("{error}"),
+            None => {}
+        }
+        self.conclude(&result)
     }
 
-    async fn episode(
-        &self,
-        number: u64,
-        first_fault: Arc<OnceLock<Instant>>,
-    ) -> CommandResult<Report> {
-        let (began, json) = (Instant::now(), self.suite.arguments.json);
+    /// Returns the number of episodes that should be running now, if there is time.
+    fn wanted_jobs(&self, result: &HuntResult) -> usize {
+        match &self.branches {
+            _ if result.interrupted || is_decided(&result.episodes) => 0,
+            Some(branches) if branches.is_confirming() => 0,
+            // The first episode saves the checkpoint from which the others start.
+            None if result.episodes.is_empty() => 1,
+            _ => self.jobs,
+        }
+    }
+
+    /// Runs an episode, and returns its number, its duration on the host and its report.
+    async fn episode(&self, number: u64) -> CommandResult<(u64, Duration, Report)> {
+        let Episodes {
+            suite, test, setup, ..
+        } = *self;
+        let (began, json) = (Instant::now(), suite.arguments.json);
         let label = format!("{} episode {number}", self.name);
         let listener = if json {
             report::json_lines_of(&label, std::io::stdout())
         } else {
-            progress(number)
+            progress(number, Arc::clone(&self.printed_warnings))
         };
         // Its faults come from the hunt, so only its folder can repeat it.
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
-        let mut options = self.suite.options(command, &label, listener);
-        options.listeners.push(note_first_fault(first_fault));
-        options.seed = Some(Seed(self.seed.0.wrapping_add(number)));
-        let report = self.suite.run_test(self.test, options).await?;
+        let mut options = suite.options(command, &label, listener);
+        options
+            .listeners
+            .push(note_first_fault(Arc::clone(&self.first_fault)));
+        let report = if let Some(branches) = &self.branches {
+            branches
+                .episode(suite, test, &setup.hunt, number, options)
+                .await?
+        } else {
+            options.seed = Some(setup.episode_seed(number));
+            runner::run(&test.scenario, options).await?
+        };
+        let took = began.elapsed();
         let (seconds, verdict, folder) = (
-            began.elapsed().as_secs_f64(),
+            took.as_secs_f64(),
             report.verdict.word(),
             report.folder.display(),
         );
@@ -127,180 +201,54 @@ impl Episodes<'_> {
             json,
             &format!("episode {number:<4} {seconds:>6.1} s  {verdict:<8} {folder}\n"),
         )?;
-        Ok(report)
+        Ok((number, took, report))
     }
 
-    fn conclude(
-        &self,
-        reports: Vec<Report>,
-        took: Duration,
-        is_interrupted: bool,
-    ) -> CommandResult<Report> {
-        let passed = reports
-            .iter()
-            .filter(|report| report.verdict == Verdict::Passed)
-            .count();
-        let (episodes, took) = (
-            counted(reports.len(), "episode", "episodes"),
-            Duration::from_secs(took.as_secs()),
-        );
-        let mut text = format!("\n{}", self.hunt.coverage());
-        let leaders = self.hunt.first_leaders();
-        if !leaders.is_empty() {
-            let leaders = leaders
-                .iter()
-                .map(|(leader, count)| format!("{leader} ({count})"));
-            text += &format!("first leaders: {}\n", listed(leaders));
+    fn conclude(&self, result: &HuntResult) -> CommandResult<Report> {
+        let (json, shard) = (self.suite.arguments.json, self.suite.shard.as_ref());
+        let scope = shard.map_or(Scope::Whole(&[]), |shard| Scope::Shard(shard.position));
+        let conclusion = Conclusion::of(self.name, result, scope);
+        let worst = conclusion.worst.expect("a hunt has an episode");
+        if let Some(branches) = &self.branches {
+            run::print_text(json, &branches.summary())?;
         }
-        let mut properties = HuntProperties::default();
-        for report in &reports {
-            properties.add(&read_properties(&report.folder)?, &report.folder);
-        }
-        text += &properties.lines();
-        let details = Vec::from_iter(
-            reports
-                .iter()
-                .map(|report| EpisodeDetails::read(&report.folder)),
-        );
-        let mut remarks = [self.hunt.remarks(), episode::exits(&details)].concat();
-        let missed = self.hunt.missing_of_roles();
-        if passed == reports.len() && !missed.is_empty() {
-            remarks.push(format!("never happened: {}", listed(missed)));
-        }
-        if !properties.known_failures.is_empty() {
-            remarks.push(counted(
-                properties.known_failures.len(),
-                "known failure",
-                "known failures",
-            ));
-        }
-        remarks.extend(properties.table.remark());
-        text += &episode::other_remarks(&details, &remarks);
-        text += &format!(
-            "{passed} of {episodes} passed in {}; seed {}\n",
-            show(took),
-            self.seed
-        );
-        // A violation outranks all other verdicts, including an interrupt.
-        let rank = |report: &Report| (report.verdict == Verdict::Failed, severity(report.verdict));
-        let mut worst = reports
-            .into_iter()
-            .rev()
-            .max_by_key(rank)
-            .expect("a hunt has an episode");
-        let of_episodes = worst.verdict;
-        let missing = self.hunt.close();
-        if worst.verdict == Verdict::Passed && is_interrupted {
-            worst.verdict = Verdict::Interrupted;
-        } else if worst.verdict == Verdict::Passed && !missing.is_empty() {
-            worst.verdict = Verdict::Unknown;
-            worst.message = Some(format!("these faults never happened: {}", listed(missing)));
-        } else if worst.verdict == Verdict::Passed
-            && let Some(doubt) = properties.doubt()
-        {
-            worst.verdict = Verdict::Unknown;
-            worst.message = Some(doubt);
-        }
-        text += &verdict_lines(&worst, &remarks);
-        let folder = worst.folder.to_string_lossy().into_owned();
-        if worst.verdict != Verdict::Passed {
-            text += &format!(
-                "run folder: {}\n",
-                shell_line(std::slice::from_ref(&folder))
-            );
-        }
-        if worst.verdict == Verdict::Failed {
-            text += &format!(
-                "run it again: {}\n",
-                shell_line(&["mvm-ci".to_owned(), "replay".to_owned(), folder])
-            );
-        }
-        run::print_text(self.suite.arguments.json, &text)?;
-        self.publish(&worst, of_episodes, took, properties)?;
-        Ok(worst)
-    }
-
-    /// Adds the hunt's own verdict to JSON and JUnit: it may differ from those of all episodes.
-    fn publish(
-        &self,
-        worst: &Report,
-        of_episodes: Verdict,
-        took: Duration,
-        properties: HuntProperties,
-    ) -> CommandResult<()> {
-        let duration_ms = milliseconds(took);
-        if self.suite.arguments.json {
-            let line = json!({
-                "test": self.name,
-                "at_ms": duration_ms,
-                "event": "hunt_ended",
-                "verdict": worst.verdict,
-                "message": worst.message,
-                "properties": properties.table,
-                "known_failures": properties.known_failures,
-            });
-            run::print_text(false, &format!("{line}\n"))?;
-        }
-        let has_news = worst.verdict != of_episodes || !properties.table.is_empty();
+        conclusion.print(json, Some(self.setup.seed))?;
+        let has_news = conclusion.verdict != worst.verdict || !result.properties.is_empty();
         if has_news && let Some(junit) = &self.suite.junit {
-            junit.listener(&format!("{} hunt", self.name))(&TimedEvent {
-                at_ms: duration_ms as f64,
-                event: Event::RunEnded {
-                    verdict: worst.verdict,
-                    message: worst.message.clone(),
-                    duration_ms,
-                },
-                details: EventDetails {
-                    properties: properties.table,
-                    ..EventDetails::default()
-                },
-            });
+            conclusion.add_to(junit);
         }
-        Ok(())
+        Ok(Report {
+            verdict: conclusion.verdict,
+            message: conclusion.message,
+            folder: worst.directory.clone(),
+        })
     }
 }
 
 /// Returns whether more episodes would change nothing.
-fn is_decided(reports: &[Report]) -> bool {
-    let verdicts = || reports.iter().rev().map(|report| report.verdict);
+fn is_decided(episodes: &[Episode]) -> bool {
+    let verdicts = || episodes.iter().rev().map(|episode| episode.verdict);
     let unknown = verdicts()
         .take_while(|verdict| *verdict == Verdict::Unknown)
         .count();
-    let never_began = unknown == reports.len()
-        && reports
+    let never_began = unknown == episodes.len()
+        && episodes
             .iter()
-            .any(|report| !report.folder.join("workload.json").exists());
+            .any(|episode| !episode.directory.join(RECORD_FILE).exists());
     unknown >= UNKNOWN_MAX
         || never_began
         || verdicts().any(|verdict| !matches!(verdict, Verdict::Passed | Verdict::Unknown))
 }
 
-/// Returns the verdict with its remarks, and the explanation of a failure.
-fn verdict_lines(worst: &Report, remarks: &[String]) -> String {
-    let word = worst.verdict.word();
-    let Some(message) = &worst.message else {
-        return [&[word.to_owned()], remarks].concat().join("; ") + "\n";
-    };
-    let mut text = format!("{word}: {message}\n");
-    let details = EpisodeDetails::read(&worst.folder);
-    let mut explanation = excerpt(&details.explanation, &details.findings, usize::MAX);
-    explanation.retain(|line| !message.lines().any(|shown| shown.trim() == line.trim()));
-    if worst.verdict == Verdict::Failed {
-        text.extend(explanation.iter().map(|line| format!("    {line}\n")));
-    }
-    text.extend(remarks.iter().map(|remark| format!("{remark}\n")));
-    text
-}
-
-/// Returns a listener that shows an episode's step as a status, and prints only its warnings.
-fn progress(number: u64) -> Listener {
+/// Returns a listener that shows an episode's step as a status, and prints only new warnings.
+fn progress(number: u64, printed: Arc<Mutex<BTreeSet<String>>>) -> Listener {
     let mut status = Some(Status::new(format_args!("episode {number}")));
     Box::new(move |stamped| match (&stamped.event, &status) {
         (Event::StepStarted { step }, Some(status)) => {
             status.set(format_args!("episode {number}: {step}"))
         }
         (Event::RunEnded { .. }, _) => status = None,
-        (Event::Warning { text }, _) => {
+        (Event::Warning { text }, _) if printed.lock().insert(text.clone()) => {
             let _ = run::print_text(false, &format!("warning: {text}\n"));
         }
         _ => {}
@@ -318,6 +266,8 @@ fn note_first_fault(first_fault: Arc<OnceLock<Instant>>) -> Listener {
 
 #[cfg(test)]
 mod tests {
+    use mvm_lab_core::event::{EventDetails, TimedEvent};
+
     use super::*;
 
     #[test]
@@ -339,13 +289,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_has_its_remarks_on_its_line() {
-        let report = Report {
-            verdict: Verdict::Passed,
-            message: None,
-            folder: "run".into(),
-        };
-        let line = verdict_lines(&report, &["no fault hit db".to_owned()]);
-        assert_eq!(line, "passed; no fault hit db\n");
+    fn neighbouring_seeds_and_shards_share_no_episode() {
+        let mut seeds = BTreeSet::new();
+        for seed in 0..12 {
+            for shard in 1..=12 {
+                let setup = HuntSetup::new(PathBuf::new(), Seed(seed), shard);
+                seeds.extend((1..=12).map(|number| setup.episode_seed(number).0));
+            }
+        }
+        assert_eq!(seeds.len(), 12 * 12 * 12);
     }
 }

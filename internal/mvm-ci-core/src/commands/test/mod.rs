@@ -1,15 +1,18 @@
 //! `mvm-ci test`: selects the tests to run and summarizes their results.
 //!
-//! `suite` schedules the runs, and `hunt` runs the episodes of `--for`.
+//! `suite` schedules the runs, and `hunt` runs the episodes of `--for`. Their `hunt_result` gets
+//! its verdict in `conclusion`: at once, or after `shard` has saved it and `merge` has added it up.
 
 mod branching;
+mod conclusion;
 mod confirmation;
-mod episode;
 mod hunt;
-mod hunt_properties;
+mod hunt_result;
 mod junit_file;
 mod list;
+mod merge;
 mod search;
+mod shard;
 mod suite;
 mod unnamed;
 
@@ -20,10 +23,13 @@ use mvm_lab_core::{
     verdict::Verdict, warm,
 };
 use mvm_text::quoted;
-use mvm_workload_core::{hunt::Hunt, spec::Source};
+use mvm_workload_core::spec::Source;
 
+pub(super) use self::merge::merge;
 use self::{
+    hunt::HuntSetup,
     junit_file::JunitFile,
+    shard::{Assignment, Shard},
     suite::{RunResult, Suite},
 };
 use super::{
@@ -74,7 +80,7 @@ pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
         return if is_all {
             list::scenarios(arguments.json)
         } else {
-            list::tests(&select_tests(arguments)?, arguments.json)
+            list::tests(&select_tests(arguments, None)?, arguments.json)
         };
     }
     if arguments.scenarios.is_empty() {
@@ -116,7 +122,14 @@ async fn run_all(
     junit: Option<Junit>,
 ) -> CommandResult<(Vec<RunResult>, usize)> {
     let interrupts = Interrupts::listen().context("could not listen for signals")?;
-    let chosen = select_tests(arguments)?;
+    let assignment = Assignment::of(arguments)?;
+    let chosen = select_tests(arguments, assignment.as_ref())?;
+    let shard = assignment.map(|assignment| Shard::create(assignment, arguments, &chosen));
+    let shard = shard.transpose()?;
+    if let Some(shard) = &shard {
+        let line = format!("shard {}: {}\n", shard.position, shard.directory.display());
+        run::print_text(arguments.json, &line)?;
+    }
     let planned = chosen.len() * arguments.repeat.get();
     let pool = match arguments.warm {
         0 => None,
@@ -126,8 +139,13 @@ async fn run_all(
         arguments,
         pool: pool.clone(),
         junit,
+        shard,
     };
     let done = suite.run(chosen, interrupts).await;
+    if let Some(shard) = suite.shard.as_ref().filter(|_| done.len() < planned) {
+        // If this fails, the merge takes the shard for killed, with the same verdict.
+        let _ = shard.interrupt();
+    }
     drop(suite);
     // All runs have finished, so this is the last reference.
     if let Some(pool) = pool.and_then(Arc::into_inner) {
@@ -145,7 +163,7 @@ type SelectedTest = (String, Result<RunnableTest, StartError>);
 /// A test, and what its episodes share if it is run with `--for`.
 struct RunnableTest {
     test: Test,
-    hunt: Option<(Arc<Hunt>, Seed)>,
+    hunt: Option<HuntSetup>,
 }
 
 impl From<Scenario> for RunnableTest {
@@ -157,12 +175,15 @@ impl From<Scenario> for RunnableTest {
 
 /// Loads the named tests, or the regression scenarios if none is named. A test that fails to load
 /// does not prevent the others from running.
-fn select_tests(arguments: &TestArgs) -> CommandResult<Vec<SelectedTest>> {
+fn select_tests(
+    arguments: &TestArgs,
+    shard: Option<&Assignment>,
+) -> CommandResult<Vec<SelectedTest>> {
     let program = &std::env::current_exe().context("could not find this program's own file")?;
     arguments.workload.choice()?;
     let mut chosen = Vec::new();
     for name in &arguments.scenarios {
-        let Some(runnable) = find_test(program, name, arguments).transpose() else {
+        let Some(runnable) = find_test(program, name, arguments, shard).transpose() else {
             return Err(unknown_scenario(program, name).into());
         };
         chosen.push((name.clone(), runnable.map_err(Arc::new)));
@@ -190,6 +211,7 @@ fn find_test(
     program: &Path,
     name: &str,
     arguments: &TestArgs,
+    shard: Option<&Assignment>,
 ) -> CommandResult<Option<RunnableTest>> {
     let path = Path::new(name);
     let mut known = mvm_selftest::all(program);
@@ -223,12 +245,14 @@ fn find_test(
         let mut request = workload::request(&arguments.workload, &arguments.compose)?;
         let mut hunt = None;
         if arguments.workload.hunt.is_some() {
-            let seed = arguments
-                .seed
-                .map_or_else(Seed::of_environment, |seed| Ok(Seed(seed)));
-            let seed = seed.map_err(RunError::Seed)?;
-            let shared = Arc::new(Hunt::new(seed.0));
-            (request.source, hunt) = (Source::Hunt(Arc::clone(&shared)), Some((shared, seed)));
+            let (seed, index) = match (shard, arguments.seed) {
+                (Some(shard), _) => (shard.seed, shard.position.index),
+                (None, Some(seed)) => (Seed(seed), 1),
+                (None, None) => (Seed::of_environment().map_err(RunError::Seed)?, 1),
+            };
+            let setup = HuntSetup::new(path.to_owned(), seed, index);
+            request.source = Source::Hunt(Arc::clone(&setup.hunt));
+            hunt = Some(setup);
         }
         let test = Test::load(
             path,

@@ -4,6 +4,7 @@ use std::{
     cmp::Reverse,
     collections::VecDeque,
     num::NonZeroUsize,
+    path::Path,
     sync::Arc,
     thread::available_parallelism,
     time::{Duration, Instant},
@@ -20,23 +21,28 @@ use mvm_lab_core::{
     seed::Seed,
     verdict::Verdict,
 };
-use mvm_machine_core::{cache::Cache, pool::Pool};
+use mvm_machine_core::{cache::Cache, host::memory_available_bytes, pool::Pool};
+use mvm_topology::{Container, Topology};
 
 use super::{
     super::{deterministic, run, workload::Test},
     RunnableTest, SelectedTest, StartError,
     hunt::Episodes,
+    shard::Shard,
 };
 use crate::{cli::TestArgs, command_error::CommandResult};
 
 /// A cluster keeps about two processors busy.
 const PROCESSORS_PER_RUN: usize = 2;
+/// The memory that the clients' machine, or a container of the default size, is expected to touch.
+const TOUCHED_MIB: u32 = 512;
 
 /// The state shared by all runs of one command.
 pub(super) struct Suite<'a> {
     pub(super) arguments: &'a TestArgs,
     pub(super) pool: Option<Arc<Pool>>,
     pub(super) junit: Option<Junit>,
+    pub(super) shard: Option<Shard>,
 }
 
 /// A run that has finished or failed to start.
@@ -124,7 +130,7 @@ impl Suite<'_> {
 
     /// Returns the number of concurrent runs. It is 1 with `--pause-on-failure`, because the Ctrl-C
     /// that ends a pause would interrupt other runs.
-    pub(super) fn jobs(&self) -> usize {
+    fn jobs(&self) -> usize {
         if self.arguments.pause_on_failure {
             return 1;
         }
@@ -133,18 +139,47 @@ impl Suite<'_> {
         self.arguments.jobs.map_or(fitting, NonZeroUsize::get)
     }
 
+    /// Returns the number of concurrent episodes. The machines of a deterministic one wait for each
+    /// other at every step, so it keeps about one CPU busy.
+    pub(super) fn episode_jobs(&self, topology: &Topology) -> usize {
+        let arguments = self.arguments;
+        if !arguments.deterministic || arguments.jobs.is_some() || arguments.pause_on_failure {
+            return self.jobs();
+        }
+        let sizes = topology
+            .machines
+            .iter()
+            .map(|machine| match machine.memory_mib {
+                Container::MEMORY_MIB if machine.container.is_some() => TOUCHED_MIB,
+                size => size,
+            });
+        fitting_episodes(
+            available_parallelism().map_or(1, NonZeroUsize::get),
+            memory_available_bytes(Path::new("/")).unwrap_or(u64::MAX) >> 20,
+            sizes.chain([TOUCHED_MIB]).map(u64::from).sum(),
+        )
+    }
+
     async fn run_one(&self, chosen: &[SelectedTest], at: usize, jobs: usize) -> RunResult {
         let began = Instant::now();
         let (name, scenario) = &chosen[at];
         let label = self.arguments.compose.selection().label(name);
-        let report = match scenario {
+        let mut report = match scenario {
             Ok(runnable) => {
                 let label = run_label(chosen, &label, &runnable.test.scenario);
-                let begun = self.begin(name, runnable, label, jobs).await;
+                let begun = self.begin(at, name, runnable, label, jobs).await;
                 begun.map_err(StartError::new)
             }
             Err(error) => Err(StartError::clone(error)),
         };
+        if let Some(shard) = &self.shard
+            && let Err(error) = shard.end(at, report.as_ref().err().map(ToString::to_string))
+            && report
+                .as_ref()
+                .is_ok_and(|report| report.verdict != Verdict::Failed)
+        {
+            report = Err(StartError::new(error));
+        }
         if let (Err(error), Some(junit)) = (&report, &self.junit) {
             junit.add_unbegun(&label, &error.to_string());
         }
@@ -157,21 +192,20 @@ impl Suite<'_> {
 
     async fn begin(
         &self,
+        at: usize,
         name: &str,
         RunnableTest { test, hunt }: &RunnableTest,
         label: &str,
         jobs: usize,
     ) -> CommandResult<Report> {
         test.try_client().await?;
-        if let (Some((hunt, seed)), Some(allowed)) = (hunt, self.arguments.workload.hunt) {
-            let episodes = Episodes {
-                suite: self,
-                name: label,
-                test,
-                hunt,
-                seed: *seed,
-            };
-            return episodes.run(allowed).await;
+        if let (Some(setup), Some(allowed)) = (hunt, self.arguments.workload.hunt) {
+            let shard = self.shard.as_ref();
+            return Episodes::new(self, label, test, setup)
+                .run(allowed, |result| {
+                    shard.map_or(Ok(()), |shard| shard.save(at, result))
+                })
+                .await;
         }
         let mut command = vec!["test".to_owned(), name.to_owned()];
         if self.arguments.warm > 0 {
@@ -189,7 +223,7 @@ impl Suite<'_> {
     }
 
     /// Runs a test on real time, or on virtual time with `--deterministic`.
-    pub(super) async fn run_test(&self, test: &Test, options: RunOptions) -> CommandResult<Report> {
+    async fn run_test(&self, test: &Test, options: RunOptions) -> CommandResult<Report> {
         if self.arguments.deterministic {
             deterministic::run(test, options, Default::default()).await
         } else {
@@ -207,6 +241,9 @@ impl Suite<'_> {
         let arguments = self.arguments;
         let mut options = run::options(&arguments.run, command, listener);
         options.environment.warm = self.pool.clone();
+        if let Some(shard) = &self.shard {
+            options.runs.clone_from(&shard.directory);
+        }
         options.seed = arguments.seed.map(Seed);
         if arguments.pause_on_failure {
             options.stay = KeepRunning::Unpassed;
@@ -233,9 +270,19 @@ impl Suite<'_> {
     }
 }
 
+/// Returns how many episodes fit into half of the memory. The rest is for saved states.
+fn fitting_episodes(cpus: usize, available_mib: u64, episode_mib: u64) -> usize {
+    let fitting = usize::try_from(available_mib / 2 / episode_mib);
+    fitting.unwrap_or(cpus).clamp(1, cpus)
+}
+
 /// Returns a run's label in logs and reports: the scenario's name if it is unique, and otherwise
 /// the name on the command line.
-fn run_label<'n>(chosen: &'n [SelectedTest], name: &'n str, scenario: &'n Scenario) -> &'n str {
+pub(super) fn run_label<'n>(
+    chosen: &'n [SelectedTest],
+    name: &'n str,
+    scenario: &'n Scenario,
+) -> &'n str {
     let of_this_name = |(_, other): &&SelectedTest| {
         let other = other.as_ref();
         other.is_ok_and(|other| other.test.scenario.name == scenario.name)
@@ -258,6 +305,12 @@ mod tests {
         command_error::CommandError,
     };
 
+    #[test]
+    fn deterministic_episodes_use_all_cpus_as_far_as_memory_allows() {
+        let jobs = [100, 6000, 64_000].map(|mib| fitting_episodes(8, mib, 1000));
+        assert_eq!(jobs, [1, 3, 8]);
+    }
+
     #[tokio::test]
     async fn a_signal_that_no_run_heeds_keeps_others_from_being_started() {
         let Command::Test(arguments) = Cli::parse_from(["mvm-ci", "test", "a"]).command else {
@@ -267,6 +320,7 @@ mod tests {
             arguments: &arguments,
             pool: None,
             junit: None,
+            shard: None,
         };
         let interrupts = Interrupts::listen().unwrap();
         let mut heard = signal(SignalKind::interrupt()).unwrap();

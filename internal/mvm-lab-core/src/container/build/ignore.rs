@@ -11,6 +11,7 @@ use mvm_machine_core::{files::FileError, path_variable};
 use mvm_topology::BuildRecipe;
 
 use super::file_error;
+use crate::runs_directory;
 
 const DEFAULT_RUNS: &str = "mvm-ci-runs";
 
@@ -26,7 +27,7 @@ pub(super) fn own_folders(context: &Path, cache: &Path, run_folder: Option<&Path
     ]
     .into_iter()
     .chain(env::var_os(path_variable::RUNS).map(PathBuf::from))
-    .chain(run_folder.and_then(Path::parent).map(Path::to_owned));
+    .chain(run_folder.into_iter().flat_map(runs_directory::parents));
     let patterns = folders.filter_map(|folder| {
         let folder = folder.canonicalize().ok()?;
         let inner = folder.strip_prefix(&context).ok()?.to_str()?;

@@ -27,6 +27,7 @@ use crate::{
     event::Event,
     machine::{Common, Machine, MachineError, START},
     run_folder::shell_line,
+    runs_directory,
     wait::POLL_INTERVAL,
 };
 
@@ -74,11 +75,11 @@ impl Common {
                 _ => None,
             });
         let own = [
-            self.folder.path().with_file_name(""),
             self.folder.path().to_owned(),
             self.environment.cache.root().to_owned(),
         ];
-        sources.chain(own).collect()
+        let runs = runs_directory::parents(self.folder.path());
+        sources.chain(runs).chain(own).collect()
     }
 }
 
