@@ -2,6 +2,7 @@
 
 mod debug;
 mod explain;
+mod hunts;
 mod refusals;
 mod scenarios;
 mod scripts;
