@@ -49,10 +49,25 @@ pub(crate) enum Bug {
     SnapshotNotLoaded,
     /// Compaction also drops the event at the offset that it announces as the stream's new start.
     CompactionOffByOne,
+    /// A leader keeps the rounds that its followers confirmed in its previous term, but counts its
+    /// own from zero. Its reads are stale if it is deposed, is elected again without a restart, and
+    /// is cut off before it has reached the old count.
+    SequenceA,
+    /// A follower that replaces entries rewrites its journal, and leaves out the term. If it
+    /// restarts before the next election, it panics.
+    SequenceB,
+    /// A leader takes a follower that returns far behind out of its count of voters, and never adds
+    /// it again. After two such returns in one term, it is a majority by itself. If it is then cut
+    /// off, it loses acknowledged writes.
+    SequenceC,
+    /// A server probes a stalled disk with extra records, and counts their completions as those of
+    /// later records. Until it restarts, it acknowledges that many too early. Once the disks of a
+    /// majority have stalled and recovered, a power loss loses acknowledged writes.
+    SequenceD,
 }
 
 impl Bug {
-    pub(crate) const ALL: [Bug; 16] = [
+    pub(crate) const ALL: [Bug; 20] = [
         Bug::AckBeforeFsync,
         Bug::FsyncRace,
         Bug::VoteNotPersisted,
@@ -69,6 +84,19 @@ impl Bug {
         Bug::IncompatibleResponse,
         Bug::SnapshotNotLoaded,
         Bug::CompactionOffByOne,
+        Bug::SequenceA,
+        Bug::SequenceB,
+        Bug::SequenceC,
+        Bug::SequenceD,
+    ];
+
+    /// The bugs that need several rare events in a row. Their names do not say which, so that a
+    /// search can be developed without knowing them.
+    pub(crate) const SEQUENCES: [Bug; 4] = [
+        Bug::SequenceA,
+        Bug::SequenceB,
+        Bug::SequenceC,
+        Bug::SequenceD,
     ];
 
     /// The name on the command line.
@@ -90,6 +118,10 @@ impl Bug {
             Bug::IncompatibleResponse => "incompatible-response",
             Bug::SnapshotNotLoaded => "snapshot-not-loaded",
             Bug::CompactionOffByOne => "compaction-off-by-one",
+            Bug::SequenceA => "sequence-a",
+            Bug::SequenceB => "sequence-b",
+            Bug::SequenceC => "sequence-c",
+            Bug::SequenceD => "sequence-d",
         }
     }
 }

@@ -56,10 +56,11 @@ const LAYOUT_ONLY: [Bug; 5] = [
 ];
 
 /// Returns the versions that the benchmark runs, the correct ones last.
+/// Its hunts are too short for [`Bug::SEQUENCES`].
 pub(crate) fn benchmarked() -> Vec<String> {
     let plain = Bug::ALL
         .into_iter()
-        .filter(|bug| !LAYOUT_ONLY.contains(bug));
+        .filter(|bug| !LAYOUT_ONLY.contains(bug) && !Bug::SEQUENCES.contains(bug));
     let mut names = Vec::from_iter(plain.map(|bug| bug.name().to_owned()));
     names.extend(LAYOUTS.map(|(layout, _, bug)| format!("{}@{layout}", bug.name())));
     names.extend(LAYOUTS.map(|(layout, ..)| format!("{CORRECT}@{layout}")));

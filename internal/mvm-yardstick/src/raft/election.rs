@@ -34,6 +34,11 @@ impl Raft {
 
     pub(super) fn enter_term(&mut self, term: u64, vote: Option<NodeId>) {
         self.record(Record::Term { term, vote });
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(
+            matches!(self.role, Role::Candidate { .. }),
+            "rare: an election fails"
+        );
         self.leaderless_terms += 1;
         self.incoming = (0, Vec::new());
         if let Role::Leader(leader) = &self.role {
@@ -44,6 +49,9 @@ impl Raft {
             );
             if self.bug == Some(Bug::StepDownPanic) {
                 assert!(!leader.has_writes(), "stepped down with uncommitted writes");
+            }
+            if self.bug == Some(Bug::SequenceA) {
+                self.former_rounds = leader.rounds();
             }
             self.postpone_election();
         }

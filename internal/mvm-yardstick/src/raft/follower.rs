@@ -12,6 +12,11 @@ impl Raft {
             self.leading_term().is_none(),
             "invariant: a term has one leader"
         );
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(
+            matches!(self.role, Role::PreCandidate { .. }),
+            "rare: a server finds a leader after its election timeout"
+        );
         self.role = Role::Follower {
             leader: Some(leader),
         };

@@ -15,6 +15,8 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// The log is kept for a follower until it has not responded for this long.
 const KEEP_LOG_FOR: Duration = Duration::from_secs(2);
+/// A follower is far behind if it lacks this many committed entries.
+const FAR_BEHIND: u64 = 10;
 /// Only for [`Bug::WallClockLease`]. Followers ignore candidates for longer than this.
 const LEASE: Duration = Duration::from_millis(500);
 /// Only for [`Bug::OneWayCommit`]: a follower is alive for this long after any message, and lags after this long without a response.
@@ -33,6 +35,8 @@ pub(super) struct Leader {
     round_at: Now,
     /// Only for [`Bug::WallClockLease`].
     lease_until: Duration,
+    /// Only for [`Bug::SequenceC`].
+    catching_up: usize,
     /// Uncommitted writes, by index.
     writes: BTreeMap<u64, Origin>,
     /// All writes of this term, so that a duplicated `Forward` is not applied twice.
@@ -104,6 +108,10 @@ impl Leader {
         peers.any(|peer| peer.matched < index && now.monotonic < peer.responded_at + KEEP_LOG_FOR)
     }
 
+    pub(super) fn rounds(&self) -> BTreeMap<NodeId, u64> {
+        BTreeMap::from_iter(self.peers.iter().map(|(id, peer)| (*id, peer.round)))
+    }
+
     pub(super) fn has_writes(&self) -> bool {
         !self.writes.is_empty()
     }
@@ -135,11 +143,15 @@ impl Raft {
             round: 0,
             round_at: self.now,
             lease_until: Duration::ZERO,
+            catching_up: 0,
             writes: BTreeMap::new(),
             seen: BTreeSet::new(),
             reads: VecDeque::new(),
         });
         self.update_members();
+        for (id, round) in std::mem::take(&mut self.former_rounds) {
+            self.responding(id, round);
+        }
         self.append(Operation::Status);
     }
 
@@ -230,6 +242,16 @@ impl Raft {
             return None;
         };
         let peer = leader.peers.get_mut(&from)?;
+        let returns_behind = from != self.id
+            && self.now.monotonic >= peer.responded_at + KEEP_LOG_FOR
+            && peer.next - 1 + FAR_BEHIND <= self.commit;
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(returns_behind, "rare: a follower returns far behind");
+        if self.bug == Some(Bug::SequenceC) && returns_behind {
+            leader.catching_up += 1;
+            let voters = self.members.voters().count();
+            leader.majority = voters.saturating_sub(leader.catching_up) / 2 + 1;
+        }
         peer.round = peer.round.max(round);
         peer.responded_at = self.now.monotonic;
         Some(peer)
@@ -329,6 +351,8 @@ impl Raft {
         };
         let has_quorum =
             self.now.monotonic < leader.quorum(|peer| peer.responded_at) + QUORUM_TIMEOUT;
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(!has_quorum, "rare: a leader loses its majority");
         let Some(peer) = leader.peers.get_mut(&to) else {
             return;
         };

@@ -25,6 +25,9 @@ use crate::message::{Body, Message, Position, RequestId};
 use crate::operation::{Operation, Outcome};
 use crate::state::State;
 
+/// A disk has stalled if it has had work for this long, and completed none.
+const STALLED_AFTER: Duration = Duration::from_millis(500);
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     /// The number of addresses that members can have.
@@ -104,6 +107,10 @@ pub(crate) struct Raft {
     leaderless_terms: u32,
     recorded: usize,
     stored: usize,
+    /// When the disk was last idle, completed a record, or was found to have stalled.
+    disk_checked_at: Duration,
+    /// Only for [`Bug::SequenceA`]: each peer's round when this server last stepped down.
+    former_rounds: BTreeMap<NodeId, u64>,
     held: VecDeque<Held>,
     requests: BTreeMap<RequestId, Request>,
     output: Output,
@@ -137,10 +144,18 @@ impl Raft {
             leaderless_terms: 0,
             recorded: 0,
             stored: 0,
+            disk_checked_at: now.monotonic,
+            former_rounds: BTreeMap::new(),
             held: VecDeque::new(),
             requests: BTreeMap::new(),
             output: Output::default(),
         };
+        if bug == Some(Bug::SequenceB) {
+            assert!(
+                raft.last().term <= raft.state.term,
+                "the log is ahead of the term"
+            );
+        }
         raft.update_members();
         raft.postpone_election();
         raft
@@ -158,6 +173,9 @@ impl Raft {
             Input::Request(id, operation) => self.accept(id, operation),
             Input::Stored(count) => {
                 self.stored += count;
+                if count > 0 {
+                    self.disk_checked_at = now.monotonic;
+                }
                 self.release();
             }
         }
@@ -173,6 +191,7 @@ impl Raft {
         self.lead();
         self.finish_requests();
         self.truncate_log();
+        self.check_disk();
         std::mem::take(&mut self.output)
     }
 
@@ -244,11 +263,26 @@ impl Raft {
         }
     }
 
-    fn record(&mut self, record: Record) {
+    fn check_disk(&mut self) {
+        let has_stalled = self.stored < self.recorded
+            && self.now.monotonic >= self.disk_checked_at + STALLED_AFTER;
+        #[cfg(debug_assertions)]
+        antithesis_sdk::assert_sometimes!(has_stalled, "rare: a disk stalls");
+        if has_stalled {
+            self.disk_checked_at = self.now.monotonic;
+            if self.bug == Some(Bug::SequenceD) {
+                let (term, vote) = (self.state.term, self.state.vote);
+                self.output.records.push(Record::Term { term, vote });
+            }
+        }
+    }
+
+    fn record(&mut self, mut record: Record) {
+        let replaces = matches!(record, Record::Entry { index, .. } if index <= self.last().index);
         let affects_members = match &record {
             Record::Term { .. } => false,
-            Record::Entry { index, entry } => {
-                *index <= self.last().index || matches!(entry.operation, Operation::Member(_))
+            Record::Entry { entry, .. } => {
+                replaces || matches!(entry.operation, Operation::Member(_))
             }
             Record::Rewrite(_) => true,
         };
@@ -258,6 +292,17 @@ impl Raft {
         }
         if self.bug == Some(Bug::VoteNotPersisted) && matches!(record, Record::Term { .. }) {
             return;
+        }
+        if self.bug == Some(Bug::SequenceB) && replaces {
+            record = Record::Rewrite(Durable {
+                base: self.state.base,
+                snapshot: self.state.snapshot.clone(),
+                log: self.state.log.clone(),
+                ..Durable::default()
+            });
+        }
+        if self.stored >= self.recorded {
+            self.disk_checked_at = self.now.monotonic;
         }
         self.recorded += 1;
         self.output.records.push(record);

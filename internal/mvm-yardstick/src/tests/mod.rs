@@ -5,6 +5,7 @@ mod folder;
 mod history;
 mod machine;
 mod operator;
+mod sequences;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -69,6 +70,8 @@ fn expose(bug: Bug, cluster: &mut Cluster) {
         Bug::CompactionOffByOne => cluster.operator.get_or_insert_default().compacts = true,
         // These are outside the simulated core. `tests/hunt.rs` finds them on machines.
         Bug::StaleLockFile | Bug::ResendAfterLostReply => {}
+        // `sequences` has their schedules.
+        Bug::SequenceA | Bug::SequenceB | Bug::SequenceC | Bug::SequenceD => {}
         Bug::RecoveryInPlace => {
             cluster.kill(&ALL);
             cluster.change(&ALL, |machine| {
@@ -101,7 +104,7 @@ fn each_bug_shows_under_its_schedule() {
     ];
     for bug in Bug::ALL
         .into_iter()
-        .filter(|bug| !tested_apart.contains(bug))
+        .filter(|bug| !tested_apart.contains(bug) && !Bug::SEQUENCES.contains(bug))
     {
         let found = violations(Some(bug), |cluster| expose(bug, cluster)).next();
         let found = found.unwrap_or_else(|| panic!("{} did not show", bug.name()));
