@@ -1,4 +1,4 @@
-//! `mvm-ci debug`: loads a deterministic run, and replays it for each move of `mvm_script`'s prompt.
+//! `mvm-ci debug`: loads a deterministic run, and replays it for each move of the prompt.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,11 +18,7 @@ use mvm_lab_core::{
 use mvm_script::{Debugger, ScriptError};
 use mvm_text::quoted;
 
-use super::{
-    deterministic::{self, RunRecipe},
-    latest, run,
-    workload::Test,
-};
+use super::{latest, replay::RunRoot, run};
 use crate::{
     cli::{AcceleratorArg, DebugArgs, RunArgs},
     command_error::{CommandError, CommandResult, exit_code},
@@ -60,15 +56,12 @@ pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
     };
     let folder = latest::run_folder(&arguments.folder, &lab, false, |_| true)?;
     let original = read(&folder)?;
-    let recipe = RunRecipe::read(&original, &folder)?;
     let replays = &Replays {
-        test: recipe.load(&folder, arguments.test.as_deref())?,
-        recipe,
+        root: RunRoot::load(&original, &folder, arguments.test.as_deref(), None)?,
         original,
         kernel: lab.kernel,
         states: SavedStates::new(),
     };
-    replays.test.try_client().await?;
     let replayer = move |options: RunOptions, until: Option<Duration>| {
         replays.run(options, until).map(failure_of).boxed_local()
     };
@@ -90,8 +83,7 @@ fn read(folder: &Path) -> CommandResult<OriginalRun> {
 
 /// The inputs and saved states that all replays of one prompt share.
 struct Replays {
-    test: Test,
-    recipe: RunRecipe,
+    root: RunRoot,
     original: OriginalRun,
     kernel: Option<PathBuf>,
     states: SavedStates,
@@ -99,9 +91,7 @@ struct Replays {
 
 impl Replays {
     async fn run(&self, mut options: RunOptions, until: Option<Duration>) -> CommandResult<Report> {
-        options.seed = Some(self.original.seed());
         options.environment.kernel.clone_from(&self.kernel);
-        self.recipe.apply(&mut options)?;
         let end = self.original.duration();
         let interval = end.map_or(SAVE_INTERVAL_DEFAULT, |end| end / STATES_PER_RUN);
         let plan = Plan {
@@ -111,7 +101,7 @@ impl Replays {
             save_every: Some(interval.max(SAVE_INTERVAL_MIN)),
             ..Plan::default()
         };
-        deterministic::run(&self.test, options, plan).await
+        self.root.run(options, plan).await
     }
 }
 
