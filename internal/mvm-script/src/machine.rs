@@ -107,6 +107,9 @@ impl ScriptMachine {
 
     /// Returns the next unread QMP event, or null if none arrives within `wait`.
     pub(crate) async fn monitor_event(&self, wait: Duration) -> Value {
+        if let Some(conductor) = mvm_machine_core::stepping::Conductor::current() {
+            conductor.forgo_states("the script waits for events of QEMU's monitor");
+        }
         let mut events = self.events.lock().await;
         let next = async {
             let Some(events) = events.as_mut() else {

@@ -133,6 +133,7 @@ impl ReplayTracker {
 
     /// Records the hash of an input. A replay warns if it differs from the original's.
     pub(crate) fn note(&self, name: String, hash: &ContentKey) {
+        self.conductor.note_input(&name, hash.as_str());
         let state = &mut *self.state.lock();
         let hash = hash.as_str().to_owned();
         if state.record.inputs.contains_key(&name) {

@@ -367,10 +367,9 @@ impl ActiveRun {
         }
         if let Some(run) = run {
             let conductor = Conductor::current();
-            // A run that ends on a tape has no machines, and will start again.
-            if let Some(inspector) = &self.options.inspector
-                && !conductor.as_ref().is_some_and(Conductor::is_on_tape)
-            {
+            if conductor.as_ref().is_some_and(Conductor::is_void) {
+                // It has no machines to look into, and will start again.
+            } else if let Some(inspector) = &self.options.inspector {
                 log.print_only();
                 conductor.iter().for_each(Conductor::release);
                 inspector
@@ -385,6 +384,7 @@ impl ActiveRun {
             let _attendance = conductor.and_then(|conductor| conductor.attend());
             tokio::select! {
                 biased;
+                _ = replay::mismatch() => {}
                 () = run.end() => {}
                 name = interrupts.next() => outcome = outcome.and(Err(interrupted(name))),
             }

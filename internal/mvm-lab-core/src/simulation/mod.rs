@@ -94,18 +94,22 @@ pub async fn run(
         };
         let hurry = Hurry::default();
         let mut running = std::pin::pin!(stepping::run(seed.0, hurry.clone(), work));
-        let ran = tokio::select! {
+        let (ran, signal) = tokio::select! {
             biased;
             // The run gets the signal, too, unless it waits for a QEMU that does not respond.
-            _ = interrupts.next() => {
+            signal = interrupts.next() => {
                 hurry.set();
-                running.await
+                (running.await, Some(signal))
             }
-            ran = &mut running => ran,
+            ran = &mut running => (ran, None),
         };
         let (is_void, report) = ran.map_err(SimulationError::Thread)??;
         if !is_void {
             return Ok(report);
+        }
+        let _ = std::fs::remove_dir_all(report.folder);
+        if let Some(signal) = signal {
+            return Err(SimulationError::Interrupted(signal));
         }
         let why = report
             .message
@@ -113,7 +117,6 @@ pub async fn run(
             .unwrap_or("the test ended before it");
         tracing::warn!("could not use a saved state, so the run starts from its beginning: {why}");
         saved.iter().for_each(SavedStates::distrust);
-        let _ = std::fs::remove_dir_all(report.folder);
     }
 }
 

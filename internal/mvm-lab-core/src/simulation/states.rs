@@ -82,7 +82,7 @@ pub(super) fn attempt_options(shared: &Arc<Mutex<RunOptions>>) -> RunOptions {
     }
 }
 
-/// Returns whether the verdict of an attempt says nothing, because no machine has run.
+/// Returns whether the verdict of an attempt says nothing.
 pub(super) fn is_void(conductor: &Conductor, verdict: Verdict) -> bool {
-    conductor.is_on_tape() && verdict != Verdict::Interrupted
+    conductor.is_void() && verdict != Verdict::Interrupted
 }

@@ -1,6 +1,7 @@
 //! The conductor's work between two steps: it leaves the tape, saves states and applies changes.
 
 use std::{
+    collections::BTreeMap,
     io,
     sync::Arc,
     time::{Duration, Instant as HostInstant},
@@ -41,6 +42,10 @@ pub(super) struct Branch {
     caching: Option<Caching>,
     /// The state to which the tape leads, until it is reached, and when the run began.
     goal: Option<(Arc<SavedState>, HostInstant)>,
+    /// As in a [`SavedState`].
+    inputs: BTreeMap<String, String>,
+    busy: Vec<bool>,
+    devices_had_work: bool,
     was_resumed: bool,
     wanted: Vec<Duration>,
     wants_state: bool,
@@ -54,8 +59,7 @@ impl Conductor {
         let state = &mut *self.state();
         if let Some(caching) = &caching {
             let goal = caching.states.find(&caching.root, &path, until);
-            let segments = goal.as_ref().map(|goal| goal.tape.clone());
-            state.branch.tape = Tape::new(segments.unwrap_or_default(), caching.bytes_max / 4);
+            state.branch.tape = caching.states.tape(goal.as_deref(), caching.bytes_max);
             state.branch.goal = goal.map(|goal| (goal, HostInstant::now()));
         }
         (state.branch.path, state.branch.caching) = (path, caching);
@@ -89,8 +93,33 @@ impl Conductor {
     }
 
     /// Has a state saved at the first barrier at or after this time, if the run saves any.
+    /// Recording ends with the last change, unless such a time is still to come.
     pub fn save_at(&self, time: Duration) {
         self.state().branch.wanted.push(time);
+    }
+
+    /// Notes the hash of an input, which must be the same in a run that uses a state of this one.
+    pub fn note_input(&self, name: &str, hash: &str) {
+        let inputs = &mut self.state().branch.inputs;
+        inputs
+            .entry(name.to_owned())
+            .or_insert_with(|| hash.to_owned());
+    }
+
+    /// Turns saved states off, because the test needs something that a fork lacks.
+    pub fn forgo_states(&self, why: &str) {
+        let caching = self.state().branch.caching.clone();
+        if caching.is_some_and(|caching| caching.states.disable()) {
+            tracing::warn!("each run starts from its beginning, because {why}");
+        }
+        if self.is_on_tape() || self.was_resumed() {
+            self.mismatch.set(Some(why.to_owned()));
+        }
+    }
+
+    /// Returns whether an end of the run now would say nothing, because its saved state failed it.
+    pub fn is_void(&self) -> bool {
+        self.is_on_tape() || self.mismatch.get().is_some()
     }
 
     /// Returns whether the run has yet to reach its saved state.
@@ -159,11 +188,41 @@ impl Conductor {
         }
         self.points.set(points.len());
         *turn += 1;
+        if state.release_at.is_none() && state.branch.has_saved_all() {
+            state.branch.tape.stop();
+        }
         true
     }
 }
 
 impl Branch {
+    fn has_saved_all(&self) -> bool {
+        self.position.applied.len() == self.path.len()
+            && self.wanted.is_empty()
+            && self
+                .caching
+                .as_ref()
+                .is_none_or(|caching| caching.interval.is_none())
+    }
+
+    /// Notes whether the switch or a disk has work. Their next round counts too, because a delayed
+    /// frame may get lost in it.
+    pub(super) fn note_devices(&mut self, have_work: bool) {
+        let had_work = std::mem::replace(&mut self.devices_had_work, have_work);
+        if (have_work || had_work) && self.caching.is_some() {
+            self.busy.resize(self.turn as usize, false);
+            self.busy.push(true);
+        }
+    }
+
+    /// Returns whether the tape shows that they have none. Asking them takes many system calls.
+    pub(super) fn is_idle(&self) -> bool {
+        let turn = self.turn as usize;
+        self.goal
+            .as_ref()
+            .is_some_and(|(goal, _)| goal.busy.get(turn) != Some(&true))
+    }
+
     /// Applies no more changes, and saves no more states.
     pub(super) fn end(&mut self) {
         self.path.truncate(self.position.applied.len());
@@ -181,6 +240,12 @@ impl State {
         let is_astray = branch.tape.is_mismatched() || now > goal.at;
         if !is_astray && branch.turn < goal.turn {
             return Ok(());
+        }
+        let mut inputs = branch.inputs.iter();
+        if let Some((name, _)) =
+            inputs.find(|(name, hash)| goal.inputs.get(*name).is_some_and(|saved| saved != *hash))
+        {
+            return Err(format!("{name} has changed"));
         }
         let is_same = !is_astray
             && now == goal.at
@@ -233,14 +298,19 @@ impl State {
                     turn: branch.turn,
                     at: now,
                     hashes: self.hashes.clone(),
+                    inputs: branch.inputs.clone(),
+                    busy: branch.busy.clone(),
                     tape,
                     machines,
                 };
-                caching.states.insert(state, caching.bytes_max);
+                if !caching.states.insert(state, caching.bytes_max) {
+                    branch.tape.stop();
+                }
             }
             Err(_) if self.hurry.is_set() => {}
             Err(error) => {
                 tracing::warn!("could not save a state, so later runs take longer: {error}");
+                branch.tape.stop();
                 caching.states.distrust();
             }
         }

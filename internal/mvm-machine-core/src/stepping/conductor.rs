@@ -273,6 +273,10 @@ impl State {
 
     /// Moves bytes between wires and devices until none moves. Returns the time until a device has more to do.
     pub(super) fn run_devices(&mut self) -> Option<Duration> {
+        if self.branch.is_idle() {
+            State::wires(&mut self.machines).for_each(Wire::receive_from_lab);
+            return None;
+        }
         loop {
             let mut has_moved = false;
             for wire in State::wires(&mut self.machines) {
@@ -282,6 +286,7 @@ impl State {
             for wire in State::wires(&mut self.machines) {
                 has_moved |= wire.receive_from_peer(&mut self.buffer);
             }
+            self.branch.note_devices(has_moved || due.is_some());
             if !has_moved {
                 return due;
             }
@@ -350,6 +355,7 @@ impl State {
     /// Removes a machine, which `is_gone` by itself or is killed now.
     pub(super) fn end_machine(&mut self, number: u64, is_gone: bool) {
         if let Some(machine) = self.machines.remove(&number) {
+            self.branch.note_devices(true);
             machine.end(is_gone);
         }
     }

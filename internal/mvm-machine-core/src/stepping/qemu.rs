@@ -133,7 +133,11 @@ impl Control {
         match self.receive(hurry).as_ref().and_then(decode_number) {
             Some(error @ ..0) => Err(io::Error::from_raw_os_error(error.saturating_neg())),
             Some(number) => Ok(number),
-            None => Err(io::Error::other("QEMU did not respond")),
+            None => {
+                // Another run would take a late response for its own.
+                let _ = self.socket.shutdown(std::net::Shutdown::Both);
+                Err(io::Error::other("QEMU did not respond"))
+            }
         }
     }
 
@@ -160,8 +164,7 @@ impl Control {
         // After half a request, QEMU would wait for ever.
         sent.inspect_err(|_| drop(self.socket.shutdown(std::net::Shutdown::Both)))?;
         drop(theirs);
-        // Other runs may use this socket next, so the response is always read.
-        let pid = self.response(&Hurry::default())?;
+        let pid = self.response(hurry)?;
         let child = Keeper::get().map_err(io::Error::other)?.adopt_fork(pid)?;
         control.response(hurry)?;
         Ok(Qemu::new(child, control, ports))
@@ -267,21 +270,21 @@ impl Parked {
 
     /// Returns the memory that it keeps, as if it shared none.
     pub(super) fn resident_bytes(&self) -> u64 {
-        self.bytes("status", "RssAnon:") + self.bytes("status", "VmPTE:")
+        self.bytes("status", &["RssAnon:", "VmSwap:", "VmPTE:"])
     }
 
     /// Returns its share of the memory that it keeps. This takes milliseconds.
     pub(super) fn proportional_bytes(&self) -> u64 {
-        self.bytes("smaps_rollup", "Pss:") + self.bytes("status", "VmPTE:")
+        self.bytes("smaps_rollup", &["Pss_Anon:", "SwapPss:"]) + self.bytes("status", &["VmPTE:"])
     }
 
-    fn bytes(&self, file: &str, key: &str) -> u64 {
+    fn bytes(&self, file: &str, keys: &[&str]) -> u64 {
         let text = fs::read_to_string(format!("/proc/{}/{file}", self.child.pid()));
         let text = text.unwrap_or_default();
-        let mut words = text.split_whitespace().skip_while(|word| *word != key);
-        1024 * words
-            .nth(1)
-            .and_then(|kib| kib.parse::<u64>().ok())
-            .unwrap_or(0)
+        let kib = |key: &&str| {
+            let mut words = text.split_whitespace().skip_while(|word| word != key);
+            words.nth(1)?.parse::<u64>().ok()
+        };
+        1024 * keys.iter().filter_map(kib).sum::<u64>()
     }
 }

@@ -1,13 +1,18 @@
 //! The cache of saved states. A run is the same with and without it.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 
 use super::{
     path::{Change, Position},
     qemu::Parked,
-    tape::Segment,
+    tape::{Segment, Tape},
 };
 
 /// Each parked QEMU also takes a thread and two descriptors of ours.
@@ -25,6 +30,10 @@ pub(super) struct SavedState {
     pub(super) turn: u64,
     pub(super) at: Duration,
     pub(super) hashes: BTreeMap<String, [u8; 32]>,
+    /// The hashes of images and other files. Most of their bytes cross no wire.
+    pub(super) inputs: BTreeMap<String, String>,
+    /// For each turn, whether the switch or a disk had work.
+    pub(super) busy: Vec<bool>,
     pub(super) tape: Vec<Arc<Segment>>,
     /// By their numbers.
     pub(super) machines: BTreeMap<u64, Parked>,
@@ -66,6 +75,7 @@ struct Cache {
     states: Vec<(Arc<SavedState>, u64)>,
     runs: u64,
     failures: u32,
+    unsaved_bytes: Arc<AtomicU64>,
     /// Its `bytes` are an upper estimate between two measurements.
     usage: Usage,
 }
@@ -104,11 +114,21 @@ impl SavedStates {
         std::mem::replace(&mut cache.failures, FAILURES_MAX) < FAILURES_MAX
     }
 
-    /// Drops all states, after one could not be saved or used.
+    /// Drops all states, after one could not be used. Runs that shared it count as one failure.
     pub fn distrust(&self) {
         let mut cache = self.0.lock();
+        cache.failures += u32::from(!cache.states.is_empty());
         cache.states.clear();
-        cache.failures += 1;
+    }
+
+    /// Returns the tape for a run. Recordings get a quarter of the memory, and states the rest.
+    pub(super) fn tape(&self, goal: Option<&SavedState>, bytes_max: u64) -> Tape {
+        let segments = goal.map(|goal| goal.tape.clone()).unwrap_or_default();
+        Tape::new(
+            segments,
+            Arc::clone(&self.0.lock().unsaved_bytes),
+            bytes_max / 4,
+        )
     }
 
     /// Returns the latest state that a new run would pass.
@@ -137,29 +157,30 @@ impl SavedStates {
         self.is_enabled() && !self.0.lock().states.iter().any(|(state, _)| is_same(state))
     }
 
-    /// Adds a state, and drops others until all fit.
-    pub(super) fn insert(&self, state: SavedState, bytes_max: u64) {
-        let cache = &mut *self.0.lock();
-        let machines = state.machines.values().map(Parked::resident_bytes);
-        let tape = state.tape.iter().map(|segment| segment.bytes);
-        cache.usage.bytes += machines.chain(tape).sum::<u64>();
+    /// Adds a state, and drops others until all fit. Returns false if it is too large by itself.
+    pub(super) fn insert(&self, state: SavedState, bytes_max: u64) -> bool {
+        let (cache, bytes_max) = (&mut *self.0.lock(), bytes_max / 4 * 3);
+        let resident: u64 = state.machines.values().map(Parked::resident_bytes).sum();
+        let bytes = resident + state.tape.iter().map(|segment| segment.bytes).sum::<u64>();
+        if bytes > bytes_max {
+            return false;
+        }
+        cache.usage.bytes += bytes;
         cache.states.push((Arc::new(state), cache.runs));
         while cache.machines().count().max(cache.states.len()) > PROCESSES_MAX {
             cache.evict();
         }
-        if cache.usage.bytes <= bytes_max {
-            return;
-        }
-        loop {
-            cache.usage.bytes = cache.measure();
-            // The rest is for the pages that running machines still share.
-            if cache.usage.bytes <= bytes_max / 4 * 3 {
-                return;
+        while cache.usage.bytes > bytes_max {
+            // The running machines have up to half of the new state's share.
+            cache.usage.bytes = cache.measure() + resident / 2;
+            if cache.usage.bytes <= bytes_max {
+                break;
             }
             for _ in 0..cache.states.len().div_ceil(8) {
                 cache.evict();
             }
         }
+        true
     }
 
     pub(super) fn count_resumed(&self, skipped: Duration, took: Duration) {
@@ -207,13 +228,16 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::tape::{Answer, Reply, Tape},
+        super::tape::{Answer, Reply},
         *,
     };
 
     /// A state of a megabyte.
     fn state(seconds: u64) -> SavedState {
-        let (tape, output) = (Tape::new(Vec::new(), u64::MAX), vec![(0, vec![0; 1 << 20])]);
+        let (tape, output) = (
+            Tape::new(Vec::new(), Arc::default(), u64::MAX),
+            vec![(0, vec![0; 1 << 20])],
+        );
         tape.record(
             1,
             Reply {

@@ -1,7 +1,10 @@
 //! The tape of a run: all that its QEMUs answered, in order. Against it, the lab runs again without
 //! any QEMU.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use mvm_stepper::protocol::Barrier;
 use parking_lot::Mutex;
@@ -59,18 +62,39 @@ struct State {
     next: (usize, usize),
     is_mismatched: bool,
     recording: Option<Segment>,
-    bytes_left: u64,
+    /// The size of the recordings of all runs, as far as they are in no saved state, and its limit.
+    unsaved_bytes: Arc<AtomicU64>,
+    bytes_max: u64,
+}
+
+impl State {
+    fn take_recording(&mut self) -> Option<Segment> {
+        let segment = self.recording.take()?;
+        self.unsaved_bytes.fetch_sub(segment.bytes, Relaxed);
+        Some(segment)
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.take_recording();
+    }
 }
 
 impl Tape {
-    /// Returns a tape that plays `segments`, and then records until it has `bytes_max`.
-    pub(super) fn new(segments: Vec<Arc<Segment>>, bytes_max: u64) -> Tape {
-        let bytes = segments.iter().map(|segment| segment.bytes).sum();
+    /// Returns a tape that plays `segments`, and then records while `unsaved_bytes` allows.
+    pub(super) fn new(
+        segments: Vec<Arc<Segment>>,
+        unsaved_bytes: Arc<AtomicU64>,
+        bytes_max: u64,
+    ) -> Tape {
         Tape(Arc::new(Mutex::new(State {
             segments,
+            next: (0, 0),
+            is_mismatched: false,
             recording: Some(Segment::default()),
-            bytes_left: bytes_max.saturating_sub(bytes),
-            ..State::default()
+            unsaved_bytes,
+            bytes_max,
         })))
     }
 
@@ -80,18 +104,18 @@ impl Tape {
             return;
         };
         let output: usize = reply.output.iter().map(|(_, bytes)| bytes.len()).sum();
-        let bytes = (size_of::<(u64, Reply)>() + output) as u64;
+        // Twice, for spare capacity and small allocations.
+        let bytes = (2 * size_of::<(u64, Reply)>() + output) as u64;
         segment.replies.push((machine, reply));
         segment.bytes += bytes;
-        match state.bytes_left.checked_sub(bytes) {
-            Some(left) => state.bytes_left = left,
-            None => state.recording = None,
+        if state.unsaved_bytes.fetch_add(bytes, Relaxed) + bytes > state.bytes_max {
+            state.take_recording();
         }
     }
 
-    /// Ends the recording, after something that a tape cannot repeat.
+    /// Ends the recording, so that the run saves no more states.
     pub(super) fn stop(&self) {
-        self.0.lock().recording = None;
+        self.0.lock().take_recording();
     }
 
     /// Shows the next reply. If that is not this machine's, the lab has left the tape.
@@ -127,7 +151,8 @@ impl Tape {
     /// Returns all of the tape so far, unless its recording has ended.
     pub(super) fn cut(&self) -> Option<Vec<Arc<Segment>>> {
         let mut state = self.0.lock();
-        let mut segment = std::mem::take(state.recording.as_mut()?);
+        let mut segment = state.take_recording()?;
+        state.recording = Some(Segment::default());
         if !segment.replies.is_empty() {
             segment.replies.shrink_to_fit();
             state.segments.push(Arc::new(segment));
@@ -142,12 +167,12 @@ mod tests {
 
     #[test]
     fn a_tape_plays_only_in_the_recorded_order() {
-        let recording = Tape::new(Vec::new(), 1000);
+        let recording = Tape::new(Vec::new(), Arc::default(), 1000);
         recording.record(1, Answer::Blocked.into());
         recording.cut();
         recording.record(2, Answer::Done(true).into());
         let play = |order: [u64; 2]| {
-            let tape = Tape::new(recording.cut().unwrap(), 1000);
+            let tape = Tape::new(recording.cut().unwrap(), Arc::default(), 1000);
             let answers = order.map(|machine| tape.play(machine, |reply| reply.answer));
             (answers, tape.is_played(), tape.is_mismatched())
         };
@@ -159,16 +184,25 @@ mod tests {
     }
 
     #[test]
-    fn a_tape_that_outgrows_its_memory_is_given_up() {
-        let tape = Tape::new(Vec::new(), 1000);
-        let output = vec![(0, vec![0; 1000])];
-        tape.record(
-            1,
-            Reply {
-                output,
-                ..Answer::Blocked.into()
-            },
-        );
-        assert!(tape.cut().is_none());
+    fn recordings_share_their_memory() {
+        let unsaved = Arc::default();
+        let record = || {
+            let (tape, output) = (
+                Tape::new(Vec::new(), Arc::clone(&unsaved), 3000),
+                vec![(0, vec![0; 1000])],
+            );
+            tape.record(
+                1,
+                Reply {
+                    output,
+                    ..Answer::Blocked.into()
+                },
+            );
+            tape
+        };
+        let tapes = [record(), record(), record()];
+        assert_eq!(tapes.map(|tape| tape.cut().is_some()), [true, true, false]);
+        drop(record());
+        assert_eq!(unsaved.load(Relaxed), 0);
     }
 }

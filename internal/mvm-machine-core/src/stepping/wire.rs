@@ -89,11 +89,18 @@ impl Wire {
         sent > 0
     }
 
+    pub(super) fn receive_from_lab(&mut self) {
+        if let Peer::Lab(pipe) = &self.peer
+            && self.input.is_empty()
+        {
+            self.input = pipe.take_input();
+        }
+    }
+
     /// Returns whether a device had anything. `buffer` is empty before and after.
     pub(super) fn receive_from_peer(&mut self, buffer: &mut Vec<u8>) -> bool {
         match &self.peer {
-            Peer::Lab(pipe) if self.input.is_empty() => self.input = pipe.take_input(),
-            Peer::Lab(_) => {}
+            Peer::Lab(_) => self.receive_from_lab(),
             Peer::Switch(_) if self.input.len() >= WAITING_BYTES_MAX => {}
             Peer::Switch(peer) | Peer::Disk(peer) => receive(peer, buffer),
         }

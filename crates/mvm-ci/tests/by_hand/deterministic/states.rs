@@ -27,6 +27,7 @@ async fn run(test: &Test, states: Option<&SavedStates>, at_ms: u64, seed: Option
             faults: None,
         }],
         states: states.cloned(),
+        files: vec![test.path().join("test.py")],
         ..Plan::default()
     };
     let report = simulation::run(scenario, options, plan).await.unwrap();
@@ -107,6 +108,28 @@ forked.wait_for_shutdown()
         6
     );
     assert_eq!(parked("forked").len(), 0);
+}
+
+#[tokio::test]
+async fn no_state_serves_a_changed_input_or_a_script_that_needs_the_monitor() {
+    let script = "import os, time
+n1.succeed('true')
+time.sleep(2)
+if os.path.exists(os.path.join(os.path.dirname(__file__), 'waits')):
+    with n1.disk('vdb').errors(read=1):
+        n1.fail('dd if=/dev/vdb of=/dev/null bs=4k count=1 iflag=direct')
+    n1.wait_for_qmp_event(lambda event: event['event'] == 'BLOCK_IO_ERROR', 10)
+";
+    for file in ["test.py", "waits"] {
+        let (test, states) = (Test::script(script), SavedStates::new());
+        run(&test, Some(&states), 1500, None).await;
+        assert_eq!(states.usage().states, 1);
+        test.write(file, &format!("{script}# changed"));
+        assert_eq!(
+            run(&test, Some(&states), 1500, None).await["resumed"],
+            false
+        );
+    }
 }
 
 #[tokio::test]

@@ -114,6 +114,10 @@ fn listen(observer: &Arc<Mutex<Observer>>, options: &mut RunOptions, plan: &mut 
         if !matches!(stamped.event, Event::Warning { .. })
             && let Some(conductor) = Conductor::current()
         {
+            if let Event::RunStarted { .. } = stamped.event {
+                // This keeps the tape recording.
+                conductor.save_at(std::time::Duration::MAX);
+            }
             for time in of_events.lock().event(stamped, conductor.elapsed()) {
                 conductor.save_at(time);
             }
