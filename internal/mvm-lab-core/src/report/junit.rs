@@ -31,6 +31,8 @@ impl Junit {
         let suites = Arc::clone(&self.suites);
         let mut suite = TestSuite::new(name);
         Box::new(move |stamped| match &stamped.event {
+            // A run that cannot reach its saved state starts again.
+            Event::RunStarted { .. } => suite = TestSuite::new(suite.name.clone()),
             Event::StepEnded {
                 step,
                 outcome,
@@ -190,6 +192,32 @@ mod tests {
             .filter(|line| kinds.iter().any(|kind| line.starts_with(kind)))
             .collect();
         assert_eq!(lines, expected, "{xml}");
+    }
+
+    #[test]
+    fn a_second_start_drops_the_steps_before_it() {
+        let started = Event::RunStarted {
+            version: 2,
+            scenario: String::new(),
+            lab_version: String::new(),
+            unix_ms: 0,
+            command: Vec::new(),
+        };
+        let junit = Junit::default();
+        let mut listener = junit.listener("run");
+        for event in [
+            step("void", StepOutcome::Passed),
+            started,
+            ended(Verdict::Passed, None),
+        ] {
+            listener(&TimedEvent {
+                at_ms: 0.0,
+                event,
+                details: EventDetails::default(),
+            });
+        }
+        let xml = junit.xml().unwrap();
+        assert!(xml.contains("the run") && !xml.contains("void"), "{xml}");
     }
 
     #[test]
