@@ -141,7 +141,7 @@ released_args! {
 
 released_subcommands! {
     /// Subcommands of `mvm-ci`.
-    enum Command without ["explain", "init", "merge", "run", "worker"] {
+    enum Command without ["debug", "explain", "init", "merge", "run", "worker"] {
         Serve(ServeArgs) = "serve",
         Job(JobArgs) = "job",
         Schedule(ScheduleArgs) = "schedule",

@@ -12,7 +12,7 @@ use mvm_lab_core::{
     interrupts::Interrupts,
     runner::{self, Report, RunError, RunOptions},
     scenario::Failure,
-    simulation::{OriginalRun, Plan, SavedStates},
+    simulation::{OriginalRun, Plan, RECORD, SavedStates},
     verdict::Verdict,
 };
 use mvm_script::{Debugger, ScriptError};
@@ -54,7 +54,8 @@ pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
         display: None,
         runs: arguments.runs,
     };
-    let folder = latest::run_folder(&arguments.folder, &lab, false, |_| true)?;
+    let is_deterministic = |folder: &Path| folder.join(RECORD).exists();
+    let folder = latest::run_folder(&arguments.folder, &lab, false, is_deterministic)?;
     let original = read(&folder)?;
     let replays = &Replays {
         root: RunRoot::load(&original, &folder, arguments.test.as_deref(), None)?,

@@ -81,7 +81,9 @@ class Timeline:
         for line in (directory / "events.jsonl").read_bytes().splitlines():
             try:
                 value = json.loads(line)
-                if value.get("level") != "debug" and value.get("state") != "waiting":
+                # The machine's own events already show these two states.
+                is_implied = any(state in value.get("state", "") for state in ("waiting", "lost"))
+                if value.get("level") != "debug" and not is_implied:
                     listed.append((round(value["at_ms"] * 1000), describe(value), value))
             except (ValueError, KeyError, TypeError, AttributeError):
                 # A kind that is not listed, or the partial last line of a run that was killed.

@@ -209,4 +209,6 @@ def run(engine: Engine, names: dict[str, Any], directory: str) -> None:
         if names.get(name) in names["machines"]:
             print(f"the machine {name} is machines[{names['machines'].index(names[name])}] here")
         names[name] = getattr(travel, name)
+    if difference := travel._position()["difference"]:
+        print(f"the replay is NOT EXACT: {difference}", flush=True)
     repl.run(engine, names, BANNER.format(events=len(timeline.events), end=show(timeline.end_us)))

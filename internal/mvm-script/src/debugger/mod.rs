@@ -14,7 +14,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -168,11 +168,12 @@ impl<'a> Debugger<'a> {
         let runs = scratch::folder().map_err(|error| Failure::trouble(&error))?;
         let (calls, receiver) = unbounded_channel();
         let server = ReplayServer::new(receiver);
-        let has_stopped = Arc::clone(&server.has_stopped);
+        let is_shown = Arc::<AtomicBool>::default();
+        let shows = Arc::clone(&is_shown);
         let (terminal, progress_ms) = (Arc::clone(&self.terminal), Arc::clone(&self.progress_ms));
         progress_ms.store(0, Ordering::Relaxed);
         let listener: Listener = Box::new(move |timed| {
-            if !has_stopped.load(Ordering::Relaxed) {
+            if !shows.load(Ordering::Relaxed) {
                 progress_ms.store(timed.at_ms as u64, Ordering::Relaxed);
             } else if !matches!(timed.event, Event::Command { .. }) {
                 (*terminal.lock())(timed);
@@ -186,6 +187,7 @@ impl<'a> Debugger<'a> {
         Ok(Replay {
             running: (self.replayer)(options, until),
             calls,
+            is_shown,
             _runs: runs,
         })
     }
@@ -195,6 +197,8 @@ impl<'a> Debugger<'a> {
 struct Replay<'a> {
     running: LocalBoxFuture<'a, Failure>,
     calls: UnboundedSender<Call>,
+    /// Whether its events are printed: not those of the past, nor those of its teardown.
+    is_shown: Arc<AtomicBool>,
     _runs: PathGuard,
 }
 
@@ -204,12 +208,16 @@ impl Replay<'_> {
         tokio::select! {
             biased;
             failure = &mut self.running => Err(failure),
-            Ok(_) = call(self.calls.clone(), json!({ "travel": "position" })) => Ok(()),
+            Ok(_) = call(self.calls.clone(), json!({ "travel": "position" })) => {
+                self.is_shown.store(true, Ordering::Relaxed);
+                Ok(())
+            }
         }
     }
 
     /// Drops the run, and removes its directory once its thread has dropped the server.
     async fn end(self) {
+        self.is_shown.store(false, Ordering::Relaxed);
         drop(self.running);
         self.calls.closed().await;
     }

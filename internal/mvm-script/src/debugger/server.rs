@@ -1,10 +1,5 @@
 //! Serves the prompt's requests against a replay that has stopped, on that replay's thread.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
-
 use futures_util::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
 use mvm_lab_core::{
     runner::{Inspector, Stop},
@@ -30,14 +25,12 @@ pub(super) struct Call {
 pub(super) struct ReplayServer {
     /// Holds at most one call for each thread of the prompt.
     calls: Mutex<UnboundedReceiver<Call>>,
-    pub(super) has_stopped: Arc<AtomicBool>,
 }
 
 impl ReplayServer {
     pub(super) fn new(calls: UnboundedReceiver<Call>) -> ReplayServer {
         ReplayServer {
             calls: Mutex::new(calls),
-            has_stopped: Arc::default(),
         }
     }
 }
@@ -45,7 +38,6 @@ impl ReplayServer {
 impl Inspector for ReplayServer {
     fn inspect<'a>(&'a self, run: &'a Run, stop: Stop<'a>) -> LocalBoxFuture<'a, ()> {
         Box::pin(async move {
-            self.has_stopped.store(true, Ordering::Relaxed);
             let mut session = ScriptSession::new(run, None, None);
             session.starts_on_demand = false;
             let mut calls = self.calls.lock().await;

@@ -2,7 +2,10 @@
 
 use std::{fs, process::Command};
 
-use super::{MVM_CI, Ran, Test};
+use super::{
+    MVM_CI, Ran, Test,
+    workloads::{CLIENT, TOPOLOGY},
+};
 use crate::pty::Pty;
 
 const SCRIPT: &str = r#"
@@ -26,12 +29,18 @@ fn failed_run() -> Test {
 }
 
 /// Pipes the first string of each pair to the prompt, which must print the second. The prompt must
-/// leave no files.
+/// leave no files. Returns all output.
 #[track_caller]
-fn check(test: &Test, dialogue: &[(&str, &str)]) {
+fn check(test: &Test, dialogue: &[(&str, &str)]) -> String {
     let lines = dialogue.iter().map(|(line, _)| format!("{line}\n"));
     let input = "import sys; sys.stderr = sys.stdout\n".to_owned() + &String::from_iter(lines);
     test.write("input", &input);
+    let runs = || {
+        fs::read_dir(test.path().join("mvm-ci-runs"))
+            .unwrap()
+            .count()
+    };
+    let runs_before = runs();
     let temporary = tempfile::tempdir().unwrap();
     let mut command = test.command("debug");
     command.env("TMPDIR", temporary.path());
@@ -44,8 +53,8 @@ fn check(test: &Test, dialogue: &[(&str, &str)]) {
         assert!(output.contains(expected), "{line}: {output}\nin {said}");
     }
     assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 0);
-    let runs = fs::read_dir(test.path().join("mvm-ci-runs")).unwrap();
-    assert_eq!(runs.flatten().filter(|run| run.path().is_dir()).count(), 1);
+    assert_eq!(runs(), runs_before);
+    said
 }
 
 #[test]
@@ -82,7 +91,30 @@ fn bisect_finds_the_write_and_a_changed_test_is_reported() {
         ],
     );
     test.write("test.py", &SCRIPT.replace("echo one", "echo three"));
-    check(&test, &[("goto(1)", "NOT EXACT: the file test.py differs")]);
+    let said = check(&test, &[("goto(1)", "NOT EXACT: the file test.py differs")]);
+    assert!(said.contains("the replay is NOT EXACT"), "{said}");
+}
+
+#[test]
+fn an_episode_of_a_hunt_stops_within_its_faults() {
+    let topology = TOPOLOGY.replace("machines.one", "machines.n1");
+    let test = Test::new(&[("topology.toml", &topology), ("client.sh", CLIENT)]);
+    test.expect(
+        "test . --deterministic --seed 1 --for 5m --jobs 1",
+        1,
+        "process ",
+    );
+    let said = check(
+        &test,
+        &[
+            ("goto(events('web ended')[0])", "exact so far"),
+            ("n1.execute('sleep 3; pidof httpd')", "(1, '')"),
+            ("goto('end')", "the end (failed), exact"),
+            ("goto(events('inject faults')[0])", "exact so far"),
+            ("n1.execute('sleep 3; pidof httpd')", "(0, "),
+        ],
+    );
+    assert!(!said.contains("the workload ended before"), "{said}");
 }
 
 #[test]

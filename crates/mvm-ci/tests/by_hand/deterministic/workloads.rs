@@ -2,7 +2,7 @@
 
 use super::{EXACT, Test};
 
-const TOPOLOGY: &str = r#"
+pub(super) const TOPOLOGY: &str = r#"
 workload = { kind = "register", program = ["bash", "client.sh"], port = 80, clients = 1, time = "4s" }
 faults = { kinds = ["kill"], every = "2s" }
 [machines.one]
@@ -10,7 +10,7 @@ services.web.command = ["httpd", "-f"]
 "#;
 
 /// Keeps the registers itself, and forgets them whenever the server does not answer.
-const CLIENT: &str = include_str!("client.sh");
+pub(super) const CLIENT: &str = include_str!("client.sh");
 
 #[test]
 fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candidate() {
