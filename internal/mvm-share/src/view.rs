@@ -86,6 +86,14 @@ impl View {
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             stat.st_size = BLOCK_BYTES;
         }
+        if self.is_host() {
+            // Clients run as root, and a replay may have another umask.
+            stat.st_mode = match FileType::from_raw_mode(stat.st_mode) {
+                FileType::Directory if path.ends_with("tmp") => stat.st_mode & !0o7777 | 0o1777,
+                FileType::Directory => stat.st_mode & !0o7777 | 0o755,
+                _ => stat.st_mode & !0o022,
+            };
+        }
         stat.st_ino = inode(path);
         stat.st_nlink = 1;
         (stat.st_blksize, stat.st_blocks) = (BLOCK_BYTES as _, (stat.st_size + 511) / 512);
@@ -147,4 +155,25 @@ fn on_host(path: &Path) -> PathBuf {
 fn has_compiled_copy(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "py")
         && on_host(path).with_file_name("__pycache__").exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_do_not_see_the_umask_of_the_host() {
+        let view = View::Host(HostInputs::new(Cache::for_user().unwrap(), |_, _| {}));
+        for (path, mode, seen) in [
+            ("run", 0o41777, 0o40755),
+            ("var/tmp", 0o41777, 0o41777),
+            ("client", 0o100_775, 0o100_755),
+            ("key", 0o100_600, 0o100_600),
+        ] {
+            let mut stat = rustix::fs::stat("/").unwrap();
+            stat.st_mode = mode;
+            let stat = view.attributes(stat, Path::new(path));
+            assert_eq!(stat.st_mode, seen);
+        }
+    }
 }
