@@ -10,7 +10,7 @@ use super::{
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 27] = [
+const OTHERS: [&str; 28] = [
     "server",
     "token",
     "flow_server",
@@ -27,6 +27,7 @@ const OTHERS: [&str; 27] = [
     "registry_mirrors",
     "no_build",
     "seed",
+    "state_memory",
     "python",
     "engine",
     "bench_peer",
