@@ -137,12 +137,13 @@ pub async fn run(scenario: &Scenario, options: RunOptions) -> Result<Report, Run
     run_with(scenario, options, None).await
 }
 
-/// Like [`run`], but deterministic if there is a `plan`. The thread must then be on virtual time.
+/// Like [`run`], but deterministic if there is a `plan`. The thread must then be on virtual time,
+/// and gets the signals that came while it started.
 #[boxed(?Send)]
 pub(crate) async fn run_with(
     scenario: &Scenario,
     options: RunOptions,
-    plan: Option<Plan>,
+    plan: Option<(Plan, Interrupts)>,
 ) -> Result<Report, RunError> {
     let (name, topology) = (&scenario.name, &scenario.topology);
     let preparation = scenario.prepare.as_ref();
@@ -158,10 +159,13 @@ pub async fn run_steps(
     topology: &Topology,
     preparation: Option<&Preparation>,
     options: RunOptions,
-    plan: Option<Plan>,
+    plan: Option<(Plan, Interrupts)>,
     steps: impl AsyncFnOnce(&Run) -> Outcome,
 ) -> Result<Report, RunError> {
-    let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
+    let (plan, interrupts) = plan.unzip();
+    let mut interrupts = interrupts
+        .map_or_else(Interrupts::listen, Ok)
+        .map_err(RunError::Signals)?;
     let active = ActiveRun::new(name, options, plan)?;
     active.recorder.properties().add_rules(&topology.properties);
     let (run, outcome) = tokio::select! {

@@ -85,11 +85,15 @@ pub async fn run(
     };
     let options = Arc::new(Mutex::new(options));
     loop {
+        let signals = Interrupts::listen().map_err(RunError::Signals)?;
+        if let Some(signal) = interrupts.take().pop() {
+            return Err(SimulationError::Interrupted(signal));
+        }
         let (scenario, plan, caching) = (Arc::clone(&scenario), plan.clone(), caching.take());
         let (options, saved) = (states::attempt_options(&options), plan.states.clone());
         let work = async move |conductor: &Conductor| {
             conductor.follow(plan.path.clone(), plan.until, caching);
-            let report = runner::run_with(&scenario, options, Some(plan)).await;
+            let report = runner::run_with(&scenario, options, Some((plan, signals))).await;
             report.map(|report| (states::is_void(conductor, report.verdict), report))
         };
         let hurry = Hurry::default();
