@@ -11,6 +11,7 @@ from typing import Any, Callable, Dict
 
 from mvm_ci_driver import script
 from mvm_ci_driver.engine import Engine
+from mvm_ci_driver.world import variable
 
 HISTORY_LINES = 10_000
 CLEAR_LINE = "\r\x1b[K"
@@ -121,7 +122,7 @@ def run(engine: Engine, names: Dict[str, Any], banner: str = BANNER) -> None:
     remember(names)
     prompt = Prompt(names)
     prompt.raw_input = above.ask  # type: ignore[method-assign]
-    machines = ", ".join(machine.name for machine in names["machines"])
+    machines = ", ".join(variable(machine.name) for machine in names["machines"])
     try:
         prompt.interact(banner=banner.format(machines=machines), exitmsg="")
     except SystemExit:

@@ -88,6 +88,8 @@ class Travel:
             while (at_us := search.next_time()) is not None:
                 difference = self._move(at_us)["difference"] or difference
                 search.results[at_us], details[at_us] = self._try(machine, command, allowed)
+                outcome = details[at_us].partition("\n")[0]
+                print(f"try {len(details)} at {show(at_us)}: {outcome}", flush=True)
         except KeyboardInterrupt:
             print(f"bisect stopped at {show(self._position()['at_us'])}")
             raise
