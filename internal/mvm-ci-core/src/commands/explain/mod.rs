@@ -12,7 +12,7 @@ use std::{
     num::NonZeroUsize,
     path::Path,
     process::ExitCode,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt as _, stream};
@@ -120,16 +120,20 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCod
         runs: runs.path(),
     };
     let mut interrupts = Interrupts::listen()?;
+    let mut is_replayed = false;
     let ended = tokio::select! {
         biased;
         _ = interrupts.next() => Ok(Ending::Interrupted),
         () = tokio::time::sleep(arguments.time) => Ok(Ending::OutOfTime),
-        ended = explainer.search(&mut samples) => ended,
+        ended = explainer.search(&mut samples, &mut is_replayed) => ended,
     };
     let ending = ended.as_ref().map_or(Ending::Error, |ending| *ending);
     // Without a branch, an earlier explanation stays.
     let is_conclusive = !samples.all().is_empty() && publish(&arguments, &samples, ending)?;
     let notice = match ended? {
+        Ending::OutOfTime if !is_replayed => {
+            "--for ended during the replay, before any branch; allow many times the replay's length\n"
+        }
         Ending::OutOfTime => "the search ran out of time; a longer --for runs more branches\n",
         Ending::Interrupted => "the search was interrupted\n",
         Ending::Finished | Ending::Error => "",
@@ -143,15 +147,21 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCod
 }
 
 impl Explainer<'_> {
-    async fn search(&self, samples: &mut Samples) -> CommandResult<Ending> {
+    async fn search(&self, samples: &mut Samples, is_replayed: &mut bool) -> CommandResult<Ending> {
         let ExplainArgs {
             json, time, jobs, ..
         } = *self.arguments;
         let _status = Status::new(format!("explaining for up to {}", show(time)));
+        let began = Instant::now();
         let Some(failure) = self.replay().await? else {
             return Ok(Ending::Interrupted);
         };
         let jobs = jobs.or_else(|| std::thread::available_parallelism().ok());
+        let jobs = jobs.map_or(1, NonZeroUsize::get);
+        *is_replayed = true;
+        if let Some(advice) = budget_advice(began.elapsed(), jobs, time) {
+            run::print_text(json, &advice)?;
+        }
         loop {
             let round = samples.next_round();
             if round.is_empty() {
@@ -163,7 +173,7 @@ impl Explainer<'_> {
             run::print_text(json, &format!("running {count} from {}\n", listed(times)))?;
             let mut branches = stream::iter(round)
                 .map(|(at_ms, number)| self.branch(at_ms, number, &failure))
-                .buffer_unordered(jobs.map_or(1, NonZeroUsize::get));
+                .buffer_unordered(jobs);
             while let Some(ended) = branches.next().await {
                 let Some((at_ms, outcome)) = ended? else {
                     return Ok(Ending::Interrupted);
@@ -244,6 +254,32 @@ impl Explainer<'_> {
     }
 }
 
+/// Estimates the time for a whole search, if `allowed` is less. It assumes that the failure becomes
+/// certain in the middle of the run, and that a branch costs its share of the replay.
+fn budget_advice(replay: Duration, jobs: usize, allowed: Duration) -> Option<String> {
+    const END_MS: u64 = 1024;
+    let (mut samples, mut total_ms) = (Samples::new(END_MS), END_MS);
+    while let round @ [_, ..] = samples.next_round().as_slice() {
+        for &(at_ms, _) in round {
+            total_ms += (END_MS - at_ms) / jobs.min(round.len()) as u64;
+            let outcome = if at_ms < END_MS / 2 {
+                BranchOutcome::Passed
+            } else {
+                BranchOutcome::Same
+            };
+            samples.add(at_ms, outcome);
+        }
+    }
+    let needed = replay.mul_f64(total_ms as f64 / END_MS as f64);
+    (needed > allowed).then(|| {
+        format!(
+            "the replay took {:.1} s; finding when the failure became certain needs roughly --for {}m\n",
+            replay.as_secs_f64(),
+            needed.as_secs() / 60 + 1
+        )
+    })
+}
+
 /// Prints and saves the results. Returns whether they support any conclusion.
 fn publish(arguments: &ExplainArgs, samples: &Samples, ending: Ending) -> CommandResult<bool> {
     let (folder, mut findings) = (&arguments.folder, findings::of(samples));
@@ -270,4 +306,17 @@ fn publish(arguments: &ExplainArgs, samples: &Samples, ending: Ending) -> Comman
         io::stdout().write_all(line.as_bytes())?;
     }
     Ok(is_conclusive)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_budget_gets_advice() {
+        let minute = Duration::from_secs(60);
+        assert!(budget_advice(minute, 1, minute * 20).is_some());
+        assert_eq!(budget_advice(minute, 8, minute * 20), None);
+        assert_eq!(budget_advice(minute, 1, minute * 60), None);
+    }
 }

@@ -143,13 +143,17 @@ impl Shrinker<'_> {
         let (mut unknown, mut last_took) = (0, Duration::ZERO);
         let mut last_failure: Option<(Case, PathBuf)> = None;
         // The time for the replay of a deterministic result.
-        let mut reserved = Duration::ZERO;
+        let mut replay_time = Duration::ZERO;
         let status = Status::new("shrinking");
         loop {
             let (limit, smallest) = (show(allowed), describe(self.search.best().0));
             status.set(format_args!(
                 "shrinking for up to {limit}; the smallest so far: {smallest}"
             ));
+            let reserved = match &self.branches {
+                Some(branches) if !branches.is_confirmed() => replay_time,
+                _ => Duration::ZERO,
+            };
             let left = allowed.saturating_sub(began.elapsed() + reserved);
             // Reserve the last part of the time limit for measuring the result's failure rate.
             let is_late =
@@ -192,7 +196,7 @@ impl Shrinker<'_> {
             match (&mut self.branches, failed == Some(true)) {
                 (Some(branches), true) => {
                     let happened = branches.accept(&report.folder)?.faults.clone();
-                    reserved = reserved.max(last_took).min(allowed / 3);
+                    replay_time = replay_time.max(last_took).min(allowed / 3);
                     self.search.record_failure(happened);
                     self.smallest = report.folder;
                 }
