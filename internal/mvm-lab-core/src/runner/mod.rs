@@ -230,9 +230,13 @@ impl ActiveRun {
             ..EventDetails::default()
         };
         recorder.record_with(first, details);
-        recorder.record(Event::Note {
-            text: format!("seed {seed}; {SEED_VARIABLE}={seed} repeats its random choices"),
-        });
+        // Branches share their first events, so this must not depend on the plan's path.
+        let text = if plan.is_some() {
+            format!("seed {seed}; `mvm-ci replay` repeats this run, with any later seeds")
+        } else {
+            format!("seed {seed}; {SEED_VARIABLE}={seed} repeats its random choices")
+        };
+        recorder.record(Event::Note { text });
         let tracker = plan.map(|plan| ReplayTracker::begin(plan, seed, &folder, &recorder));
         Ok(ActiveRun {
             tracker: tracker.transpose()?,
