@@ -97,6 +97,7 @@ fn project(reader: &mut Reader, options: &Options, filter: &ServiceFilter) -> Op
         name,
         directory: absolute(directory),
         files: options.paths.clone(),
+        inputs: std::mem::take(&mut reader.inputs),
         services,
         warnings: Vec::new(),
     })

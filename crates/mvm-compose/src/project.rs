@@ -19,6 +19,8 @@ pub struct Project {
     pub directory: PathBuf,
     /// The compose files, as the options name them.
     pub files: Vec<PathBuf>,
+    /// The files that were read, including `.env` and those of `env_file`, `include` and `extends`.
+    pub inputs: Vec<PathBuf>,
     /// The enabled services, in file order. There is at least one.
     pub services: Vec<Service>,
     /// The networks that enabled services use, including `default`.

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mvm_text::quoted;
@@ -26,6 +26,8 @@ pub(crate) struct Reader {
     pub(crate) warnings: Vec<Problem>,
     /// See [`crate::Error::services`].
     pub(crate) refused: Vec<String>,
+    /// See [`crate::Project::inputs`].
+    pub(crate) inputs: Vec<PathBuf>,
     pub(crate) spent_bytes: usize,
 }
 
@@ -65,6 +67,7 @@ impl Reader {
     /// Reads a text file, which `place` names.
     pub(crate) fn file(&mut self, path: &Path, place: &Place) -> Option<String> {
         self.spend(FILE_BYTES_MIN, || place.clone())?;
+        self.inputs.push(path.to_owned());
         let read = || -> Result<String, Box<dyn std::error::Error>> {
             let mut bytes = Vec::new();
             File::open(path)?

@@ -216,6 +216,7 @@ impl Topology {
         Ok(match &self.path {
             Some(path) => Definition::with_topology(path, topology),
             None => Definition {
+                compose_inputs: Vec::new(),
                 name: INLINE_NAME.to_owned(),
                 script: topology
                     .script

@@ -99,6 +99,8 @@ pub struct Definition {
 
     /// The path of the script, which may not exist.
     pub script: PathBuf,
+    /// All files that were read for a compose project.
+    pub compose_inputs: Vec<PathBuf>,
     /// Warnings about likely mistakes, and about differences from Docker Compose.
     pub warnings: Vec<String>,
 }

@@ -75,6 +75,7 @@ impl Definition {
             None => path.with_extension("py"),
         };
         Definition {
+            compose_inputs: Vec::new(),
             name: name_of(path),
             warnings: std::mem::take(&mut topology.warnings),
             topology,

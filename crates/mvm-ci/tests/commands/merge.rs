@@ -85,6 +85,8 @@ fn each_shard_is_needed_once() {
     let project = Project::new();
     project.expect("merge runs --junit junit.xml", 3, "found no shard");
     assert!(project.read("junit.xml").contains("<error"));
+    assert!(!project.path("runs").exists());
+    project.expect("merge runs --output out", 3, "report: out/report.html");
     project.shard("a --shard 1/2", "passed");
     project.expect("merge runs", 3, "unknown: shard 2/2 is missing");
     project.shard(
@@ -96,6 +98,52 @@ fn each_shard_is_needed_once() {
     project.expect("merge runs --hunt-id 8", 3, "hunt ID is \"7\", not \"8\"");
     project.shard("a --shard 1/2", "passed");
     project.expect("merge runs", 3, "shard 1/2 is repeated");
+}
+
+#[test]
+fn a_shard_without_its_record_is_named() {
+    let project = Project::new();
+    let partial = project.shard("a --shard 1/1", "failed");
+    fs::remove_file(partial.join("shard.json")).unwrap();
+    project.shard("a --shard 1/1", "passed");
+    let name = partial.file_name().unwrap().to_str().unwrap();
+    project.expect("merge runs", 3, name);
+    fs::remove_dir_all(partial).unwrap();
+    fs::rename(project.path("runs"), project.path("shard-1-of-1-artifact")).unwrap();
+    project.expect("merge .", 0, "1 of 1 episode passed");
+}
+
+#[test]
+fn all_files_of_a_compose_project_are_compared() {
+    let project = Project::new();
+    let compose = "services:
+  db: { image: 'archive:db.tar', env_file: settings, command: 'db $WORD $COMPOSE_PROJECT_NAME' }
+  web: { extends: { file: base.yaml, service: web } }
+x-mvm-ci: { workload: { kind: set, client: redis, port: 6379 } }";
+    let files = [
+        ("compose.yaml", compose),
+        ("base.yaml", "services: { web: { image: 'oci:.' } }"),
+        ("index.json", "{}"),
+        ("db.tar", ""),
+        (".env", "WORD=one"),
+        ("settings", "SIZE=1"),
+    ];
+    for checkout in ["a", "b"].map(|name| project.path(name)) {
+        fs::remove_file(checkout.join("topology.toml")).unwrap();
+        for (name, text) in files {
+            fs::write(checkout.join(name), text).unwrap();
+        }
+    }
+    project.shard("a --shard 1/2", "passed");
+    let same = project.shard("b --shard 2/2", "passed");
+    project.expect("merge runs", 0, "2 of 2 episodes passed");
+    fs::remove_dir_all(same).unwrap();
+    for (name, text) in files {
+        fs::write(project.path("b").join(name), format!("{text}\n")).unwrap();
+    }
+    project.shard("b --shard 2/2", "passed");
+    let names = "differs in .env, base.yaml, compose.yaml, db.tar, index.json, settings";
+    project.expect("merge runs", 3, names);
 }
 
 #[test]

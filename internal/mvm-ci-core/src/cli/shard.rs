@@ -64,7 +64,7 @@ pub struct MergeArgs {
     /// ID of the hunt; shards with another one are foreign [default: that of the newest shard]
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub hunt_id: Option<String>,
-    /// Directory for report.html and verdict.json [default: the first DIR]
+    /// Directory for report.html and verdict.json [default: the first DIR that exists]
     #[arg(long, value_name = "DIR")]
     pub output: Option<PathBuf>,
     /// Writes the verdict, the properties and the episodes to this file as JUnit XML

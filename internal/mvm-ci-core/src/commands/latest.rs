@@ -70,9 +70,10 @@ fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
         .filter(|folder| can_be_replayed(folder))
 }
 
-/// Returns the canonical directories of shards, at most `depth` levels below `roots`.
+/// Returns the canonical directories of shards, at most `depth` levels below `roots`. These
+/// include shards that have episodes but have lost their record.
 pub(super) fn find_shards(roots: &[PathBuf], depth: usize) -> BTreeSet<PathBuf> {
-    let mut shards = BTreeSet::new();
+    let (mut shards, mut without_record) = (BTreeSet::<PathBuf>::new(), Vec::new());
     let roots = roots.iter().flat_map(fs::canonicalize);
     let mut waiting = Vec::from_iter(roots.map(|root| (root, depth)));
     while let Some((path, depth)) = waiting.pop() {
@@ -80,10 +81,25 @@ pub(super) fn find_shards(roots: &[PathBuf], depth: usize) -> BTreeSet<PathBuf> 
             shards.extend(path.canonicalize());
         } else if depth > 0 && !path.is_symlink() && !is_run(&path) {
             // Links may form cycles, and a run has files that guests wrote.
+            if is_named_like_shard(&path) && children(path.clone()).any(|child| child.is_dir()) {
+                without_record.push(path.clone());
+            }
             waiting.extend(children(path).map(|child| (child, depth - 1)));
         }
     }
+    // An artifact that contains a shard may have such a name too.
+    for path in without_record.into_iter().rev() {
+        if !shards.iter().any(|shard| shard.starts_with(&path)) {
+            shards.insert(path);
+        }
+    }
     shards
+}
+
+fn is_named_like_shard(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let words = Vec::from_iter(name.split('-'));
+    matches!(words[..], ["shard", _, "of", _, _, ..])
 }
 
 pub(super) fn is_run(directory: &Path) -> bool {

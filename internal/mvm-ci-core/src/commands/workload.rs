@@ -8,6 +8,7 @@ use std::{
 };
 
 use mvm_lab_core::{
+    container::images,
     container_test,
     scenario::{Failure, Scenario, Steps},
     verdict::Verdict,
@@ -95,6 +96,8 @@ pub(super) struct Test {
     pub(super) recipe: Option<RunRecipe>,
     /// Its topology or compose files, and its script.
     pub(super) files: Vec<PathBuf>,
+    /// See [`Definition::compose_inputs`].
+    pub(super) compose_inputs: Vec<PathBuf>,
     workload: Option<Spec>,
     tried: OnceCell<Result<(), String>>,
 }
@@ -106,6 +109,7 @@ impl From<Scenario> for Test {
             scenario: Arc::new(scenario),
             recipe: None,
             files: Vec::new(),
+            compose_inputs: Vec::new(),
             workload: None,
             tried,
         }
@@ -134,7 +138,7 @@ impl Test {
         );
         for image in images
             .iter()
-            .filter(|image| !digests.is_empty() && !digests.contains_key(*image))
+            .filter(|image| !digests.is_empty() && !images::is_among(image, digests))
         {
             tracing::warn!(
                 "the original run did not use the image {image}, but {}; this is not the same test",
@@ -142,6 +146,7 @@ impl Test {
             );
         }
         let (name, topology) = (test.name.clone(), test.topology.clone());
+        let compose_inputs = test.compose_inputs.clone();
         let has_script = test.script.is_file();
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let Selection {
@@ -182,6 +187,7 @@ impl Test {
             return Ok(Test {
                 recipe: Some(RunRecipe::of(path, &request)),
                 files,
+                compose_inputs,
                 ..scenario.into()
             });
         };
@@ -213,6 +219,7 @@ impl Test {
         Ok(Test {
             recipe,
             files,
+            compose_inputs,
             workload: Some(spec),
             ..scenario.into()
         })

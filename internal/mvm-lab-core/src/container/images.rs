@@ -373,6 +373,30 @@ pub fn remove(cache: &Cache, named: &[Source]) -> Result<Freed, ImageError> {
     Ok(freed)
 }
 
+/// Returns whether a run with these `digests` has used `image`. An archive or a layout at another
+/// path is compared by its content. Blocks.
+pub fn is_among(image: &str, digests: &BTreeMap<String, String>) -> bool {
+    let has_same_content = || {
+        let source = image
+            .parse::<Source>()
+            .ok()
+            .filter(|source| source.path().is_some())?;
+        let store =
+            Store::with_options(Cache::for_user().ok()?.root().join(STORE_FOLDER), options());
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .ok()?;
+        let found = runtime.block_on(store.refresh(&source)).ok()?;
+        Some(digests.values().any(|digest| *digest == found.digest))
+    };
+    // The caller's thread may have a runtime already.
+    digests.contains_key(image)
+        || std::thread::scope(|scope| {
+            matches!(scope.spawn(has_same_content).join(), Ok(Some(true)))
+        })
+}
+
 /// Reads the digests of a run folder. A run without containers has none.
 pub fn read_digests(folder: &Path) -> io::Result<BTreeMap<String, String>> {
     match std::fs::read(folder.join(DIGESTS)) {

@@ -144,6 +144,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
         name: project.name.clone(),
         topology,
         script,
+        compose_inputs: project.inputs.clone(),
         warnings: warnings.iter().map(Problem::to_string).collect(),
     })
 }

@@ -72,14 +72,16 @@ pub(in crate::commands) fn merge(arguments: &MergeArgs) -> CommandResult<ExitCod
     let output = arguments
         .output
         .as_ref()
-        .unwrap_or(&arguments.directories[0]);
-    let report = write_report(output, &shards, &conclusions, worst).map_err(|source| OutputError {
-        path: output.clone(),
-        source,
+        .or_else(|| arguments.directories.iter().find(|path| path.exists()));
+    let report = output.map_or(Ok(()), |output| {
+        write_report(output, &shards, &conclusions, worst).map_err(|source| OutputError {
+            path: output.clone(),
+            source,
+        })
     });
 
     let print = |text: String| run::print_text(arguments.json, &text);
-    if report.is_ok() {
+    if let (Some(output), Ok(())) = (output, &report) {
         let path = shell_line(&[lossy(&output.join(REPORT))]);
         print(format!("report: {path}\n"))?;
     }

@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mvm_lab_core::container::images::Source;
 use mvm_machine_core::cache::Cache;
 use mvm_text::duration::show;
 use mvm_topology::{ClientPlan, Content, Driver, GuestContent, Topology};
@@ -60,6 +61,7 @@ pub(super) fn hashes(test: &Test, path: &Path, kernel: Option<&Path>, cache: &Ca
     });
     let mut files = BTreeSet::from_iter(sources.chain(named_files(topology)));
     files.extend(test.files.iter().cloned().chain(kernel.map(Path::to_owned)));
+    files.extend(test.compose_inputs.iter().cloned());
     // This program is compared by itself, under any name.
     let skipped = topology
         .builds
@@ -116,6 +118,13 @@ fn named_files(topology: &Topology) -> Vec<PathBuf> {
         .map(|upgrade| &upgrade.config)
         .chain(&topology.machines)
     {
+        if let Some(container) = &machine.container
+            && let Ok(source) = container.image.parse::<Source>()
+            && let Some(path) = source.path()
+        {
+            // An archive, or a layout, whose index has the digests of its images.
+            files.extend([path.to_owned(), path.join("index.json")]);
+        }
         for file in machine.provision.files.values() {
             if let GuestContent::Host(path) = &file.content {
                 files.push(path.clone());
