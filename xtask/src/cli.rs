@@ -4,7 +4,6 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use serde::{Deserialize, Serialize};
 
 /// All automation of mvm-ci
 ///
@@ -40,7 +39,7 @@ pub(crate) enum Task {
     /// runs `cargo test`. --quick runs fewer tests, and --full all of them.
     Test(TestOptions),
     /// Measure, and print the numbers beside their goals
-    Bench(Box<BenchOptions>),
+    Bench(BenchOptions),
     /// Repeat scenarios on real machines many times and count the verdicts
     Soak(SoakOptions),
     /// Build the modules of `guests/` to WebAssembly and put them into `guests/built`
@@ -148,8 +147,8 @@ pub(crate) struct BenchOptions {
     /// `queue` only: up to a million jobs in the queue, which takes a quarter of an hour more each time
     #[arg(long)]
     pub(crate) large: bool,
-    /// `containers`, `deterministic`, `hunt`, `search` and `workload` only: run this mvm-ci
-    /// instead of building one, and the mvm-yardstick beside it if there is one
+    /// `containers`, `deterministic`, `hunt` and `workload` only: run this mvm-ci instead of building one,
+    /// and the mvm-yardstick beside it if there is one
     #[arg(long, value_name = "PATH")]
     pub(crate) program: Option<PathBuf>,
     /// `deterministic` and `workload` only: also measure this mvm-ci, and compare with it
@@ -159,8 +158,6 @@ pub(crate) struct BenchOptions {
     pub(crate) deterministic: DeterministicOptions,
     #[command(flatten)]
     pub(crate) hunt: HuntOptions,
-    #[command(flatten)]
-    pub(crate) search: SearchOptions,
     #[command(flatten)]
     pub(crate) workload: WorkloadOptions,
 }
@@ -216,42 +213,6 @@ pub(crate) struct HuntOptions {
     pub(crate) saturate: bool,
 }
 
-/// Options of `bench search`.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Options of `search`")]
-pub(crate) struct SearchOptions {
-    /// Append each result to this file, and skip the hunts that it has
-    #[arg(long, value_name = "FILE")]
-    pub(crate) results: Option<PathBuf>,
-    /// Methods to compare, separated by commas
-    #[arg(
-        long = "method",
-        value_delimiter = ',',
-        default_value = "guided,random,normal"
-    )]
-    pub(crate) methods: Vec<Method>,
-    /// Number of hunts for each bug and method
-    #[arg(long, default_value = "3", value_name = "N")]
-    pub(crate) seeds: NonZeroU32,
-    /// Limit of each hunt
-    #[arg(long, default_value = "15", value_name = "N")]
-    pub(crate) cpu_minutes: NonZeroU32,
-}
-
-/// A way to hunt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Method {
-    /// Deterministic episodes, and branches from rare states
-    Guided,
-    /// Deterministic episodes, and branches at random times
-    Random,
-    /// Deterministic episodes alone
-    Deterministic,
-    /// Episodes on host time
-    Normal,
-}
-
 /// Options of `bench workload`.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Options of `workload`")]
@@ -291,8 +252,6 @@ pub(crate) enum Subject {
     Queue,
     /// Test scripts, on minimal machines and on Debian's: starts, calls, a whole test, and what is kept in the cache
     Scripts,
-    /// CPU time until guided search, random branching and normal hunts find the bugs of --bug
-    Search,
     /// Time to a job's first output and the rate of output, for a node's own worker and for remote workers over HTTPS and iroh
     Workers,
     /// The etcd workload with a warm cache: time to the first fault, time with a fault in force, faults and operations per minute

@@ -58,7 +58,7 @@ fn perform(task: Task) -> anyhow::Result<()> {
             Task::Setup => setup::setup(&mut runner).await,
             Task::Demo(options) => demo::demo(&mut runner, options).await,
             Task::Test(options) => test::test(&mut runner, options).await,
-            Task::Bench(options) => bench::bench(&mut runner, *options).await,
+            Task::Bench(options) => bench::bench(&mut runner, options).await,
             Task::Soak(options) => soak::soak(&mut runner, options).await,
             Task::Fuzz(options) => fuzz::fuzz(&mut runner, options).await,
             Task::Guests(options) => guests::guests(&mut runner, options).await,

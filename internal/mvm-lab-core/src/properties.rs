@@ -41,17 +41,6 @@ struct State {
     distrusted_from_ms: Option<u64>,
     quiet_listener: Option<Weak<QuietListener>>,
     has_ignored_quiet: bool,
-    reach_listener: Option<ReachListener>,
-}
-
-/// Receives the name of a property each time that a program reports it as reached or true.
-#[derive(Clone)]
-pub struct ReachListener(pub Arc<dyn Fn(&str) + Send + Sync>);
-
-impl std::fmt::Debug for ReachListener {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("ReachListener")
-    }
 }
 
 /// Receives the length of each quiet period that a program asks for.
@@ -73,10 +62,6 @@ impl PropertyLog {
         match Message::parse(message) {
             Ok(Message::Assertion(assertion)) => {
                 self.note_known_failure(source, &assertion);
-                let listener = self.0.state.lock().reach_listener.clone();
-                if let (Some(listener), Some(true)) = (listener, assertion.condition) {
-                    (listener.0)(&assertion.name);
-                }
                 self.add(source, assertion);
             }
             Ok(Message::SetupComplete) => self.change(|state| state.table.setup_complete = true),
@@ -208,10 +193,6 @@ impl PropertyLog {
             (is_immediate && state.violated.is_some()).then_some(())
         })
         .await;
-    }
-
-    pub(crate) fn on_reached(&self, listener: Option<ReachListener>) {
-        self.0.state.lock().reach_listener = listener;
     }
 
     pub(crate) fn is_deferred(&self) -> bool {

@@ -72,11 +72,6 @@ impl Hunt {
         self.0.lock().first_leaders.clone()
     }
 
-    /// Returns whether [`Hunt::close`] was called.
-    pub fn is_closing(&self) -> bool {
-        self.0.lock().is_closing
-    }
-
     /// Has further episodes inject only what has not happened yet, and returns the missing kinds.
     pub fn close(&self) -> Vec<NemesisKind> {
         let mut state = self.0.lock();

@@ -2,8 +2,7 @@
 //!
 //! What is measured, and the goals, are known by the measuring program: a bench target without cargo's harness,
 //! which prints one line of JSON per measurement on stdout ([`Sample`]) and measures each thing once per run.
-//! `containers`, `deterministic`, `hunt`, `search` and `workload` have no such program: they run
-//! `mvm-ci test` and read its run folders.
+//! `containers`, `deterministic`, `hunt` and `workload` have no such program: they run `mvm-ci test` and read its run folders.
 
 mod containers;
 mod cpu;
@@ -13,7 +12,6 @@ mod faults;
 mod hunt;
 mod memory;
 mod run;
-mod search;
 mod watch;
 mod workload;
 mod yardstick;
@@ -174,11 +172,7 @@ impl Program {
                 target: "workers",
                 profile: "bench",
             }],
-            Subject::Containers
-            | Subject::Deterministic
-            | Subject::Hunt
-            | Subject::Search
-            | Subject::Workload => &[],
+            Subject::Containers | Subject::Deterministic | Subject::Hunt | Subject::Workload => &[],
         }
     }
 
@@ -214,7 +208,6 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
             return report("deterministic", samples, options.json.as_deref());
         }
         Subject::Hunt => return hunt::hunt(runner, &options).await,
-        Subject::Search => return search::search(runner, &options).await,
         Subject::Workload => {
             let samples = workload::samples(runner, &options).await?;
             return report("workload", samples, options.json.as_deref());

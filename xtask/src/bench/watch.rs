@@ -31,17 +31,12 @@ pub(super) struct Progress {
     pub(super) events: Vec<(Spent, Value)>,
     /// The last event of each episode.
     pub(super) ends: Vec<(Spent, Value)>,
-    pub(super) has_failed: bool,
     pub(super) spent: Spent,
 }
 
 impl Progress {
     fn add(&mut self, event: Value) {
-        // A deterministic hunt holds the verdict back while it confirms a failure.
-        let text = event["text"].as_str().unwrap_or_default();
-        self.has_failed |= text.contains(" failed; replaying it ");
         if event["event"] == "run_ended" {
-            self.has_failed |= event["verdict"] == "failed";
             self.ends.push((self.spent, event.clone()));
         }
         self.events.push((self.spent, event));

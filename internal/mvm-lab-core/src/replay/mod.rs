@@ -9,8 +9,6 @@ use std::{path::PathBuf, time::Duration};
 use mvm_machine_core::stepping::{Change, SavedStates};
 use serde_json::Value;
 
-use crate::properties::ReachListener;
-
 pub use self::record::{OriginalRun, OriginalRunError, RECORD};
 pub(crate) use self::tracker::{ReplayTracker, files_of, mismatch};
 
@@ -21,8 +19,6 @@ pub struct Plan {
     pub test: Value,
     /// The test's own files, such as its script, which are recorded by hash.
     pub files: Vec<PathBuf>,
-    /// Observes its properties, and must not change the run.
-    pub on_reached: Option<ReachListener>,
     /// The changes that set it apart from other runs of its seed.
     pub path: Vec<Change>,
     /// The cache from which it starts, and to which it adds. Without one, nothing is forked.

@@ -82,7 +82,6 @@ impl ReplayTracker {
         recorder: &Recorder,
     ) -> Result<ReplayTracker, RunFolderError> {
         let conductor = Conductor::current().expect("a plan is run on virtual time");
-        recorder.properties().on_reached(plan.on_reached.clone());
         let failed = |path: &Path| {
             let path = path.to_owned();
             |source| RunFolderError { path, source }

@@ -47,7 +47,6 @@ pub(super) struct Branch {
     busy: Vec<bool>,
     devices_had_work: bool,
     was_resumed: bool,
-    wanted: Vec<Duration>,
     wants_state: bool,
     last_saved: Duration,
 }
@@ -90,12 +89,6 @@ impl Conductor {
     pub async fn next_change(&self, seen: usize) -> Change {
         self.applied.wait_for(|applied| *applied > seen).await;
         self.state().branch.path[seen].clone()
-    }
-
-    /// Has a state saved at the first barrier at or after this time, if the run saves any.
-    /// Recording ends with the last change, unless such a time is still to come.
-    pub fn save_at(&self, time: Duration) {
-        self.state().branch.wanted.push(time);
     }
 
     /// Notes the hash of an input, which must be the same in a run that uses a state of this one.
@@ -163,7 +156,6 @@ impl Conductor {
         {
             branch.wants_state |= is_point || now - branch.last_saved >= interval;
         }
-        branch.wants_state |= branch.wanted.extract_if(.., |time| *time <= now).count() > 0;
         if is_change || branch.wants_state {
             state.save(now);
         }
@@ -198,7 +190,6 @@ impl Conductor {
 impl Branch {
     fn has_saved_all(&self) -> bool {
         self.position.applied.len() == self.path.len()
-            && self.wanted.is_empty()
             && self
                 .caching
                 .as_ref()

@@ -19,7 +19,11 @@ use mvm_workload_core::{
 };
 use parking_lot::Mutex;
 
-use super::{super::workload::Test, confirmation::Confirmation, search::Search, suite::Suite};
+use super::{
+    super::{deterministic, workload::Test},
+    confirmation::Confirmation,
+    suite::Suite,
+};
 use crate::command_error::CommandResult;
 
 /// Each root keeps a whole cluster in memory, so further jobs share these.
@@ -32,7 +36,6 @@ pub(super) struct Branches {
     seed: Seed,
     states: SavedStates,
     roots: Mutex<Roots>,
-    search: Search,
     confirming: AtomicUsize,
 }
 
@@ -42,7 +45,6 @@ impl Branches {
             seed: hunt_seed,
             states: SavedStates::new(),
             roots: Mutex::new(Roots::new(hunt_seed, jobs)),
-            search: Search::default(),
             confirming: AtomicUsize::new(0),
         }
     }
@@ -66,7 +68,7 @@ impl Branches {
             states: (!suite.arguments.pause_on_failure).then(|| self.states.clone()),
             ..Plan::default()
         };
-        let report = self.search.run(test, options, plan).await?;
+        let report = deterministic::run(test, options, plan).await?;
         self.confirming.fetch_add(1, Ordering::Relaxed);
         let report = confirmation.conclude(report, &self.states).await;
         self.confirming.fetch_sub(1, Ordering::Relaxed);
@@ -79,9 +81,6 @@ impl Branches {
 
     /// Returns the seed and the path of an episode.
     fn choose(&self, hunt: &Hunt, number: u64) -> (Seed, Vec<Change>) {
-        if let Some(branch) = self.search.choose(hunt, self.seed, number) {
-            return branch;
-        }
         let change = Change {
             at: Moment::Point(FORMED.to_owned()),
             seed: Some(derive_seed(self.seed.0, &format!("episode {number}"))),

@@ -11,7 +11,6 @@ mod hunt_result;
 mod junit_file;
 mod list;
 mod merge;
-mod search;
 mod shard;
 mod suite;
 mod unnamed;
