@@ -101,6 +101,10 @@ impl Conductor {
 
     /// Turns saved states off, because the test needs something that a fork lacks.
     pub fn forgo_states(&self, why: &str) {
+        // The prompt's copy has no verdict, and nothing would start it again.
+        if self.is_released.get() {
+            return;
+        }
         let caching = self.state().branch.caching.clone();
         if caching.is_some_and(|caching| caching.states.disable()) {
             tracing::warn!("each run starts from its beginning, because {why}");
@@ -302,7 +306,7 @@ impl State {
             Err(error) => {
                 tracing::warn!("could not save a state, so later runs take longer: {error}");
                 branch.tape.stop();
-                caching.states.distrust();
+                caching.states.note_failed_save();
             }
         }
     }

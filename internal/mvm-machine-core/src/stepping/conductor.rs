@@ -41,7 +41,7 @@ type Device = Box<dyn Fn() -> Option<Duration> + Send>;
 pub struct Conductor {
     pub(super) simulation: Simulation,
     state: Arc<Mutex<State>>,
-    is_released: Arc<Watched<bool>>,
+    pub(super) is_released: Arc<Watched<bool>>,
     /// The number of changes that were applied, and of branch points that were passed.
     pub(super) applied: Arc<Watched<usize>>,
     pub(super) points: Arc<Watched<usize>>,

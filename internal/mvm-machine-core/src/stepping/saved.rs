@@ -121,6 +121,13 @@ impl SavedStates {
         cache.states.clear();
     }
 
+    /// Drops all states, which may hold the memory or the processes that a new one lacked.
+    pub(super) fn note_failed_save(&self) {
+        let mut cache = self.0.lock();
+        cache.failures += 1;
+        cache.states.clear();
+    }
+
     /// Returns the tape for a run. Recordings get a quarter of the memory, and states the rest.
     pub(super) fn tape(&self, goal: Option<&SavedState>, bytes_max: u64) -> Tape {
         let segments = goal.map(|goal| goal.tape.clone()).unwrap_or_default();

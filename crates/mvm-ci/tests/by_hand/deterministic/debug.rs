@@ -74,6 +74,8 @@ fn a_move_discards_what_the_prompt_did() {
             ("step(-1)", "paused"),
             (read, "it is paused"),
             ("goto(99)", "is not within the run"),
+            ("n1.wait_for_qmp_event(lambda _: 0, 0.1)", "no such event"),
+            ("now() > 0", "True"),
         ],
     );
 }
