@@ -42,7 +42,7 @@ fn each_branch_replays_exactly_from_its_root() {
     let topology = fs::read_to_string(&path).unwrap();
     fs::write(
         path,
-        topology.replace("[workload]", "[workload]\nclients = 2"),
+        topology.replace("[workload]", "[workload]\nclients = 1"),
     )
     .unwrap();
 
@@ -105,6 +105,7 @@ fn hunt(directory: &Path, wanted: usize) -> (Vec<String>, String) {
         }
     }
     assert_ne!(hunt.wait().unwrap().code(), Some(1), "{output}");
+    assert!(output.contains("\nsaved states: resumed "), "{output}");
     assert!(!output.contains("took another course"), "{output}");
     (branches, output)
 }

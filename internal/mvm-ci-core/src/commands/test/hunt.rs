@@ -146,8 +146,10 @@ impl<'a> Episodes<'a> {
             result.interrupted |= !interrupts.take().is_empty();
             first_error = first_error.or(added.err()).or(save(&result).err());
         }
+        // A signal is an error for an episode that has no directory yet. The others still count.
+        let has_result = result.has_failed() || result.interrupted && !result.episodes.is_empty();
         match first_error {
-            Some(error) if !result.has_failed() => return Err(error),
+            Some(error) if !has_result => return Err(error),
             Some(error) => tracing::warn!("{error}"),
             None => {}
         }
