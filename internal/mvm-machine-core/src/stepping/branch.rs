@@ -36,7 +36,7 @@ pub(super) struct Branch {
     position: Position,
     /// Those that tasks have reached. The position follows when all tasks wait.
     points: Vec<String>,
-    /// How often the conductor has acted.
+    /// How many times the conductor has acted.
     pub(super) turn: u64,
     pub(super) tape: Tape,
     caching: Option<Caching>,

@@ -26,7 +26,7 @@ pub(super) struct SavedState {
     /// Identifies the seed and the test.
     pub(super) root: String,
     pub(super) position: Position,
-    /// How often the conductor had acted.
+    /// How many times the conductor had acted.
     pub(super) turn: u64,
     pub(super) at: Duration,
     pub(super) hashes: BTreeMap<String, [u8; 32]>,
