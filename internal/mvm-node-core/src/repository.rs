@@ -13,7 +13,9 @@ use mvm_job_core::{
 use mvm_queue_core::JobSpec;
 use mvm_text::quoted;
 use reqwest::Url;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+
+use crate::forge::Push;
 
 /// Git's commit id for a ref that does not exist.
 pub(crate) const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
@@ -30,22 +32,6 @@ pub(crate) enum Forge {
     #[serde(alias = "forgejo")]
     Gitea,
     GitLab,
-}
-
-/// A new commit of a branch, or of a fork's pull request.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Push {
-    /// As configured; never a URL from the webhook.
-    pub(crate) repository: RepositoryUrl,
-    /// [`NO_COMMIT`] if the branch was deleted, or the pull request closed.
-    pub(crate) revision: String,
-    /// The commit that it replaces, if the forge reports that.
-    pub(crate) before: Option<String>,
-    /// The time of a pull request's last change, on the forge's clock.
-    pub(crate) updated_ms: Option<i64>,
-    /// `pull/NUMBER` for a fork.
-    pub(crate) branch: String,
-    pub(crate) fork: bool,
 }
 
 /// The table as it is written.
@@ -236,6 +222,7 @@ impl Repository {
             updated_ms: None,
             branch: "main".into(),
             fork: false,
+            tag: false,
         }
     }
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use mvm_queue_core::{Concurrency, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
 
 use super::{
-    Jobs, TASK_KIND, Task,
+    Jobs, Push, TASK_KIND, Task,
     heads::{self, Head},
     history::History,
     refs,
     task::{Check, NOT_STARTED, key},
 };
 use crate::{
-    repository::{JobSettings, NO_COMMIT, Push, Repository},
+    repository::{JobSettings, NO_COMMIT, Repository},
     store::Store,
 };
 

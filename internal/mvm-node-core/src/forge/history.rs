@@ -1,6 +1,6 @@
 //! What webhooks say about a branch. They may arrive in any order, or not at all, so only the forge knows its head.
 
-use crate::repository::Push;
+use super::Push;
 
 /// The recent pushes of one branch or pull request, in the order of their arrival.
 pub(super) struct History(pub(super) Vec<Push>);
@@ -41,6 +41,7 @@ mod tests {
                 updated_ms: Some(time),
                 branch: "pull/1".into(),
                 fork: true,
+                tag: false,
             });
             assert_eq!(
                 History(pushes.into()).head_of_pull_request(),

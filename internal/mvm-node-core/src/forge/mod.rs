@@ -21,6 +21,7 @@ mod jobs;
 mod monitor;
 mod poll;
 mod progress;
+mod push;
 mod rate_limit;
 mod refs;
 mod report;
@@ -35,5 +36,6 @@ pub(crate) mod webhook;
 
 pub use self::task::TASK_KIND;
 pub(crate) use self::{
-    jobs::Jobs, monitor::monitor, report::expect_retry, runner::run, state::Forges, task::Task,
+    jobs::Jobs, monitor::monitor, push::Push, report::expect_retry, runner::run, state::Forges,
+    task::Task,
 };

@@ -1,9 +1,9 @@
 //! Finds the pushes and deletions whose webhook was lost, by comparing a forge's branches with
 //! their records.
 
-use super::{Jobs, Task, heads, http::RequestError, refs};
+use super::{Jobs, Push, Task, heads, http::RequestError, refs};
 use crate::{
-    repository::{NO_COMMIT, Push, Repository},
+    repository::{NO_COMMIT, Repository},
     store::Store,
 };
 
@@ -54,6 +54,7 @@ pub(super) async fn poll<S: Store>(
             updated_ms: None,
             branch,
             fork: false,
+            tag: false,
         });
         jobs.ensure(&task, cause, |_| false).await?;
     }

@@ -4,7 +4,7 @@ use mvm_queue_core::{ATTEMPTS_MAX, Concurrency, DependencyFailure, JobId, JobSpe
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::repository::Push;
+use super::Push;
 
 /// The kind of the nodes' own jobs for pushes, which clients cannot submit. It is their label too, so that no worker of any kind takes them.
 pub const TASK_KIND: &str = "mvm-ci.push";

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::{
-    Task,
+    Push, Task,
     health::Health,
     signature,
     status::{self, Status},
     task::Check,
     webhook::{self, Delivery, NoJobs},
 };
-use crate::repository::{NO_COMMIT, Push, Repository};
+use crate::repository::{NO_COMMIT, Repository};
 
 const JOBS: &str = r#"job = [
     { name = "test", image = "a", command = "true", secrets.KEY = FILE },
@@ -245,6 +245,7 @@ fn each_forge_gets_its_own_route_and_states() {
                 updated_ms: None,
                 branch: "main".into(),
                 fork: false,
+                tag: false,
             },
             name: "test".into(),
             job: JobId("J".into()),

@@ -6,12 +6,12 @@ use mvm_job_core::RepositoryUrl;
 use serde_json::Value;
 
 use super::{
-    Task,
+    Push, Task,
     health::Health,
     http::excerpt,
     signature::{header, is_verified, json},
 };
-use crate::repository::{BRANCH_BYTES_MAX, Forge, NO_COMMIT, Push, Repository, is_commit};
+use crate::repository::{BRANCH_BYTES_MAX, Forge, NO_COMMIT, Repository, is_commit};
 
 /// A verified webhook that starts or cancels jobs.
 #[derive(Debug)]
@@ -159,6 +159,7 @@ fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJo
         before: commit(payload, "/before").ok(),
         updated_ms: updated_ms(request),
         fork: true,
+        tag: false,
     }))
 }
 
@@ -182,6 +183,7 @@ fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJ
         before,
         updated_ms: updated_ms(request),
         fork: true,
+        tag: false,
     }))
 }
 
@@ -210,6 +212,7 @@ fn push_to(repository: RepositoryUrl, branch: &str, revision: String) -> Result<
         updated_ms: None,
         branch: branch.to_owned(),
         fork: false,
+        tag: false,
     })
 }
 
