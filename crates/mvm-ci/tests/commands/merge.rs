@@ -101,6 +101,18 @@ fn each_shard_is_needed_once() {
 }
 
 #[test]
+fn the_variables_of_our_own_jobs_select_the_shard_and_the_hunt() {
+    let project = Project::new();
+    let test = "MVM_CI_PUSH_ID=p MVM_CI_TAG= test a --for 1s --kernel none --runs runs --shard";
+    let auto = format!("{test} auto MVM_CI_SHARD_INDEX=2 MVM_CI_SHARD_COUNT=3");
+    let said = project.expect(&auto, 4, "shard-2-of-3-");
+    assert!(!said.contains("environment variable"), "{said}");
+    project.expect(&format!("{test} 1/3"), 4, "shard-1-of-3-");
+    project.expect("merge runs --hunt-id p", 3, "shard 3/3 is missing");
+    project.expect(&format!("{test} auto MVM_CI_SHARD_INDEX="), 2, "`shards`");
+}
+
+#[test]
 fn a_shard_without_its_record_is_named() {
     let project = Project::new();
     let partial = project.shard("a --shard 1/1", "failed");

@@ -14,11 +14,11 @@ pub(crate) const SHARDS_MAX: u32 = 100_000;
 #[command(next_help_heading = "Shards")]
 pub struct ShardArgs {
     /// Runs shard I (from 1) of a hunt on N hosts, for `mvm-ci merge`; `auto` takes both from
-    /// GitLab or Slurm, and `auto/N` takes I from Kubernetes
+    /// mvm-ci's coordinator, GitLab or Slurm, and `auto/N` takes I from Kubernetes
     #[arg(long, value_name = "I/N", requires = "hunt", conflicts_with = "repeat")]
     pub shard: Option<ShardArg>,
     /// String that identifies the hunt of this shard, and determines the default seed [default: the
-    /// ID of the GitHub run, GitLab pipeline or Slurm array]
+    /// ID of the GitHub run, GitLab pipeline, Slurm array or coordinator's push]
     #[arg(long, value_name = "ID", requires = "shard", value_parser = NonEmptyStringValueParser::new())]
     pub hunt_id: Option<String>,
 }

@@ -10,7 +10,7 @@ use super::{
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 28] = [
+const OTHERS: [&str; 32] = [
     "server",
     "token",
     "flow_server",
@@ -40,6 +40,10 @@ const OTHERS: [&str; 28] = [
     "repository",
     "commit",
     "branch",
+    "tag",
+    "push_id",
+    "shard_index",
+    "shard_count",
 ];
 
 /// A variable that is named as the program's are, and means nothing to it.

@@ -13,9 +13,11 @@ use crate::{
 const GITLAB: &str = "CI_NODE_INDEX";
 const SLURM: &str = "SLURM_ARRAY_TASK_ID";
 const KUBERNETES: &str = "JOB_COMPLETION_INDEX";
+const COORDINATOR: &str = "MVM_CI_SHARD_INDEX";
 const GITHUB_ID: &str = "GITHUB_RUN_ID";
 const GITLAB_ID: &str = "CI_PIPELINE_ID";
 const SLURM_ID: &str = "SLURM_ARRAY_JOB_ID";
+const COORDINATOR_ID: &str = "MVM_CI_PUSH_ID";
 
 /// A shard's place in its hunt. The index counts from 1.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -40,10 +42,11 @@ impl fmt::Display for Position {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EngineError {
     #[error(
-        "none of {}, {} and {} is set; pass --shard I/N (in a GitHub matrix, I is strategy.job-index plus 1)",
+        "none of {}, {}, {} and {} is set; pass --shard I/N (in a GitHub matrix, I is strategy.job-index plus 1), or set `shards` in a job of mvm-ci",
         GITLAB,
         SLURM,
-        KUBERNETES
+        KUBERNETES,
+        COORDINATOR
     )]
     NoEngine,
     #[error("both {0} and {1} are set; pass --shard I/N")]
@@ -83,13 +86,13 @@ pub(super) fn resolve(
     let given_count = match flag {
         ShardArg::Auto(count) => count,
         ShardArg::Given(index, count) => {
-            let id = [GITHUB_ID, GITLAB_ID, SLURM_ID]
+            let id = [GITHUB_ID, GITLAB_ID, SLURM_ID, COORDINATOR_ID]
                 .into_iter()
                 .find_map(variable);
             return Ok((Position { index, count }, id));
         }
     };
-    let mut engines = [GITLAB, SLURM, KUBERNETES]
+    let mut engines = [GITLAB, SLURM, KUBERNETES, COORDINATOR]
         .into_iter()
         .filter(|name| variable(name).is_some());
     let engine = engines.next().ok_or(EngineError::NoEngine)?;
@@ -99,6 +102,7 @@ pub(super) fn resolve(
     let own = number(engine)?;
     let (index, count, id) = match engine {
         GITLAB => (own, number("CI_NODE_TOTAL")?, variable(GITLAB_ID)),
+        COORDINATOR => (own, number("MVM_CI_SHARD_COUNT")?, variable(COORDINATOR_ID)),
         SLURM => {
             let (first, last) = (
                 number("SLURM_ARRAY_TASK_MIN")?,
