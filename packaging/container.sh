@@ -1,5 +1,6 @@
 # The container image OUT, which `podman load` and `docker load` read: Debian 12 with the package DEB, made without a daemon.
 #
+# It runs nodes, and tests in jobs. A job has no network, so the image has the guest kit GUESTS.
 # VERSION becomes its tag, beside `latest`.
 set -eu
 work=$(mktemp --directory)
@@ -7,11 +8,14 @@ trap 'rm -rf "$work"' EXIT
 # Without root, mmdebstrap reads the package as another user.
 chmod 755 "$work"
 install -m 644 "$DEB" "$work/mvm-ci.deb"
+gzip --decompress <"$GUESTS" >"$work/guests.tar"
 
 mmdebstrap --variant=minbase --format=tar \
-    --include="$work/mvm-ci.deb" --include=ca-certificates,systemd-standalone-sysusers \
+    --include="$work/mvm-ci.deb" --include=ca-certificates,git,squashfs-tools,systemd-standalone-sysusers \
     --hook-dir=/usr/share/mmdebstrap/hooks/file-mirror-automount \
     --customize-hook='chroot "$1" install -d -m 700 -o mvm-ci -g mvm-ci /var/lib/mvm-ci /var/cache/mvm-ci' \
+    --customize-hook='mkdir -p "$1/usr/share/mvm-ci"' \
+    --customize-hook="tar-in '$work/guests.tar' /usr/share/mvm-ci" \
     bookworm "$work/layer.tar"
 
 # The node listens for other hosts, so it starts only with MVM_CI_AUTH or MVM_CI_TOKENS.

@@ -28,7 +28,10 @@ jobs:
     env:
       ARCH: ${{ matrix.arch }}
     # Programs that are built on Debian 12 run on every newer system.
-    container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+    container:
+      # The build of our container image mounts file systems.
+      options: --privileged
+      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
     timeout-minutes: 90
     permissions:
       contents: read # to check out the sources
@@ -41,7 +44,9 @@ jobs:
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup target add "$ARCH-unknown-linux-gnu"
-          cargo xtask package --arch "$ARCH"
+          # A container image needs a host of its own architecture.
+          if [ "$ARCH" = "$(uname -m)" ]; then set -- --container; fi
+          cargo xtask package --arch "$ARCH" "$@"
           mv target/package/SHA256SUMS "target/package/$ARCH.sums"
       - name: Compare the tag with the version
         run: test -f "target/package/mvm-ci-${GITHUB_REF_NAME#v}-$ARCH-linux.tar.gz"

@@ -197,6 +197,7 @@ impl Making {
             );
             let mut pack = self.script("container.sh");
             pack.env("DEB", self.out.join(&files[1]))
+                .env("GUESTS", self.out.join(&files[3]))
                 .env("OUT", self.out.join(&image));
             runner.run("package: container", pack).await?;
             files.push(image);
