@@ -6,8 +6,10 @@ use std::{
 };
 
 use mvm_gateway::Allowed;
-use mvm_job_core::{self as product, MachineJob, RepositoryUrl, Size, Source};
+use mvm_job_core::{self as product, RepositoryUrl, Size, Source};
 use serde::{Deserialize, Serialize};
+
+use crate::MachineJob;
 
 /// See [`mvm_job_core::Machines`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -53,7 +55,7 @@ impl Machines {
     }
 
     pub fn permit(&self, job: &MachineJob) -> Result<(), String> {
-        self.to_core().permit(job)
+        self.to_core().permit(&job.to_core())
     }
 
     pub(crate) fn to_core(&self) -> product::Machines {

@@ -5,12 +5,13 @@
 
 mod host;
 pub mod order;
+mod payload;
 
 pub use mvm_job_core::{
-    KIND, MachineJob, Network, RepositoryUrl, Size, Source, read_secret, script_command, size_label,
+    KIND, Network, RepositoryUrl, Size, Source, read_secret, script_command, size_label,
 };
 
-pub use self::host::Machines;
+pub use self::{host::Machines, payload::MachineJob};
 
 /// See [`mvm_job_core::retention`].
 pub mod retention {

@@ -8,11 +8,11 @@ use std::{
 pub use mvm_job_core::order::{
     ARTIFACTS, CACHES, ENDING_FILE, Ending, ORDER_FILE, STARTED_PIPE, WORKSPACE, artifacts_folder,
 };
-use mvm_job_core::{MachineJob, Size, order as product};
+use mvm_job_core::{Size, order as product};
 use mvm_queue_core::{FencingToken, JobId, JobSpec};
 use serde::{Deserialize, Serialize};
 
-use crate::Machines;
+use crate::{MachineJob, Machines};
 
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Order {
@@ -43,7 +43,7 @@ impl Attempt {
         Ok(Self {
             id: attempt.id,
             token,
-            job: attempt.job,
+            job: attempt.job.try_into()?,
             size: attempt.size,
             time_limit: attempt.time_limit,
             losses_max: attempt.losses_max,
@@ -54,7 +54,7 @@ impl Attempt {
         let attempt = product::Attempt {
             id: self.id.clone(),
             token: self.token,
-            job: self.job.clone(),
+            job: self.job.to_core(),
             size: self.size,
             time_limit: self.time_limit,
             losses_max: self.losses_max,

@@ -216,13 +216,21 @@ impl Machines {
                 "this host does not allow the image {image}; its path must be absolute, and in one of machines.image_folders"
             ));
         }
-        match &job.repository {
-            Some(url) if url.url().scheme() != "https" && self.source(url).is_none() => {
-                Err(format!(
-                    "this host does not allow the repository {url}; use https, or add its url to a [[machines.source]]"
-                ))
-            }
-            _ => Ok(()),
+        if job.nested_virtualization == Some(true) && !self.nested_virtualization {
+            return Err("this host does not allow nested virtualization; set machines.nested_virtualization, or select another host by a label".into());
+        }
+        job.repository
+            .iter()
+            .try_for_each(|url| self.permit_repository(url))
+    }
+
+    /// Checks that the host may fetch a repository.
+    pub fn permit_repository(&self, url: &RepositoryUrl) -> Result<(), String> {
+        match url.url().scheme() == "https" || self.source(url).is_some() {
+            true => Ok(()),
+            false => Err(format!(
+                "this host does not allow the repository {url}; use https, or add its url to a [[machines.source]]"
+            )),
         }
     }
 

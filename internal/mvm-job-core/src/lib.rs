@@ -16,6 +16,8 @@ mod tests;
 
 pub use self::{
     host::{Machines, Size, Source},
-    payload::{KIND, MachineJob, Network, read_secret, script_command, size_label},
+    payload::{
+        Checkout, KIND, MachineJob, Network, Shard, read_secret, script_command, size_label,
+    },
     repository::RepositoryUrl,
 };

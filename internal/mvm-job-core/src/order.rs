@@ -2,6 +2,9 @@
 //!
 //! The worker writes [`ORDER_FILE`], which the runner removes at once. The runner writes a byte to [`STARTED_PIPE`] when the preparation is
 //! over, and [`ENDING_FILE`] once the result is known. So neither a guest's output nor its exit code can pass for trouble of the host.
+//!
+//! SIGTERM cancels the attempt. While the command runs, the runner passes the signal on, waits for
+//! [`MachineJob::grace_period`] at most, and saves the artifacts. Otherwise it exits at once.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,6 +23,11 @@ pub const ORDER_FILE: &str = "order.json";
 pub const STARTED_PIPE: &str = "started";
 /// An [`Ending`] as JSON.
 pub const ENDING_FILE: &str = "ending.json";
+/// A directory with the merged artifacts of [`MachineJob::inputs`]: only directories and regular
+/// files, which keep their executable bit. It may be missing.
+pub const INPUTS: &str = "inputs";
+/// The time that a runner may take after SIGTERM and the job's grace period, to save artifacts.
+pub const WIND_UP: Duration = Duration::from_secs(60);
 /// In the data directory: `artifacts/JOB/ATTEMPT/PATH`.
 pub const ARTIFACTS: &str = "artifacts";
 /// In the data directory: `caches/REPOSITORY/NAME.img`.

@@ -1,9 +1,10 @@
 //! The payload of a machine job, and the rules that hold for it on every host.
 
-use std::{collections::BTreeMap, fmt, io, ops::Not, path::Path};
+use std::{collections::BTreeMap, fmt, io, ops::Not, path::Path, time::Duration};
 
-use mvm_queue_core::JobSpec;
+use mvm_queue_core::{JobId, JobSpec};
 use mvm_text::quoted;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -18,9 +19,13 @@ pub(crate) const SIZE_PREFIX: &str = "size:";
 pub(crate) const DEFAULT_SIZE: &str = "default";
 /// A guest that hangs must not keep its slot for ever.
 pub(crate) const TIME_LIMIT_MS: u64 = 3_600_000;
+const GRACE_PERIOD_MS: u64 = 10_000;
+/// A cancelled job keeps its slot for this long at most.
+const GRACE_PERIOD_MINUTES_MAX: u64 = 10;
 /// Each one is a disk.
 const CACHES_MAX: usize = 4;
 const ARTIFACTS_MAX: usize = 64;
+const INPUTS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 64;
 
 /// Returns the label by which a job asks for a size of machine. The default size needs none.
@@ -51,6 +56,8 @@ pub fn read_secret(path: &Path) -> io::Result<String> {
 }
 
 /// A command in a fresh machine.
+///
+/// Released workers refuse unknown fields, so a new field must be left out at its default.
 #[derive(Clone, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineJob {
@@ -88,10 +95,69 @@ pub struct MachineJob {
     /// Files and folders of the workspace to keep, as glob patterns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<String>,
+    /// The tag of a `revision` that is a commit id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag: Option<String>,
+    /// The id that all jobs of one push share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub push: Option<String>,
+    /// The job's place among the shards of one definition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<Shard>,
+    /// The parts of the repository to fetch besides the commit.
+    #[serde(default, skip_serializing_if = "Checkout::is_default")]
+    pub checkout: Checkout,
+    /// The URL prefixes of permitted submodules. Without the list, only the host's rules apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub submodule_sources: Option<Vec<RepositoryUrl>>,
+    /// Whether the image's tag is looked up again.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub pull: bool,
+    /// See [`Self::grace_period`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_period_ms: Option<u64>,
+    /// Whether the machine has the CPU's virtualization extensions; by default, if the host allows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nested_virtualization: Option<bool>,
+    /// The path of the artifact that the job's final status links to. It is kept even if no pattern
+    /// of `artifacts` matches it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<String>,
+    /// The jobs whose last attempt's artifacts go into the workspace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<JobId>,
+}
+
+/// One of several jobs that share a definition.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Shard {
+    /// The shard's number, from 1.
+    pub index: u32,
+    /// The number of shards.
+    pub count: u32,
+}
+
+/// The parts of a repository to fetch besides the commit.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Checkout {
+    /// Fetch all ancestors of the commit.
+    pub history: bool,
+    /// Fetch all tags. `git describe` also needs `history`.
+    pub tags: bool,
+    /// Check out submodules, recursively.
+    pub submodules: bool,
+}
+
+impl Checkout {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The network of a job's machine.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Network {
     /// Only loopback.
@@ -118,6 +184,11 @@ impl MachineJob {
         }
     }
 
+    /// Returns the time between SIGTERM and SIGKILL for the command's processes.
+    pub fn grace_period(&self) -> Duration {
+        Duration::from_millis(self.grace_period_ms.unwrap_or(GRACE_PERIOD_MS))
+    }
+
     /// Checks all that does not depend on the host.
     pub fn validate(&self) -> Result<(), String> {
         self.image_source()?;
@@ -132,6 +203,9 @@ impl MachineJob {
             .chain(&self.artifacts)
             .chain(&self.name)
             .chain(&self.branch)
+            .chain(&self.tag)
+            .chain(&self.push)
+            .chain(&self.report)
             .any(|text| text.contains('\0'))
         {
             return Err("the strings of a machine job must not contain NUL".into());
@@ -145,12 +219,14 @@ impl MachineJob {
             ));
         }
         self.validate_environment()?;
+        self.validate_options()?;
         self.revision.as_deref().map_or(Ok(()), validate_revision)?;
         self.caches
             .iter()
             .try_for_each(|(name, path)| validate_cache(name, path))?;
         self.artifacts
             .iter()
+            .chain(&self.report)
             .try_for_each(|path| validate_artifact(path))
     }
 
@@ -158,6 +234,38 @@ impl MachineJob {
         self.image
             .parse()
             .map_err(|error: mvm_oci::SourceError| error.to_string())
+    }
+
+    fn validate_options(&self) -> Result<(), String> {
+        if self.repository.is_none() && !self.checkout.is_default() {
+            return Err("a job with history, tags or submodules needs a repository".into());
+        }
+        if let Some(tag) = &self.tag {
+            validate_revision(&format!("refs/tags/{tag}"))
+                .map_err(|_| format!("{} is not the name of a tag", quoted(tag)))?;
+        }
+        if let Some(Shard { index, count }) = self.shard
+            && !(1..=count).contains(&index)
+        {
+            return Err(format!("the shard {index} is out of range (1 to {count})"));
+        }
+        if self.grace_period() > Duration::from_secs(60 * GRACE_PERIOD_MINUTES_MAX) {
+            return Err(format!(
+                "the grace period must not exceed {GRACE_PERIOD_MINUTES_MAX} minutes"
+            ));
+        }
+        if self.inputs.len() > INPUTS_MAX {
+            return Err(format!("a job has at most {INPUTS_MAX} inputs"));
+        }
+        match &self.report {
+            Some(path) if path.contains(['*', '?', '[', '\\']) || path.ends_with('/') => {
+                Err(format!(
+                    "the report {} must be the path of one file, not a pattern or a directory",
+                    quoted(path)
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn validate_environment(&self) -> Result<(), String> {

@@ -50,6 +50,15 @@ fn refusals_name_the_cause() {
     for (fields, cause) in [
         (json!({ "command": [] }), "needs a command"),
         (json!({ "command": ["a\0"] }), "NUL"),
+        (json!({ "tag": "a:b" }), "not the name of a tag"),
+        (json!({ "shard": { "index": 0, "count": 2 } }), "1 to 2"),
+        (json!({ "grace_period_ms": u64::MAX }), "10 minutes"),
+        (json!({ "report": "*.html" }), "one file"),
+        (json!({ "report": "../a" }), "relative to the workspace"),
+        (
+            json!({ "nested_virtualization": true }),
+            "machines.nested_virtualization",
+        ),
         (json!({ "cmd": "a" }), "unknown field `cmd`"),
         (json!({ "image": "Rust" }), "not the name of an image"),
         (json!({ "image": "other/rust" }), "machines.registries"),

@@ -347,6 +347,7 @@ impl JobSettings {
             secret_environment,
             caches: self.caches.clone(),
             artifacts: self.artifacts.clone(),
+            ..MachineJob::default()
         };
         job.validate()?;
         let mut spec = job.spec();

@@ -472,3 +472,18 @@ fn released_machine_settings_keep_their_json_and_lose_no_new_key() {
     let error = read("nested_virtualization").unwrap_err().to_string();
     assert!(error.contains("only by the program"), "{error}");
 }
+
+#[test]
+fn a_released_machine_job_keeps_its_json_and_loses_no_new_field() {
+    let mut payload = json!({
+        "name": "test", "image": "rust:1", "command": ["true"], "network": "public",
+        "repository": "https://forge.example/a", "revision": "HEAD", "branch": "main",
+        "environment": { "A": "a" }, "secret_environment": { "B": "b" },
+        "caches": { "build": "target" }, "artifacts": ["out"],
+    });
+    let job = mvm_job::MachineJob::parse(&payload).unwrap();
+    assert_eq!(job.spec().payload, payload);
+    payload["pull"] = json!(true);
+    let error = mvm_job::MachineJob::parse(&payload).unwrap_err();
+    assert!(error.contains("unknown field `pull`"), "{error}");
+}
