@@ -5,6 +5,9 @@ use mvm_queue_core::{FencingToken, JobId};
 
 use crate::{calls::Client, download::Download, error::ClientError, exchange::Call};
 
+/// Room for 10,000 paths of 1,024 bytes, each listed twice.
+const INDEX_BYTES_MAX: usize = 32 << 20;
+
 impl Client {
     /// Lists an attempt's artifacts.
     ///
@@ -17,19 +20,28 @@ impl Client {
         job: &JobId,
         attempt: FencingToken,
     ) -> Result<Vec<Artifact>, ClientError> {
+        Ok(self.artifact_index(job, attempt).await?.artifacts)
+    }
+
+    /// The whole response of [`Client::artifacts`]. Only for the command `mvm-ci`.
+    #[doc(hidden)]
+    pub async fn artifact_index(
+        &self,
+        job: &JobId,
+        attempt: FencingToken,
+    ) -> Result<Artifacts, ClientError> {
         let attempt = attempt.to_string();
-        let listed: Artifacts = self
-            .read(Call::get([
-                "api",
-                "v1",
-                "jobs",
-                &job.0,
-                "attempts",
-                &attempt,
-                "artifacts",
-            ]))
-            .await?;
-        Ok(listed.artifacts)
+        let mut call = Call::get([
+            "api",
+            "v1",
+            "jobs",
+            &job.0,
+            "attempts",
+            &attempt,
+            "artifacts",
+        ]);
+        call.bytes_max = INDEX_BYTES_MAX;
+        self.read(call).await
     }
 
     /// Begins to fetch an artifact.

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::FileExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::{Path, PathBuf},
 };
 
@@ -136,11 +136,13 @@ impl BatchReader {
         {
             let length = budget.min(file.bytes - self.offset);
             let mut content = vec![0; length as usize];
-            File::open(self.root.join(&file.path))?.read_exact_at(&mut content, self.offset)?;
+            let opened = File::open(self.root.join(&file.path))?;
+            opened.read_exact_at(&mut content, self.offset)?;
             pieces.push(ArtifactPiece {
                 path: file.path.clone(),
                 offset: self.offset,
                 base64: STANDARD.encode(content),
+                executable: opened.metadata()?.mode() & 0o100 != 0,
             });
             budget -= length;
             self.offset += length;

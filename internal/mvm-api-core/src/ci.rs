@@ -1,5 +1,7 @@
 //! Artifacts and webhooks.
 
+use std::collections::BTreeSet;
+
 use mvm_queue_core::FencingToken;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,10 +21,13 @@ pub struct Artifact {
 }
 
 /// The artifacts of an attempt.
-#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 pub struct Artifacts {
     /// Sorted by path; empty if there were none, or they have expired.
     pub artifacts: Vec<Artifact>,
+    /// The paths of those that are executable.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub executables: BTreeSet<String>,
 }
 
 /// A part of the artifacts of a running attempt.
@@ -56,6 +61,9 @@ pub struct ArtifactPiece {
     /// The bytes.
     #[schemars(with = "shape::Base64")]
     pub base64: String,
+    /// Whether the file is executable. Its first piece decides.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub executable: bool,
 }
 
 /// The response to a part of an attempt's artifacts.

@@ -21,6 +21,8 @@ use crate::{MachineJob, Machines, Size, payload::TIME_LIMIT_MS};
 pub const ORDER_FILE: &str = "order.json";
 /// A named pipe.
 pub const STARTED_PIPE: &str = "started";
+/// The number of artifacts in decimal, also if it is 0. It is missing if they could not be saved.
+pub const KEPT_FILE: &str = "kept";
 /// An [`Ending`] as JSON.
 pub const ENDING_FILE: &str = "ending.json";
 /// A directory with the merged artifacts of [`MachineJob::inputs`]: only directories and regular

@@ -2,11 +2,13 @@
 //! to reach only one node.
 
 mod cleanup;
+mod lookup;
 mod uploads;
 
 use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -18,8 +20,11 @@ use mvm_job_core::order::artifacts_folder;
 use mvm_queue_core::{FencingToken, JobId};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::uploads::UploadError;
 use self::uploads::Uploads;
+pub(crate) use self::{
+    lookup::{NodeError, is_remote},
+    uploads::{UploadError, relative_path},
+};
 use crate::{
     config::Config,
     protocol,
@@ -49,7 +54,7 @@ pub(crate) struct Request {
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) enum Part {
-    /// All files, as JSON.
+    /// Each [`StoredFile`], as JSON.
     List,
     /// The size of a file as JSON; null if there is none.
     Size(String),
@@ -59,6 +64,15 @@ pub(crate) enum Part {
     Upload(ArtifactUpload),
     /// Removes the artifacts and the long output of all attempts.
     RemoveJob,
+}
+
+#[derive(Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+struct StoredFile {
+    #[serde(flatten)]
+    artifact: Artifact,
+    /// Older nodes do not send it.
+    #[serde(default)]
+    executable: bool,
 }
 
 impl Artifacts {
@@ -146,7 +160,7 @@ impl Artifacts {
     }
 }
 
-fn list(root: &Path) -> io::Result<Vec<Artifact>> {
+fn list(root: &Path) -> io::Result<Vec<StoredFile>> {
     let (mut open, mut files) = (vec![PathBuf::new()], Vec::new());
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(root.join(&folder))? {
@@ -155,9 +169,12 @@ fn list(root: &Path) -> io::Result<Vec<Artifact>> {
             if metadata.is_dir() {
                 open.push(path);
             } else if metadata.is_file() {
-                files.push(Artifact {
-                    path: path.to_string_lossy().into_owned(),
-                    bytes: metadata.len(),
+                files.push(StoredFile {
+                    artifact: Artifact {
+                        path: path.to_string_lossy().into_owned(),
+                        bytes: metadata.len(),
+                    },
+                    executable: metadata.mode() & 0o100 != 0,
                 });
             }
         }

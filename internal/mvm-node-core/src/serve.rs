@@ -151,13 +151,14 @@ async fn run(
     part::give_up_store(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));
     let outputs = Arc::new(Outputs::new(&config.data_dir));
-    let (mut node_worker, jobs) = NodeWorker::new(&config, &store, &control, Arc::clone(&outputs));
+    let artifacts = Artifacts::new(&config, Arc::clone(&store.peers));
+    let (mut node_worker, jobs) =
+        NodeWorker::new(&config, &store, &control, Arc::clone(&outputs), &artifacts);
     node_worker.prepare(&config)?;
     node_worker.apply(&config);
     let repositories = Live::new(Arc::clone(&config.repositories));
     let flow_limits = flow::limits(config.flow_limits.as_deref())?;
     let forges = Arc::default();
-    let artifacts = Artifacts::new(&config, Arc::clone(&store.peers));
     let host = Host {
         control: Arc::clone(&control),
         outputs,

@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, ErrorKind},
-    os::unix::fs::FileExt as _,
+    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -243,6 +243,7 @@ impl Upload {
             .write(true)
             .create(true)
             .truncate(false)
+            .mode(if piece.executable { 0o777 } else { 0o666 })
             .open(path)?;
         file.write_all_at(&content, piece.offset)?;
         file.sync_data()?;
@@ -258,7 +259,7 @@ impl Drop for Upload {
     }
 }
 
-fn relative_path(path: &str) -> Result<&Path, UploadError> {
+pub(crate) fn relative_path(path: &str) -> Result<&Path, UploadError> {
     let is_name = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
     if path.len() <= PATH_BYTES_MAX
         && path.split('/').count() <= DEPTH_MAX
@@ -298,6 +299,7 @@ mod tests {
             path: path.into(),
             offset,
             base64: STANDARD.encode(text),
+            executable: false,
         });
         ArtifactUpload {
             token: FencingToken(1),

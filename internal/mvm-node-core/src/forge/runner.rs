@@ -47,6 +47,7 @@ pub(crate) async fn run<S: Store>(
             kinds: ours(),
         }),
         members: Live::default(),
+        artifacts: Default::default(),
         lease,
     };
     let runner = Arc::new(Runner {

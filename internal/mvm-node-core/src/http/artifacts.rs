@@ -2,7 +2,7 @@
 //!
 //! A job wrote these files, so a browser must not take one for a page of ours.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Json,
@@ -11,16 +11,11 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use futures_util::{
-    StreamExt as _,
-    future::join_all,
-    stream::{FuturesUnordered, try_unfold},
-};
+use futures_util::future::join_all;
 use mvm_api_core::{Artifact, ArtifactUpload, Artifacts, ArtifactsReceived};
 use mvm_queue_core::{Answer, Attempt, Change, FencingToken, JobId, JobState, Query, Refusal};
 use mvm_text::quoted;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::de::DeserializeOwned;
 
 use super::{
     App, body,
@@ -28,7 +23,7 @@ use super::{
     store_calls::{Named, NamedJob, done, mismatch, number, of_request, propose, read, request_id},
 };
 use crate::{
-    artifacts::{Part, Request, UploadError},
+    artifacts::{Part, Request, UploadError, is_remote},
     consensus::Barrier,
     store::{Deadline, Store},
 };
@@ -49,9 +44,7 @@ pub(super) async fn index<S: Store>(
     Named((job, token)): Named<(JobId, String)>,
 ) -> Result<Json<Artifacts>, Problem> {
     let attempt = attempt(&app, &job, &token).await?;
-    Ok(Json(Artifacts {
-        artifacts: list(&app, &job, &attempt).await?,
-    }))
+    read_index(&app, &job, &attempt).await.map(Json)
 }
 
 /// `GET /api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}`
@@ -60,9 +53,9 @@ pub(super) async fn file<S: Store>(
     Named((job, token, path)): Named<(JobId, String, String)>,
 ) -> Result<Response, Problem> {
     let attempt = attempt(&app, &job, &token).await?;
-    let part = Part::Size(path.clone());
-    let found = locate(&app, &job, &attempt, part, |bytes: Option<u64>| bytes).await?;
-    let (node, bytes) = found.ok_or_else(|| {
+    let opening = app.host.artifacts.open(&*app.store, &job, &attempt, &path);
+    let found = opening.await.map_err(Problem::artifacts_unavailable)?;
+    let (bytes, pieces) = found.ok_or_else(|| {
         Problem::not_found(format!(
             "the attempt has no artifact {}, or it has expired",
             quoted(&path)
@@ -74,24 +67,6 @@ pub(super) async fn file<S: Store>(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "private, no-cache"),
     ];
-    let pieces = try_unfold(0, move |offset| {
-        let (app, request) = (
-            Arc::clone(&app),
-            Request {
-                job: job.clone(),
-                attempt: attempt.token,
-                part: Part::Piece(path.clone(), offset),
-            },
-        );
-        async move {
-            if offset >= bytes {
-                return io::Result::Ok(None);
-            }
-            let piece = app.host.artifacts.ask(node, request).await?;
-            let next = offset + piece.len() as u64;
-            Ok(Some((piece, next)))
-        }
-    });
     Ok((
         headers,
         [(header::CONTENT_LENGTH, bytes)],
@@ -111,8 +86,9 @@ pub(super) async fn upload<S: Store>(
     let (token, node) = (upload.token, upload.node.unwrap_or(app.node));
     // If the lease ends right after this check, the files still go only to their own attempt.
     check_lease(&app, &job, token).await?;
-    let stored: Result<bool, UploadError> =
-        ask(&app, node, &job, token, Part::Upload(upload)).await?;
+    let (artifacts, part) = (&app.host.artifacts, Part::Upload(upload));
+    let response = artifacts.ask_json(node, &job, token, part).await;
+    let stored: Result<bool, UploadError> = response.map_err(Problem::artifacts_unavailable)?;
     let complete = stored.map_err(|error| Problem::upload_failed(node, error))?;
     Ok(Json(ArtifactsReceived { node, complete }))
 }
@@ -152,8 +128,8 @@ pub(super) async fn delete_job<S: Store>(
         part: Part::RemoveJob,
     };
     let removing = async {
-        let nodes = members(&app).await.into_iter();
-        join_all(nodes.map(|node| app.host.artifacts.ask(node, removal.clone()))).await
+        let nodes = app.store.status().await.members.into_iter();
+        join_all(nodes.map(|node| app.host.artifacts.ask(node.id, removal.clone()))).await
     };
     // A node that misses this removes the files in its next sweep.
     let _ = tokio::time::timeout_at(give_up_at.into(), removing).await;
@@ -165,16 +141,24 @@ pub(super) async fn list<S: Store>(
     job: &JobId,
     attempt: &Attempt,
 ) -> Result<Vec<Artifact>, Problem> {
-    let non_empty = |files: Vec<Artifact>| (!files.is_empty()).then_some(files);
-    match locate(app, job, attempt, Part::List, non_empty).await? {
-        Some((_, files)) => Ok(files),
-        None if is_remote(attempt) => Err(Problem::not_found(format!(
+    Ok(read_index(app, job, attempt).await?.artifacts)
+}
+
+async fn read_index<S: Store>(
+    app: &App<S>,
+    job: &JobId,
+    attempt: &Attempt,
+) -> Result<Artifacts, Problem> {
+    let index = app.host.artifacts.index(&*app.store, job, attempt).await;
+    let index = index.map_err(Problem::artifacts_unavailable)?;
+    if index.artifacts.is_empty() && is_remote(attempt) {
+        return Err(Problem::not_found(format!(
             "the remote worker {} has sent no artifacts, or they have expired; any that it could \
              not send are in artifacts/{job}/{} of its own data directory",
             attempt.worker, attempt.token
-        ))),
-        None => Ok(Vec::new()),
+        )));
     }
+    Ok(index)
 }
 
 pub(super) fn href(job: &JobId, attempt: FencingToken, path: &str) -> String {
@@ -182,59 +166,6 @@ pub(super) fn href(job: &JobId, attempt: FencingToken, path: &str) -> String {
         "/api/v1/jobs/{job}/attempts/{attempt}/artifacts/{}",
         utf8_percent_encode(path, ESCAPED)
     )
-}
-
-/// A remote worker's attempt has the node through which it claimed.
-fn is_remote(attempt: &Attempt) -> bool {
-    attempt.worker != format!("node{}", attempt.node)
-}
-
-async fn members<S: Store>(app: &App<S>) -> Vec<u64> {
-    let members = app.store.status().await.members;
-    members.iter().map(|member| member.id).collect()
-}
-
-/// Returns the first node whose response passes `select`. A remote worker may have sent its files
-/// to any node, so there are none only if all nodes say so.
-async fn locate<S: Store, T: DeserializeOwned, U>(
-    app: &App<S>,
-    job: &JobId,
-    attempt: &Attempt,
-    part: Part,
-    select: fn(T) -> Option<U>,
-) -> Result<Option<(u64, U)>, Problem> {
-    let nodes = match is_remote(attempt) {
-        true => members(app).await,
-        false => vec![attempt.node],
-    };
-    let mut responses = FuturesUnordered::new();
-    for node in nodes {
-        let response = ask(app, node, job, attempt.token, part.clone());
-        responses.push(async move { (node, response.await) });
-    }
-    let mut result = Ok(None);
-    while let Some((node, response)) = responses.next().await {
-        match response.map(select) {
-            Ok(Some(found)) => return Ok(Some((node, found))),
-            Ok(None) => {}
-            Err(problem) => result = Err(problem),
-        }
-    }
-    result
-}
-
-async fn ask<S, T: DeserializeOwned>(
-    app: &App<S>,
-    node: u64,
-    job: &JobId,
-    attempt: FencingToken,
-    part: Part,
-) -> Result<T, Problem> {
-    let job = job.clone();
-    let request = Request { job, attempt, part };
-    let json = app.host.artifacts.ask(node, request).await;
-    json.and_then(|json| Ok(serde_json::from_slice(&json)?))
-        .map_err(|error| Problem::artifacts_unavailable(node, &error))
 }
 
 async fn attempt<S: Store>(app: &App<S>, job: &JobId, token: &str) -> Result<Attempt, Problem> {

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use mvm_queue_core::{Query, Versioned, WIRE_VERSION};
 
 use crate::{
+    artifacts::NodeError,
     consensus::{Reading, Unavailable},
     protocol::{DEADLINE_HEADER, Introduction},
     request,
@@ -70,11 +71,12 @@ pub(super) async fn artifacts<S: Store>(
     body: Body,
 ) -> Result<Bytes, Problem> {
     let request = admit(&app, &headers, body, 2 * super::artifacts::UPLOAD_BYTES_MAX).await?;
-    app.host
-        .artifacts
-        .answer(request)
-        .await
-        .map_err(|error| Problem::artifacts_unavailable(app.node, &error))
+    app.host.artifacts.answer(request).await.map_err(|error| {
+        Problem::artifacts_unavailable(NodeError {
+            node: app.node,
+            error,
+        })
+    })
 }
 
 async fn applied_index<S: Store>(app: &App<S>) -> u64 {

@@ -9,7 +9,11 @@ use axum::{
 use mvm_queue_core::{Invalid, JobState, Refusal, RequestId};
 use serde::Serialize;
 
-use crate::{artifacts::UploadError, consensus::Unavailable, protocol};
+use crate::{
+    artifacts::{NodeError, UploadError},
+    consensus::Unavailable,
+    protocol,
+};
 
 /// Carries the id under which a request may be repeated.
 pub(super) const REQUEST_ID_HEADER: HeaderName =
@@ -452,13 +456,12 @@ impl Problem {
         .hint("check that state_machine/backups in its data directory is readable; other nodes have the same backups")
     }
 
-    pub(super) fn artifacts_unavailable(node: u64, error: &std::io::Error) -> Self {
-        let detail = format!("could not read the artifacts on node {node}: {error}");
+    pub(super) fn artifacts_unavailable(error: NodeError) -> Self {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "urn:mvm-ci:artifacts-unavailable",
             "the artifacts are not available",
-            detail,
+            error.to_string(),
         )
         .hint("artifacts are not replicated; retry when that node is back")
     }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::ServeError;
 use crate::{
+    artifacts::Artifacts,
     config::Config,
     flow::{self, FlowConfig, FlowJournal},
     store::{ClusterStore, Store as _},
@@ -42,6 +43,7 @@ impl NodeWorker {
         store: &Arc<ClusterStore>,
         control: &Arc<Control>,
         outputs: Arc<Outputs>,
+        artifacts: &Artifacts,
     ) -> (Self, impl Future<Output = ()> + use<>) {
         let queue = Arc::new(LocalQueue {
             store: Arc::clone(store),
@@ -49,6 +51,7 @@ impl NodeWorker {
             offer: control.offer.clone(),
             members: store.members.all.clone(),
             lease: config.lease,
+            artifacts: artifacts.clone(),
         });
         let (start, started) = oneshot::channel::<Worker>();
         let this = Self {

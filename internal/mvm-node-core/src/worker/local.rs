@@ -9,8 +9,12 @@ use mvm_queue_core::{
 };
 use tokio::time::Instant;
 
-use super::{Assignment, Directive, Failure, Offer, POLL_INTERVAL, Queue, Update};
+use super::{
+    Assignment, Directive, Failure, InputSource, Offer, POLL_INTERVAL, Queue, Update,
+    inputs::NodeInputs,
+};
 use crate::{
+    artifacts::Artifacts,
     config::Member,
     consensus::{Barrier, Proposal, Reading, Unavailable},
     id,
@@ -26,6 +30,7 @@ pub(crate) struct LocalQueue<S> {
     pub(crate) offer: Live<Offer>,
     pub(crate) members: Live<Vec<Member>>,
     pub(crate) lease: Duration,
+    pub(crate) artifacts: Artifacts,
 }
 
 impl<S: Store> Queue for LocalQueue<S> {
@@ -131,6 +136,11 @@ impl<S: Store> Queue for LocalQueue<S> {
             }
             Err(Failure::Refused)
         })
+    }
+
+    fn inputs(&self) -> Option<Arc<dyn InputSource>> {
+        let (store, artifacts) = (Arc::clone(&self.store), self.artifacts.clone());
+        Some(Arc::new(NodeInputs { store, artifacts }))
     }
 
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {

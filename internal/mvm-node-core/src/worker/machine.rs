@@ -1,5 +1,7 @@
 //! Jobs of kind `machine`. The supervised process is this program, as the runner of [`mvm_job_core::order`].
 
+mod preparation;
+
 use std::{
     convert::Infallible,
     env,
@@ -8,6 +10,7 @@ use std::{
     io,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -15,10 +18,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use mvm_exec::{DiskPriority, Isolation, Job, Outcome, Priority, Spec, Stream};
 use mvm_job_core::{
     Machines,
-    order::{Attempt, ENDING_FILE, Ending, ORDER_FILE, Order, STARTED_PIPE},
+    order::{Attempt, ENDING_FILE, Ending, KEPT_FILE, ORDER_FILE, Order, STARTED_PIPE},
     retention,
 };
 use mvm_queue_core::Report;
@@ -26,7 +30,8 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::json;
 use tokio::{io::AsyncReadExt as _, net::unix::pipe, sync::Notify};
 
-use super::{process::OUTPUT_LIMITS, work::Event};
+pub(super) use self::preparation::Preparation;
+use super::{inputs::KEPT_FIELD, process::OUTPUT_LIMITS, work::Event};
 
 /// In the data directory: the disks and orders of running jobs.
 const RUNNING: &str = "running";
@@ -56,6 +61,41 @@ pub(crate) fn prepare_machines(data_dir: &Path) -> io::Result<PathBuf> {
         .mode(0o700)
         .create(data_dir.join(RUNNING))?;
     Ok(data_dir)
+}
+
+/// Runs an attempt as a worker does, but without a queue, and so without its inputs. The program
+/// must be `mvm-ci`, and have `data_dir` to itself.
+///
+/// The job's grace period starts when `cancel` completes. Dropping the future kills the job.
+///
+/// # Errors
+///
+/// If the runner cannot be started.
+pub async fn run_locally(
+    machines: Machines,
+    data_dir: &Path,
+    attempt: Attempt,
+    cancel: impl Future<Output = ()>,
+    mut output: impl FnMut(Stream, &[u8]),
+) -> io::Result<Report> {
+    let isolation = Isolation::probe().map_err(io::Error::other)?;
+    let host = Arc::new(MachineHost::new(machines, &prepare_machines(data_dir)?));
+    host.remove_old_files().await;
+    let mut runner = host.start(&isolation, Some(attempt), Vec::new())?;
+    let mut cancel = pin!(cancel.fuse());
+    loop {
+        tokio::select! {
+            () = &mut cancel => runner.job.cancel(),
+            event = runner.next_event() => match event {
+                Event::Began => {}
+                Event::Output(stream, bytes) => output(stream, &bytes),
+                Event::Omitted(stream, bytes) => {
+                    output(stream, format!("\n[{bytes} bytes are left out here]\n").as_bytes());
+                }
+                Event::Ended(report) => return Ok(report),
+            },
+        }
+    }
 }
 
 /// The part of a worker that runs machine jobs.
@@ -113,13 +153,27 @@ impl MachineHost {
         attempt: Option<Attempt>,
         members: Vec<String>,
     ) -> io::Result<Runner> {
-        let running = self.data_dir.join(RUNNING);
-        let folder = Folder(running.join(NEXT_FOLDER.fetch_add(1, Ordering::Relaxed).to_string()));
-        fs::create_dir(&folder.0)?;
+        self.start_in(self.create_folder()?, isolation, attempt, members)
+    }
+
+    fn create_folder(&self) -> io::Result<Folder> {
+        let name = NEXT_FOLDER.fetch_add(1, Ordering::Relaxed).to_string();
+        let path = self.data_dir.join(RUNNING).join(name);
+        fs::create_dir(&path)?;
+        Ok(Folder(path))
+    }
+
+    fn start_in(
+        self: &Arc<Self>,
+        folder: Folder,
+        isolation: &Isolation,
+        attempt: Option<Attempt>,
+        members: Vec<String>,
+    ) -> io::Result<Runner> {
         // This path survives an upgrade of the program's file.
         let mut spec = Spec::program("/proc/self/exe")
             .arguments(["run".as_ref(), "--job".as_ref(), folder.0.as_os_str()])
-            .private_directory_under(running)
+            .private_directory_under(self.data_dir.join(RUNNING))
             .priority(PRIORITY)
             .output(OUTPUT_LIMITS)
             // Unless the worker has one: the lab's cache must outlive the job.
@@ -205,9 +259,14 @@ impl Runner {
     fn conclude(&mut self, outcome: &Outcome) -> Event {
         self.host.job_ended.notify_one();
         Event::Ended(match self.ending(outcome) {
-            Ending::Succeeded { commit } => Report::Succeeded {
-                result: json!({ "exit_code": 0, "commit": commit }),
-            },
+            Ending::Succeeded { commit } => {
+                let mut result = json!({ "exit_code": 0, "commit": commit });
+                let kept = fs::read_to_string(self.folder.0.join(KEPT_FILE)).unwrap_or_default();
+                if let Ok(count) = kept.trim().parse::<u64>() {
+                    result[KEPT_FIELD] = count.into();
+                }
+                Report::Succeeded { result }
+            }
             Ending::Failed(reason) => Report::failed(&reason, false),
             Ending::Invalid(reason) => Report::failed(&reason, true),
             Ending::TimedOut => Report::TimedOut,

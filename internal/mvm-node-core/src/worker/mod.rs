@@ -17,6 +17,7 @@ mod attempt;
 mod control;
 mod fetch;
 mod host;
+mod inputs;
 mod local;
 mod log;
 mod machine;
@@ -43,13 +44,13 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::BoxFuture;
+pub use mvm_api_core::Artifacts;
 use mvm_exec::Isolation;
 use mvm_job_core::Machines;
 use mvm_queue_core::{FETCH_KIND, RawClaim, RequestId};
 use mvm_store_core::always;
 use tokio::{task::JoinSet, time::Instant};
 
-pub use self::queue::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update};
 use self::{attempt::AttemptRunner, control::Order, host::Host, machine::MachineHost};
 pub(crate) use self::{
     attempt::update_until_decided,
@@ -59,6 +60,11 @@ pub(crate) use self::{
     outputs::Outputs,
     process::{PROCESS_KIND, Process},
     settings::Offer,
+};
+pub use self::{
+    inputs::{Content, InputJob, InputSource},
+    machine::run_locally,
+    queue::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update},
 };
 use crate::{
     id::{self, IdMaker},

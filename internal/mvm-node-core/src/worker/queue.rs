@@ -1,12 +1,14 @@
 //! A worker's interface to the job queue. It is implemented for a node's own store
 //! ([`super::local`]) and for a client of a cluster.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use mvm_queue_core::{
     FencingToken, JobId, JobSpec, OutputChunk, RawClaim, Report, RequestId, Stream,
 };
+
+use super::InputSource;
 
 /// The job queue, for one worker with its name and labels.
 ///
@@ -76,6 +78,11 @@ pub trait Queue: Send + Sync + 'static {
 
     /// Returns the upload of an attempt's artifacts, if it has any that are not on a node yet.
     fn artifacts<'a>(&'a self, _claim: &'a RawClaim) -> Option<ArtifactTransfer<'a>> {
+        None
+    }
+
+    /// Returns the access to the artifacts of other jobs. Without it, a job with inputs fails.
+    fn inputs(&self) -> Option<Arc<dyn InputSource>> {
         None
     }
 

@@ -50,6 +50,7 @@ pub(super) fn queue(store: &Arc<MemoryStore>) -> Arc<dyn Queue> {
         node: 1,
         offer: Live::default(),
         members: Live::default(),
+        artifacts: Default::default(),
         lease: 15 * SECOND,
     })
 }

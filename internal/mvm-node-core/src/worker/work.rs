@@ -1,5 +1,7 @@
 //! A claimed job's work, of whatever kind: what it says, and how it ends.
 
+use std::{ops::ControlFlow, sync::Arc};
+
 use mvm_exec::{Job, Stream};
 use mvm_job_core::order::Attempt;
 use mvm_queue_core::{FETCH_KIND, JobSpec, RawClaim, Report};
@@ -8,7 +10,7 @@ use super::{
     Queue,
     fetch::Fetch,
     host::Host,
-    machine::Runner,
+    machine::{Preparation, Runner},
     process::{PROCESS_KIND, Process, report},
 };
 
@@ -29,6 +31,10 @@ pub(super) enum Event {
 pub(super) enum Work {
     Process(Job),
     Fetch(Fetch),
+    /// A machine job whose inputs are being fetched.
+    Preparing(Preparation),
+    /// A machine job that was stopped before it had a runner.
+    Abandoned,
     Machine(Runner),
 }
 
@@ -61,6 +67,12 @@ impl Work {
             (mvm_job_core::KIND, Some(machines)) => {
                 let attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
                     .map_err(misunderstood)?;
+                if !attempt.job.inputs.is_empty() {
+                    let (machines, isolation) = (Arc::clone(machines), host.isolation.clone());
+                    return Preparation::begin(machines, isolation, attempt, queue)
+                        .map(Self::Preparing)
+                        .map_err(misunderstood);
+                }
                 machines
                     .start(&host.isolation, Some(attempt), queue.members())
                     .map(Self::Machine)
@@ -74,20 +86,30 @@ impl Work {
 
     /// Whether it has a preparation, which lasts until [`Event::Began`] and does not count as the job's time.
     pub(super) const fn has_preparation(&self) -> bool {
-        matches!(self, Self::Machine(_))
+        matches!(self, Self::Preparing(_) | Self::Machine(_))
     }
 
     /// Waits for what happens next. Cancel safe.
     pub(super) async fn next_event(&mut self) -> Event {
-        match self {
-            Self::Process(job) => match job.next_event().await {
-                mvm_exec::Event::Started { .. } => Event::Began,
-                mvm_exec::Event::Output(output) => Event::Output(output.stream, output.bytes),
-                mvm_exec::Event::Omitted { stream, bytes } => Event::Omitted(stream, bytes),
-                mvm_exec::Event::Ended(outcome) => Event::Ended(report(outcome)),
-            },
-            Self::Fetch(fetch) => Event::Ended(fetch.ended().await),
-            Self::Machine(runner) => runner.next_event().await,
+        loop {
+            return match self {
+                Self::Process(job) => match job.next_event().await {
+                    mvm_exec::Event::Started { .. } => Event::Began,
+                    mvm_exec::Event::Output(output) => Event::Output(output.stream, output.bytes),
+                    mvm_exec::Event::Omitted { stream, bytes } => Event::Omitted(stream, bytes),
+                    mvm_exec::Event::Ended(outcome) => Event::Ended(report(outcome)),
+                },
+                Self::Fetch(fetch) => Event::Ended(fetch.ended().await),
+                Self::Machine(runner) => runner.next_event().await,
+                Self::Preparing(preparation) => match preparation.next_step().await {
+                    ControlFlow::Continue(event) => event,
+                    ControlFlow::Break(runner) => {
+                        *self = Self::Machine(runner);
+                        continue;
+                    }
+                },
+                Self::Abandoned => Event::Ended(Report::Cancelled),
+            };
         }
     }
 
@@ -95,6 +117,7 @@ impl Work {
     pub(super) fn cancel(&mut self) {
         match self {
             Self::Process(job) | Self::Machine(Runner { job, .. }) => job.cancel(),
+            Self::Preparing(_) | Self::Abandoned => *self = Self::Abandoned,
             Self::Fetch(fetch) => fetch.cancel(),
         }
     }
@@ -103,6 +126,7 @@ impl Work {
     pub(super) fn kill(&mut self) {
         match self {
             Self::Process(job) | Self::Machine(Runner { job, .. }) => job.kill(),
+            Self::Preparing(_) | Self::Abandoned => *self = Self::Abandoned,
             Self::Fetch(fetch) => fetch.cancel(),
         }
     }

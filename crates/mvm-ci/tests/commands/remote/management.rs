@@ -10,7 +10,7 @@ use crate::http::insist;
 /// With no slots, this table only sets the limits of uploads.
 const LIMITS: &str = "[machines]\nartifacts_mib = 1\nreserve_mib = 0";
 
-fn post(team: &Team, index: usize, path: &str, body: &Value) -> Value {
+pub(super) fn post(team: &Team, index: usize, path: &str, body: &Value) -> Value {
     let url = team.server.split(',').nth(index).unwrap();
     let address = url.trim_start_matches("http://").parse().unwrap();
     let (path, token) = (format!("/api/v1/{path}"), format!("Bearer {}", team.admin));

@@ -4,6 +4,7 @@
 
 mod credentials;
 mod fleet;
+mod inputs;
 mod jobs;
 mod management;
 #[cfg(not(feature = "p2p"))]

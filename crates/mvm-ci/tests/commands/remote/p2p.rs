@@ -139,3 +139,8 @@ fn a_relay_that_is_down_is_named_and_a_direct_path_does_without_it() {
     team.nodes[0].signal(Signal::CONT);
     team.submit("true", &["--wait"]);
 }
+
+#[test]
+fn a_worker_fetches_inputs() {
+    super::inputs::check_waiting(P2P, |team| team.succeed(&["cluster", "ticket"]));
+}

@@ -5,6 +5,7 @@
 
 mod contact;
 mod credentials;
+mod inputs;
 mod queue;
 
 use std::{

@@ -10,7 +10,9 @@ use std::{
 use futures_util::future::BoxFuture;
 use mvm_client::{Claimed, Client, ClientError, Offer};
 use mvm_job_core::order::artifacts_folder;
-use mvm_node_core::worker::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update};
+use mvm_node_core::worker::{
+    ArtifactTransfer, Assignment, Directive, Failure, InputSource, Queue, Update,
+};
 use mvm_queue_core::{FencingToken, JobId, OutputChunk, RawClaim, Report, RequestId};
 use parking_lot::Mutex;
 
@@ -197,6 +199,10 @@ impl Queue for RemoteQueue {
             Ok(())
         });
         Some(ArtifactTransfer { location, upload })
+    }
+
+    fn inputs(&self) -> Option<Arc<dyn InputSource>> {
+        Some(self.contact.clone())
     }
 
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {

@@ -2,6 +2,7 @@
 
 mod files;
 mod host;
+mod inputs;
 mod network;
 mod pushes;
 mod results;
