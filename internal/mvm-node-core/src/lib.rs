@@ -28,6 +28,7 @@
 
 mod artifacts;
 pub mod auth;
+mod cancellation;
 pub mod config;
 pub mod consensus;
 mod descriptors;

@@ -3,12 +3,14 @@
 //! What is counted and proposed is [`mvm_queue_core::Keeper`]'s. Here it is told what was applied, and asked what to propose.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use mvm_queue_core::{
-    Answer, Change, Command, Keeper, KeeperConfig, KeeperFact, RequestId, Retention, sql::Part,
+    Answer, Change, Command, Expiry, FencingToken, JobId, Keeper, KeeperConfig, KeeperFact, Query,
+    RequestId, Retention, sql::Part,
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -16,6 +18,7 @@ use super::{
     GIVE_UP_AFTER, noted, raft::LocalRaft, retention::ByteRetention, ticks::Ticks, writes::Applied,
 };
 use crate::{
+    cancellation,
     config::Config,
     id::{self, IdMaker},
     metrics::Metrics,
@@ -24,7 +27,7 @@ use crate::{
 
 /// How long beyond its timeout an attempt may go on before the lease is ended for it.
 const TIMEOUT_GRACE: Duration = Duration::from_secs(15);
-/// How long a worker may take to stop a job that is cancelled.
+/// How long a worker may take to stop a job that is cancelled. A machine job gets more.
 const CANCEL_GRACE: Duration = Duration::from_secs(30);
 /// How often it is looked for finished jobs that are to go.
 const PRUNE_EVERY: Duration = Duration::from_secs(10);
@@ -43,6 +46,8 @@ pub(super) struct Timekeeper {
     led: Option<u64>,
     applied: mpsc::UnboundedReceiver<Vec<Applied>>,
     began: Instant,
+    /// The end of the extra time of each cancelled attempt that has outlasted [`CANCEL_GRACE`].
+    stopping: BTreeMap<(JobId, FencingToken), Duration>,
     proposals: JoinSet<()>,
     metrics: Arc<Metrics>,
 }
@@ -74,6 +79,7 @@ impl Timekeeper {
             led: None,
             applied,
             began: Instant::now(),
+            stopping: BTreeMap::new(),
             proposals: JoinSet::new(),
             metrics,
         }
@@ -92,6 +98,9 @@ impl Timekeeper {
                 .keeper
                 .poll(now, wall, &mut |spec| ids.job_of(spec, wall));
             for change in changes {
+                if self.is_premature(local, &change).await {
+                    continue;
+                }
                 let command = Command {
                     request: RequestId(self.ids.request(wall)),
                     at: wall,
@@ -113,6 +122,31 @@ impl Timekeeper {
             }
             self.hear_all();
         }
+    }
+
+    /// Whether a change would end a cancelled attempt within its extra time. The keeper knows no
+    /// payloads, and repeats the change. The attempt's lease and time limit still hold.
+    async fn is_premature(&mut self, local: &LocalRaft, change: &Change) -> bool {
+        let Change::Expire {
+            job,
+            token,
+            cause: Expiry::Cancel,
+        } = change
+        else {
+            return false;
+        };
+        let (attempt, now) = ((job.clone(), *token), self.now());
+        if let Some(end) = self.stopping.get(&attempt) {
+            return now < *end;
+        }
+        let extra_time = match local.query(&Query::Job { job: job.clone() }).await {
+            Ok(Answer::Job { job: Some(job) }) => cancellation::extra_time(&job.spec),
+            Ok(_) => return false,
+            Err(_) => return true,
+        };
+        self.stopping.retain(|_, end| now < *end + CANCEL_GRACE);
+        self.stopping.insert(attempt, now + extra_time);
+        !extra_time.is_zero()
     }
 
     fn propose(&mut self, local: &Arc<LocalRaft>, mut command: Command) {

@@ -22,7 +22,7 @@ use futures_util::FutureExt as _;
 use mvm_exec::{DiskPriority, Isolation, Job, Outcome, Priority, Spec, Stream};
 use mvm_job_core::{
     Machines,
-    order::{Attempt, ENDING_FILE, Ending, KEPT_FILE, ORDER_FILE, Order, STARTED_PIPE},
+    order::{Attempt, ENDING_FILE, Ending, KEPT_FILE, ORDER_FILE, Order, STARTED_PIPE, WIND_UP},
     retention,
 };
 use mvm_queue_core::Report;
@@ -182,6 +182,9 @@ impl MachineHost {
             .env("MVM_CI_IMAGE_ENGINES", "");
         spec.environment
             .extend(INHERITED.split(' ').filter_map(inherited));
+        if let Some(attempt) = &attempt {
+            spec.kill_grace = attempt.job.grace_period() + WIND_UP;
+        }
         let secrets = attempt
             .iter()
             .flat_map(|attempt| attempt.job.secret_environment.values());
@@ -248,6 +251,7 @@ impl Runner {
                 mvm_exec::Event::Ended(outcome @ Outcome::Cancelled)
                     if !matches!(self.ending(&outcome), Ending::Succeeded { .. }) =>
                 {
+                    self.host.job_ended.notify_one();
                     return Event::Ended(Report::Cancelled);
                 }
                 mvm_exec::Event::Ended(outcome) => return self.conclude(&outcome),

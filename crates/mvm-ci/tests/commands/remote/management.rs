@@ -168,3 +168,25 @@ fn a_drained_worker_finishes_its_job_and_gets_no_other_at_any_node() {
     team.succeed(&["cluster", "resume-worker", "garage"]);
     assert_eq!(team.wait_for(&waiting, "completed"), ["garage succeeded"]);
 }
+
+#[test]
+fn the_leader_waits_longer_for_a_cancelled_machine_job() {
+    let team = Team::start(1, "lease_ms = 60000");
+    let payload = json!({"image": "alpine", "command": ["true"], "grace_period_ms": 600_000});
+    let [machine, other] = ["machine", "other"].map(|kind| {
+        let job = post(&team, 0, "jobs", &json!({"kind": kind, "payload": payload}));
+        let job = job["id"].as_str().unwrap().to_owned();
+        post(&team, 0, "claims", &json!({"worker": "w", "start": true}));
+        team.succeed(&["job", "cancel", &job]);
+        job
+    });
+    // This job was cancelled later, and its worker never reports either.
+    assert_eq!(team.run(&["job", "wait", &other]).0, 1);
+    let renewed = post(
+        &team,
+        0,
+        &format!("jobs/{machine}/renew"),
+        &json!({"token": 1}),
+    );
+    assert_eq!(renewed["cancel"], true, "{renewed}");
+}

@@ -7,9 +7,10 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Directive, JobAttempt, LeaseLost, Order};
+use crate::cancellation::UPLOAD_TIME;
 
-/// The time that an upload still gets after a cancellation or a stop, and that the line on its
-/// failure gets after the job's limit. It leaves time for the report in each case.
+/// The time that an upload still gets after a stop, and that the line on its failure gets after the
+/// job's limit. It leaves time for the report in each case.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Fits into the space that a full log reserves for remarks.
@@ -43,23 +44,29 @@ impl JobAttempt<'_> {
         mut upload: BoxFuture<'_, io::Result<()>>,
     ) -> Result<io::Result<()>, LeaseLost> {
         let mut orders = self.runner.control.orders();
-        let (mut deadline, mut interruption) = (self.report_by, None);
+        let (mut deadline, mut reason) = (self.report_by, "the job's time limit is over");
+        let mut is_stopping = false;
         self.renewer.retry_unconfirmed();
         loop {
             let stop = async { drop(orders.wait_for(|order| *order == Order::GiveBack).await) };
-            interruption = tokio::select! {
+            let (time, cause) = tokio::select! {
                 biased;
                 result = &mut upload => return Ok(result),
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => break,
-                () = stop, if interruption.is_none() => Some("the worker is stopping"),
+                () = stop, if !is_stopping => {
+                    is_stopping = true;
+                    (GRACE, "the worker is stopping")
+                }
                 directive = self.renewer.next() => match directive? {
                     Directive::Continue => continue,
-                    Directive::Cancel => Some("the job is being cancelled"),
+                    Directive::Cancel => (UPLOAD_TIME, "the job is being cancelled"),
                 },
             };
-            deadline = deadline.into_iter().chain([Instant::now() + GRACE]).min();
+            let end = Instant::now() + time;
+            if deadline.is_none_or(|deadline| end < deadline) {
+                (deadline, reason) = (Some(end), cause);
+            }
         }
-        let reason = interruption.unwrap_or("the job's time limit is over");
         Ok(Err(io::Error::other(reason)))
     }
 }

@@ -1,7 +1,7 @@
 //! The end of an attempt, with a store in memory whose responses are late or whose disk is full.
 
 use mvm_exec::Stream::{Stderr, Stdout};
-use mvm_queue_core::{Answer, FencingToken, JobState, Query};
+use mvm_queue_core::{Answer, Change, Command, FencingToken, JobState, Query};
 use serde_json::json;
 
 use super::*;
@@ -107,8 +107,9 @@ async fn the_lease_is_kept_while_the_last_output_takes_longer_than_two() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_artifacts_keep_the_lease_until_the_time_limit_or_a_stop() {
-    let queue = queue(&store(PROCESS_KIND, json!({})));
+async fn slow_artifacts_keep_the_lease_until_the_time_limit_a_cancellation_or_a_stop() {
+    let store = store(PROCESS_KIND, json!({}));
+    let queue = queue(&store);
     let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
     let runner = AttemptRunner {
         queue,
@@ -118,11 +119,24 @@ async fn slow_artifacts_keep_the_lease_until_the_time_limit_or_a_stop() {
         lost: AtomicBool::new(false),
     };
     let mut attempt = JobAttempt::new(&runner, &claims[0], Instant::now());
-    for reason in ["the job's time limit is over", "the worker is stopping"] {
-        attempt.report_by = Some(Instant::now() + 100 * SECOND);
+    let mut check = async |reason: &str, seconds: std::ops::Range<u64>| {
+        let began = Instant::now();
+        attempt.report_by = Some(began + 100 * SECOND);
         let sent = attempt.await_artifacts(pending().boxed()).await.unwrap();
         assert_eq!(sent.unwrap_err().to_string(), reason);
+        assert!(seconds.contains(&began.elapsed().as_secs()), "{reason}");
         assert!(attempt.renewer.confirmed_at().elapsed() < attempt.lease);
-        runner.control.stop(Duration::ZERO).await;
-    }
+    };
+    check("the job's time limit is over", 100..101).await;
+    store.apply(&Command {
+        request: RequestId("cancel".into()),
+        at: id::now(),
+        change: Change::Cancel {
+            job: job(),
+            reason: None,
+        },
+    });
+    check("the job is being cancelled", 60..66).await;
+    runner.control.stop(Duration::ZERO).await;
+    check("the worker is stopping", 2..3).await;
 }
