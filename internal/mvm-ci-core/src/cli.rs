@@ -54,7 +54,7 @@ pub use self::{
         WorkArgs,
     },
     lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},
-    machine_job::{MachineArgs, NetworkArg},
+    machine_job::{CheckoutArg, MachineArgs, NetworkArg},
     node::NodeArgs,
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
     shard::{MergeArgs, ShardArg, ShardArgs},

@@ -1,10 +1,11 @@
-//! The protocol between a worker and the runner of a machine job: three files in a folder that only their user can read.
+//! The protocol between a worker and the runner of a machine job: files in a directory that only
+//! their user can read.
 //!
 //! The worker writes [`ORDER_FILE`], which the runner removes at once. The runner writes a byte to [`STARTED_PIPE`] when the preparation is
 //! over, and [`ENDING_FILE`] once the result is known. So neither a guest's output nor its exit code can pass for trouble of the host.
 //!
 //! SIGTERM cancels the attempt. While the command runs, the runner passes the signal on, waits for
-//! [`MachineJob::grace_period`] at most, and saves the artifacts. Otherwise it exits at once.
+//! [`MachineJob::grace_period`] at most, and saves the artifacts. Before that, it exits at once.
 
 use std::{
     path::{Path, PathBuf},
@@ -32,8 +33,10 @@ pub const INPUTS: &str = "inputs";
 pub const WIND_UP: Duration = Duration::from_secs(60);
 /// In the data directory: `artifacts/JOB/ATTEMPT/PATH`.
 pub const ARTIFACTS: &str = "artifacts";
-/// In the data directory: `caches/REPOSITORY/NAME.img`.
+/// In the data directory: `caches/REPOSITORY/NAME.img`, or `NAME@BRANCH.img`.
 pub const CACHES: &str = "caches";
+/// No cache's name has this character.
+pub(crate) const BRANCH_MARK: char = '@';
 
 /// The task of one runner.
 #[derive(Debug, Deserialize, Serialize)]
@@ -85,7 +88,13 @@ impl Attempt {
         })
     }
 
-    /// Returns the file of a named cache of the job's repository.
+    /// Returns the file of a named cache for a branch other than the default branch.
+    pub fn branch_cache_file(&self, data_dir: &Path, name: &str, branch: &str) -> PathBuf {
+        let hash = blake3::hash(branch.as_bytes()).to_hex();
+        self.cache_file(data_dir, &format!("{name}{BRANCH_MARK}{}", &hash[..32]))
+    }
+
+    /// Returns the file of a named cache for the default branch of the job's repository.
     pub fn cache_file(&self, data_dir: &Path, name: &str) -> PathBuf {
         let repository = self
             .job

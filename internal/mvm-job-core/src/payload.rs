@@ -144,7 +144,7 @@ pub struct Shard {
 pub struct Checkout {
     /// Fetch all ancestors of the commit.
     pub history: bool,
-    /// Fetch all tags. `git describe` also needs `history`.
+    /// Fetch all tags, and the history that leads to them and to the commit.
     pub tags: bool,
     /// Check out submodules, recursively.
     pub submodules: bool,

@@ -9,10 +9,13 @@ use std::{
 
 use crate::{
     Machines,
-    order::{ARTIFACTS, CACHES},
+    order::{ARTIFACTS, BRANCH_MARK, CACHES},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+/// The cache of a topic branch counts as this much older. So it evicts that of a default branch,
+/// which all branches use, only if the repository is dormant.
+const BRANCH_AGE_DAYS: u32 = 30;
 
 /// Removes expired artifacts, and then the oldest artifacts and caches until the rest fits. Blocks.
 pub fn enforce(machines: &Machines, data_dir: &Path) -> io::Result<()> {
@@ -35,7 +38,15 @@ fn trim(folder: &Path, total_mib: u32, age_max: Duration) -> io::Result<()> {
     let mut entries = Vec::from_iter(
         entries.filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path))),
     );
-    entries.sort();
+    entries.sort_by_cached_key(|(modified, path)| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let days = if name.contains(BRANCH_MARK) {
+            BRANCH_AGE_DAYS
+        } else {
+            0
+        };
+        (modified.checked_sub(DAY * days), path.clone())
+    });
     let mut total = 0;
     for (modified, path) in entries.into_iter().rev() {
         total += used_bytes(&path);

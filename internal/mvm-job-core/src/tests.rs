@@ -8,7 +8,7 @@ use std::{
 use mvm_queue_core::{FencingToken, JobId, JobSpec};
 use serde_json::{Value, json};
 
-use crate::{KIND, Machines, order::Attempt, retention};
+use crate::{KIND, Machines, RepositoryUrl, order::Attempt, retention};
 
 fn machines() -> Machines {
     let settings = json!({
@@ -140,6 +140,25 @@ fn a_repository_has_its_own_credentials_and_caches_in_any_spelling() {
 }
 
 #[test]
+fn the_url_of_a_submodule_is_resolved_against_its_parent() {
+    let parent: RepositoryUrl = "https://forge:3000/team/app.git".parse().unwrap();
+    for (text, expected) in [
+        ("../lib.git", "https://forge:3000/team/lib.git"),
+        ("./lib", "https://forge:3000/team/app.git/lib"),
+        ("../../../other/lib", "https://forge:3000/other/lib"),
+        ("git@Forge:team/lib", "https://forge:3000/team/lib"),
+        ("ssh://git@forge:22/team/lib", "https://forge:3000/team/lib"),
+        ("git@other:team/lib", "ssh://git@other/team/lib"),
+        ("https://other/lib", "https://other/lib"),
+    ] {
+        assert_eq!(parent.submodule(text).unwrap().to_string(), expected);
+    }
+    for text in ["lib", "-oOption:a", "../a%2Fb", "https://a:b@forge/lib"] {
+        assert!(parent.submodule(text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn artifacts_and_caches_are_removed_by_age_and_size() {
     let data = tempfile::tempdir().unwrap();
     let entries = [
@@ -148,6 +167,7 @@ fn artifacts_and_caches_are_removed_by_age_and_size() {
         ("artifacts/B/2", 1),
         ("caches/r/a.img", 50),
         ("caches/r/b.img", 40),
+        ("caches/r/b@topic.img", 20),
     ];
     // A file system may compress.
     let mut content = vec![0; 700 << 10];
@@ -170,12 +190,15 @@ fn artifacts_and_caches_are_removed_by_age_and_size() {
         retention::enforce(&machines, data.path()).unwrap();
         entries.map(|(name, _)| data.path().join(name).exists())
     };
-    assert_eq!(left(Machines::default()), [false, true, true, true, true]);
+    assert_eq!(
+        left(Machines::default()),
+        [false, true, true, true, true, true]
+    );
     assert!(!data.path().join("artifacts/A").exists());
     let small = Machines {
         artifacts_total_mib: 1,
         caches_total_mib: 1,
         ..Machines::default()
     };
-    assert_eq!(left(small), [false, false, true, false, true]);
+    assert_eq!(left(small), [false, false, true, false, true, false]);
 }

@@ -3,11 +3,14 @@
 use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use futures_util::{TryFutureExt as _, future::join_all};
+use futures_util::future::join_all;
 use mvm_gateway::Policy;
 use mvm_job_core::{
     Machines, Network,
-    order::{Attempt, ENDING_FILE, Ending, Order, STARTED_PIPE, WORKSPACE, artifacts_folder},
+    order::{
+        Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, Order, STARTED_PIPE, WORKSPACE,
+        artifacts_folder,
+    },
 };
 use mvm_lab_core::ExitStatus;
 use mvm_text::{counted, duration::show};
@@ -15,19 +18,21 @@ use mvm_topology::MachineConfig;
 use tokio::{
     net::lookup_host,
     process::Command,
-    time::{Instant, timeout, timeout_at},
+    signal::unix::{SignalKind, signal},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
-    checkout::{self, Checkout, SOURCE},
+    checkout::{self, CacheScope, Checkout, SOURCE},
     output::{print_status, until_read},
-    sandbox::{self, CacheDisk, Sandbox, SandboxError, SandboxPlan},
+    sandbox::{self, CacheDisk, Sandbox, SandboxError, SandboxPlan, host_error},
     watchdog::with_watchdog,
 };
 
 /// The limit for the checkout, the image pull and the boot together.
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Extra time for saving artifacts and caches. The leader ends the attempt 15 s after its limit.
+/// The time after the limit for stopping the command and saving its files. The leader ends the
+/// attempt 15 s after its limit.
 const SAVING_GRACE: Duration = Duration::from_secs(7);
 /// The status of a process after `SIGKILL`.
 const SIGKILL_STATUS: i32 = 137;
@@ -74,18 +79,30 @@ async fn run_attempt(
     let (sandbox, commit) = with_watchdog(
         order,
         logs,
-        with_preparation_timeout(prepare(order, attempt, logs)),
+        with_preparation_timeout(prepare(order, attempt, folder, logs)),
     )
     .await?;
-    fs::write(folder.join(STARTED_PIPE), "\n")
-        .map_err(|error| SandboxError::Host(error.to_string()))?;
+    // Until here, SIGTERM ends this process.
+    let mut terminations = signal(SignalKind::terminate()).map_err(host_error)?;
+    fs::write(folder.join(STARTED_PIPE), "\n").map_err(host_error)?;
     let deadline = Instant::now() + attempt.time_limit + SAVING_GRACE;
-    let status = with_watchdog(order, logs, sandbox.run(attempt.time_limit)).await?;
+    let grace_period = attempt.job.grace_period();
+    let running = sandbox.run(attempt.time_limit, grace_period, terminations.recv());
+    let status = with_watchdog(order, logs, running).await?;
     // The result stands even if this process is killed while it saves files.
     record(folder, &ending(status, attempt, commit))?;
     until_read(std::io::stdout());
-    let saving = timeout_at(deadline, save_files(&sandbox, order, attempt, status));
-    let saving = saving.map_err(|_| SandboxError::Host("the job's time limit is over".into()));
+    let cancelled = async {
+        terminations.recv().await;
+        sleep(grace_period).await;
+    };
+    let saving = async {
+        tokio::select! {
+            () = save_files(&sandbox, order, attempt, folder, status) => Ok(()),
+            () = sleep_until(deadline) => Err(host_error("the job's time limit is over")),
+            () = cancelled => Err(host_error("the job was cancelled, and its grace period is over")),
+        }
+    };
     if let Err(error) = with_watchdog(order, logs, saving).await {
         tracing::warn!("not all artifacts and caches are saved: {error}");
     }
@@ -129,14 +146,12 @@ async fn with_preparation_timeout<T>(
 async fn prepare(
     order: &Order,
     attempt: &Attempt,
+    folder: &Path,
     logs: &Path,
 ) -> Result<(Sandbox, Option<String>), SandboxError> {
     let Attempt { job, size, .. } = attempt;
     let checkout = match &job.repository {
-        Some(url) => {
-            let revision = job.revision.as_deref().unwrap_or("HEAD");
-            Some(checkout::check_out(url, revision, order.machines.source(url), attempt).await?)
-        }
+        Some(url) => Some(checkout::check_out(url, &order.machines, attempt).await?),
         None => None,
     };
     let mut machine = MachineConfig::new("job");
@@ -147,29 +162,49 @@ async fn prepare(
             addresses(&order.members).await,
         ));
     }
-    let caches = job.caches.iter().map(|(name, path)| CacheDisk {
-        name: name.clone(),
-        file: attempt.cache_file(&order.data_dir, name),
-        mib: order.machines.cache_mib,
-        target: Path::new(WORKSPACE).join(path),
-        is_read_only: job.fork,
-    });
     let plan = SandboxPlan {
         machine,
         disk_mib: size.disk_mib,
         image: job.image.clone(),
+        pull: job.pull,
+        nested_virtualization: job.nested_virtualization,
         command: job.command.clone(),
         // People read the log of a push. The stdout of another job may be a program's input.
-        merges_streams: job.branch.is_some(),
+        merges_streams: job.branch.is_some() || job.tag.is_some(),
         environment: environment(attempt, checkout.as_ref()),
         workspace: WORKSPACE.to_owned(),
         source: checkout.as_ref().map(|_| SOURCE.into()),
-        caches: caches.collect(),
+        inputs: Some(folder.join(INPUTS)).filter(|inputs| inputs.exists()),
+        caches: checkout
+            .iter()
+            .flat_map(|checkout| caches(order, attempt, &checkout.cache_scope))
+            .collect(),
     };
     Ok((
         Sandbox::start(plan, &order.machines, logs).await?,
         checkout.map(|checkout| checkout.commit),
     ))
+}
+
+fn caches(order: &Order, attempt: &Attempt, scope: &CacheScope) -> Vec<CacheDisk> {
+    let disks = attempt.job.caches.iter().map(|(name, path)| {
+        let default = attempt.cache_file(&order.data_dir, name);
+        let own = match scope {
+            CacheScope::DefaultBranch => Some(default.clone()),
+            CacheScope::Branch(branch) => {
+                Some(attempt.branch_cache_file(&order.data_dir, name, branch))
+            }
+            CacheScope::ReadOnly => None,
+        };
+        CacheDisk {
+            name: name.clone(),
+            own,
+            initial: default,
+            mib: order.machines.cache_mib,
+            target: Path::new(WORKSPACE).join(path),
+        }
+    });
+    disks.collect()
 }
 
 /// A member whose name does not resolve may be gone, which must not stop all jobs.
@@ -208,6 +243,19 @@ fn environment(
             "MVM_CI_BRANCH",
             job.branch.clone().or_else(|| checkout?.branch.clone()),
         ),
+        (
+            "MVM_CI_TAG",
+            job.tag.clone().or_else(|| checkout?.tag.clone()),
+        ),
+        ("MVM_CI_PUSH_ID", job.push.clone()),
+        (
+            "MVM_CI_SHARD_INDEX",
+            job.shard.map(|shard| shard.index.to_string()),
+        ),
+        (
+            "MVM_CI_SHARD_COUNT",
+            job.shard.map(|shard| shard.count.to_string()),
+        ),
     ];
     let mut all =
         BTreeMap::from(ours.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())));
@@ -216,23 +264,47 @@ fn environment(
     all
 }
 
-async fn save_files(sandbox: &Sandbox, order: &Order, attempt: &Attempt, status: ExitStatus) {
-    let patterns = &attempt.job.artifacts;
+async fn save_files(
+    sandbox: &Sandbox,
+    order: &Order,
+    attempt: &Attempt,
+    folder: &Path,
+    status: Option<ExitStatus>,
+) {
+    let mut patterns = attempt.job.artifacts.clone();
+    let report = attempt.job.report.clone();
+    patterns.extend(report.filter(|path| !attempt.job.artifacts.contains(path)));
     if let Some(target) = artifacts_folder(&order.data_dir, &attempt.id, attempt.token)
         .filter(|_| !patterns.is_empty())
     {
-        match sandbox
-            .save_artifacts(patterns, target, order.machines.artifacts_mib)
-            .await
-        {
-            Ok(count) => print_status(&format!("kept {}", counted(count, "artifact", "artifacts"))),
+        let mib = order.machines.artifacts_mib;
+        let report = attempt.job.report.as_slice();
+        match sandbox.save_artifacts(&patterns, target.clone(), mib).await {
+            Ok(count) => {
+                print_status(&format!("kept {}", counted(count, "artifact", "artifacts")));
+                if let Err(error) = fs::write(folder.join(KEPT_FILE), count.to_string()) {
+                    tracing::warn!("could not record the number of artifacts: {error}");
+                }
+            }
+            Err(error) if !report.is_empty() => {
+                match sandbox.save_artifacts(report, target, mib).await {
+                    Ok(1..) => tracing::warn!("only the report is kept of the artifacts: {error}"),
+                    Ok(0) | Err(_) => tracing::warn!("no artifacts are kept: {error}"),
+                }
+            }
             Err(error) => tracing::warn!("no artifacts are kept: {error}"),
         }
     }
-    sandbox.close_caches(status).await;
+    if let Some(status) = status {
+        sandbox.close_caches(status).await;
+    }
 }
 
-fn ending(status: ExitStatus, attempt: &Attempt, commit: Option<String>) -> Ending {
+fn ending(status: Option<ExitStatus>, attempt: &Attempt, commit: Option<String>) -> Ending {
+    let Some(status) = status else {
+        // A worker that has sent the signal reports a cancellation instead.
+        return Ending::Lost("the machine's runner got SIGTERM".into());
+    };
     match status {
         ExitStatus::Code(0) => Ending::Succeeded { commit },
         ExitStatus::TimedOut => Ending::TimedOut,

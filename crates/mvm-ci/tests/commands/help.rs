@@ -82,18 +82,25 @@ fn help_tells_every_flag() {
               -h, --help                     Print help
 
             Jobs in a machine:
-                  --image <IMAGE>       Runs the job in a fresh machine from this container image, by default
-                                        for at most 1h
-                  --name <NAME>         Name of the job in lists
-                  --repo <URL>          Git repository to check out in /workspace
-                  --rev <REV>           Branch, tag or full commit id [default: the default branch]
-                  --size <NAME>         Size of the machine, from the hosts' machines.sizes
-                  --network <NETWORK>   Network of the machine; public reaches only the internet [default: none]
-                                        [possible values: none, public]
-                  --cache <NAME=PATH>   Folder that is kept between jobs of the repository on one host
-                  --artifact <PATH>     File, folder or glob pattern in the workspace to keep
-                  --secret <NAME=FILE>  Variable with the content of a file, hidden from readers and masked in
-                                        the output
+                  --image <IMAGE>            Runs the job in a fresh machine from this container image, by
+                                             default for at most 1h
+                  --pull                     Looks the image's tag up again
+                  --name <NAME>              Name of the job in lists
+                  --repo <URL>               Git repository to check out in /workspace
+                  --rev <REV>                Branch, tag or full commit id [default: the default branch]
+                  --checkout <PARTS>         Parts of the repository to fetch besides the commit [possible
+                                             values: history, tags, submodules]
+                  --size <NAME>              Size of the machine, from the hosts' machines.sizes
+                  --network <NETWORK>        Network of the machine; public reaches only the internet [default:
+                                             none] [possible values: none, public]
+                  --cache <NAME=PATH>        Directory that is kept between jobs of the branch on one host
+                  --artifact <PATH>          File, folder or glob pattern in the workspace to keep
+                  --secret <NAME=FILE>       Variable with the content of a file, hidden from readers and masked
+                                             in the output
+                  --needs <ID>               Job that must complete first, and whose artifacts go into the
+                                             workspace
+                  --grace-period <DURATION>  Time from SIGTERM to SIGKILL if the job is cancelled [default: 10s]
+                  --nested-virtualization    Gives the job /dev/kvm; the host must allow it
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
@@ -213,18 +220,25 @@ fn help_tells_every_flag() {
               -h, --help                     Print help
 
             Jobs in a machine:
-                  --image <IMAGE>       Runs the job in a fresh machine from this container image, by default
-                                        for at most 1h
-                  --name <NAME>         Name of the job in lists
-                  --repo <URL>          Git repository to check out in /workspace
-                  --rev <REV>           Branch, tag or full commit id [default: the default branch]
-                  --size <NAME>         Size of the machine, from the hosts' machines.sizes
-                  --network <NETWORK>   Network of the machine; public reaches only the internet [default: none]
-                                        [possible values: none, public]
-                  --cache <NAME=PATH>   Folder that is kept between jobs of the repository on one host
-                  --artifact <PATH>     File, folder or glob pattern in the workspace to keep
-                  --secret <NAME=FILE>  Variable with the content of a file, hidden from readers and masked in
-                                        the output
+                  --image <IMAGE>            Runs the job in a fresh machine from this container image, by
+                                             default for at most 1h
+                  --pull                     Looks the image's tag up again
+                  --name <NAME>              Name of the job in lists
+                  --repo <URL>               Git repository to check out in /workspace
+                  --rev <REV>                Branch, tag or full commit id [default: the default branch]
+                  --checkout <PARTS>         Parts of the repository to fetch besides the commit [possible
+                                             values: history, tags, submodules]
+                  --size <NAME>              Size of the machine, from the hosts' machines.sizes
+                  --network <NETWORK>        Network of the machine; public reaches only the internet [default:
+                                             none] [possible values: none, public]
+                  --cache <NAME=PATH>        Directory that is kept between jobs of the branch on one host
+                  --artifact <PATH>          File, folder or glob pattern in the workspace to keep
+                  --secret <NAME=FILE>       Variable with the content of a file, hidden from readers and masked
+                                             in the output
+                  --needs <ID>               Job that must complete first, and whose artifacts go into the
+                                             workspace
+                  --grace-period <DURATION>  Time from SIGTERM to SIGKILL if the job is cancelled [default: 10s]
+                  --nested-virtualization    Gives the job /dev/kvm; the host must allow it
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next

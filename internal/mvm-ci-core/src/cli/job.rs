@@ -208,6 +208,6 @@ pub struct WaitArgs {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "clap takes parsers that may fail")]
-fn job_id(text: &str) -> Result<JobId, String> {
+pub(super) fn job_id(text: &str) -> Result<JobId, String> {
     Ok(JobId(text.to_owned()))
 }

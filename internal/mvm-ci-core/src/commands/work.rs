@@ -1,6 +1,8 @@
 //! Builds and describes job specifications, for `mvm-ci job` and `schedule`.
 
-use mvm_job_core::{MachineJob, Network, size_label};
+use std::time::Duration;
+
+use mvm_job_core::{Checkout, MachineJob, Network, size_label};
 use mvm_lab_core::container::images::Source;
 use mvm_queue_core::JobSpec;
 use serde_json::{Map, Value, json};
@@ -9,7 +11,7 @@ use super::{
     connect::{self, InputError, value},
     output,
 };
-use crate::cli::{MachineArgs, NetworkArg, WorkArgs};
+use crate::cli::{CheckoutArg, MachineArgs, NetworkArg, WorkArgs};
 
 /// The kind of job that nodes run themselves.
 const PROCESS_KIND: &str = "process";
@@ -26,12 +28,13 @@ pub(super) fn spec(arguments: WorkArgs, machine: &MachineArgs) -> Result<JobSpec
         .extend(machine.size.as_deref().and_then(size_label));
     spec.priority = arguments.priority;
     spec.attempts_max = arguments.attempts;
-    spec.timeout_ms = arguments
-        .time_limit
-        .map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX))
-        .or(spec.timeout_ms);
+    spec.timeout_ms = arguments.time_limit.map(milliseconds).or(spec.timeout_ms);
     spec.concurrency = arguments.concurrency;
     Ok(spec)
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn machine_job(
@@ -63,6 +66,15 @@ fn machine_job(
         secret_environment: flags.secret.iter().map(secret).collect::<Result<_, _>>()?,
         caches: flags.cache.iter().cloned().collect(),
         artifacts: flags.artifact.clone(),
+        checkout: Checkout {
+            history: flags.checkout.contains(&CheckoutArg::History),
+            tags: flags.checkout.contains(&CheckoutArg::Tags),
+            submodules: flags.checkout.contains(&CheckoutArg::Submodules),
+        },
+        pull: flags.pull,
+        grace_period_ms: flags.grace_period.map(milliseconds),
+        nested_virtualization: flags.nested_virtualization.then_some(true),
+        inputs: flags.needs.clone(),
         ..MachineJob::default()
     };
     // A node of an earlier release would accept anything.

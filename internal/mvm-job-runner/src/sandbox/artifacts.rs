@@ -2,8 +2,9 @@
 //! relative paths are accepted.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, Read},
+    os::unix::fs::PermissionsExt as _,
     path::{Component, Path, PathBuf},
 };
 
@@ -42,6 +43,8 @@ impl Sandbox {
         .map_err(host_error)?;
         let new = self.machine().scratch_file("artifacts");
         let copying = mvm_clock::blocking(move || {
+            // It exists if an earlier call has failed.
+            let _ = fs::remove_dir_all(&new);
             let size = disk.size_bytes();
             let count = unpack(DiskReader { disk, offset: 0 }.take(size), &new, mib_max)?;
             if count > 0 {
@@ -103,6 +106,9 @@ fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<usize> 
             Some(original) => fs::copy(folder.join(safe_path(&original)?), &path)?,
             None => io::copy(&mut entry, &mut File::create_new(&path)?).map(|_| 0)?,
         };
+        if entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0) {
+            fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        }
         File::open(path)?.sync_data()?;
         count += 1;
     }

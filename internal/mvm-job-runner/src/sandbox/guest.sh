@@ -22,21 +22,99 @@ enter() {
     [[ $1 == 0:0 ]] || chown -R -h "$1" "$workspace"
 }
 
-# DEVICE TARGET OWNER: mounts a subfolder of the disk, which hides lost+found from the job. Prints
-# "damaged" if the disk cannot be mounted.
+# DEVICE: mounts a cache's disk, or prints "damaged".
+open_cache() {
+    mkdir -p "/.mvm/run/$1"
+    mount -t ext4 -o noinit_itable "/dev/$1" "/.mvm/run/$1" || echo damaged
+}
+
+# DEVICE TARGET OWNER: mounts a subdirectory of the open disk, which hides lost+found from the job.
 mount_cache() {
     local place=/.mvm/run/$1 parent=$2 missing=()
     while [[ $parent && ! -e $parent ]]; do
         missing+=("$parent")
         parent=${parent%/*}
     done
-    mkdir -p "$place" "$2" || refuse "could not create the folder $2 for a cache"
-    mount -t ext4 -o noinit_itable "/dev/$1" "$place" || { echo damaged && return; }
-    mkdir -p "$place/content"
+    mkdir -p "$place/content" "$2" || refuse "could not create the directory $2 for a cache"
     # An image with another user may have filled it.
     [[ $(stat -c %u:%g "$place/content") == "$3" ]] || chown -R -h "$3" "$place/content"
     ((${#missing[@]} == 0)) || chown "$3" "${missing[@]}"
-    mount -o bind "$place/content" "$2"
+    mount -o bind "$place/content" "$2" || refuse "could not mount a cache at $2"
+}
+
+# DIRECTORY: moves the files in this directory of the workspace over the checkout and the caches.
+place_inputs() {
+    shopt -s nullglob dotglob
+    cd "$workspace"
+    # Build tools must not take them for older than their sources, or than each other.
+    touch "$1"
+    find "$1" -exec touch -r "$1" {} +
+    merge "$1" .
+    rm -r "$1"
+}
+
+# SOURCE TARGET: a link in the target is replaced, and never followed.
+merge() {
+    local path target first moved=() replaced=()
+    for path in "$1"/*; do
+        target=$2/${path##*/}
+        if [[ -L $target || ! -d $target ]]; then
+            moved+=("$path") replaced+=("$target")
+        elif [[ -d $path ]]; then
+            merge "$path" "$target"
+        else
+            refuse "the artifact \"${target#./}\" of a needed job is a file, but the commit or a cache has a directory there"
+        fi
+    done
+    # The size of a program's arguments is limited.
+    for ((first = 0; first < ${#moved[@]}; first += 500)); do
+        rm -f "${replaced[@]:first:500}"
+        mv "${moved[@]:first:500}" "$2" ||
+            refuse "could not put the artifacts of needed jobs into \"$2\"; is cache_mib large enough?"
+    done
+}
+
+# Lets the image's user open /dev/kvm, or prints "missing".
+share_kvm() {
+    chmod 666 /dev/kvm || echo missing
+}
+
+# PID_FILE: waits for a line of input, and then sends SIGTERM to all processes of the container. It
+# must run outside the container, and starts no process, because the job may have left no room.
+terminate() {
+    local init groups=()
+    read -r
+    # Processes may end at any time.
+    set +e
+    exec 2>/dev/null
+    until read -r init <"$1"; find_groups "${init-}"; do
+        read -r -t 0.1
+    done
+    # A shell without a trap ends at once. If init saw that, it would exit, and the kernel would
+    # kill the shell's children while they clean up.
+    kill -STOP "$init"
+    kill -TERM -- "${groups[@]}"
+    kill -CONT -- "${groups[@]}"
+    while find_groups "$init"; do
+        read -r -t 0.2
+    done
+    kill -CONT "$init"
+}
+
+# INIT: sets `groups` to the container's process groups, as arguments of kill; fails if it has none.
+# A signal to a group also reaches a child that is being forked.
+find_groups() {
+    local process stat
+    groups=()
+    for process in /proc/[0-9]*; do
+        [[ $process/ns/pid -ef /proc/$1/ns/pid ]] || continue
+        stat=''
+        read -r -d '' stat <"$process/stat"
+        # After the name come the state, the parent and the group.
+        [[ ${stat##*) } =~ ^[^ZX]\ [0-9]+\ ([1-9][0-9]*) ]] || continue
+        ((BASH_REMATCH[1] == $1)) || groups[BASH_REMATCH[1]]=-${BASH_REMATCH[1]}
+    done
+    ((${#groups[@]}))
 }
 
 # DEVICE: makes the file system consistent, and prints "full" if less than half of its blocks or

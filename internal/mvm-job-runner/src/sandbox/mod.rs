@@ -6,30 +6,33 @@
 
 mod artifacts;
 mod caches;
+mod command;
 mod memory;
 mod relay;
+mod workspace;
 
 use std::{
     collections::BTreeMap,
     fmt::Display,
-    fs::File,
-    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use mvm_agent::{
-    client::ExitStatus,
-    container::{AGENT, BASH, INTERLEAVE, MODE, RUN, TOOLS},
+    client::{Command, ExitStatus},
+    container::{BASH, TOOLS},
 };
-use mvm_clock::{Instant, sleep, timeout};
+use mvm_clock::{Instant, sleep};
 use mvm_disk::{Chain, Layer};
 use mvm_job_core::Machines;
 use mvm_lab_core::{
     MemoryError,
-    container::{self, images::ImageError},
-    environment::{Environment, EnvironmentOptions, UnfitError, refresh_accelerator},
+    container::{
+        self,
+        images::{self, Freshness},
+    },
+    environment::{Environment, EnvironmentOptions, refresh_accelerator},
     event::Recorder,
     lab::{Lab, LabError, StartBy},
     machine::Machine,
@@ -37,17 +40,24 @@ use mvm_lab_core::{
     seed::Seed,
     wait::POLL_INTERVAL,
 };
-use mvm_machine_core::{accelerator::Accelerator, arch, cache::Lease, data_disk::DataDisk};
+use mvm_machine_core::{
+    accelerator::Accelerator,
+    arch,
+    cache::{Cache, Lease},
+    container::Root,
+    data_disk::DataDisk,
+};
 use mvm_topology::{Container, Content, Hook, MachineConfig, Mount, ServiceStart, Topology};
-use rustix::process::Signal;
 
 pub(crate) use self::caches::CacheDisk;
-use self::relay::Relay;
+use self::workspace::STAGED_INPUTS;
+use crate::output::print_status;
 
 const SCRIPT: &str = include_str!("guest.sh");
 /// Long enough to pack or unpack a whole disk under emulation.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The module that does not fit the CPU fails to load, which does no harm.
+const KVM_MODULES: [&str; 2] = ["kvm-amd", "kvm-intel"];
 /// A trial repeats an older accelerator probe; with `require_kvm`, it repeats any.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(2 * 60);
 /// The exit code of the script if the job is the cause.
@@ -64,7 +74,7 @@ pub enum SandboxError {
     Host(String),
 }
 
-fn host_error(error: impl Display) -> SandboxError {
+pub(crate) fn host_error(error: impl Display) -> SandboxError {
     SandboxError::Host(error.to_string())
 }
 
@@ -76,6 +86,10 @@ pub(crate) struct SandboxPlan {
     pub(crate) disk_mib: u32,
     /// The container image.
     pub(crate) image: String,
+    /// Whether the image's tag is looked up again.
+    pub(crate) pull: bool,
+    /// See [`mvm_job_core::MachineJob::nested_virtualization`].
+    pub(crate) nested_virtualization: Option<bool>,
     /// The program and its arguments.
     pub(crate) command: Vec<String>,
     /// Whether the command's stderr goes to its stdout. Only that keeps every order exactly.
@@ -86,6 +100,8 @@ pub(crate) struct SandboxPlan {
     pub(crate) workspace: String,
     /// A folder of the host, which is moved into the workspace.
     pub(crate) source: Option<PathBuf>,
+    /// A directory of the host, whose files are moved over those of the source and the caches.
+    pub(crate) inputs: Option<PathBuf>,
     /// The caches to mount.
     pub(crate) caches: Vec<CacheDisk>,
 }
@@ -104,7 +120,7 @@ pub(crate) async fn trial(host: &Machines, logs: &Path) -> Result<(), SandboxErr
         memory_mib: host.default_size().memory_mib,
         ..MachineConfig::new("trial").with_data_disk_mib(16)
     };
-    let lab = build(machine, host, logs).await?;
+    let lab = build(machine, None, host, logs).await?;
     lab.start_all().await.map_err(host_error)?;
     lab.end().await;
     Ok(())
@@ -121,56 +137,35 @@ impl Sandbox {
         // Outer folders are mounted first.
         plan.caches
             .sort_by(|one, other| one.target.cmp(&other.target));
-        let lab = build(machine(&plan), host, logs).await?;
+        // The digest is pinned, since another job may pull the same tag meanwhile.
+        let (digest, _root) = obtain_image(&plan).await?;
+        let nested = plan.nested_virtualization;
+        let lab = build(machine(&plan, digest), nested, host, logs).await?;
         let mut sandbox = Sandbox {
             lab,
             plan,
             leases: Vec::new(),
         };
-        let source_bytes = sandbox.insert_source().await?;
         sandbox.insert_caches()?;
+        let has_staged_inputs = sandbox
+            .stage_inputs()
+            .map_err(|error| host_error(format_args!("could not move the inputs: {error}")))?;
+        let source_bytes = sandbox.insert_source().await?;
         sandbox.lab.start_all().await.map_err(host_error)?;
         let owner = sandbox.owner().await?;
         sandbox
             .step(&["enter", &owner, &source_bytes.to_string()])
             .await?;
         sandbox.mount_caches(&owner).await?;
+        if has_staged_inputs {
+            sandbox.step(&["place_inputs", STAGED_INPUTS]).await?;
+        }
+        if nested == Some(true) && sandbox.step(&["share_kvm"]).await?.trim() == "missing" {
+            tracing::warn!(
+                "there is no /dev/kvm, because this host offers no nested virtualization"
+            );
+        }
         Ok(sandbox)
-    }
-
-    /// Runs the command, and prints its output. The host enforces the time limit.
-    pub(crate) async fn run(&self, limit: Duration) -> Result<ExitStatus, SandboxError> {
-        let stopped = |error| {
-            host_error(format_args!(
-                "the machine stopped during the command: {}",
-                self.machine().agent_error(error)
-            ))
-        };
-        let agent = self.machine().agent().map_err(host_error)?;
-        let command = match self.plan.merges_streams {
-            true => agent
-                .command(format!("{TOOLS}/env"))
-                .args(clean_bash(r#"exec "$@" 2>&1"#))
-                .args([AGENT, MODE, RUN]),
-            false => agent.command(AGENT).args([MODE, INTERLEAVE]),
-        };
-        let mut running = command.spawn().await.map_err(stopped)?.unlimited();
-        let mut relay = Relay::new(!self.plan.merges_streams);
-        let cut_short = tokio::select! {
-            biased;
-            () = sleep(limit) => ExitStatus::TimedOut,
-            () = memory::wait_for_exhaustion(&agent) => ExitStatus::Signal(Signal::KILL.as_raw()),
-            relayed = relay.run(&mut running) => {
-                relayed.map_err(stopped)?;
-                return relay.status.ok_or_else(|| host_error("the machine reported no exit status"));
-            }
-        };
-        let status = relay.status;
-        // At this signal, the container's supervisor kills all its processes. The guest may not
-        // respond any more.
-        let _ = running.signal(Signal::USR1.as_raw());
-        let _ = timeout(KILL_TIMEOUT, relay.run(&mut running)).await;
-        Ok(status.unwrap_or(cut_short))
     }
 
     /// Kills the machine, and keeps the lab's cache within its limit.
@@ -193,38 +188,6 @@ impl Sandbox {
         let disk = empty.with_content(chain).map_err(host_error)?;
         self.machine().replace_empty_disk(index, disk);
         Ok(())
-    }
-
-    /// Packs the source onto the first disk, and returns the size of the archive.
-    async fn insert_source(&self) -> Result<u64, SandboxError> {
-        let Some(source) = self.plan.source.clone() else {
-            return Ok(0);
-        };
-        let path = self.machine().scratch_file("source");
-        let file = File::create(&path).map_err(host_error)?;
-        let packing = mvm_clock::blocking(move || {
-            container::archive(
-                &Content::Host(source.clone()),
-                &[],
-                u64::MAX,
-                None,
-                io::BufWriter::new(file),
-            )?;
-            std::fs::remove_dir_all(source)
-        });
-        packing
-            .await
-            .map_err(host_error)?
-            .map_err(|error| host_error(format_args!("could not pack the source: {error}")))?;
-        let archive = Layer::raw(&path).map_err(host_error)?;
-        let bytes = archive.size_bytes();
-        if bytes > self.disk(0).bytes {
-            return Err(SandboxError::Invalid(format!(
-                "the source is larger than the machine's disk of {} MiB",
-                self.plan.disk_mib
-            )));
-        }
-        self.insert(0, archive).map(|()| bytes)
     }
 
     /// Returns the image's user as `UID:GID`.
@@ -258,17 +221,18 @@ impl Sandbox {
         Ok(ids.join(":"))
     }
 
+    /// Returns the command that calls a function of the guest's script.
+    fn script(&self, words: &[&str]) -> Result<Command, SandboxError> {
+        let agent = self.machine().agent().map_err(host_error)?;
+        let command = agent.command(format!("{TOOLS}/env"));
+        let command = command.args(clean_bash(SCRIPT)).arg(&self.plan.workspace);
+        Ok(command.args(words.iter().copied()).cwd("/"))
+    }
+
     /// Calls a function of the guest's script, and returns its standard output.
     async fn step(&self, words: &[&str]) -> Result<String, SandboxError> {
-        let command = self
-            .machine()
-            .agent()
-            .map_err(host_error)?
-            .command(format!("{TOOLS}/env"));
-        let command = command.args(clean_bash(SCRIPT)).arg(&self.plan.workspace);
-        let output = command
-            .args(words.iter().copied())
-            .cwd("/")
+        let output = self
+            .script(words)?
             .timeout(STEP_TIMEOUT)
             .output()
             .await
@@ -294,7 +258,7 @@ fn clean_bash(script: &str) -> [String; 9] {
     .map(str::to_owned)
 }
 
-fn machine(plan: &SandboxPlan) -> MachineConfig {
+fn machine(plan: &SandboxPlan, digest: String) -> MachineConfig {
     let workspace = Mount {
         target: plan.workspace.clone(),
         read_only: false,
@@ -304,6 +268,7 @@ fn machine(plan: &SandboxPlan) -> MachineConfig {
         },
     };
     let container = Container {
+        digest: Some(digest),
         entrypoint: Some(plan.command.clone()),
         working_dir: Some(plan.workspace.clone()),
         environment: plan
@@ -332,24 +297,33 @@ fn machine(plan: &SandboxPlan) -> MachineConfig {
 
 async fn build(
     mut machine: MachineConfig,
+    nested_virtualization: Option<bool>,
     host: &Machines,
     logs: &Path,
 ) -> Result<Lab, SandboxError> {
     machine.segments.clear();
     let is_trial = !machine.is_sandbox();
-    let topology = Topology::new(vec![machine]);
+    let mut topology = Topology::new(vec![machine]);
     let folder = RunFolder::create(logs, "sandbox").map_err(host_error)?;
     let recorder = Recorder::create(&folder.events(), Vec::new(), None).map_err(host_error)?;
     let mut options = EnvironmentOptions::default();
-    if !host.nested_virtualization {
+    let hiding = arch::GUEST.no_nested_virtualization;
+    if !host.nested_virtualization || nested_virtualization == Some(false) {
         // Snapshots are keyed by QEMU's options, so none is shared with a machine that has it.
-        let hiding = arch::GUEST.no_nested_virtualization.iter();
-        options.qemu_options.extend(hiding.map(ToString::to_string));
+        options
+            .qemu_options
+            .extend(hiding.iter().map(ToString::to_string));
+    } else if nested_virtualization == Some(true) && !hiding.is_empty() {
+        // Only x86 has extensions to hide, and these modules.
+        topology
+            .image
+            .modules
+            .extend(KVM_MODULES.map(str::to_owned));
     }
     let began = Instant::now();
     let mut environment = Environment::prepare(&options, &topology, folder.path())
         .await
-        .map_err(classify_unfit)?;
+        .map_err(host_error)?;
     if is_trial {
         let age_max = if host.require_kvm {
             began.elapsed()
@@ -389,14 +363,27 @@ async fn build(
     }
 }
 
-fn classify_unfit(error: UnfitError) -> SandboxError {
-    if let UnfitError::Thread(cause) = &error
-        && let Some(image) = cause
-            .get_ref()
-            .and_then(|cause| cause.downcast_ref::<ImageError>())
-        && image.is_permanent()
-    {
-        return SandboxError::Invalid(image.to_string());
-    }
-    host_error(error)
+/// Finds or pulls the image, and returns its digest, and its root as a lease on the cache.
+async fn obtain_image(plan: &SandboxPlan) -> Result<(String, Root), SandboxError> {
+    let cache = Cache::for_user().map_err(host_error)?;
+    let container = Container {
+        is_sandbox: true,
+        ..Container::new(&plan.image)
+    };
+    let freshness = if plan.pull {
+        Freshness::Newest
+    } else {
+        Freshness::Cached
+    };
+    let obtaining = mvm_clock::blocking(move || {
+        images::obtain(&cache, &(&container).into(), freshness, None).map_err(|error| {
+            match error.is_permanent() {
+                true => SandboxError::Invalid(error.to_string()),
+                false => host_error(error),
+            }
+        })
+    });
+    let (image, root) = obtaining.await.map_err(host_error)??;
+    print_status(&format!("the image {} is {}", plan.image, image.digest));
+    Ok((image.digest, root))
 }

@@ -56,6 +56,11 @@ fn spec(arguments: SubmitArgs) -> Result<JobSpec, InputError> {
     let mut spec = work::spec(arguments.work, &arguments.machine)?;
     spec.run_after_ms = arguments.run_after.map(later).transpose()?;
     spec.dependencies = arguments.after;
+    for id in arguments.machine.needs {
+        if !spec.dependencies.contains(&id) {
+            spec.dependencies.push(id);
+        }
+    }
     spec.idempotency_key = arguments.idempotency_key;
     Ok(spec)
 }

@@ -34,6 +34,8 @@ fn a_cache_keeps_what_successful_jobs_of_its_repository_wrote() {
         &run("repo", true, "rm first; touch fork", "completed"),
         &["has: first."],
     );
+    let topic = json!({ "branch": "topic", "caches": { "build": "cache" } });
+    ci.ends(&ci.submit_fields(topic, "rm cache/first"), "completed");
     assert_has(
         &run("repo", false, "touch failed; false", "failed"),
         &["has: first."],
@@ -66,6 +68,65 @@ fn a_cache_keeps_what_successful_jobs_of_its_repository_wrote() {
         &["has: first second.", "No space left", "raise cache_mib"],
     );
     assert_has(&run("repo", false, "true", "completed"), &["has: ."]);
+}
+
+#[test]
+fn each_branch_saves_its_own_cache_and_tags_and_other_commits_save_none() {
+    let ci = Ci::start("");
+    let commits = ci.in_repository("git branch topic; git tag main; git commit -q --allow-empty -m second; git rev-parse topic HEAD");
+    let (old, head) = commits.trim().split_once('\n').unwrap();
+    for (mut fields, adds, finds) in [
+        (json!({ "revision": old, "branch": "main" }), "a", ""),
+        (json!({ "revision": "topic" }), "topic", "a"),
+        (json!({ "revision": "main" }), "tag", "a"),
+        (json!({ "revision": head, "tag": "main" }), "tag", "a"),
+        (json!({ "revision": old }), "commit", "a"),
+        (json!({ "branch": "topic", "fork": true }), "fork", "a"),
+        (json!({ "revision": head }), "b", "a"),
+        (json!({ "revision": "topic" }), "topic", "a topic"),
+        (json!({ "revision": "refs/heads/main" }), "c", "a b"),
+    ] {
+        fields["caches"] = json!({ "build": "out" });
+        let id = ci.submit_fields(fields, &format!("echo has: $(ls out).; touch out/{adds}"));
+        assert_has(&ci.ends(&id, "completed"), &[&format!("has: {finds}.")]);
+    }
+    // A cache that hides the devices must not make the next one look damaged.
+    ci.in_repository("ln -s /dev link; git add link; git commit -m link");
+    let fields = json!({ "fork": true, "caches": { "first": "link", "build": "out" } });
+    let id = ci.submit_fields(fields, "true");
+    ci.wait("the job ends", || {
+        !ci.show(&id)["job"]["finished_at_ms"].is_null()
+    });
+    shell(ci.project.path(), "test -f data/caches/*/build.img");
+}
+
+#[test]
+fn inputs_replace_files_and_links_of_the_commit_and_show_in_a_cache() {
+    let ci = Ci::start("");
+    ci.in_repository("ln -s /etc link; touch folder/kept; git add .; git commit -m link");
+    let build = ci.submit(
+        &["--artifact", "*"],
+        "mkdir -p folder link target/bin; echo built | tee folder/file 'link/-a b' >.hidden
+         echo 'echo it runs' >target/bin/app; chmod +x target/bin/app",
+    );
+    let id = ci.submit(
+        &[
+            "--needs",
+            &build,
+            "--repo",
+            &ci.path("repo"),
+            "--cache",
+            "a=target",
+        ],
+        "target/bin/app; cat folder/file folder/kept link/* .hidden; test ! -L link
+         test $(stat -c %y folder/file link/* .hidden | uniq | wc -l) = 1
+         test ! -x folder/file; echo foreign: $(find . ! -user app).",
+    );
+    assert_has(
+        &ci.ends(&id, "completed"),
+        &["it runs\nbuilt\nbuilt\nbuilt\nforeign: ."],
+    );
+    assert!(!ci.project.path().join("data/caches").exists());
 }
 
 #[test]
@@ -112,6 +173,11 @@ fn artifacts_are_plain_files_of_the_workspace_within_the_limit() {
         &["no artifacts are kept: they exceed 1 MiB"],
     );
     assert_has(&ci.job(&["artifacts", &id], 2), &["has no artifacts"]);
+
+    let fields = json!({ "artifacts": ["*"], "report": "page" });
+    let id = ci.submit_fields(fields, "touch a b c page; head -c 2000000 /dev/zero >big");
+    assert_has(&ci.ends(&id, "completed"), &["only the report is kept"]);
+    assert_eq!(ci.job(&["artifacts", &id], 0), "BYTES  PATH\n0      page\n");
 }
 
 #[test]

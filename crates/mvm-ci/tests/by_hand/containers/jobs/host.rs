@@ -150,6 +150,14 @@ fn a_host_can_give_jobs_the_nested_virtualization_of_other_machines() {
         &format!("assert plain.succeed({SCRIPT:?}) in {job:?}"),
     );
     ci.project.check(&["test", "plain.toml"], 0);
+    let hidden = ci.submit_fields(json!({ "nested_virtualization": false }), SCRIPT);
+    assert_has(&ci.ends(&hidden, "completed"), &["extensions=0"]);
+    let id = ci.submit(&["--nested-virtualization"], "true <>/dev/kvm");
+    if job.contains("extensions=0") {
+        assert_has(&ci.ends(&id, "failed"), &["there is no /dev/kvm"]);
+    } else {
+        ci.ends(&id, "completed");
+    }
 }
 
 fn check_neighbour_survives(output_mib: u64) {

@@ -1,7 +1,10 @@
 //! Jobs in machines, on a real node.
 
+mod cancel;
+mod checkout;
 mod files;
 mod host;
+mod images;
 mod inputs;
 mod network;
 mod pushes;
@@ -124,6 +127,26 @@ impl Ci {
             0,
         );
         printed.lines().next().unwrap().to_owned()
+    }
+
+    /// Submits a script for the image and the repository, with further fields of the payload.
+    #[track_caller]
+    fn submit_fields(&self, mut fields: Value, script: &str) -> String {
+        fields["image"] = json!(self.path("image.tar"));
+        fields["repository"] = json!(self.path("repo"));
+        fields["command"] = json!(["sh", "-ec", script]);
+        let payload = fields.to_string();
+        let id = self.job(&["submit", "--kind", "machine", "--payload", &payload], 0);
+        id.trim().to_owned()
+    }
+
+    /// Runs shell commands in the repository, with an author for commits.
+    fn in_repository(&self, script: &str) -> String {
+        let git = r#"git() { command git -c user.name=t -c user.email=t@example.org -c protocol.file.allow=always "$@"; }"#;
+        shell(
+            self.path("repo").as_ref(),
+            &format!("set -e; {git}; {script}"),
+        )
     }
 
     fn show(&self, id: &str) -> Value {
