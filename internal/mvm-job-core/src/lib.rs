@@ -17,7 +17,8 @@ mod tests;
 pub use self::{
     host::{Machines, Size, Source},
     payload::{
-        Checkout, KIND, MachineJob, Network, Shard, read_secret, script_command, size_label,
+        Checkout, KIND, MachineJob, Network, SIZE_PREFIX, Shard, TIME_LIMIT_MS, read_secret,
+        script_command, size_label,
     },
     repository::RepositoryUrl,
 };

@@ -14,11 +14,12 @@ use crate::RepositoryUrl;
 pub const WORKSPACE: &str = "/workspace";
 /// The kind of these jobs. Workers of earlier releases never claim it.
 pub const KIND: &str = "machine";
-pub(crate) const SIZE_PREFIX: &str = "size:";
+/// Begins the label of a size.
+pub const SIZE_PREFIX: &str = "size:";
 /// The size of jobs that ask for none.
 pub(crate) const DEFAULT_SIZE: &str = "default";
-/// A guest that hangs must not keep its slot for ever.
-pub(crate) const TIME_LIMIT_MS: u64 = 3_600_000;
+/// The default time limit. A guest that hangs must not keep its slot for ever.
+pub const TIME_LIMIT_MS: u64 = 3_600_000;
 const GRACE_PERIOD_MS: u64 = 10_000;
 /// A cancelled job keeps its slot for this long at most.
 const GRACE_PERIOD_MINUTES_MAX: u64 = 10;

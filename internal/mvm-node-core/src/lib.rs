@@ -18,7 +18,7 @@
 //! - [`flow`]: runs workflows, by `mvm-flow-core`.
 //! - [`worker`]: runs jobs on this host, by `mvm-exec`, for this node or for a cluster elsewhere.
 //! - `lease`: renews the leases of jobs, tasks and workflows.
-//! - `repository`: the configured repositories and their jobs.
+//! - [`repository`]: the configured repositories and their jobs.
 //! - `forge`: webhooks, the jobs of pushes, and commit statuses.
 //! - `artifacts`: receives, reads and removes the files that jobs have kept, on any node.
 //! - `notify`: reports the node's status to systemd.
@@ -43,7 +43,7 @@ pub mod metrics;
 mod notify;
 mod protocol;
 mod reload;
-mod repository;
+pub mod repository;
 mod request;
 pub mod restore;
 mod serve;

@@ -167,7 +167,7 @@ impl Source<'_> {
 }
 
 /// Returns the most similar known name, if any is close enough.
-pub(super) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let candidates = known.iter().copied();
     let nearest = candidates.min_by_key(|candidate| edits(name, candidate));
     nearest.filter(|candidate| edits(name, candidate) <= EDITS_MAX.min(name.len() / 2))

@@ -1,28 +1,45 @@
-//! `[[repository]]` in a node's configuration, and the jobs that it defines.
+//! `[[repository]]` in a node's configuration, and the jobs that a push to it gets.
+//!
+//! ```text
+//!  [[repository.job]], [[repository.allow]] ─▶ Policy ───┐
+//!  the pushed commit's job file ─────────────▶ JobsFile ─┴─▶ PlannedJob* ─▶ JobSpec
+//! ```
+//!
+//! Fetching the file and submitting the jobs are in `forge`.
+
+mod file;
+mod job;
+mod job_list;
+mod plan;
+mod policy;
+mod reference;
+#[cfg(test)]
+mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use glob::Pattern;
-use mvm_job_core::{
-    MachineJob, Machines, Network, RepositoryUrl, Source, read_secret, script_command, size_label,
-};
-use mvm_queue_core::JobSpec;
+use mvm_job_core::{Machines, RepositoryUrl, Source, read_secret};
 use mvm_text::quoted;
 use reqwest::Url;
 use serde::Deserialize;
 
+pub use self::{
+    file::{JOBS_FILE_BYTES_MAX, JobsFile},
+    plan::PlannedJob,
+    policy::Policy,
+    reference::{Commit, Ref},
+};
+use self::{job::JobSettings, policy::Grant};
 use crate::forge::Push;
 
 /// Git's commit id for a ref that does not exist.
 pub(crate) const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
 pub(crate) const BRANCH_BYTES_MAX: usize = 1024;
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
-const JOBS_MAX: usize = 64;
-const NAME_BYTES_MAX: usize = 100;
 
 /// The software of a forge.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
@@ -45,6 +62,9 @@ pub struct RepositorySettings {
     poll_interval: Option<String>,
     webhook_secret_file: PathBuf,
     token_file: PathBuf,
+    jobs_file: Option<String>,
+    #[serde(default, rename = "allow")]
+    grants: Vec<Grant>,
     #[serde(default, rename = "job")]
     jobs: Vec<JobSettings>,
 }
@@ -66,45 +86,9 @@ pub struct Repository {
     pub(crate) public_url: String,
     pub(crate) webhook_secret_file: PathBuf,
     pub(crate) token_file: PathBuf,
-    jobs: Vec<JobSettings>,
-}
-
-/// `[[repository.job]]`
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct JobSettings {
-    pub(crate) name: String,
-    image: String,
-    command: Command,
-    branches: Option<Vec<String>>,
-    forks: Option<bool>,
-    #[serde(default)]
-    network: Network,
-    #[serde(default)]
-    environment: BTreeMap<String, String>,
-    #[serde(default)]
-    secrets: BTreeMap<String, PathBuf>,
-    #[serde(default)]
-    caches: BTreeMap<String, String>,
-    #[serde(default)]
-    artifacts: Vec<String>,
-    size: Option<String>,
-    #[serde(default)]
-    labels: BTreeSet<String>,
-    fork_labels: Option<BTreeSet<String>>,
-    time_limit: Option<String>,
-    attempts_max: Option<u32>,
-    losses_max: Option<u32>,
-}
-
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
-#[serde(
-    untagged,
-    expecting = "expected a shell script as a string, or an array of a program and its arguments"
-)]
-enum Command {
-    Script(String),
-    Words(Vec<String>),
+    /// The job file's path in each commit, which also names the status of its errors.
+    pub(crate) jobs_file: Option<String>,
+    policy: Policy,
 }
 
 impl Repository {
@@ -159,7 +143,9 @@ impl Repository {
             .as_deref()
             .map_or(Ok(POLL_INTERVAL), mvm_text::duration::parse)
             .map_err(|error| format!("poll_interval: {error}"))?;
-        let repository = Self {
+        let policy = Policy::new(&settings)?;
+        policy.check_secrets()?;
+        Ok(Self {
             api_url,
             poll_interval,
             path: path.to_owned(),
@@ -169,74 +155,29 @@ impl Repository {
             forge: settings.forge,
             webhook_secret_file: settings.webhook_secret_file,
             token_file: settings.token_file,
-            jobs: settings.jobs,
-        };
-        repository.check_jobs()?;
-        Ok(repository)
-    }
-
-    fn check_jobs(&self) -> Result<(), String> {
-        if !(1..=JOBS_MAX).contains(&self.jobs.len()) {
-            return Err(format!(
-                "it must have 1 to {JOBS_MAX} tables [[repository.job]]"
-            ));
-        }
-        let mut names = BTreeSet::new();
-        for job in &self.jobs {
-            let of_job = |problem: String| format!("job {}: {problem}", quoted(&job.name));
-            // GitHub compares the names of statuses without case.
-            if !(1..=NAME_BYTES_MAX).contains(&job.name.len())
-                || !names.insert(job.name.to_lowercase())
-            {
-                return Err(of_job(format!(
-                    "its name must be unique, and have 1 to {NAME_BYTES_MAX} bytes"
-                )));
-            }
-            for pattern in job.branches.iter().flatten() {
-                if pattern.starts_with("refs/") {
-                    return Err(of_job(format!(
-                        "write the branch {} without refs/heads/",
-                        quoted(pattern)
-                    )));
-                }
-                Pattern::new(pattern).map_err(|error| {
-                    of_job(format!("branch pattern {}: {}", quoted(pattern), error.msg))
-                })?;
-            }
-            for fork in [false, true] {
-                let push = Push {
-                    fork,
-                    ..self.example_push()
-                };
-                job.spec(&push).map_err(of_job)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn example_push(&self) -> Push {
-        Push {
-            repository: self.url.clone(),
-            revision: NO_COMMIT.into(),
-            before: None,
-            updated_ms: None,
-            branch: "main".into(),
-            fork: false,
-            tag: false,
-        }
+            jobs_file: settings.jobs_file,
+            policy,
+        })
     }
 
     /// Returns a warning for each job that a host with these settings and labels cannot run.
     /// Another host may be able to.
     pub(crate) fn warnings(&self, machines: &Machines, labels: &[String]) -> Vec<String> {
         let check = |job: &JobSettings| {
-            let spec = job.spec(&self.example_push())?;
+            let payload = job.payload(&Commit {
+                repository: self.url.clone(),
+                ..Commit::example(Ref::Branch("main".into()))
+            })?;
             machines
-                .size(&spec.labels)
+                .size(&job.labels(false))
                 .map_err(|problem| format!("will wait for another host: {problem}"))?;
-            if job.labels.iter().all(|label| labels.contains(label)) {
+            if job
+                .own_labels(false)
+                .iter()
+                .all(|label| labels.contains(label))
+            {
                 machines
-                    .permit(&MachineJob::parse(&spec.payload)?)
+                    .permit(&payload)
                     .map_err(|problem| format!("will fail here: {problem}"))
             } else {
                 Ok(())
@@ -250,7 +191,7 @@ impl Repository {
                 check(job).err()?
             ))
         };
-        self.jobs.iter().filter_map(warning).collect()
+        self.policy.jobs.iter().filter_map(warning).collect()
     }
 
     pub(crate) fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
@@ -282,85 +223,44 @@ impl Repository {
 
     /// Returns the labels of each job, for branches and for forks.
     pub(crate) fn label_sets(&self) -> impl Iterator<Item = BTreeSet<String>> {
-        self.jobs
+        self.policy
+            .jobs
             .iter()
             .flat_map(|job| [false, true].map(|fork| job.labels(fork)))
     }
 
-    pub(crate) fn jobs_for(&self, push: &Push) -> impl Iterator<Item = &JobSettings> {
-        self.jobs.iter().filter(move |job| job.runs_for(push))
+    /// Returns false if the push has no jobs, whatever its commit contains.
+    pub(crate) fn may_have_jobs(&self, push: &Push) -> bool {
+        let reference = Ref::of(push);
+        self.jobs_file.is_some() || self.policy.jobs.iter().any(|job| job.runs_for(&reference))
     }
-}
 
-impl JobSettings {
-    /// A fork chooses the names of its branches, so they select no job.
-    fn runs_for(&self, push: &Push) -> bool {
-        let matches = |pattern: &String| {
-            Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(&push.branch))
+    /// Returns whether any tag may have jobs.
+    pub(crate) fn uses_tags(&self) -> bool {
+        self.jobs_file.is_some() || self.policy.jobs.iter().any(|job| job.tags.is_some())
+    }
+
+    /// Returns the jobs of a push, each after those that it needs. `file` is the commit's job file,
+    /// if it has one. An unusable file becomes one refused job with the file's name.
+    pub(crate) fn plan(&self, push: &Push, file: Option<&[u8]>) -> Vec<PlannedJob> {
+        let commit = Commit::of(push);
+        let mut jobs = self.policy.plan(&commit);
+        let Some(name) = &self.jobs_file else {
+            return jobs;
         };
-        if push.fork {
-            self.forks.unwrap_or(self.branches.is_none())
-        } else {
-            self.branches
-                .as_ref()
-                .is_none_or(|patterns| patterns.iter().any(matches))
-        }
-    }
-
-    fn labels(&self, fork: bool) -> BTreeSet<String> {
-        let labels = self
-            .fork_labels
-            .as_ref()
-            .filter(|_| fork)
-            .unwrap_or(&self.labels);
-        let size = self.size.as_deref().and_then(size_label);
-        labels.iter().cloned().chain(size).collect()
-    }
-
-    /// Returns the job for a push, with the current content of its secrets.
-    pub(crate) fn spec(&self, push: &Push) -> Result<JobSpec, String> {
-        let secrets = self.secrets.iter().filter(|_| !push.fork);
-        let secrets = secrets
-            .map(|(name, file)| Ok((name.clone(), secret(&format!("secrets.{name}"), file)?)));
-        self.spec_with(push, secrets.collect::<Result<_, String>>()?)
-    }
-
-    pub(crate) fn spec_with(
-        &self,
-        push: &Push,
-        secret_environment: BTreeMap<String, String>,
-    ) -> Result<JobSpec, String> {
-        let job = MachineJob {
-            name: Some(self.name.clone()),
-            image: self.image.clone(),
-            command: match self.command.clone() {
-                Command::Script(script) if script.trim().is_empty() => Vec::new(),
-                Command::Script(script) => script_command(script),
-                Command::Words(words) => words,
-            },
-            repository: Some(push.repository.clone()),
-            revision: Some(push.revision.clone()),
-            branch: Some(push.branch.clone()),
-            fork: push.fork,
-            network: self.network,
-            environment: self.environment.clone(),
-            secret_environment,
-            caches: self.caches.clone(),
-            artifacts: self.artifacts.clone(),
-            ..MachineJob::default()
+        let parsed = match file {
+            Some(bytes) => JobsFile::parse(name, bytes, Some(&self.policy)),
+            // A tag may be of a commit that is older than the file.
+            None if push.tag => return jobs,
+            None => Err(format!(
+                "this commit has no file {name}; add it, or merge a branch that has it"
+            )),
         };
-        job.validate()?;
-        let mut spec = job.spec();
-        spec.labels = self.labels(push.fork);
-        spec.attempts_max = self.attempts_max.unwrap_or(spec.attempts_max);
-        spec.losses_max = self.losses_max.unwrap_or(spec.losses_max);
-        if let Some(limit) = &self.time_limit {
-            let limit =
-                mvm_text::duration::parse(limit).map_err(|error| format!("time_limit: {error}"))?;
-            spec.timeout_ms = Some(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
+        match parsed {
+            Ok(file) => jobs.extend(file.plan(&commit)),
+            Err(problem) => jobs.push(PlannedJob::refused(name, &commit, &problem)),
         }
-        spec.validate().map_err(|invalid| invalid.to_string())?;
-        Ok(spec)
+        jobs
     }
 }
 

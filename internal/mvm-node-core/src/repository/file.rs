@@ -1,0 +1,177 @@
+//! Reads a repository's job file, which is untrusted. Its permissions are in [`super::policy`].
+
+use mvm_text::quoted;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use toml::de::{DeTable, Deserializer};
+
+use super::{
+    Commit, PlannedJob, Policy,
+    job::{JobSettings, KeyError},
+    job_list::{JobError, JobList},
+    plan::plan,
+    policy::{Permit, check_label, is_same_status, is_secret_name},
+};
+use crate::config::nearest;
+
+/// The size limit of a job file.
+pub const JOBS_FILE_BYTES_MAX: usize = 64 << 10;
+
+/// The jobs that mvm-ci runs for the pushes of this repository.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(title = "mvm-ci job file")]
+pub(super) struct Document {
+    /// The jobs: at most 64, where each shard counts.
+    #[schemars(length(min = 1))]
+    job: Vec<JobSettings>,
+}
+
+/// A valid job file.
+#[derive(Debug)]
+pub struct JobsFile<'a> {
+    jobs: JobList,
+    policy: Option<&'a Policy>,
+}
+
+impl<'a> JobsFile<'a> {
+    /// Parses the file `name`. Without a policy, its jobs may use everything.
+    ///
+    /// # Errors
+    ///
+    /// The first mistake, with the file's name and the line.
+    pub fn parse(name: &str, bytes: &[u8], policy: Option<&'a Policy>) -> Result<Self, String> {
+        if bytes.len() > JOBS_FILE_BYTES_MAX {
+            return Err(format!(
+                "{name} is larger than {} KiB; move long commands into scripts",
+                JOBS_FILE_BYTES_MAX >> 10
+            ));
+        }
+        let text = mvm_text::decode(bytes.to_vec()).map_err(|error| format!("{name}: {error}"))?;
+        let text = mvm_text::unix_lines(text);
+        let at = |offset: usize, problem: &str| {
+            let line = 1 + text
+                .bytes()
+                .take(offset)
+                .filter(|byte| *byte == b'\n')
+                .count();
+            format!("{name}:{line}: {problem}")
+        };
+        let toml_error = |error: toml::de::Error| {
+            at(
+                error.span().map_or(0, |span| span.start),
+                &explained(error.message()),
+            )
+        };
+        let table = DeTable::parse(&text).map_err(toml_error)?;
+        let written = table.get_ref().get("job");
+        let is_no_list =
+            written.is_some_and(|it| it.get_ref().as_array().is_none_or(|all| all.is_empty()));
+        if is_no_list || table.get_ref().is_empty() {
+            let offset = written.map_or(0, |it| it.span().start);
+            return Err(at(
+                offset,
+                "expected jobs; begin each with the line [[job]]",
+            ));
+        }
+        let document =
+            Document::deserialize(Deserializer::from(table.clone())).map_err(toml_error)?;
+        let mut reserved = Vec::from_iter(policy.iter().flat_map(|it| it.jobs.status_names()));
+        let others = reserved.len();
+        reserved.push(name.to_owned());
+        let jobs =
+            JobList::new(&document.job, others, |job| check(job, &reserved)).map_err(|error| {
+                at(
+                    offset_of(table.get_ref(), &error).unwrap_or(0),
+                    &error.to_string(),
+                )
+            })?;
+        Ok(Self { jobs, policy })
+    }
+
+    /// Returns the names of its jobs as they are written.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.jobs.iter().map(|job| job.name.as_str())
+    }
+
+    /// Returns its jobs for a commit, each after those that it needs.
+    pub fn plan(&self, commit: &Commit) -> Vec<PlannedJob> {
+        plan(&self.jobs, commit, |job| match self.policy {
+            _ if commit.reference.is_fork() && !job.secrets().is_empty() => {
+                Err("a fork gets no secrets; give the job forks = false".into())
+            }
+            Some(policy) => policy.permit_file_job(job, &commit.reference),
+            None => Ok(Permit::for_file(job)),
+        })
+    }
+}
+
+/// The rules that hold only in a job file. `reserved` are the names of the other statuses.
+fn check(job: &JobSettings, reserved: &[String]) -> Result<(), KeyError> {
+    if job.name.trim() != job.name || job.name.contains(char::is_control) {
+        return Err((
+            "name",
+            "its name must have no control characters, and no spaces at its ends".into(),
+        ));
+    }
+    for (name, _) in job.instances() {
+        if reserved.iter().any(|other| is_same_status(&name, other)) {
+            return Err((
+                "name",
+                "the node's configuration uses this name for another status; rename the job".into(),
+            ));
+        }
+    }
+    // The message leaves the value out, which may be the secret itself.
+    if !job.secrets().values().all(|name| is_secret_name(name)) {
+        return Err((
+            "secrets",
+            "`secrets` takes names from [[repository.allow]], not paths or values".into(),
+        ));
+    }
+    for (key, fork) in [("labels", false), ("fork_labels", true)] {
+        for label in job.own_labels(fork) {
+            check_label(label).map_err(|problem| (key, problem))?;
+        }
+    }
+    // Other CI systems accept these. Here the job would silently never run.
+    let is_foreign = |it: &&String| it.starts_with(['!', '^', '/']);
+    for (key, patterns) in [("branches", &job.branches), ("tags", &job.tags)] {
+        if let Some(pattern) = patterns.iter().flatten().find(is_foreign) {
+            return Err((
+                key,
+                format!(
+                    "the pattern {} cannot be a negation or a regular expression; use *, ? and [...]",
+                    quoted(pattern)
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the place of the key that is wrong, or else of its job.
+fn offset_of(table: &DeTable<'_>, error: &JobError) -> Option<usize> {
+    let job = table.get("job")?.get_ref().get(error.index)?;
+    Some(job.get_ref().get(error.key).unwrap_or(job).span().start)
+}
+
+/// Rewrites serde's message for an unknown key or value, which lists the known ones in backticks.
+fn explained(message: &str) -> String {
+    let message = message
+        .trim()
+        .replace('\n', ", ")
+        .replace(char::is_control, " ");
+    let message =
+        message
+            .replacen(" field `", " key `", 1)
+            .replacen("unknown variant", "unknown value", 1);
+    if message.starts_with("unknown ")
+        && let Some((problem, known)) = message.rsplit_once(", expected ")
+        && let Some(word) = problem.split('`').nth(1)
+        && let Some(meant) = nearest(word, &Vec::from_iter(known.split('`').skip(1).step_by(2)))
+    {
+        return format!("{problem}; did you mean `{meant}`?");
+    }
+    message
+}
