@@ -9,6 +9,7 @@ mod generate;
 mod groups;
 mod init;
 mod job;
+mod job_file;
 mod lab;
 mod machine_job;
 mod node;
@@ -53,6 +54,7 @@ pub use self::{
         ArtifactsArgs, JobArgs, JobCommand, ListArgs, LogsArgs, OneJobArgs, SubmitArgs, WaitArgs,
         WorkArgs,
     },
+    job_file::{CheckJobsArgs, RefArgs, RunJobArgs},
     lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},
     machine_job::{CheckoutArg, MachineArgs, NetworkArg},
     node::NodeArgs,

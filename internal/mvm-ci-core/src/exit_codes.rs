@@ -53,6 +53,28 @@ pub const NODE_EXIT_CODES: &[(u8, &str)] = &[
     ),
 ];
 
+/// The table of `mvm-ci job check` and `job run`.
+pub(crate) const JOB_FILE_EXIT_CODES: &[(u8, &str)] = &[
+    (0, "the file is valid; the job passed"),
+    (
+        FAILED,
+        "a job would be refused; the job failed, or exceeded its time limit",
+    ),
+    (
+        USAGE,
+        "usage: the command line or the file is wrong, or the image does not exist",
+    ),
+    (
+        UNKNOWN,
+        "unknown: the VM did not start or was lost; see `mvm-ci doctor`",
+    ),
+    (
+        UNFIT,
+        "environment unfit: the host lacks Git, or cannot supervise jobs",
+    ),
+    (INTERRUPTED, "interrupted: a signal cancelled the job"),
+];
+
 /// The table of `mvm-ci flow`.
 pub const FLOW_EXIT_CODES: &[(u8, &str)] = &[
     (
@@ -216,6 +238,7 @@ mod tests {
             ("`check`", CHECK_EXIT_CODES),
             ("`run`", RUN_EXIT_CODES),
             ("`job`, `schedule`, `cluster`", NODE_EXIT_CODES),
+            ("`job check`, `job run`", JOB_FILE_EXIT_CODES),
             ("`worker`", WORKER_EXIT_CODES),
             ("`flow`", FLOW_EXIT_CODES),
         ] {

@@ -25,6 +25,8 @@ fn help_tells_every_flag() {
               wait       Waits until jobs have ended
               artifacts  Lists or downloads the files that a job has kept
               delete     Deletes a job that has ended, with its output and artifacts; backups keep their copies
+              check      Checks a repository's job file, and lists the jobs of a push; needs no node
+              run        Runs one job of a job file in a VM on this host; needs no node
               help       Print this message or the help of the given subcommand(s)
 
             Options:

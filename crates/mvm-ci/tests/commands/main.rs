@@ -18,6 +18,7 @@ mod host;
 #[path = "../../../../internal/mvm-node-core/tests/support/mod.rs"]
 mod http;
 mod invariants;
+mod job_file;
 mod life;
 mod loopback;
 mod members;

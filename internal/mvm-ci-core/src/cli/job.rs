@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use mvm_queue_core::{Concurrency, JobId, JobState};
 
 use super::{
+    job_file::{CheckJobsArgs, RunJobArgs},
     machine_job::MachineArgs,
     node::NodeArgs,
     value::{self, TimeArg},
@@ -45,6 +46,10 @@ pub enum JobCommand {
     Artifacts(ArtifactsArgs),
     /// Deletes a job that has ended, with its output and artifacts; backups keep their copies
     Delete(OneJobArgs),
+    /// Checks a repository's job file, and lists the jobs of a push; needs no node
+    Check(CheckJobsArgs),
+    /// Runs one job of a job file in a VM on this host; needs no node
+    Run(RunJobArgs),
 }
 
 /// Names one job.

@@ -37,18 +37,22 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn machine_job(
-    image: &Source,
-    arguments: &WorkArgs,
-    flags: &MachineArgs,
-) -> Result<MachineJob, InputError> {
-    let secret = |(name, file): &(String, String)| match mvm_job_core::read_secret(file.as_ref()) {
+/// Reads the file of a `--secret NAME=FILE`.
+pub(super) fn secret((name, file): &(String, String)) -> Result<(String, String), InputError> {
+    match mvm_job_core::read_secret(file.as_ref()) {
         Ok(secret) => Ok((name.clone(), secret)),
         // The file's name may be the secret itself, by mistake.
         Err(error) => Err(InputError::Flags {
             why: format!("could not read the file of --secret {name}: {error}"),
         }),
-    };
+    }
+}
+
+fn machine_job(
+    image: &Source,
+    arguments: &WorkArgs,
+    flags: &MachineArgs,
+) -> Result<MachineJob, InputError> {
     let job = MachineJob {
         name: flags.job_name.clone(),
         image: image.relative_to(".".as_ref()).to_string(),

@@ -63,8 +63,8 @@ const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_p
 /// A known key within this edit distance is suggested for an unknown one.
 const EDITS_MAX: usize = 3;
 
-/// Reads a file that must exist.
-pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
+/// Reads a file that must exist, but none of the files that it names.
+pub fn read_file(path: &Path) -> Result<Settings, ConfigError> {
     let text = read_text(path)?;
     let source = Source { path, text: &text };
     let table = DeTable::parse(&text).map_err(|error| source.problem(&error))?;

@@ -31,7 +31,7 @@ use mvm_job_core::Machines;
 pub use self::{
     access::{AccessConfig, Auth, AuthMode, TlsFiles},
     error::ConfigError,
-    file::read_worker_file,
+    file::{read_file, read_worker_file},
     member::{Member, MemberSyntax},
     p2p::P2pConfig,
     secret::Secret,
@@ -120,8 +120,8 @@ impl Config {
     /// Reads all sources and checks the result.
     pub fn load(sources: Sources) -> Result<Self, ConfigError> {
         let from_file = match &sources.file {
-            Some(path) => file::read(path)?,
-            None if Path::new(DEFAULT_FILE).exists() => file::read(Path::new(DEFAULT_FILE))?,
+            Some(path) => read_file(path)?,
+            None if Path::new(DEFAULT_FILE).exists() => read_file(Path::new(DEFAULT_FILE))?,
             None => Settings::default(),
         };
         let from_environment = Settings::from_environment(&sources.environment)?;

@@ -63,19 +63,22 @@ pub(super) struct Permit {
 }
 
 impl Policy {
-    /// Returns the policy of the repository with this URL, or else of the only one with a job file.
-    /// Reads no secrets.
+    /// Returns the `jobs_file` and the policy of the repository with this URL, or else of the only
+    /// one with a job file. Reads no secrets.
     ///
     /// # Errors
     ///
     /// If there is not exactly one such repository, or its table is invalid.
-    pub fn select(all: &[RepositorySettings], url: Option<&RepositoryUrl>) -> Result<Self, String> {
+    pub fn select(
+        all: &[RepositorySettings],
+        url: Option<&RepositoryUrl>,
+    ) -> Result<(String, Self), String> {
         let with_file = all.iter().filter(|it| it.jobs_file.is_some());
         let chosen = with_file
             .clone()
             .filter(|it| url.is_none_or(|url| url.identity() == it.url.identity()));
         match Vec::from_iter(chosen)[..] {
-            [settings] => Self::new(settings),
+            [only] => Ok((only.jobs_file.clone().unwrap_or_default(), Self::new(only)?)),
             [] if url.is_none() => Err("no [[repository]] has a jobs_file".into()),
             _ => Err(format!(
                 "--repo must name one of the repositories with a jobs_file: {}",

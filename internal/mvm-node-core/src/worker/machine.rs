@@ -22,7 +22,9 @@ use futures_util::FutureExt as _;
 use mvm_exec::{DiskPriority, Isolation, Job, Outcome, Priority, Spec, Stream};
 use mvm_job_core::{
     Machines,
-    order::{Attempt, ENDING_FILE, Ending, KEPT_FILE, ORDER_FILE, Order, STARTED_PIPE, WIND_UP},
+    order::{
+        Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, ORDER_FILE, Order, STARTED_PIPE, WIND_UP,
+    },
     retention,
 };
 use mvm_queue_core::Report;
@@ -63,8 +65,8 @@ pub(crate) fn prepare_machines(data_dir: &Path) -> io::Result<PathBuf> {
     Ok(data_dir)
 }
 
-/// Runs an attempt as a worker does, but without a queue, and so without its inputs. The program
-/// must be `mvm-ci`, and have `data_dir` to itself.
+/// Runs an attempt as a worker does, but without a queue. `inputs` is a directory in `data_dir`,
+/// which is consumed. The program must be `mvm-ci`, and have `data_dir` to itself.
 ///
 /// The job's grace period starts when `cancel` completes. Dropping the future kills the job.
 ///
@@ -75,13 +77,16 @@ pub async fn run_locally(
     machines: Machines,
     data_dir: &Path,
     attempt: Attempt,
+    inputs: &Path,
     cancel: impl Future<Output = ()>,
     mut output: impl FnMut(Stream, &[u8]),
 ) -> io::Result<Report> {
     let isolation = Isolation::probe().map_err(io::Error::other)?;
     let host = Arc::new(MachineHost::new(machines, &prepare_machines(data_dir)?));
     host.remove_old_files().await;
-    let mut runner = host.start(&isolation, Some(attempt), Vec::new())?;
+    let folder = host.create_folder()?;
+    fs::rename(inputs, folder.0.join(INPUTS))?;
+    let mut runner = host.start_in(folder, &isolation, Some(attempt), Vec::new())?;
     let mut cancel = pin!(cancel.fuse());
     loop {
         tokio::select! {

@@ -128,19 +128,26 @@ fn repositories_jobs_and_secrets_change() {
         "001e# service=git-upload-pack\n0000003a{commit} refs/heads/a\n003a{commit} refs/heads/b\n0000"
     );
     let renamed = r#"{ "path_with_namespace": "team/new" }"#;
+    // job=[{name='b',image='a',command='a',secrets=['KEY']}]
+    let file = "am9iPVt7bmFtZT0nYicsaW1hZ2U9J2EnLGNvbW1hbmQ9J2EnLHNlY3JldHM9WydLRVknXX1d";
+    let file = json!({ "encoding": "base64", "content": file }).to_string();
     let forge = Router::new()
         .route("/api/v4/projects/team%2Fapp", get(renamed))
+        .route("/api/v4/projects/team%2Fapp/repository/files/ci", get(file))
         .route("/team/app.git/info/refs", get(refs))
         .fallback((StatusCode::CREATED, "{}"));
     runtime.spawn(axum::serve(listener, forge).into_future());
     let settings = |name: &str| {
         fs::write(node.team.path(name), format!("secret-{name}")).unwrap();
+        let table = match name {
+            "b" => "jobs_file = 'ci'\n[[repository.allow]]\nbranches = ['b']".into(),
+            _ => format!("[[repository.job]]\nname = '{name}'\nimage = 'rust:1'\ncommand = 'true'"),
+        };
         format!(
             "public_url = 'http://localhost'\n\
              [[repository]]\nurl = '{url}'\nforge = 'gitlab'\n\
              webhook_secret_file = '{name}'\ntoken_file = '{name}'\n\
-             [[repository.job]]\nname = '{name}'\nimage = 'rust:1'\ncommand = 'true'\n\
-             secrets.KEY = '{name}'\n"
+             {table}\nsecrets.KEY = '{name}'\n"
         )
     };
     let push = |branch: &str| {

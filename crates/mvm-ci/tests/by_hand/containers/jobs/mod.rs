@@ -6,6 +6,7 @@ mod files;
 mod host;
 mod images;
 mod inputs;
+mod local;
 mod network;
 mod pushes;
 mod results;

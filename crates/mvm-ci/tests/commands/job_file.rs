@@ -1,0 +1,125 @@
+//! `mvm-ci job check`, and the mistakes that `mvm-ci job run` finds before it boots a VM.
+
+use std::{fs, process::Command};
+
+use expect_test::expect;
+use tempfile::TempDir;
+
+const JOBS: &str = "job = [
+  { name = 'test', image = '/a.tar', command = 'a', shards = 2, artifacts = ['out'] },
+  { name = 'merge', image = '/a.tar', command = 'a', needs = ['test'], always = true },
+  { name = 'release', image = '/a.tar', command = 'a', tags = ['*'], secrets = ['KEY'] },
+]";
+/// None of its files exists.
+const NODE: &str = "[[repository]]
+url = 'https://forge.invalid/a/b'
+forge = 'gitea'
+webhook_secret_file = 'a'
+token_file = 'a'
+jobs_file = '.mvm-ci.toml'
+allow = [{ tags = ['v*'], secrets.KEY = 'a' }]";
+
+/// Returns a working tree on the branch `topic`, whose job file is from Windows.
+fn project() -> TempDir {
+    let project = tempfile::tempdir().unwrap();
+    let script = "git init -qb topic && mkdir a b && echo 1 >a/out && echo 2 >b/out";
+    let status = Command::new("sh")
+        .args(["-c", script])
+        .current_dir(&project)
+        .status();
+    assert!(status.unwrap().success());
+    let text = format!("\u{feff}{JOBS}").replace('\n', "\r\n");
+    let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    fs::write(project.path().join(".mvm-ci.toml"), bytes).unwrap();
+    fs::write(project.path().join("node.toml"), NODE).unwrap();
+    project
+}
+
+/// Returns the exit code and the output of each command.
+fn transcript(commands: &[&str]) -> String {
+    let project = project();
+    let run = |line: &&str| {
+        let output = Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
+            .arg("job")
+            .args(line.split(' '))
+            .current_dir(&project)
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
+        format!("$ {line} => {}\n{text}", output.status.code().unwrap())
+    };
+    commands.iter().map(run).collect()
+}
+
+#[test]
+fn check_lists_the_jobs_of_a_ref() {
+    expect![[r#"
+        $ check => 0
+        mvm-ci: .mvm-ci.toml is valid; the branch "topic" gets 3 jobs (--config also checks a node's permissions)
+        test (1/2)  runs
+        test (2/2)  runs
+        merge       runs     after any result of test (1/2), test (2/2)
+        release     skipped
+        $ check --tag v1 --config node.toml --json => 0
+        mvm-ci: .mvm-ci.toml is valid; the tag "v1" gets 1 job
+        {"always":false,"deployment":false,"name":"release","needs":[],"refusal":null}
+        $ check --tag other --config node.toml => 1
+        mvm-ci: .mvm-ci.toml is valid; the tag "other" gets 1 job
+        release  refused  the tag "other" may not use the secret "KEY"; see `secrets` in the node's [[repository.allow]]
+        test     skipped
+        merge    skipped
+        $ check --fork --config node.toml --repo https://forge.invalid/a/c => 2
+        mvm-ci: node.toml: --repo must name one of the repositories with a jobs_file: https://forge.invalid/a/b
+        $ check node.toml => 2
+        mvm-ci: node.toml:1: unknown key `repository`, expected `job`
+        $ check missing.toml => 2
+        mvm-ci: could not read the jobs from missing.toml: No such file or directory (os error 2)
+        $ check /dev/zero => 2
+        mvm-ci: /dev/zero is larger than 64 KiB; move long commands into scripts
+    "#]].assert_eq(&transcript(&[
+        "check",
+        "check --tag v1 --config node.toml --json",
+        "check --tag other --config node.toml",
+        "check --fork --config node.toml --repo https://forge.invalid/a/c",
+        "check node.toml",
+        "check missing.toml",
+        "check /dev/zero",
+    ]));
+}
+
+#[test]
+fn run_names_what_a_job_lacks() {
+    expect![[r#"
+        $ run tests => 2
+        mvm-ci: .mvm-ci.toml has no job "tests"; its jobs are "test", "merge", "release"
+        $ run test => 2
+        mvm-ci: "test" has 2 shards; choose one with --shard 1 to 2
+        $ run test --shard 0 => 2
+        mvm-ci: "test" has 2 shards; choose one with --shard 1 to 2
+        $ run release => 2
+        mvm-ci: "release" does not run for the branch "topic"; name another ref with --branch or --tag
+        $ run release --tag v1 => 2
+        mvm-ci: the job needs a secret; pass --secret KEY=FILE
+        $ run release --tag v1 --secret KEY=the-value => 2
+        mvm-ci: could not read the file of --secret KEY: No such file or directory (os error 2)
+        $ run release --tag v1 --secret KYE=a/out => 2
+        mvm-ci: the job has no secret "KYE"; it has KEY
+        $ run merge => 2
+        mvm-ci: the job needs the artifacts of "test (1/2)"; run that job first, or pass --input DIR
+        $ run merge --input a --input a --input b => 2
+        mvm-ci: "b/out" differs from another input at the same path; give each its own path
+        $ run merge --input . => 2
+        mvm-ci: could not use --input .: it contains the job's own files
+    "#]].assert_eq(&transcript(&[
+        "run tests",
+        "run test",
+        "run test --shard 0",
+        "run release",
+        "run release --tag v1",
+        "run release --tag v1 --secret KEY=the-value",
+        "run release --tag v1 --secret KYE=a/out",
+        "run merge",
+        "run merge --input a --input a --input b",
+        "run merge --input .",
+    ]));
+}

@@ -1,0 +1,84 @@
+//! `mvm-ci job check`: validates a job file, and lists the jobs of one ref.
+
+use std::{io, process::ExitCode};
+
+use mvm_node_core::{
+    config::read_file,
+    repository::{Commit, PlannedJob, Policy},
+};
+use mvm_text::{counted, listed};
+use serde_json::json;
+
+use super::{Project, usage};
+use crate::{
+    cli::CheckJobsArgs,
+    command_error::CommandResult,
+    commands::output::{Cell, CellStyle, ignore_broken_pipe, json_line, print_notice, table},
+    exit_codes::FAILED,
+};
+
+pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<ExitCode> {
+    let (configured, policy) = policy(arguments)?.unzip();
+    let project = Project::find(arguments.file.as_deref(), configured.as_deref());
+    let file = project.jobs(policy.as_ref())?;
+    let commit = Commit::example(project.reference(&arguments.reference));
+    let mut plan = Vec::from_iter(policy.iter().flat_map(|policy| policy.plan(&commit)));
+    plan.extend(file.plan(&commit));
+    ignore_broken_pipe(print_notice(&format!(
+        "{} is valid; {} gets {}{}",
+        project.file.display(),
+        commit.reference,
+        counted(plan.len(), "job", "jobs"),
+        if policy.is_some() {
+            ""
+        } else {
+            " (--config also checks a node's permissions)"
+        },
+    )))?;
+    let mut output = io::stdout().lock();
+    ignore_broken_pipe(if json {
+        plan.iter().try_for_each(|job| {
+            let line = json!({
+                "name": job.name,
+                "needs": job.needs,
+                "always": job.always,
+                "deployment": job.deployment,
+                "refusal": job.refusal,
+            });
+            json_line(&mut output, &line)
+        })
+    } else {
+        let skipped = file
+            .names()
+            .filter(|name| plan.iter().all(|job| job.base_name() != *name));
+        let skipped = skipped.map(|name| vec![Cell::plain(name), Cell::plain("skipped")]);
+        table(
+            &mut output,
+            &Vec::from_iter(plan.iter().map(row).chain(skipped)),
+        )
+    })?;
+    let is_refused = plan.iter().any(|job| job.refusal.is_some());
+    Ok(ExitCode::from(if is_refused { FAILED } else { 0 }))
+}
+
+fn policy(arguments: &CheckJobsArgs) -> CommandResult<Option<(String, Policy)>> {
+    let Some(path) = &arguments.config else {
+        return Ok(None);
+    };
+    let repositories = read_file(path)?.repository.unwrap_or_default();
+    Policy::select(&repositories, arguments.repo.as_ref())
+        .map(Some)
+        .map_err(|problem| usage(format!("{}: {problem}", path.display())))
+}
+
+fn row(job: &PlannedJob) -> Vec<Cell> {
+    let verb = if job.deployment { "deploys" } else { "runs" };
+    let (runs, needs) = (Cell::new(verb, CellStyle::Good), listed(&job.needs));
+    let (state, detail) = match &job.refusal {
+        Some(reason) => (Cell::new("refused", CellStyle::Bad), reason.clone()),
+        None if job.needs.is_empty() => (runs, String::new()),
+        None if job.always => (runs, format!("after any result of {needs}")),
+        None => (runs, format!("after the success of {needs}")),
+    };
+    vec![Cell::plain(&job.name), state, Cell::plain(detail)]
+}
