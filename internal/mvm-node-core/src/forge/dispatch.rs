@@ -1,35 +1,40 @@
-//! Turns a push into jobs, and cancels those that it supersedes.
+//! Decides whether a push to a branch or a pull request gets jobs, and which commits it replaces.
 
-use std::collections::BTreeMap;
-
-use mvm_queue_core::{Concurrency, Filter, Job, JobId, JobSpec, JobState, UnixMillis};
+use mvm_queue_core::{Filter, Job, JobId, JobState, UnixMillis};
 
 use super::{
     Jobs, Push, TASK_KIND, Task,
+    cancel::cancel_replaced,
+    contents::{self, Plan, described},
     heads::{self, Head},
     history::History,
-    refs,
-    task::{Check, NOT_STARTED, key},
+    keys::{commit_of, is_rerun, job_key, ref_key},
+    refs::{self, Kind},
+    submit::submit_push,
+    task::pull_request_cause,
 };
 use crate::{
-    repository::{JobSettings, NO_COMMIT, Repository},
+    repository::{NO_COMMIT, PlannedJob, Repository},
     store::Store,
 };
 
 /// Longer than a task is retried.
 const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
-const SUPERSEDED: &str = "superseded by a newer push";
+/// Their backoff gives a forge's list 3 to 7 s to catch up with its webhooks.
+pub(super) const CONFIRMING_ATTEMPTS: i64 = 3;
 
 /// Performs a [`Task::Dispatch`] or [`Task::Reconcile`], and returns the push's jobs.
 pub(super) async fn dispatch<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     id: &JobId,
+    attempt: i64,
     task: &Task,
 ) -> Result<Vec<JobId>, String> {
     let (push, is_reconcile) = (task.push(), matches!(task, Task::Reconcile(_)));
     let history = history(jobs, id, push).await?;
-    let head = match head(jobs, repository, push, &history).await {
+    let asked = head(jobs, repository, push, &history).await;
+    let head = match asked.clone() {
         // Otherwise the push is unconfirmed, late or a reset, and must wait for the answer.
         Err(problem) if !is_reconcile && !history.has_left(&push.revision) => {
             tracing::warn!("{problem}");
@@ -39,67 +44,149 @@ pub(super) async fn dispatch<S: Store>(
     };
     let is_head = |commit: &str| head.as_deref() == Some(commit);
     if is_reconcile && !is_head(&push.revision) {
-        return abandon(jobs, repository, id, push).await;
+        return abandon(jobs, repository, id, attempt, push).await;
     }
     let recorded = match push.fork {
         true => None,
-        false => heads::read(jobs, repository)
+        false => heads::read(jobs, repository, Kind::Branch)
             .await?
             .branches
             .remove(&push.branch),
     };
+    let started = recorded.as_ref().filter(|it| it.task.is_some());
     // A forge's list may lag one push behind its webhooks.
-    let head_has_jobs = head != push.before
-        && recorded
-            .as_ref()
-            .is_some_and(|it| it.task.is_some() && is_head(&it.commit));
+    let head_has_jobs = head != push.before && started.is_some_and(|it| is_head(&it.commit));
     // If the head's own webhook is missing, the last commit that we know of is still tested.
     let is_known = push.fork || is_head(&push.revision) || head_has_jobs;
     let is_replaced = |commit: &str| !is_head(commit) && (is_known || history.has_left(commit));
-    cancel_replaced(jobs, push, is_replaced).await?;
-    if push.revision == NO_COMMIT || is_replaced(&push.revision) {
-        if recorded.is_some_and(|it| is_replaced(&it.commit)) {
-            jobs.apply(vec![heads::change(repository, &push.branch, None)])
-                .await?;
+
+    let is_current = push.revision != NO_COMMIT && !is_replaced(&push.revision);
+    // The branch has moved on, but no later push has jobs yet. So its deployments are in order.
+    let is_next = !is_known
+        && head.is_some()
+        && head != push.before
+        && !is_head(NO_COMMIT)
+        && follows(jobs, id, push, started).await?;
+    let plan = match is_current || is_next {
+        true => plan(jobs, repository, id, push).await?,
+        false => Plan::default(),
+    };
+    let deploys = plan.jobs.iter().any(|job| job.deployment);
+    if deploys {
+        asked?;
+        let is_reset = is_head(&push.revision)
+            && started.is_some_and(|it| !is_head(&it.commit))
+            && history.has_left(&push.revision);
+        let is_unlisted = head == push.before && !is_head(&push.revision);
+        if (is_reset || is_unlisted) && attempt <= CONFIRMING_ATTEMPTS {
+            return Err("waiting for the forge's list of branches to confirm the push".into());
         }
-        return abandon(jobs, repository, id, push).await;
     }
-    match assign(jobs, repository, id, task, recorded).await? {
-        None => return Ok(Vec::new()),
-        Some(owner) if owner != *id => return submitted(jobs, repository, &owner, push).await,
-        Some(_) => {}
+    cancel_replaced(jobs, push, is_replaced).await?;
+    let starts = match deploys {
+        true => is_next || is_head(&push.revision),
+        false => is_current,
+    };
+    if !starts {
+        if recorded.is_some_and(|it| is_replaced(&it.commit)) {
+            jobs.apply(vec![heads::change(
+                repository,
+                Kind::Branch,
+                &push.branch,
+                None,
+            )])
+            .await?;
+        }
+        return abandon(jobs, repository, id, attempt, push).await;
     }
-    let mut checks = Vec::new();
-    for job in Vec::from_iter(repository.jobs_for(push)) {
-        checks.push(check(push, job, submit_job(jobs, id, push, job).await?));
+    match assign(jobs, repository, id, task, recorded, deploys).await? {
+        Some(owner) if owner != *id => return join(jobs, &owner, push).await,
+        Some(_) if !plan.jobs.is_empty() => {}
+        _ => return Ok(Vec::new()),
     }
-    submit_reports(jobs, id, checks).await
+    let runs: fn(&PlannedJob) -> bool = match is_current {
+        true => |_| true,
+        false => |job| job.deployment || job.needed_by_deployment,
+    };
+    let push = described(jobs, repository, push).await;
+    submit_push(jobs, repository, id, &push, &plan, runs).await
 }
 
-/// Ends a task whose commit is not the head. Jobs of an interrupted attempt still get statuses, and
-/// the others are shown as cancelled, so that the commit does not look green.
-async fn abandon<S: Store>(
+/// Returns a push's plan. An unreadable jobs file is a problem of the repository.
+pub(super) async fn plan<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     task: &JobId,
     push: &Push,
+) -> Result<Plan, String> {
+    let plan = contents::plan(jobs, repository, push).await;
+    plan.inspect_err(|problem| {
+        jobs.forges
+            .health
+            .set_failed_task(repository, Some((task, problem.as_str())))
+    })
+}
+
+/// Ends a task whose commit is not the head. If an interrupted attempt has submitted some jobs, all
+/// get their statuses.
+pub(super) async fn abandon<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    task: &JobId,
+    attempt: i64,
+    push: &Push,
 ) -> Result<Vec<JobId>, String> {
-    if submitted(jobs, repository, task, push).await?.is_empty() {
+    // The forge may no longer have the commit, so the plan is read only if necessary.
+    if attempt == 1
+        || !recent_jobs(jobs, push)
+            .await?
+            .iter()
+            .any(|(commit, _)| *commit == push.revision)
+    {
         return Ok(Vec::new());
     }
-    let mut checks = Vec::new();
-    for job in Vec::from_iter(repository.jobs_for(push)) {
-        let spec = JobSpec {
-            idempotency_key: Some(job_key(task, push, job)),
-            ..job.spec_with(push, BTreeMap::new())?
-        };
-        let id = match jobs.of_key(job_key(task, push, job)).await? {
-            Some(known) => known.id,
-            None => jobs.submit_cancelled(spec, SUPERSEDED.into()).await?,
-        };
-        checks.push(check(push, job, id));
+    let plan = plan(jobs, repository, task, push).await?;
+    for job in &plan.jobs {
+        if jobs.of_key(job_key(task, push, &job.name)).await?.is_some() {
+            return submit_push(jobs, repository, task, push, &plan, |_| false).await;
+        }
     }
-    submit_reports(jobs, task, checks).await
+    Ok(Vec::new())
+}
+
+/// Returns whether a push directly follows the branch's last one that got jobs.
+async fn follows<S: Store>(
+    jobs: &Jobs<'_, S>,
+    task: &JobId,
+    push: &Push,
+    started: Option<&Head>,
+) -> Result<bool, String> {
+    let last = match started {
+        Some(head) if head.task.as_ref() == Some(task) => return Ok(true),
+        Some(head) => Some(head.commit.clone()),
+        None => recent_jobs(jobs, push)
+            .await?
+            .into_iter()
+            .next()
+            .map(|(commit, _)| commit),
+    };
+    Ok(last.is_none() || last == push.before)
+}
+
+/// Returns the jobs that another task has started for the commit, and notes their pull request.
+async fn join<S: Store>(
+    jobs: &Jobs<'_, S>,
+    owner: &JobId,
+    push: &Push,
+) -> Result<Vec<JobId>, String> {
+    if let Some(number) = push.pull_request {
+        let marker = Task::Marker {
+            push: push.clone(),
+            name: format!("pull/{number}"),
+        };
+        jobs.submit(marker.spec(&pull_request_cause(owner))).await?;
+    }
+    jobs.started_by(owner).await
 }
 
 /// Returns the task that submits the commit's jobs, and records it. Returns nothing for a commit
@@ -110,13 +197,16 @@ async fn assign<S: Store>(
     id: &JobId,
     task: &Task,
     recorded: Option<Head>,
+    deploys: bool,
 ) -> Result<Option<JobId>, String> {
     let (push, early) = (task.push(), matches!(task, Task::Reconcile(_)));
     if push.fork {
         return Ok(Some(id.clone()));
     }
     let owner = match recorded.filter(|head| head.task.is_some()) {
-        Some(head) if head.commit == push.revision && (early || head.early) => return Ok(head.task),
+        Some(head) if head.commit == push.revision && (early || head.early || deploys) => {
+            return Ok(head.task);
+        }
         None if early && is_tested(jobs, push).await? => None,
         _ => Some(id.clone()),
     };
@@ -127,7 +217,12 @@ async fn assign<S: Store>(
         early,
     };
     match jobs
-        .propose(heads::change(repository, &push.branch, Some(&head)))
+        .propose(heads::change(
+            repository,
+            Kind::Branch,
+            &push.branch,
+            Some(&head),
+        ))
         .await?
     {
         // Without the record, each poll would start the jobs again. A webhook needs none.
@@ -138,109 +233,28 @@ async fn assign<S: Store>(
 
 /// Returns whether the branch's latest job is for this commit, and was not cancelled.
 async fn is_tested<S: Store>(jobs: &Jobs<'_, S>, push: &Push) -> Result<bool, String> {
-    let branch_key = branch_key(push);
-    let tests_it = |job: Job| {
-        Some(
-            commit_of(&job, &branch_key)? == push.revision
-                && job.state != JobState::Cancelled
-                && !job.cancel_requested,
-        )
-    };
-    Ok(jobs.recent(Filter::default(), tests_it).await?.first() == Some(&true))
+    Ok(recent_jobs(jobs, push).await?.first() == Some(&(push.revision.clone(), false)))
 }
 
-/// Submits a job once. If its secrets are unusable, it is cancelled at once, with the reason.
-async fn submit_job<S: Store>(
+/// Returns the commit of each job that the ref's pushes have started, and whether the job was
+/// cancelled. The newest comes first.
+async fn recent_jobs<S: Store>(
     jobs: &Jobs<'_, S>,
-    task: &JobId,
     push: &Push,
-    job: &JobSettings,
-) -> Result<JobId, String> {
-    if let Some(known) = jobs.of_key(job_key(task, push, job)).await? {
-        return Ok(known.id);
-    }
-    let with_keys = |spec: JobSpec| JobSpec {
-        idempotency_key: Some(job_key(task, push, job)),
-        // A cancelled job takes a while to stop, and two deployments must not overlap.
-        concurrency: Some(Concurrency {
-            key: key(&[&branch_key(push), &job.name]),
-            limit: 1,
-        }),
-        ..spec
+) -> Result<Vec<(String, bool)>, String> {
+    let ref_key = ref_key(push);
+    let summary = |job: Job| {
+        let commit = commit_of(&job, &ref_key).filter(|_| !is_rerun(&job))?;
+        Some((
+            commit.to_owned(),
+            job.state == JobState::Cancelled || job.cancel_requested,
+        ))
     };
-    match job.spec(push) {
-        Ok(spec) => Ok(jobs.submit(with_keys(spec)).await?.0),
-        Err(problem) => {
-            tracing::warn!(repository = %push.repository, name = job.name, problem, "could not start a job");
-            let spec = with_keys(job.spec_with(push, BTreeMap::new())?);
-            jobs.submit_cancelled(spec, format!("{NOT_STARTED}{problem}"))
-                .await
-        }
-    }
+    jobs.recent(Filter::default(), summary).await
 }
 
-/// Returns the jobs that a task has submitted so far.
-async fn submitted<S: Store>(
-    jobs: &Jobs<'_, S>,
-    repository: &Repository,
-    task: &JobId,
-    push: &Push,
-) -> Result<Vec<JobId>, String> {
-    let mut found = Vec::new();
-    for job in Vec::from_iter(repository.jobs_for(push)) {
-        let known = jobs.of_key(job_key(task, push, job)).await?;
-        found.extend(known.map(|known| known.id));
-    }
-    Ok(found)
-}
-
-/// Submits the first report of each job, to run after this task. Returns the jobs.
-async fn submit_reports<S: Store>(
-    jobs: &Jobs<'_, S>,
-    task: &JobId,
-    checks: Vec<Check>,
-) -> Result<Vec<JobId>, String> {
-    let all = Vec::from_iter(checks.iter().map(|check| check.job.clone()));
-    for (mut check, job) in checks.into_iter().zip(&all) {
-        if all.len() > 1 {
-            check.siblings.clone_from(&all);
-        }
-        jobs.submit(Task::Report(check).spec_after(&job.0, vec![task.clone()]))
-            .await?;
-    }
-    Ok(all)
-}
-
-fn check(push: &Push, settings: &JobSettings, job: JobId) -> Check {
-    Check {
-        push: push.clone(),
-        name: settings.name.clone(),
-        job,
-        siblings: Vec::new(),
-    }
-}
-
-fn job_key(task: &JobId, push: &Push, job: &JobSettings) -> String {
-    format!("{}:{}", branch_key(push), key(&[&task.0, &job.name]))
-}
-
-/// Returns a job's commit, if a push to this branch has started it.
-fn commit_of<'a>(job: &'a Job, branch_key: &str) -> Option<&'a str> {
-    let is_ours = job.spec.idempotency_key.as_ref()?.starts_with(branch_key);
-    job.spec.payload["revision"].as_str().filter(|_| is_ours)
-}
-
-/// The keys of a branch's jobs begin with this, which tells them from jobs that were submitted by hand.
-fn branch_key(push: &Push) -> String {
-    key(&[
-        push.repository.identity(),
-        &push.branch,
-        &push.fork.to_string(),
-    ])
-}
-
-/// Returns the branch's current commit, or [`NO_COMMIT`].
-async fn head<S: Store>(
+/// Returns the ref's current commit, or [`NO_COMMIT`].
+pub(super) async fn head<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     push: &Push,
@@ -252,25 +266,18 @@ async fn head<S: Store>(
             .unwrap_or(&push.revision)
             .to_owned());
     }
-    match refs::branches(jobs, repository).await {
-        Ok(mut all) => Ok(all.remove(&push.branch).unwrap_or_else(|| NO_COMMIT.into())),
-        Err(error) => Err(format!(
-            "could not list the branches of {}: {error}",
-            repository.url
-        )),
-    }
+    Ok(refs::target(jobs, repository, push).await?.commit)
 }
 
-async fn history<S: Store>(
+pub(super) async fn history<S: Store>(
     jobs: &Jobs<'_, S>,
     task: &JobId,
     push: &Push,
 ) -> Result<History, String> {
-    let of_branch = |job: Job| match Task::of(&job.spec)? {
-        Task::Dispatch(other) | Task::Reconcile(other) => {
-            (branch_key(&other) == branch_key(push)).then_some(other)
-        }
-        Task::Report(_) | Task::Progress(_) => None,
+    let of_branch = |job: Job| {
+        Task::of(&job.spec)?
+            .into_event()
+            .filter(|other| ref_key(other) == ref_key(push))
     };
     let filter = Filter {
         label: Some(TASK_KIND.to_owned()),
@@ -283,29 +290,4 @@ async fn history<S: Store>(
     let mut pushes = jobs.recent(filter, of_branch).await?;
     pushes.reverse();
     Ok(History(pushes))
-}
-
-async fn cancel_replaced<S: Store>(
-    jobs: &Jobs<'_, S>,
-    push: &Push,
-    is_replaced: impl Fn(&str) -> bool,
-) -> Result<(), String> {
-    let branch_key = branch_key(push);
-    let replaced = |job: Job| is_replaced(commit_of(&job, &branch_key)?).then_some(job.id);
-    let reason = match (push.revision == NO_COMMIT, push.fork) {
-        (true, true) => "the pull request was closed",
-        (true, false) => "the branch was deleted",
-        (false, _) => SUPERSEDED,
-    };
-    // In the order in which a job passes through them.
-    for state in [JobState::Pending, JobState::Claimed, JobState::InProgress] {
-        let filter = Filter {
-            state: Some(state),
-            ..Filter::default()
-        };
-        for job in jobs.recent(filter, replaced).await? {
-            jobs.cancel(job, reason.to_owned()).await?;
-        }
-    }
-    Ok(())
 }

@@ -15,7 +15,7 @@ pub(super) enum Subject {
     Access,
     Name,
     Poll,
-    Statuses,
+    Task,
 }
 
 /// The problems of each repository, by its URL.
@@ -27,7 +27,7 @@ struct RepositoryHealth {
     problems: BTreeMap<Subject, String>,
     /// The forge's number for the repository, which a rename keeps.
     id: Option<u64>,
-    /// The last task whose post failed here. Another node may complete it.
+    /// The last task whose request failed here. Another node may complete it.
     failed_task: Option<JobId>,
 }
 
@@ -79,12 +79,12 @@ impl Health {
         }
     }
 
-    /// Records a task's failed post, or that posts work again.
-    pub(super) fn set_failed_post(&self, repository: &Repository, failed: Option<(&JobId, &str)>) {
+    /// Records a task's failed request, or that requests work again.
+    pub(super) fn set_failed_task(&self, repository: &Repository, failed: Option<(&JobId, &str)>) {
         let task = failed.map(|(task, _)| task.clone());
         self.update(repository, |health| health.failed_task = task);
         let problem = failed.map(|(task, problem)| format!("job {task} {problem}"));
-        self.set(repository, Subject::Statuses, problem);
+        self.set(repository, Subject::Task, problem);
     }
 
     pub(super) fn failed_task(&self, repository: &Repository) -> Option<JobId> {

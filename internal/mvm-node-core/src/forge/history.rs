@@ -35,13 +35,14 @@ mod tests {
             [(None, "old", 1), (None, "new", 1)],
         ] {
             let pushes = events.map(|(before, revision, time)| Push {
-                repository: "https://forge.example/a/b".parse().unwrap(),
-                revision: revision.into(),
                 before: before.map(String::from),
                 updated_ms: Some(time),
-                branch: "pull/1".into(),
                 fork: true,
-                tag: false,
+                ..Push::new(
+                    "https://forge.example/a/b".parse().unwrap(),
+                    "pull/1".into(),
+                    revision.into(),
+                )
             });
             assert_eq!(
                 History(pushes.into()).head_of_pull_request(),

@@ -99,7 +99,7 @@ pub(super) async fn send<S: Store>(
 /// Reads a body until it ends or `is_enough`.
 pub(super) async fn read_until(
     response: &mut Response,
-    is_enough: fn(&[u8]) -> bool,
+    is_enough: impl Fn(&[u8]) -> bool,
 ) -> reqwest::Result<Vec<u8>> {
     let mut body = Vec::new();
     while !is_enough(&body)

@@ -3,14 +3,16 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
+use futures_util::future::BoxFuture;
 use mvm_queue_core::{
-    Answer, Change, Command, Effect, Filter, Job, JobId, JobSpec, Order, PAGE_MAX, Query, Refusal,
-    RequestId,
+    Answer, Change, Command, Cursor, Effect, Filter, Job, JobId, JobSpec, JobState, Order,
+    PAGE_MAX, Query, Refusal, RequestId,
 };
 
 use super::{
     Forges, Task,
-    task::{Check, key, successor_cause},
+    tags::in_order,
+    task::{key, successor_cause},
 };
 use crate::{
     consensus::{Barrier, Proposal, Reading},
@@ -28,9 +30,18 @@ pub(crate) struct Jobs<'a, S> {
     pub(crate) ids: &'a IdMaker,
     pub(crate) node: u64,
     pub(crate) forges: &'a Forges,
+    pub(crate) barrier: Barrier,
 }
 
 impl<S: Store> Jobs<'_, S> {
+    /// Returns the queue as this node's replica has it.
+    pub(super) const fn local(&self) -> Self {
+        Self {
+            barrier: Barrier::Local,
+            ..*self
+        }
+    }
+
     /// Returns the job's id, and whether its key had a job already.
     pub(crate) async fn submit(&self, spec: JobSpec) -> Result<(JobId, bool), String> {
         let key = spec.idempotency_key.clone().unwrap_or_default();
@@ -62,7 +73,7 @@ impl<S: Store> Jobs<'_, S> {
         Ok(job)
     }
 
-    fn submission(&self, job: JobId, spec: JobSpec) -> Change {
+    pub(super) fn submission(&self, job: JobId, spec: JobSpec) -> Change {
         Change::Submit {
             job,
             submitted_on: self.node,
@@ -84,15 +95,13 @@ impl<S: Store> Jobs<'_, S> {
                 Some(job) if is_done(&job) => return Ok(None),
                 Some(job) if job.state.is_finished() => cause = successor_cause(&job.id),
                 Some(job) => return Ok(Some(job.id)),
-                None => return Ok(Some(self.submit(task.spec(&cause)).await?.0)),
+                None => {
+                    return Ok(Some(
+                        self.submit(in_order(self, task, &cause).await?).await?.0,
+                    ));
+                }
             }
         }
-    }
-
-    /// Returns the check of a push's job, from its first report.
-    pub(super) async fn check_of(&self, job: &JobId) -> Result<Option<Check>, String> {
-        let first = self.of_key(key(&[&job.0])).await?;
-        Ok(first.and_then(|first| Task::of(&first.spec)?.into_check()))
     }
 
     /// Returns whether the job's last attempt ended before its command began.
@@ -180,22 +189,53 @@ impl<S: Store> Jobs<'_, S> {
     ) -> Result<Vec<T>, String> {
         let (mut picked, mut after) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
-            let query = Query::List {
-                after,
-                limit: PAGE_MAX,
-                order: Order::NewestFirst,
-                filter: filter.clone(),
-            };
-            let Answer::Jobs { jobs, next } = self.read(query).await? else {
-                return Err(UNEXPECTED.into());
-            };
-            picked.extend(jobs.into_iter().map(Job::from).filter_map(&pick));
+            let (jobs, next) = self.page(filter.clone(), after, PAGE_MAX).await?;
+            picked.extend(jobs.into_iter().filter_map(&pick));
             after = next;
             if after.is_none() {
                 break;
             }
         }
         Ok(picked)
+    }
+
+    /// Picks from the jobs that have not ended: the pending ones first, and of those the newest.
+    pub(super) async fn unfinished(
+        &self,
+        pick: impl Fn(Job) -> Option<JobId>,
+    ) -> Result<Vec<JobId>, String> {
+        let mut picked = Vec::new();
+        // Twice in the order in which a job passes through them, because a failed or lost attempt
+        // takes it back to the first.
+        for state in [JobState::Pending, JobState::Claimed, JobState::InProgress].repeat(2) {
+            let filter = Filter {
+                state: Some(state),
+                ..Filter::default()
+            };
+            let mut found = self.recent(filter, &pick).await?;
+            found.retain(|id| !picked.contains(id));
+            picked.extend(found);
+        }
+        Ok(picked)
+    }
+
+    /// Returns some jobs, the newest first, and the cursor for older ones.
+    pub(super) async fn page(
+        &self,
+        filter: Filter,
+        after: Option<Cursor>,
+        limit: u32,
+    ) -> Result<(Vec<Job>, Option<Cursor>), String> {
+        let query = Query::List {
+            after,
+            limit,
+            order: Order::NewestFirst,
+            filter,
+        };
+        match self.read(query).await? {
+            Answer::Jobs { jobs, next } => Ok((jobs.into_iter().map(Job::from).collect(), next)),
+            _ => Err(UNEXPECTED.into()),
+        }
     }
 
     async fn one(&self, query: Query) -> Result<Option<Job>, String> {
@@ -205,31 +245,47 @@ impl<S: Store> Jobs<'_, S> {
         }
     }
 
-    async fn read(&self, query: Query) -> Result<Answer, String> {
-        match self
-            .store
-            .read(Barrier::Linearizable, query, Deadline::starting_now())
-            .await
-        {
-            Reading::Done { answer, .. } => Ok(answer),
-            Reading::Unavailable { cause } => Err(cause.to_string()),
-            Reading::Broken { detail } => Err(detail),
-        }
+    /// Boxed, because the store's future would otherwise be part of each of its many callers.
+    fn read(&self, query: Query) -> BoxFuture<'_, Result<Answer, String>> {
+        Box::pin(async move {
+            // A local read does not wait, and a page may need many.
+            tokio::task::yield_now().await;
+            match self
+                .store
+                .read(self.barrier, query, Deadline::starting_now())
+                .await
+            {
+                Reading::Done { answer, .. } => Ok(answer),
+                Reading::Unavailable { cause } => Err(cause.to_string()),
+                Reading::Broken { detail } => Err(detail),
+            }
+        })
     }
 
     pub(super) async fn propose(&self, change: Change) -> Result<Result<Effect, Refusal>, String> {
-        let command = Command {
-            request: RequestId(self.ids.request(id::now())),
-            at: id::now(),
-            change,
-        };
-        let proposing = self.store.propose(command, Deadline::starting_now());
-        match self.store.metrics().store.proposal(proposing).await {
-            Proposal::Committed { effect } => Ok(Ok(effect)),
-            Proposal::Rejected { refusal } => Ok(Err(refusal)),
-            Proposal::Unavailable { cause } => Err(cause.to_string()),
-            Proposal::Unknown => Err("the cluster did not confirm a change in time".into()),
-            Proposal::Broken { detail } => Err(detail),
-        }
+        self.propose_as(RequestId(self.ids.request(id::now())), change)
+            .await
+    }
+
+    pub(super) fn propose_as(
+        &self,
+        request: RequestId,
+        change: Change,
+    ) -> BoxFuture<'_, Result<Result<Effect, Refusal>, String>> {
+        Box::pin(async move {
+            let command = Command {
+                request,
+                at: id::now(),
+                change,
+            };
+            let proposing = self.store.propose(command, Deadline::starting_now());
+            match self.store.metrics().store.proposal(proposing).await {
+                Proposal::Committed { effect } => Ok(Ok(effect)),
+                Proposal::Rejected { refusal } => Ok(Err(refusal)),
+                Proposal::Unavailable { cause } => Err(cause.to_string()),
+                Proposal::Unknown => Err("the cluster did not confirm a change in time".into()),
+                Proposal::Broken { detail } => Err(detail),
+            }
+        })
     }
 }

@@ -1,10 +1,13 @@
 //! Pushes: from a forge's webhook to jobs, and from jobs to commit statuses.
 //!
 //! ```text
-//!  push ─────────────▶ Task::Dispatch ──┬─▶ cancels the jobs of replaced commits
-//!  other event, poll ─▶ Task::Reconcile ─┴─▶ machine jobs, and for each:
+//!  push ──────────────▶ Task::Dispatch ──┬─▶ cancels the jobs of replaced commits
+//!  other event, poll ─▶ Task::Reconcile ─┤
+//!  tag ───────────────▶ Task::Tag ───────┤
+//!  "run again" ───────▶ Task::Rerun ─────┴─▶ machine jobs, and for each:
 //!                                             Task::Report at once and after the job
 //!                                             Task::Progress when it starts or has no host
+//!                                             Task::Marker if it waits for earlier deployments
 //! ```
 //!
 //! Each task is a job of the queue, which any node with repositories claims. So it has the queue's
@@ -12,23 +15,30 @@
 //! of its steps may be repeated. Branch heads, rate limits and the labels of hosts are replicated
 //! records. Problems are kept by the node that sees them.
 
+mod cancel;
+mod contents;
 mod dispatch;
 mod heads;
 mod health;
 mod history;
 mod http;
 mod jobs;
+mod keys;
+mod lookup;
 mod monitor;
+mod overview;
 mod poll;
 mod progress;
-mod push;
 mod rate_limit;
 mod refs;
 mod report;
+mod rerun;
 mod runner;
 mod signature;
 mod state;
 mod status;
+mod submit;
+mod tags;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -36,6 +46,15 @@ pub(crate) mod webhook;
 
 pub use self::task::TASK_KIND;
 pub(crate) use self::{
-    jobs::Jobs, monitor::monitor, push::Push, report::expect_retry, runner::run, state::Forges,
-    task::Task,
+    jobs::Jobs,
+    keys::is_reserved_key,
+    monitor::monitor,
+    overview::{PushJobs, push_of, recent_pushes},
+    report::expect_retry,
+    rerun::{RerunError, rerun, retry},
+    runner::run,
+    state::Forges,
+    tags::in_order,
+    task::{NOT_STARTED, Task},
 };
+pub(crate) use crate::repository::Push;

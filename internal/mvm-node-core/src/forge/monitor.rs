@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Jobs, TASK_KIND, Task,
+    Jobs, TASK_KIND, Task, heads,
     health::Subject,
     http::{self, RequestError},
     poll::poll,
@@ -71,6 +71,7 @@ struct LastRun {
     checked_token: String,
     is_token_refused: bool,
     poll: Option<Instant>,
+    has_suspended_tags: bool,
 }
 
 /// An error is the store's, and so no problem of the repository.
@@ -85,13 +86,17 @@ async fn run_due<S: Store>(
     if !polls {
         health.set(repository, Subject::Poll, None);
     }
+    let polls_tags = polls && repository.uses_tags();
+    if leads && !polls_tags && !last.has_suspended_tags {
+        last.has_suspended_tags = heads::suspend_tags(jobs, repository).await.is_ok();
+    }
     if let Some(task) = health.failed_task(repository)
         && jobs
             .get(&task)
             .await?
             .is_none_or(|task| task.state.is_finished())
     {
-        health.set_failed_post(repository, None);
+        health.set_failed_task(repository, None);
     }
     let is_due = |last: Option<Instant>, interval: Duration| {
         last.is_none_or(|last| last.elapsed() >= interval)
@@ -183,8 +188,11 @@ async fn retry_dead_tasks<S: Store>(
         ..Filter::default()
     };
     let ours = |task: Job| {
-        let check = Task::of(&task.spec)?.into_check()?;
-        (check.push.repository.identity() == repository.url.identity()).then_some(task.id)
+        let dead = Task::of(&task.spec)?;
+        // A poll finds a branch again, but no fork. A release must not start days later.
+        let is_wanted = dead.push().repository.identity() == repository.url.identity()
+            && (dead.push().fork || dead.into_check().is_some());
+        is_wanted.then_some(task.id)
     };
     for job in jobs.recent(filter, ours).await? {
         jobs.apply(vec![Change::Retry {

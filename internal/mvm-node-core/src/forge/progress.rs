@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mvm_queue_core::{FencingToken, Filter, Job, JobId, JobState, UnixMillis};
+use mvm_queue_core::{FencingToken, Filter, Job, JobId, JobState, UnixMillis, WaitsFor};
 use serde_json::json;
 
 use super::{
-    Jobs, TASK_KIND, Task,
+    Jobs, TASK_KIND, Task, keys,
     task::{key, no_host_cause},
 };
 use crate::{
@@ -16,8 +16,10 @@ use crate::{
     store::Store,
 };
 
-/// For each node, the label sets of configured jobs that it or one of its workers can run.
+/// For each node, its labels and those of each of its workers.
 const RECORDS: &str = "forge/hosts";
+/// A node with more labels publishes null, and no job then counts as having no host.
+const RECORD_BYTES_MAX: usize = 32 << 10;
 /// The time for workers to make contact after a restart, and for nodes to publish that.
 const HOST_GRACE_MS: i64 = 10_000;
 
@@ -34,9 +36,9 @@ pub(super) struct Progress<'a> {
     repositories: &'a [Repository],
     /// The labels of the configured jobs that have any.
     wanted: LabelSets,
-    published: Option<LabelSets>,
-    /// The time since which each update has found no host for these labels.
-    unserved_since: BTreeMap<BTreeSet<String>, UnixMillis>,
+    published: Option<String>,
+    /// The time since which each update has found no host for a job.
+    unserved_since: BTreeMap<JobId, UnixMillis>,
     /// The events of the last update that need nothing more.
     handled: BTreeSet<Event>,
 }
@@ -60,34 +62,36 @@ impl<'a> Progress<'a> {
         hosts: &LabelSets,
     ) -> Result<(), String> {
         let has_gitlab = self.repositories.iter().any(|it| it.forge == Forge::GitLab);
-        if self.wanted.is_empty() && !has_gitlab {
+        let has_file = self.repositories.iter().any(|it| it.jobs_file.is_some());
+        if self.wanted.is_empty() && !has_gitlab && !has_file {
             return Ok(());
         }
         // The grace starts over after an error, or a time as a follower.
         let earlier = std::mem::take(&mut self.unserved_since);
-        let (served, unserved): (LabelSets, LabelSets) = self
-            .wanted
-            .iter()
-            .cloned()
-            .partition(|labels| hosts.iter().any(|host| labels.is_subset(host)));
+        let served = Some(json!(hosts).to_string())
+            .filter(|text| text.len() <= RECORD_BYTES_MAX)
+            .unwrap_or_else(|| "null".into());
         if self.published.as_ref() != Some(&served) {
             // This fails until every member is upgraded, and so knows `Task::Progress`.
-            jobs.set_record(
-                RECORDS,
-                jobs.node.to_string(),
-                Some(json!(served).to_string()),
-            )
-            .await?;
+            jobs.set_record(RECORDS, jobs.node.to_string(), Some(served.clone()))
+                .await?;
             self.published = Some(served);
         }
         if !jobs.leads().await {
             return Ok(());
         }
-        for labels in unserved_by_all(jobs, unserved).await? {
-            let since = earlier.get(&labels).copied().unwrap_or_else(id::now);
-            self.unserved_since.insert(labels, since);
+        let mut changed = Vec::new();
+        if (has_file || !self.wanted.iter().all(|labels| has_host(hosts, labels)))
+            && let Some(hosts) = all_hosts(jobs).await?
+            && (has_file || !self.wanted.iter().all(|labels| has_host(&hosts, labels)))
+        {
+            let overdue = UnixMillis(id::now().0 - HOST_GRACE_MS);
+            for job in without_host(jobs, &hosts).await? {
+                let since = earlier.get(&job).copied().unwrap_or_else(id::now);
+                changed.extend((since <= overdue).then(|| Event::NoHost(job.clone())));
+                self.unserved_since.insert(job, since);
+            }
         }
-        let mut changed = self.without_host(jobs).await?;
         for state in [JobState::Claimed, JobState::InProgress] {
             let filter = Filter {
                 state: Some(state),
@@ -125,48 +129,45 @@ impl<'a> Progress<'a> {
         }
         Ok(true)
     }
-
-    /// Finds the jobs that have had no host for the whole grace.
-    async fn without_host<S: Store>(&self, jobs: &Jobs<'_, S>) -> Result<Vec<Event>, String> {
-        let overdue = UnixMillis(id::now().0 - HOST_GRACE_MS);
-        let mut found = Vec::new();
-        for (labels, since) in &self.unserved_since {
-            if *since > overdue {
-                continue;
-            }
-            let filter = Filter {
-                state: Some(JobState::Pending),
-                label: labels.first().cloned(),
-                created_before_ms: Some(overdue),
-                ..Filter::default()
-            };
-            let waiting = |job: Job| {
-                (is_of_push(&job) && job.spec.labels == *labels).then_some(Event::NoHost(job.id))
-            };
-            found.extend(jobs.recent(filter, waiting).await?);
-        }
-        Ok(found)
-    }
 }
 
-/// Returns the label sets that are `unserved` on the other members too.
-async fn unserved_by_all<S: Store>(
+/// Finds the jobs that are due, and whose labels no host has.
+async fn without_host<S: Store>(
     jobs: &Jobs<'_, S>,
-    mut unserved: LabelSets,
-) -> Result<LabelSets, String> {
-    if unserved.is_empty() {
-        return Ok(unserved);
-    }
-    let records = jobs.records(RECORDS).await?;
+    hosts: &LabelSets,
+) -> Result<Vec<JobId>, String> {
+    let filter = Filter {
+        state: Some(JobState::Pending),
+        ..Filter::default()
+    };
+    let waiting = |job: Job| {
+        (is_of_push(&job)
+            && job.waits_for != Some(WaitsFor::Dependencies)
+            && !has_host(hosts, &job.spec.labels))
+        .then_some(job.id)
+    };
+    jobs.recent(filter, waiting).await
+}
+
+fn has_host(hosts: &LabelSets, labels: &BTreeSet<String>) -> bool {
+    labels.is_empty() || hosts.iter().any(|host| labels.is_subset(host))
+}
+
+/// Returns the hosts that the members have published, unless one has too many.
+async fn all_hosts<S: Store>(jobs: &Jobs<'_, S>) -> Result<Option<LabelSets>, String> {
+    let (records, mut all) = (jobs.records(RECORDS).await?, LabelSets::new());
     for member in jobs.store.status().await.members {
-        let record = records.get(&member.id.to_string());
-        let served: Option<LabelSets> = record.and_then(|text| serde_json::from_str(text).ok());
-        unserved = &unserved - &served.unwrap_or_default();
+        let record = records
+            .get(&member.id.to_string())
+            .map_or("[]", String::as_str);
+        match serde_json::from_str::<LabelSets>(record) {
+            Ok(hosts) => all.extend(hosts),
+            Err(_) => return Ok(None),
+        }
     }
-    Ok(unserved)
+    Ok(Some(all))
 }
 
 fn is_of_push(job: &Job) -> bool {
-    let key = job.spec.idempotency_key.as_deref();
-    job.spec.kind != TASK_KIND && key.is_some_and(|key| key.starts_with(TASK_KIND))
+    job.spec.kind != TASK_KIND && keys::is_of_push(job)
 }

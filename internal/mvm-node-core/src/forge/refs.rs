@@ -1,9 +1,9 @@
-//! Asks a forge for the heads of branches, with Git's HTTP protocol, which all forges share.
+//! Asks a forge for its branches and tags, with Git's HTTP protocol, which all forges share.
 
 use std::collections::BTreeMap;
 
 use super::{
-    Jobs,
+    Jobs, Push,
     http::{self, RequestError},
     rate_limit::Traffic,
 };
@@ -13,55 +13,124 @@ use crate::{
 };
 
 const LIST_BYTES_MAX: usize = 16 << 20;
-/// A longer list is read only to the end of its branches: it may have a ref for each pull request.
+/// A longer list is read only as far as necessary: it may have a ref for each pull request.
 const READ_WHOLE_BYTES_MAX: usize = 256 << 10;
 const LIST_START: &[u8] = b"001e# service=git-upload-pack";
-const BRANCH_PREFIX: &str = "refs/heads/";
 
-/// Returns the commit of each branch.
-pub(super) async fn branches<S: Store>(
+/// A namespace of refs.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Kind {
+    Branch,
+    Tag,
+}
+
+impl Kind {
+    pub(super) const fn of(push: &Push) -> Self {
+        if push.tag { Self::Tag } else { Self::Branch }
+    }
+
+    pub(super) const fn prefix(self) -> &'static str {
+        match self {
+            Self::Branch => "refs/heads/",
+            Self::Tag => "refs/tags/",
+        }
+    }
+
+    pub(super) const fn plural(self) -> &'static str {
+        match self {
+            Self::Branch => "branches",
+            Self::Tag => "tags",
+        }
+    }
+}
+
+/// The value of a ref. The ids differ for an annotated tag.
+pub(super) struct Target {
+    pub(super) object: String,
+    pub(super) commit: String,
+}
+
+impl Target {
+    fn new(id: &str) -> Self {
+        Self {
+            object: id.to_owned(),
+            commit: id.to_owned(),
+        }
+    }
+}
+
+/// Returns the current value of a push's ref, which is [`NO_COMMIT`] if it does not exist.
+pub(super) async fn target<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
-) -> Result<BTreeMap<String, String>, RequestError> {
+    push: &Push,
+) -> Result<Target, String> {
+    let kind = Kind::of(push);
+    let listed = list(jobs, repository, kind)
+        .await
+        .map_err(|error| error.to_string());
+    let mut all = listed
+        .and_then(|list| parse(&list, kind))
+        .map_err(|error| {
+            format!(
+                "could not list the {} of {}: {error}",
+                kind.plural(),
+                repository.url
+            )
+        })?;
+    Ok(all
+        .remove(&push.branch)
+        .unwrap_or_else(|| Target::new(NO_COMMIT)))
+}
+
+/// Reads the list to the end of one kind. Branches come before tags.
+pub(super) async fn list<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    kind: Kind,
+) -> Result<Vec<u8>, RequestError> {
     let url = format!(
         "{}/{}.git/info/refs?service=git-upload-pack",
         repository.forge_url, repository.path
     );
     let mut response = http::send(jobs, repository, Traffic::Git, |client| client.get(url)).await?;
     let list = http::read_until(&mut response, |list| {
-        list.len() >= LIST_BYTES_MAX || is_past_branches(list)
+        list.len() >= LIST_BYTES_MAX || is_past(list, kind)
     });
-    Ok(parse(&list.await?)?)
+    Ok(list.await?)
 }
 
-fn parse(list: &[u8]) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn parse(list: &[u8], kind: Kind) -> Result<BTreeMap<String, Target>, String> {
     if !list.starts_with(LIST_START) {
         return Err("the forge answered without a list".into());
     }
     let is_whole = list.ends_with(b"\n0000") || &list[LIST_START.len()..] == b"\n00000000";
-    if !is_whole && !is_past_branches(list) {
+    if !is_whole && !is_past(list, kind) {
         return Err("the list is incomplete, or exceeds 16 MiB".into());
     }
-    let branch = |line| {
-        let (commit, name) = parse_line(line)?;
-        let name = name.strip_prefix(BRANCH_PREFIX)?;
-        (commit != NO_COMMIT && name.len() <= BRANCH_BYTES_MAX)
-            .then(|| (name.to_owned(), commit.to_owned()))
-    };
-    Ok(list
-        .split(|byte| *byte == b'\n')
-        .filter_map(branch)
-        .collect())
+    let mut all = BTreeMap::new();
+    for (id, name) in list.split(|byte| *byte == b'\n').filter_map(parse_line) {
+        // A second line, with this suffix, has the commit of an annotated tag.
+        if let Some(name) = name.trim_end_matches("^{}").strip_prefix(kind.prefix())
+            && id != NO_COMMIT
+            && name.len() <= BRANCH_BYTES_MAX
+        {
+            all.entry(name.to_owned())
+                .or_insert_with(|| Target::new(id))
+                .commit = id.to_owned();
+        }
+    }
+    Ok(all)
 }
 
 /// Git sorts refs by name.
-fn is_past_branches(list: &[u8]) -> bool {
+fn is_past(list: &[u8], kind: Kind) -> bool {
     let last = list
         .rsplit(|byte| *byte == b'\n')
         .nth(1)
         .and_then(parse_line);
     list.len() > READ_WHOLE_BYTES_MAX
-        && last.is_some_and(|(_, name)| name > BRANCH_PREFIX && !name.starts_with(BRANCH_PREFIX))
+        && last.is_some_and(|(_, name)| name > kind.prefix() && !name.starts_with(kind.prefix()))
 }
 
 /// A line is `LENGTH COMMIT NAME`, without the first space. The first one follows `0000`, and
@@ -81,7 +150,7 @@ mod tests {
         let line = |name: &str| format!("{:04x}{} {name}\n", 46 + name.len(), "a".repeat(40));
         let names = |rest: &str| {
             let list = format!("001e# service=git-upload-pack\n0000{rest}");
-            parse(list.as_bytes())
+            parse(list.as_bytes(), Kind::Branch)
                 .ok()
                 .map(|all| mvm_text::listed(all.keys()))
         };

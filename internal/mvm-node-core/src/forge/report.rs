@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{
     Jobs, TASK_KIND, Task,
     http::RequestError,
+    keys::{Role, name_of},
     status::{self, Status},
     task::{Check, NOT_STARTED, key, no_host_cause, successor_cause},
 };
@@ -25,7 +26,11 @@ pub(super) async fn report<S: Store>(
     task: &Task,
     check: &Check,
 ) -> Result<Value, String> {
-    let job = jobs.get(&check.job).await?;
+    // The status belongs to the latest run, which has its own reports.
+    if jobs.replacement(&check.push, &check.job).await?.is_some() {
+        return Ok(Value::Null);
+    }
+    let mut job = jobs.get(&check.job).await?;
     let has_ended = job.as_ref().is_none_or(|job| job.state.is_finished());
     let is_progress = matches!(task, Task::Progress(_));
     if is_progress && has_ended {
@@ -35,9 +40,10 @@ pub(super) async fn report<S: Store>(
     let mut shown = check.clone();
     // GitLab keeps the statuses of branches apart.
     if repository.forge != Forge::GitLab
-        && let Some((other, job)) = substitute(jobs, check, &status).await?
+        && let Some((other, its_job)) = substitute(jobs, check, job.as_ref()).await?
     {
-        (shown, status) = (other, status_of(jobs, Some(&job)).await?);
+        (shown, job) = (other, Some(its_job));
+        status = status_of(jobs, job.as_ref()).await?;
     }
     if status == Status::Passed {
         // With only some of its statuses, the commit would look green.
@@ -48,6 +54,8 @@ pub(super) async fn report<S: Store>(
         }
         if has_others(&awaited) {
             let is_awaited = awaited.contains(id);
+            // The later report looks again.
+            awaited.truncate(mvm_queue_core::DEPENDENCIES_MAX);
             let later = Task::Report(check.clone()).spec_after(&format!("held {id}"), awaited);
             jobs.submit(later).await?;
             if !is_awaited && shown.job == check.job {
@@ -57,7 +65,20 @@ pub(super) async fn report<S: Store>(
         }
     }
     let health = &jobs.forges.health;
-    let posted = status::post(jobs, repository, check, &shown.job, &status).await;
+    let has_report = status != Status::Running
+        && job.is_some_and(|job| {
+            job.spec.payload["report"].is_string()
+                && matches!(
+                    job.state,
+                    JobState::Completed | JobState::Failed | JobState::Dead
+                )
+        });
+    let link = format!(
+        "/jobs/{}{}",
+        shown.job,
+        if has_report { "/report" } else { "" }
+    );
+    let posted = status::post(jobs, repository, check, &link, &status).await;
     if let Err(RequestError::Paused { until }) = posted {
         // A failure would use up attempts, and its backoff would outlast the pause.
         let successor = JobSpec {
@@ -66,7 +87,7 @@ pub(super) async fn report<S: Store>(
         };
         let successor = jobs.submit(successor).await?.0;
         let problem = "will post its status after the pause that the forge asked for";
-        health.set_failed_post(repository, Some((&successor, problem)));
+        health.set_failed_task(repository, Some((&successor, problem)));
         return Ok(json!({ "postponed_to": successor }));
     }
     if !has_ended && !is_progress {
@@ -76,7 +97,7 @@ pub(super) async fn report<S: Store>(
     let problem = posted
         .err()
         .map(|error| format!("could not post the commit's status: {error}"));
-    health.set_failed_post(repository, problem.as_deref().map(|problem| (id, problem)));
+    health.set_failed_task(repository, problem.as_deref().map(|problem| (id, problem)));
     problem.map_or(Ok(Value::Null), Err)
 }
 
@@ -108,8 +129,31 @@ async fn status_of<S: Store>(jobs: &Jobs<'_, S>, job: Option<&Job>) -> Result<St
         JobState::Failed => Status::Failed,
         JobState::Dead => Status::Error("All attempts failed or were lost".into()),
         JobState::Cancelled if is_prevented(job) => Status::Error(error.into()),
-        JobState::Cancelled => Status::Cancelled,
+        JobState::Cancelled => match failed_dependency(job) {
+            Some(id) => match jobs
+                .get(id)
+                .await?
+                .filter(|need| need.spec.kind != TASK_KIND)
+            {
+                Some(need) => Status::Error(format!(
+                    "{NOT_STARTED}it needs {}, which did not succeed",
+                    name_of(&need)
+                )),
+                None => Status::Error(format!("{NOT_STARTED}{error}")),
+            },
+            None => Status::Cancelled,
+        },
     })
+}
+
+/// Returns the dependency because of which the queue has cancelled a job.
+pub(super) fn failed_dependency(job: &Job) -> Option<&JobId> {
+    let is_given_up = job.state == JobState::Cancelled && job.claimed_by.is_none();
+    let error = job.error.as_ref().filter(|_| is_given_up)?;
+    let (id, _) = error
+        .strip_prefix("dependency ")?
+        .split_once(" ended as ")?;
+    job.spec.dependencies.iter().find(|it| it.0 == id)
 }
 
 fn is_prevented(job: &Job) -> bool {
@@ -129,9 +173,17 @@ async fn unposted_reports<S: Store>(
     };
     let mut unposted = Vec::new();
     for job in &check.siblings {
+        let replacement = jobs.replacement(&check.push, job).await?;
+        let job = replacement.as_ref().map_or(job, |latest| &latest.id);
         let name = match jobs.of_key(key(&[&job.0])).await? {
             Some(first) if has_posted(&first) => continue,
             Some(first) => Some(first),
+            None if replacement
+                .as_ref()
+                .is_some_and(|it| !it.state.is_finished()) =>
+            {
+                return Err(format!("waiting for the first report of job {job}"));
+            }
             // Retention has removed the report, so the status is posted again to be sure.
             None => jobs.get(job).await?,
         }
@@ -148,15 +200,18 @@ async fn unposted_reports<S: Store>(
     Ok(unposted)
 }
 
-/// Returns a recent job of the same commit that says more about it. Neither a branch that starts at a tested commit and moves on, nor a
-/// fork that names that commit, must replace its result.
+/// Returns a recent job of the same commit that says more about it. A tested commit keeps its result
+/// if another ref starts there and moves on, or may not run the job, or if a fork names it.
 async fn substitute<S: Store>(
     jobs: &Jobs<'_, S>,
     check: &Check,
-    status: &Status,
+    job: Option<&Job>,
 ) -> Result<Option<(Check, Job)>, String> {
-    let is_cancelled = *status == Status::Cancelled;
-    if !is_cancelled && !check.push.fork {
+    let is_cancelled = job.is_some_and(is_withdrawn);
+    let is_skipped = job.is_some_and(|job| {
+        job.state == JobState::Cancelled && Role::of(&job.spec, &check.push) != Role::Deployment
+    });
+    if !is_cancelled && !is_skipped && !check.push.fork {
         return Ok(None);
     }
     let same_status = |task: Job| {
@@ -171,16 +226,23 @@ async fn substitute<S: Store>(
     let mut others = jobs.recent(filter, same_status).await?;
     others.retain(|other| !other.push.fork || is_cancelled);
     others.sort_by_key(|other| other.push.fork);
+    let mut unstarted = None;
     for other in others {
-        if let Some(job) = jobs
-            .get(&other.job)
-            .await?
-            .filter(|job| job.state != JobState::Cancelled || is_prevented(job))
+        if let Some(job) = jobs.get(&other.job).await?.filter(|job| !is_withdrawn(job))
+            && jobs.replacement(&other.push, &other.job).await?.is_none()
         {
-            return Ok(Some((other, job)));
+            if job.state != JobState::Cancelled && !(other.push.fork && unstarted.is_some()) {
+                return Ok(Some((other, job)));
+            }
+            unstarted.get_or_insert((other, job));
         }
     }
-    Ok(None)
+    Ok(unstarted.filter(|_| is_cancelled || check.push.fork))
+}
+
+/// Returns whether a job was cancelled by a user or by a newer push.
+fn is_withdrawn(job: &Job) -> bool {
+    job.state == JobState::Cancelled && !is_prevented(job) && failed_dependency(job).is_none()
 }
 
 /// Arranges a report for a push's job that is about to be retried. It is stored before the retry, so that no crash loses it, and is due

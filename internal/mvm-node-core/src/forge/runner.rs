@@ -10,8 +10,11 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Forges, Jobs, TASK_KIND, Task, dispatch::dispatch, report::report};
+use super::{
+    Forges, Jobs, TASK_KIND, Task, dispatch::dispatch, report::report, rerun::perform, tags,
+};
 use crate::{
+    consensus::Barrier,
     id::{self, IdMaker},
     lease::LeaseRenewer,
     reload::Live,
@@ -110,19 +113,27 @@ impl<S: Store> Runner<S> {
             ids: &self.ids,
             node: self.queue.node,
             forges: &self.forges,
+            barrier: Barrier::Linearizable,
         };
         let repositories = self.repositories.get();
         let task =
             Task::of(&claim.spec.clone().into()).ok_or("this node does not know the task")?;
-        let repository = Repository::find(&repositories, &task.push().repository)?;
-        match &task {
+        let repository = Repository::find(&repositories, &task.push().repository);
+        let (id, attempt) = (&claim.job, claim.token.0);
+        let started = match &task {
             Task::Dispatch(_) | Task::Reconcile(_) => {
-                Ok(json!({ "jobs": dispatch(&jobs, repository, &claim.job, &task).await? }))
+                dispatch(&jobs, repository?, id, attempt, &task).await?
+            }
+            Task::Tag(push) => tags::dispatch(&jobs, repository?, id, attempt, push).await?,
+            Task::Rerun { check, force } => {
+                return perform(&jobs, repository?, id, check, *force).await;
             }
             Task::Report(check) | Task::Progress(check) => {
-                report(&jobs, repository, &claim.job, &task, check).await
+                return report(&jobs, repository?, id, &task, check).await;
             }
-        }
+            Task::Marker { .. } => return Ok(Value::Null),
+        };
+        Ok(json!({ "jobs": started }))
     }
 
     /// Renews the lease, and returns when it is lost.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mvm_queue_core::JobId;
 use reqwest::{StatusCode, header::CONTENT_TYPE};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -40,10 +39,10 @@ pub(super) async fn post<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     check: &Check,
-    job: &JobId,
+    link: &str,
     status: &Status,
 ) -> Result<(), RequestError> {
-    let (url, body) = request(repository, check, job, status);
+    let (url, body) = request(repository, check, link, status);
     let writer = jobs.forges.limits.writer(repository);
     let _turn = timeout(TURN_TIMEOUT, writer.lock())
         .await
@@ -65,11 +64,11 @@ pub(super) async fn post<S: Store>(
     }
 }
 
-/// Returns the URL and the body.
+/// Returns the URL and the body. `link` is the path of one of our pages.
 pub(super) fn request(
     repository: &Repository,
     check: &Check,
-    job: &JobId,
+    link: &str,
     status: &Status,
 ) -> (String, Value) {
     let (usual, on_gitlab, description) = match status {
@@ -86,7 +85,7 @@ pub(super) fn request(
         "state": usual,
         "context": format!("mvm-ci/{}", check.name),
         "description": description,
-        "target_url": format!("{}/jobs/{job}", repository.public_url),
+        "target_url": format!("{}{link}", repository.public_url),
     });
     if repository.forge == Forge::GitLab {
         body["state"] = json!(on_gitlab);

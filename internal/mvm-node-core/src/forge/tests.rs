@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName};
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use mvm_queue_core::JobId;
+use mvm_queue_core::{JobId, JobSpec};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -18,7 +18,7 @@ use crate::repository::{NO_COMMIT, Repository};
 
 const JOBS: &str = r#"job = [
     { name = "test", image = "a", command = "true", secrets.KEY = FILE },
-    { name = "deploy", image = "a", command = ["true"], branches = ["main", "pull/*"] },
+    { name = "deploy", image = "a", command = ["true"], branches = ["main", "pull/*"], tags = ["v*"] },
 ]"#;
 
 fn configure(
@@ -37,6 +37,13 @@ fn configure(
         Repository::all(vec![settings], Some("https://ci.example/"))?,
         file,
     ))
+}
+
+fn specs(repository: &Repository, push: &Push) -> Vec<JobSpec> {
+    let plan = repository.plan(push, None);
+    plan.iter()
+        .map(|job| job.spec(&JobId("P".into()), Vec::new()).unwrap())
+        .collect()
 }
 
 /// Returns the delivery with the name and the secret of each job.
@@ -72,9 +79,9 @@ fn deliver(
         headers.map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())),
     );
     let delivery = webhook::read(&repositories, &Health::default(), &headers, body.as_bytes())?;
-    let jobs = repositories[0]
-        .jobs_for(delivery.task.push())
-        .map(|job| job.spec(delivery.task.push()).unwrap().payload);
+    let jobs = specs(&repositories[0], delivery.task.push())
+        .into_iter()
+        .map(|spec| spec.payload);
     let jobs = jobs
         .map(|job| json!([job["name"], job["secret_environment"]["KEY"]]))
         .collect();
@@ -177,6 +184,7 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
                 ("pull/7", &commit, true, Some(5000))
             );
             assert_eq!(jobs, json!([["test", null]]));
+            assert_eq!(push.pull_request, Some(7));
         }
         let own = send(new, json!(1)).unwrap().0.task;
         assert!(matches!(own, Task::Reconcile(push) if push.branch == "main" && !push.fork));
@@ -238,25 +246,24 @@ fn each_forge_gets_its_own_route_and_states() {
     ] {
         let repository = &configure(forge, url, &format!("{more}\n{JOBS}")).unwrap().0[0];
         let check = Check {
-            push: Push {
-                repository: repository.url.clone(),
-                revision: "abc".into(),
-                before: None,
-                updated_ms: None,
-                branch: "main".into(),
-                fork: false,
-                tag: false,
-            },
+            push: Push::new(repository.url.clone(), "main".into(), "abc".into()),
+            push_id: None,
             name: "test".into(),
             job: JobId("J".into()),
             siblings: Vec::new(),
         };
         let mut body = json!({ "state": failed, "context": "mvm-ci/test", "description": "Failed", "target_url": "https://ci.example/jobs/J" });
+        let mut file = "contents/ci/a%23.toml";
         if forge == "gitlab" {
             body["ref"] = json!("main");
+            file = "repository/files/ci%2Fa%23.toml";
         }
         assert_eq!(
-            status::request(repository, &check, &check.job, &Status::Failed),
+            super::contents::file_url(repository, "abc", "ci/a#.toml"),
+            format!("{project}/{file}?ref=abc")
+        );
+        assert_eq!(
+            status::request(repository, &check, "/jobs/J", &Status::Failed),
             (format!("{project}/statuses/abc"), body)
         );
     }
@@ -321,13 +328,7 @@ fn the_payload_has_the_settings_of_its_job_and_marks_a_fork() {
     let (repositories, _file) = configure("gitea", "https://forge.example/team/app", job).unwrap();
     let push = json!({ "repository": repositories[0].url, "revision": "a".repeat(40), "branch": "pull/1", "fork": true });
     let push = serde_json::from_value(push).unwrap();
-    let payload = repositories[0]
-        .jobs_for(&push)
-        .next()
-        .unwrap()
-        .spec(&push)
-        .unwrap()
-        .payload;
+    let payload = specs(&repositories[0], &push).remove(0).payload;
     assert_eq!(
         json!(["fork", "network", "caches", "artifacts"].map(|field| &payload[field])),
         json!([true, "public", { "build": "target" }, ["site"]])
@@ -345,8 +346,8 @@ fn forks_can_go_to_other_workers() {
         let push =
             json!({ "repository": "https://h/a/b", "revision": "a", "branch": "b", "fork": fork });
         let push = serde_json::from_value(push).unwrap();
-        let job = repositories[0].jobs_for(&push).next().unwrap();
-        assert_eq!(Vec::from_iter(job.spec(&push).unwrap().labels), [label]);
+        let job = specs(&repositories[0], &push).remove(0);
+        assert_eq!(Vec::from_iter(job.labels), [label]);
     }
 }
 
@@ -405,4 +406,29 @@ fn another_project_of_a_group_is_no_rename() {
     assert!(health.problems()[0].contains("a/new"));
     health.retain(&[]);
     assert!(health.problems().is_empty());
+}
+
+#[test]
+fn a_tag_has_its_own_task_with_the_commit_and_its_first_line() {
+    let id = "a".repeat(40);
+    let commit = json!({ "id": id, "message": "ü".repeat(300) + "\r\nmore", "author": { "name": "Ann\nB" } });
+    for (forge, event, mut fields) in [
+        ("github", "push", json!({ "head_commit": commit })),
+        ("gitea", "push", json!({ "head_commit": commit })),
+        (
+            "gitlab",
+            "Tag Push Hook",
+            json!({ "checkout_sha": id, "commits": [{}, commit] }),
+        ),
+    ] {
+        fields["ref"] = json!("refs/tags/v1");
+        fields["after"] = json!("1".repeat(40));
+        let (delivery, jobs) = deliver(forge, event, "hush", &body(forge, fields)).unwrap();
+        let task = json!(delivery.task);
+        assert_eq!(jobs, json!([["deploy", null]]));
+        assert_eq!(
+            json!(["task", "revision", "message", "author"].map(|key| &task[key])),
+            json!(["tag", id, "ü".repeat(200), "Ann"])
+        );
+    }
 }

@@ -9,6 +9,7 @@ use super::{
     Push, Task,
     health::Health,
     http::excerpt,
+    refs::Kind,
     signature::{header, is_verified, json},
 };
 use crate::repository::{BRANCH_BYTES_MAX, Forge, NO_COMMIT, Repository, is_commit};
@@ -57,14 +58,12 @@ pub(crate) fn read(
     let parse = match event
         .ok_or_else(|| NoJobs::Invalid("it has no header that names the event".into()))?
     {
-        "push" | "Push Hook" => branch_push,
+        "push" | "Push Hook" | "Tag Push Hook" => ref_push,
         "delete" => deletion,
         "pull_request" => pull_request,
         "Merge Request Hook" => merge_request,
         _ => {
-            return Err(NoJobs::Ignored(
-                "only pushes to branches and pull requests start jobs",
-            ));
+            return Err(NoJobs::Ignored("only pushes and pull requests start jobs"));
         }
     };
     let body = json(body);
@@ -93,9 +92,9 @@ pub(crate) fn read(
     };
     health.confirm_name(repository, project);
     let task = parse(&payload, repository.url.clone())?;
-    if repository.jobs_for(task.push()).next().is_none() {
+    if !repository.may_have_jobs(task.push()) {
         return Err(NoJobs::Ignored(
-            "no job is configured for this branch or for forks",
+            "no job is configured for this branch or tag, or for forks",
         ));
     }
     // GitHub and Gitea do not sign the delivery's id, so a replay could change that. GitLab's
@@ -113,24 +112,44 @@ pub(crate) fn read(
     Ok(Delivery { id, task })
 }
 
-fn branch_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
-    let branch = text(payload, "/ref")?
-        .strip_prefix("refs/heads/")
-        .ok_or(TAG)?;
+fn ref_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+    let full_name = text(payload, "/ref")?;
+    let (kind, name) = [Kind::Branch, Kind::Tag]
+        .into_iter()
+        .find_map(|kind| Some((kind, full_name.strip_prefix(kind.prefix())?)))
+        .ok_or(OTHER_REF)?;
+    let mut revision = commit(payload, "/after")?;
+    if kind == Kind::Tag && revision != NO_COMMIT {
+        // For an annotated tag, `after` is the id of the tag's own object.
+        revision = commit(payload, "/checkout_sha")
+            .or_else(|_| commit(payload, "/head_commit/id"))
+            .unwrap_or(revision);
+    }
+    // GitLab has only the list.
+    let mut commits = payload["commits"].as_array().into_iter().flatten();
+    let head = commits
+        .find(|it| it["id"] == revision)
+        .unwrap_or(&payload["head_commit"]);
     Ok(task_of(Push {
         before: commit(payload, "/before").ok(),
-        ..push_to(repository, branch, commit(payload, "/after")?)?
+        tag: kind == Kind::Tag,
+        ..push_to(repository, name, revision)?.with_commit(head)
     }))
 }
 
 /// Gitea sends only this event for a deleted branch.
 fn deletion(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
-    if payload["ref_type"] != "branch" {
-        return Err(TAG);
-    }
+    let kind = match payload["ref_type"].as_str() {
+        Some("branch") => Kind::Branch,
+        Some("tag") => Kind::Tag,
+        _ => return Err(OTHER_REF),
+    };
     let name = text(payload, "/ref")?;
-    let branch = name.strip_prefix("refs/heads/").unwrap_or(name);
-    push_to(repository, branch, NO_COMMIT.into()).map(task_of)
+    let name = name.strip_prefix(kind.prefix()).unwrap_or(name);
+    Ok(task_of(Push {
+        tag: kind == Kind::Tag,
+        ..push_to(repository, name, NO_COMMIT.into())?
+    }))
 }
 
 fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
@@ -145,22 +164,22 @@ fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJo
     let branch = request["head"]["ref"].as_str();
     // An AGit request has no branch. Any reader can make one, so it is trusted like a fork.
     let is_agit = branch.is_some_and(|name| name.starts_with("refs/pull/"));
-    if is_same(
+    let is_own = is_same(
         &request["head"]["repo"]["id"],
         &request["base"]["repo"]["id"],
-    ) && !is_agit
-    {
-        return request_of_branch(repository, branch, revision);
-    }
-    Ok(task_of(Push {
-        repository,
-        branch: fork_branch(&payload["number"])?,
-        revision,
-        before: commit(payload, "/before").ok(),
-        updated_ms: updated_ms(request),
-        fork: true,
-        tag: false,
-    }))
+    ) && !is_agit;
+    let push = match is_own {
+        true => request_of_branch(repository, branch, revision)?,
+        false => Push {
+            before: commit(payload, "/before").ok(),
+            updated_ms: updated_ms(request),
+            fork: true,
+            ..Push::new(repository, fork_branch(&payload["number"])?, revision)
+        },
+    };
+    // The event does not describe the commit.
+    let push = push.described(request["title"].as_str(), request["user"]["login"].as_str());
+    Ok(task_of_request(push, &payload["number"]))
 }
 
 fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
@@ -173,57 +192,59 @@ fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJ
         (Some("close" | "merge"), _) => NO_COMMIT.into(),
         _ => return Err(NO_NEW_COMMIT),
     };
-    if is_same(&request["source_project_id"], &request["target_project_id"]) {
-        return request_of_branch(repository, request["source_branch"].as_str(), revision);
-    }
-    Ok(task_of(Push {
-        repository,
-        branch: fork_branch(&request["iid"])?,
-        revision,
-        before,
-        updated_ms: updated_ms(request),
-        fork: true,
-        tag: false,
-    }))
+    let push = match is_same(&request["source_project_id"], &request["target_project_id"]) {
+        true => request_of_branch(repository, request["source_branch"].as_str(), revision)?,
+        false => Push {
+            before,
+            updated_ms: updated_ms(request),
+            fork: true,
+            ..Push::new(repository, fork_branch(&request["iid"])?, revision)
+        },
+    };
+    Ok(task_of_request(
+        push.with_commit(&request["last_commit"]),
+        &request["iid"],
+    ))
 }
 
 /// A request within the repository stands in for the push, of which a forge may send no event.
+fn task_of_request(mut push: Push, number: &Value) -> Task {
+    push.pull_request = number.as_u64();
+    match push.fork {
+        true => task_of(push),
+        false => Task::Reconcile(push),
+    }
+}
+
 fn request_of_branch(
     repository: RepositoryUrl,
     branch: Option<&str>,
     revision: String,
-) -> Result<Task, NoJobs> {
+) -> Result<Push, NoJobs> {
     let branch = branch
         .filter(|_| revision != NO_COMMIT)
         .ok_or(NO_NEW_COMMIT)?;
-    push_to(repository, branch, revision).map(Task::Reconcile)
+    push_to(repository, branch, revision)
 }
 
 fn push_to(repository: RepositoryUrl, branch: &str, revision: String) -> Result<Push, NoJobs> {
     if branch.len() > BRANCH_BYTES_MAX || branch.contains('\0') {
         return Err(NoJobs::Invalid(format!(
-            "its branch has a NUL or more than {BRANCH_BYTES_MAX} bytes"
+            "its branch or tag has a NUL or more than {BRANCH_BYTES_MAX} bytes"
         )));
     }
-    Ok(Push {
-        repository,
-        revision,
-        before: None,
-        updated_ms: None,
-        branch: branch.to_owned(),
-        fork: false,
-        tag: false,
-    })
+    Ok(Push::new(repository, branch.to_owned(), revision))
 }
 
 fn task_of(push: Push) -> Task {
     match push.revision == NO_COMMIT {
+        _ if push.tag => Task::Tag(push),
         true => Task::Reconcile(push),
         false => Task::Dispatch(push),
     }
 }
 
-const TAG: NoJobs = NoJobs::Ignored("tags start no jobs");
+const OTHER_REF: NoJobs = NoJobs::Ignored("only branches and tags start jobs");
 const NO_NEW_COMMIT: NoJobs = NoJobs::Ignored("the pull request has no new commit");
 
 /// GitLab writes either RFC 3339 or `2026-01-02 03:04:05 UTC`.

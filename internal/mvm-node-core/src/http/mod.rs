@@ -176,6 +176,7 @@ impl<S: Store> App<S> {
             store: &self.store,
             ids: &self.ids,
             forges: &self.host.forges,
+            barrier: crate::consensus::Barrier::Linearizable,
             node: self.node,
         }
     }

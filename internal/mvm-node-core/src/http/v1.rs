@@ -66,10 +66,10 @@ pub(super) async fn submit<S: Store>(
     mut spec: JobSpec,
 ) -> Answered {
     let request = request_id(app, headers)?;
-    check_spec(app, &spec)?;
     // The store remembers requests for a while, and keys for as long as their jobs.
     spec.idempotency_key
         .get_or_insert_with(|| request.0.clone());
+    check_spec(app, &spec)?;
     pin(app, &mut spec).await?;
     let job = app.ids.job_of(&spec, id::now());
     spec.validate().map_err(Problem::invalid)?;
@@ -116,6 +116,16 @@ pub(super) fn check_spec<S>(app: &App<S>, spec: &JobSpec) -> Result<(), Problem>
         return Err(Problem::bad_request(format!(
             "only webhooks create jobs of kind {}",
             spec.kind
+        )));
+    }
+    if spec
+        .idempotency_key
+        .as_deref()
+        .is_some_and(crate::forge::is_reserved_key)
+    {
+        return Err(Problem::bad_request(format!(
+            "idempotency keys that begin with {}: are reserved for the jobs of pushes",
+            crate::TASK_KIND
         )));
     }
     // Without `[machines]`, the name may be that of a user's own kind, as in earlier releases.

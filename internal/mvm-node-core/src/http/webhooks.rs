@@ -126,13 +126,14 @@ enum Stored {
 }
 
 async fn store<S: Store>(app: Arc<App<S>>, task: Task, delivery: String) -> Option<Stored> {
-    let (began, jobs, spec) = (Instant::now(), app.jobs(), task.spec(&delivery));
+    let (began, jobs) = (Instant::now(), app.jobs());
     loop {
         let attempt = async {
-            if matches!(task, Task::Reconcile(_)) && !jobs.is_upgraded().await? {
+            if !matches!(task, Task::Dispatch(_)) && !jobs.is_upgraded().await? {
                 return Ok(Stored::NotUpgraded);
             }
-            jobs.submit(spec.clone()).await.map(|stored| match stored {
+            let spec = forge::in_order(&jobs, &task, &delivery).await?;
+            jobs.submit(spec).await.map(|stored| match stored {
                 (task, false) => Stored::New(task),
                 (task, true) => Stored::Before(task),
             })
@@ -141,7 +142,7 @@ async fn store<S: Store>(app: Arc<App<S>>, task: Task, delivery: String) -> Opti
             Ok(stored) => return Some(stored),
             Err(_) if began.elapsed() < KEPT_FOR => sleep(RETRY).await,
             Err(problem) => {
-                tracing::error!(problem, push = %spec.payload, "could not store a push; deliver its webhook again");
+                tracing::error!(problem, push = %task.spec(&delivery).payload, "could not store a push; deliver its webhook again");
                 return None;
             }
         }

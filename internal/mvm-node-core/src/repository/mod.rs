@@ -12,6 +12,7 @@ mod job;
 mod job_list;
 mod plan;
 mod policy;
+mod push;
 mod reference;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use mvm_text::quoted;
 use reqwest::Url;
 use serde::Deserialize;
 
+pub(crate) use self::push::Push;
 pub use self::{
     file::{JOBS_FILE_BYTES_MAX, JobsFile},
     plan::PlannedJob,
@@ -34,7 +36,6 @@ pub use self::{
     reference::{Commit, Ref},
 };
 use self::{job::JobSettings, policy::Grant};
-use crate::forge::Push;
 
 /// Git's commit id for a ref that does not exist.
 pub(crate) const NO_COMMIT: &str = "0000000000000000000000000000000000000000";

@@ -1,6 +1,7 @@
 //! From webhooks to statuses, with a mock of GitHub's status API. The test is the worker.
 
 mod faults;
+mod pipelines;
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +11,7 @@ use std::{
 
 use axum::{
     Json, Router,
-    extract::Path,
+    extract::{Path, RawQuery},
     http::{HeaderMap, StatusCode},
     response::IntoResponse as _,
     routing::{get, post},
@@ -24,6 +25,7 @@ use crate::{
     support::{Answer, exchange, insist, request},
 };
 
+const POLLED: &str = "forge = 'github'\npoll_interval = '1s'";
 const UNPOLLED: &str = "forge = 'github'\npoll_interval = '0s'";
 
 #[derive(Default)]
@@ -34,6 +36,9 @@ struct Forge {
     refused: usize,
     lists: usize,
     heads: BTreeMap<String, String>,
+    tags: BTreeMap<String, String>,
+    /// The commits that the API knows, each with its jobs file.
+    commits: BTreeMap<String, Option<String>>,
     statuses: Vec<(String, Value)>,
 }
 
@@ -52,6 +57,12 @@ impl Team {
 
     /// `keys` continue the table `[[repository]]`.
     fn with(size: usize, keys: &str) -> Team {
+        let jobs = "\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n\
+             [[repository.job]]\nname = 'deploy'\nimage = 'rust:1'\ncommand = 'true'\nbranches = ['release']\nsecrets.KEY = 'key'\n";
+        Team::configured(size, &format!("{keys}{jobs}"))
+    }
+
+    fn configured(size: usize, keys: &str) -> Team {
         let (runtime, forge) = (Runtime::new().unwrap(), Arc::<Mutex<Forge>>::default());
         forge
             .lock()
@@ -95,6 +106,12 @@ impl Team {
             let lines = forge.heads.iter().map(|(branch, commit)| {
                 format!("{:04x}{commit} refs/heads/{branch}\n", 57 + branch.len())
             });
+            let lines = lines.chain(
+                forge
+                    .tags
+                    .iter()
+                    .map(|(tag, id)| format!("{:04x}{id} refs/tags/{tag}\n", 56 + tag.len())),
+            );
             match forge.is_down {
                 true => "<h1>Maintenance</h1>".to_owned(),
                 false => format!(
@@ -103,11 +120,26 @@ impl Team {
                 ),
             }
         };
+        let state = Arc::clone(&forge);
+        let commit = async move |Path(id): Path<String>| {
+            let is_known = state.lock().unwrap().commits.contains_key(&id);
+            is_known
+                .then(|| Json(json!({ "message": "Subject\n\nBody" })))
+                .ok_or(StatusCode::NOT_FOUND)
+        };
+        let state = Arc::clone(&forge);
+        let file = async move |RawQuery(query): RawQuery| {
+            let id = query.unwrap().replace("ref=", "");
+            let text = state.lock().unwrap().commits.get(&id).cloned().flatten();
+            let content = text.map(|text| data_encoding::BASE64_MIME.encode(text.as_bytes()));
+            content
+                .map(|it| Json(json!({ "content": it })))
+                .ok_or(StatusCode::NOT_FOUND)
+        };
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
             "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nwebhook_secret_file = 'secret'\n\
-             token_file = 'token'\n{keys}\n[[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'cargo test'\n\
-             [[repository.job]]\nname = 'deploy'\nimage = 'rust:1'\ncommand = 'true'\nbranches = ['release']\nsecrets.KEY = 'key'\n",
+             token_file = 'token'\n{keys}",
             listener.local_addr().unwrap()
         );
         runtime.spawn(
@@ -123,6 +155,8 @@ impl Team {
                         post(status),
                     )
                     .route("/api/v3/repos/team/app", get(project))
+                    .route("/api/v3/repos/team/app/git/commits/{id}", get(commit))
+                    .route("/api/v3/repos/team/app/contents/ci/jobs.toml", get(file))
                     .route("/team/app.git/info/refs", get(refs)),
             )
             .into_future(),
@@ -226,16 +260,19 @@ impl Team {
     }
 
     fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+        self.call_with(method, path, &[], body)
+    }
+
+    fn call_with(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
         // `public_url` makes a single node require it.
         let token = fs::read_to_string(self.cluster.data_dir(self.node).join("local.token"));
+        let bearer = format!("Bearer {}", token.unwrap_or_default().trim());
+        let headers = [headers, &[("authorization", &*bearer)]].concat();
         insist(
             self.cluster.address(self.node),
             method,
             path,
-            &[(
-                "authorization",
-                &format!("Bearer {}", token.unwrap_or_default().trim()),
-            )],
+            &headers,
             body,
         )
         .unwrap()

@@ -4,10 +4,8 @@ use std::{io::Write as _, net::TcpStream};
 
 use super::*;
 
-const POLLED: &str = "forge = 'github'\npoll_interval = '1s'";
-
 impl Team {
-    fn until(&self, what: &str, holds: impl Fn(&Forge) -> bool) {
+    pub(super) fn until(&self, what: &str, holds: impl Fn(&Forge) -> bool) {
         wait(what, || {
             let forge = self.forge.lock().unwrap();
             holds(&forge)
@@ -17,7 +15,7 @@ impl Team {
     }
 
     /// Waits until the latest status of a job name has this state, and returns its description.
-    fn described(&self, name: &str, state: &str) -> String {
+    pub(super) fn described(&self, name: &str, state: &str) -> String {
         wait(state, || {
             let statuses = &self.forge.lock().unwrap().statuses;
             let latest = statuses
@@ -30,18 +28,23 @@ impl Team {
         })
     }
 
-    fn all_jobs(&self) -> Vec<Value> {
-        serde_json::from_value(self.ask("GET", "jobs", "").json()["jobs"].take()).unwrap()
+    pub(super) fn all_jobs(&self) -> Vec<Value> {
+        serde_json::from_value(
+            self.ask("GET", "jobs?order=newest_first&limit=500", "")
+                .json()["jobs"]
+                .take(),
+        )
+        .unwrap()
     }
 
-    fn until_job(&self, what: &str, fits: impl Fn(&Value) -> bool) {
+    pub(super) fn until_job(&self, what: &str, fits: impl Fn(&Value) -> bool) {
         wait(what, || {
             let jobs = self.all_jobs();
             jobs.iter().position(&fits).ok_or(format!("{jobs:?}"))
         });
     }
 
-    fn until_problem(&self, part: &str) {
+    pub(super) fn until_problem(&self, part: &str) {
         wait(part, || {
             let problems = self.ask("GET", "members/1", "").json()["problems"].to_string();
             problems.find(part).ok_or(problems)
@@ -273,47 +276,4 @@ fn a_used_up_quota_is_a_problem_and_does_not_pause_another_token() {
     fs::write(&token, "the-token").unwrap();
     team.push("other", "0", "b");
     team.status("b", "pending");
-}
-
-#[test]
-fn an_interrupted_push_gets_all_its_statuses_although_it_is_superseded() {
-    let team = Team::start(1);
-    let model = team.job(&team.push("release", "0", "a"));
-    team.forge.lock().unwrap().is_down = true;
-    let task = wait("the event is stored", || {
-        let answer = team.send("hush", &request_of_branch("release", "b"));
-        answer.json()["task"]
-            .as_str()
-            .map(str::to_owned)
-            .ok_or(answer.text())
-    });
-    // This stands for the first of two jobs, which an attempt submitted before its node died.
-    let branch_key = model["idempotency_key"]
-        .as_str()
-        .unwrap()
-        .rsplit_once(':')
-        .unwrap()
-        .0;
-    let hash = blake3::hash(format!("{task}\0test").as_bytes()).to_hex();
-    let token = fs::read_to_string(team.cluster.data_dir(1).join("local.token")).unwrap();
-    let headers = [
-        ("authorization", &*format!("Bearer {}", token.trim())),
-        ("content-type", "application/json"),
-        ("idempotency-key", &format!("{branch_key}:{}", &hash[..32])),
-    ];
-    let job = r#"{ "kind": "test", "payload": {} }"#;
-    let submission = request("POST", "/api/v1/jobs", &headers, job.as_bytes());
-    wait("the job is submitted", || {
-        let answer = exchange(team.cluster.address(1), &submission).unwrap();
-        (answer.status < 300).then_some(()).ok_or(answer.text())
-    });
-    team.forge.lock().unwrap().is_down = false;
-    team.until("both jobs have a status", |forge| {
-        let ours = forge
-            .statuses
-            .iter()
-            .filter(|(commit, _)| commit.starts_with('b'));
-        let states = Vec::from_iter(ours.filter_map(|(_, it)| it["state"].as_str()));
-        states.contains(&"pending") && states.contains(&"error")
-    });
 }

@@ -1,0 +1,15 @@
+//! Runs a finished job again, as a new job.
+//!
+//! For a push's job, the request is stored as a [`Task::Rerun`](super::Task::Rerun). So it survives
+//! its node, and never runs beside another rerun or a push of the same repository.
+
+mod copy;
+mod error;
+mod perform;
+mod request;
+
+pub(super) use self::perform::perform;
+pub(crate) use self::{
+    error::RerunError,
+    request::{rerun, retry},
+};

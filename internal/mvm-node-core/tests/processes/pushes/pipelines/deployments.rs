@@ -1,0 +1,69 @@
+//! The effect of newer pushes on deployments and needs.
+
+use super::*;
+
+#[test]
+fn a_newer_push_does_not_start_the_always_job_of_an_older_one() {
+    let team = team(
+        UNPOLLED,
+        &[("test", ""), ("merge", "needs = ['test']\nalways = true")],
+    );
+    team.push("main", "0", "a");
+    team.push("main", "a", "b");
+    team.take(["test b"]);
+}
+
+#[test]
+fn deployments_keep_the_order_of_their_pushes() {
+    let team = team(
+        UNPOLLED,
+        &[("test", ""), ("ship", &format!("{SHIP}\nattempts_max = 2"))],
+    );
+    // All three are pushed before the first webhook arrives.
+    team.move_branch("main", "c");
+    for (before, after) in [("0", "a"), ("a", "b"), ("b", "c")] {
+        team.deliver(&push("main", before, after));
+    }
+    let [a, b, c] = team.take(["test a", "test b", "test c"]);
+    team.close(&c, &success());
+    team.close(&b, &failure());
+    team.take([]);
+    team.close(&a, &success());
+    team.run("ship a", &failure());
+    let old = team.run("ship a", &failure());
+    team.run("ship c", &success());
+
+    // A late webhook, a repeated one, and a late one while that of the head is missing.
+    team.deliver(&(push("main", "a", "b") + " "));
+    team.deliver(&(push("main", "b", "c") + " "));
+    team.move_branch("main", "d");
+    team.deliver(&push("main", "8", "9"));
+    team.rerun(id(&b), true);
+    team.run("test b", &success());
+    team.take([]);
+    assert!(team.described("ship", "error").contains("was replaced"));
+    assert_eq!(
+        team.post(&format!("jobs/{}/retry", id(&old)), &json!({}))
+            .status,
+        409
+    );
+    team.refuses(id(&old), "was replaced");
+    team.rerun(id(&old), true);
+    team.take(["ship a"]);
+}
+
+#[test]
+fn a_running_deployment_outlasts_its_branch_and_excludes_other_branches() {
+    let team = team(UNPOLLED, &[("ship", "deployment = true")]);
+    team.push("main", "0", "a");
+    let [running] = team.take(["ship a"]);
+    team.push("main", "a", "b");
+    team.push("other", "0", "c");
+    team.forge.lock().unwrap().heads.remove("main");
+    team.deliver(&push("main", "b", "0"));
+    team.take([]);
+    assert_ne!(team.job(id(&running))["cancel_requested"], true);
+    team.close(&running, &success());
+    team.run("ship c", &success());
+    team.take([]);
+}
