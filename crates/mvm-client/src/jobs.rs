@@ -1,6 +1,6 @@
 //! Submitting, reading and changing jobs. Following them is in [`crate::follow`], lists in [`crate::list`].
 
-use mvm_api_core::{Attempts, Changed, Chunk, JobRead, Log, Stats};
+use mvm_api_core::{Attempts, Changed, Chunk, JobRead, Log, Rerun, Stats};
 use mvm_queue_core::{Attempt, FencingToken, JobId, JobSpec, Stream};
 use reqwest::StatusCode;
 
@@ -117,13 +117,37 @@ impl Client {
         self.change(job, "cancel").await
     }
 
-    /// Tries a failed or dead job again.
+    /// Tries a failed or dead job again. The job of a push may become a new one, with another id.
     ///
     /// # Errors
     ///
     /// See [`ClientError`]; it is refused with 409 if the job is not failed or dead.
     pub async fn retry(&self, job: &JobId) -> Result<Changed, ClientError> {
         self.change(job, "retry").await
+    }
+
+    /// Runs a finished job again, and returns the new job.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`]; it is refused with 409 if the job has not ended or cannot run again, as
+    /// when a newer push has replaced its commit.
+    pub async fn rerun(&self, job: &JobId) -> Result<Changed, ClientError> {
+        self.send_rerun(job, Rerun { force: false }).await
+    }
+
+    /// Does the same as [`Client::rerun`], also for a commit that was replaced.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::rerun`].
+    pub async fn force_rerun(&self, job: &JobId) -> Result<Changed, ClientError> {
+        self.send_rerun(job, Rerun { force: true }).await
+    }
+
+    async fn send_rerun(&self, job: &JobId, body: Rerun) -> Result<Changed, ClientError> {
+        let segments = ["api", "v1", "jobs", &job.0, "rerun"];
+        Ok(self.write(&segments, Some(&body)).await?.1)
     }
 
     /// Deletes a job with its attempts, output and artifacts.

@@ -177,7 +177,7 @@ released_subcommands! {
     }
 
     /// Subcommands of `mvm-ci job`.
-    enum JobCommand without ["check", "run", "delete"] {
+    enum JobCommand without ["check", "run", "rerun", "delete"] {
         Submit(Box<SubmitArgs>) = "submit",
         List(ListArgs) = "list",
         Show(OneJobArgs) = "show",

@@ -1,4 +1,4 @@
-//! Artifacts and webhooks.
+//! Artifacts, webhooks and reruns.
 
 use std::collections::BTreeSet;
 
@@ -83,4 +83,13 @@ pub struct Delivered {
     pub task: Option<String>,
     /// A sentence for the forge's list of deliveries.
     pub detail: String,
+}
+
+/// A request to run a finished job again.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rerun {
+    /// Whether to run a push's job although a newer commit has replaced its own.
+    #[serde(default)]
+    pub force: bool,
 }

@@ -27,7 +27,7 @@ mod work;
 
 pub use self::{
     ci::{
-        Artifact, ArtifactPiece, ArtifactUpload, Artifacts, ArtifactsReceived, Delivered,
+        Artifact, ArtifactPiece, ArtifactUpload, Artifacts, ArtifactsReceived, Delivered, Rerun,
         UPLOAD_PIECES_MAX,
     },
     common::{Problem, Read},

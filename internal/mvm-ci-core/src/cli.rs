@@ -51,8 +51,8 @@ pub use self::{
     generate::{GenerateArgs, GenerateTarget},
     init::{InitArgs, Template},
     job::{
-        ArtifactsArgs, JobArgs, JobCommand, ListArgs, LogsArgs, OneJobArgs, SubmitArgs, WaitArgs,
-        WorkArgs,
+        ArtifactsArgs, JobArgs, JobCommand, ListArgs, LogsArgs, OneJobArgs, RerunArgs, SubmitArgs,
+        WaitArgs, WorkArgs,
     },
     job_file::{CheckJobsArgs, RefArgs, RunJobArgs},
     lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},

@@ -40,6 +40,8 @@ pub enum JobCommand {
     Cancel(OneJobArgs),
     /// Retries a job that failed, is dead, or was cancelled because another one failed
     Retry(OneJobArgs),
+    /// Runs a job that has ended again, as a new job, and prints its id
+    Rerun(RerunArgs),
     /// Waits until jobs have ended
     Wait(WaitArgs),
     /// Lists or downloads the files that a job has kept
@@ -58,6 +60,20 @@ pub struct OneJobArgs {
     /// Job ID
     #[arg(value_name = "ID", value_parser = job_id)]
     pub id: JobId,
+}
+
+/// Flags of `mvm-ci job rerun`.
+#[derive(Debug, Args)]
+pub struct RerunArgs {
+    /// Job ID
+    #[arg(value_name = "ID", value_parser = job_id)]
+    pub id: JobId,
+    /// Runs the job of a push although a newer commit has replaced its own
+    #[arg(long)]
+    pub force: bool,
+    /// Streams the new job's output; the exit code shows the result
+    #[arg(long)]
+    pub follow: bool,
 }
 
 /// Flags that define a job, shared by `job submit` and `schedule add`.

@@ -31,6 +31,7 @@ mod problem;
 mod queue;
 mod rate;
 mod redact;
+mod rerun;
 mod roster;
 mod routes;
 mod schedules;

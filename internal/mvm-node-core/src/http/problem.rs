@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::{
     artifacts::{NodeError, UploadError},
     consensus::Unavailable,
+    forge::RerunError,
     protocol,
 };
 
@@ -24,6 +25,7 @@ const RETRY_AFTER_SECONDS: &str = "1";
 
 /// The type of the problem that a request has whose key belongs to another one.
 const KEY_REUSED: &str = "urn:mvm-ci:key-reused";
+const REPLACED: &str = "urn:mvm-ci:commit-replaced";
 
 /// An answer other than success.
 #[derive(Clone, Debug, Serialize)]
@@ -47,6 +49,27 @@ impl From<Problem> for mvm_api_core::Problem {
             detail: problem.detail,
             hint: problem.hint.map(Cow::into_owned),
             request_id: problem.request_id,
+        }
+    }
+}
+
+impl From<RerunError> for Problem {
+    fn from(error: RerunError) -> Self {
+        let (status, title) = (StatusCode::CONFLICT, "the job cannot run again");
+        match error {
+            RerunError::Queue(refusal) => Self::refused(&refusal),
+            RerunError::Replaced(detail) => Self::new(status, REPLACED, title, detail).hint(
+                "to run the older commit anyway, use `mvm-ci job rerun --force`, or send \
+                 {\"force\": true} to .../rerun",
+            ),
+            RerunError::Refused(detail) => {
+                Self::new(status, "urn:mvm-ci:cannot-rerun", title, detail)
+            }
+            // The task that makes the new job may have been stored.
+            RerunError::Unavailable(detail) => Self {
+                detail,
+                ..Self::unknown()
+            },
         }
     }
 }
@@ -346,6 +369,11 @@ impl Problem {
     /// Whether the request's key belongs to another request.
     pub(super) fn is_key_reused(&self) -> bool {
         self.r#type == KEY_REUSED
+    }
+
+    /// Whether `force` overrides this refusal of a rerun.
+    pub(super) fn needs_force(&self) -> bool {
+        self.r#type == REPLACED
     }
 
     /// A change of the members is unsafe or impossible.

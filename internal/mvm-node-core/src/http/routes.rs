@@ -8,7 +8,8 @@ use serde_json::json;
 use super::{
     artifacts, backups, cluster, drain,
     endpoint::{Content, Endpoint},
-    events, host, members, metrics, openapi, output, pages, queue, schedules, v1, webhooks, work,
+    events, host, members, metrics, openapi, output, pages, queue, rerun, schedules, v1, webhooks,
+    work,
 };
 use crate::{auth::Scope, store::Store};
 
@@ -65,7 +66,13 @@ fn jobs<S: Store>() -> Vec<Endpoint<S>> {
             .header("Last-Event-ID", "the id of the last event received: ATTEMPT:NEXT", shape::EventId::schema())
             .streams::<api::Chunk>("chunk"),
         Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/cancel", "cancel a job", v1::cancel::<S>).moves(),
-        Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/retry", "retry a failed or dead job", v1::retry::<S>).moves(),
+        Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/retry", "retry a failed or dead job", rerun::retry::<S>).moves(),
+        Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/rerun", "run a finished job again, as a new job (JSON: force)", rerun::rerun::<S>)
+            .takes::<api::Rerun>(json!({"force": false}))
+            .changes()
+            .problem(409)
+            .answers::<api::Changed>(201, "the new job")
+            .location("URL of the new job"),
         Endpoint::delete(ADMIN, "/api/v1/jobs/{id}", "delete a job that has ended, with its output and artifacts", artifacts::delete_job::<S>)
             .changes()
             .problem(409)

@@ -24,6 +24,7 @@ use super::{
     parts::List,
     problem::Problem,
     queue::{check_kind, check_url},
+    rerun::COPY_KEY_PREFIX,
     sorted_json::Sorted,
     store_calls::{
         NamedJob, mismatch, number, of_request, parse_state, propose, read, request_id, transition,
@@ -128,6 +129,12 @@ pub(super) fn check_spec<S>(app: &App<S>, spec: &JobSpec) -> Result<(), Problem>
             crate::TASK_KIND
         )));
     }
+    let key = spec.idempotency_key.as_deref().unwrap_or_default();
+    if key.starts_with(COPY_KEY_PREFIX) {
+        return Err(Problem::bad_request(format!(
+            "idempotency keys that begin with {COPY_KEY_PREFIX} are reserved for reruns"
+        )));
+    }
     // Without `[machines]`, the name may be that of a user's own kind, as in earlier releases.
     if spec.kind == mvm_job_core::KIND
         && app
@@ -189,19 +196,6 @@ pub(super) async fn cancel<S: Store>(
     let change = Change::Cancel {
         job: job.clone(),
         reason: None,
-    };
-    transition(&app, &headers, &job, change).await
-}
-
-/// `POST /api/v1/jobs/{id}/retry`
-pub(super) async fn retry<S: Store>(
-    State(app): Shared<S>,
-    NamedJob(job): NamedJob,
-    headers: HeaderMap,
-) -> Answered {
-    let change = Change::Retry {
-        job: job.clone(),
-        keep_frames: None,
     };
     transition(&app, &headers, &job, change).await
 }

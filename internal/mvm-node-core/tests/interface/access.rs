@@ -201,6 +201,7 @@ fn each_route_asks_for_its_scope() {
         read   GET  /api/v1/jobs/{id}/log/events
         submit POST /api/v1/jobs/{id}/cancel
         submit POST /api/v1/jobs/{id}/retry
+        submit POST /api/v1/jobs/{id}/rerun
         admin  DELETE /api/v1/jobs/{id}
         read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts
         read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}

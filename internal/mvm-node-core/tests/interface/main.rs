@@ -18,6 +18,7 @@ mod metrics;
 mod openapi;
 #[path = "../support/paths.rs"]
 mod paths;
+mod rerun;
 mod run;
 mod schema;
 mod socket;

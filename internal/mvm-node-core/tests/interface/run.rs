@@ -41,6 +41,8 @@ const ELSEWHERE: &[(&str, &[u16])] = &[
         &[200, 503],
     ),
     ("/api/v1/jobs/{id}/artifacts", &[200, 507]),
+    // See `rerun.rs`.
+    ("/api/v1/jobs/{id}/rerun", &[201, 409, 422]),
     ("/api/v1/workers/drain", &[409]),
     ("/api/v1/webhooks", &[200, 202, 400, 403, 413, 504]),
 ];
@@ -65,7 +67,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         Self {
             node: Node::start().await,
             from: None,

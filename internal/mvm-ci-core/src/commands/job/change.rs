@@ -1,14 +1,15 @@
-//! `mvm-ci job cancel`, `retry` and `delete`.
+//! `mvm-ci job cancel`, `retry`, `rerun` and `delete`.
 
 use std::{
     io::{self, Write as _},
     process::ExitCode,
 };
 
-use mvm_client::{Changed, Client};
-use mvm_queue_core::JobId;
+use mvm_client::{Changed, Client, LogPlace};
+use mvm_queue_core::{FencingToken, JobId, JobState};
 
-use crate::{command_error::CommandResult, commands::output};
+use super::{completion, logs};
+use crate::{cli::RerunArgs, command_error::CommandResult, commands::output};
 
 pub(super) async fn cancel(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
     let changed = client.cancel(id).await?;
@@ -20,7 +21,41 @@ pub(super) async fn cancel(client: &Client, id: &JobId, json: bool) -> CommandRe
 }
 
 pub(super) async fn retry(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
-    print_state(&client.retry(id).await?, json)?;
+    let changed = client.retry(id).await?;
+    print_state(&changed, json)?;
+    if changed.id != *id {
+        output::print_notice(&format!(
+            "job {id} runs again as the new job {}, with the current configuration",
+            changed.id
+        ))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn rerun(
+    client: &Client,
+    arguments: &RerunArgs,
+    json: bool,
+) -> CommandResult<ExitCode> {
+    let new = match arguments.force {
+        true => client.force_rerun(&arguments.id).await?,
+        false => client.rerun(&arguments.id).await?,
+    };
+    let (id, interrupt) = (&new.id, completion::catch_interrupt()?);
+    match (json, arguments.follow) {
+        (true, _) => print_state(&new, json)?,
+        (false, true) => output::print_notice(&format!("job {id}"))?,
+        (false, false) => writeln!(io::stdout(), "{id}")?,
+    }
+    if arguments.follow {
+        let beginning = LogPlace::beginning_of(FencingToken(1));
+        return logs::follow(client, id, beginning, interrupt, json).await;
+    }
+    if new.state == JobState::Cancelled {
+        output::print_notice(&format!(
+            "the new job is cancelled; `mvm-ci job show {id}` has the reason"
+        ))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -3,7 +3,6 @@
 //! For a push's job, the request is stored as a [`Task::Rerun`](super::Task::Rerun). So it survives
 //! its node, and never runs beside another rerun or a push of the same repository.
 
-mod copy;
 mod error;
 mod perform;
 mod request;

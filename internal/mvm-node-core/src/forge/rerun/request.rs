@@ -5,7 +5,7 @@ use std::time::Duration;
 use mvm_queue_core::{Job, JobId, JobSpec, JobState, Refusal, RequestId};
 use tokio::time::{Instant, sleep};
 
-use super::{RerunError, copy::copy, perform::Rerun};
+use super::{RerunError, perform::Rerun};
 use crate::{
     forge::{
         Jobs, TASK_KIND, Task,
@@ -39,9 +39,6 @@ pub(crate) async fn rerun<S: Store>(
         return Err(RerunError::Refused(format!(
             "job {id} has not ended; wait for it, or cancel it"
         )));
-    }
-    if !is_of_push(&job) {
-        return copy(jobs, job, request).await;
     }
     let Some(mut check) = jobs.check_of(id).await? else {
         return Err(RerunError::Refused(match job.spec.kind == TASK_KIND {
