@@ -405,7 +405,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             openapi::openapi::<S>,
         )
         .answers::<shape::Document>(200, "OpenAPI 3.1"),
-        Endpoint::get(READ, "/", "HTML status page", pages::list::page::<S>).reply(
+        Endpoint::get(READ, "/", "HTML status page", pages::list::home::<S>).reply(
             200,
             "the page",
             Content::Html,

@@ -15,7 +15,8 @@ const LAST_BYTES: usize = 32 * 1024;
 /// Room for what is said of bytes that are left out.
 const REMARKS_BYTES: usize = 4 * 1024;
 
-const FIRST_BYTES: usize = LOG_BYTES_MAX as usize / 2 - LAST_BYTES - REMARKS_BYTES;
+/// The start of a stream, which is sent as it comes.
+pub(crate) const FIRST_BYTES: usize = LOG_BYTES_MAX as usize / 2 - LAST_BYTES - REMARKS_BYTES;
 
 /// Output on its way to the store.
 #[derive(Default)]

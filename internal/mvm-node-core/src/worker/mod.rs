@@ -56,6 +56,7 @@ pub(crate) use self::{
     attempt::update_until_decided,
     control::Control,
     local::{LocalQueue, log_change, until_ready},
+    log::FIRST_BYTES,
     machine::prepare_machines,
     outputs::Outputs,
     process::{PROCESS_KIND, Process},

@@ -2,8 +2,13 @@
 //!
 //! What a green run does not prove: that other browsers say where a page is from.
 
+mod log;
 mod pages;
+mod pictures;
+mod project;
+mod pushes;
 mod site;
+mod user;
 
 use std::{
     env,

@@ -6,7 +6,12 @@ use super::*;
 use crate::programs::find;
 
 const OPEN: [&str; 3] = ["/api/v1/webhooks", "/health", "/ready"];
-const PAGES: [(&str, &str); 4] = [
+const PAGES: [(&str, &str); 9] = [
+    ("GET", "/pushes"),
+    ("GET", "/jobs"),
+    ("GET", "/jobs/{id}/log"),
+    ("GET", "/jobs/{id}/report"),
+    ("POST", "/jobs/{id}/rerun"),
     ("GET", "/nodes"),
     ("GET", "/jobs/{id}"),
     ("POST", "/jobs/{id}/cancel"),

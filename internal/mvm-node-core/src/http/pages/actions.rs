@@ -1,34 +1,56 @@
-//! The buttons that cancel and retry a job, and their routes.
+//! The buttons that cancel a job, retry it and run it again, and their routes.
 
 use std::sync::Arc;
 
 use axum::{
-    extract::State,
+    extract::{RawQuery, State},
+    http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
 use maud::{Markup, html};
-use mvm_queue_core::{Change, JobId, JobState, RawJob, RequestId};
+use mvm_queue_core::{Change, JobId, RawJob, RequestId};
 
-use super::{layout::Viewer, text::job_href};
+use super::{
+    layout::Viewer,
+    state::Phase,
+    text::{self, job_href},
+};
 use crate::{
+    TASK_KIND,
     consensus::Barrier,
     http::{
         App,
         parts::catch_up,
+        problem::Problem,
+        rerun::{run_again, try_again},
         store_calls::{NamedJob, new_id, propose},
     },
     store::Store,
 };
 
-pub(super) fn button(job: &RawJob) -> Markup {
-    let (action, label) = match job.state {
-        JobState::Pending | JobState::Claimed | JobState::InProgress => ("cancel", "Cancel"),
-        JobState::Failed | JobState::Dead => ("retry", "Retry"),
-        // The queue retries a cancelled job only if a dependency caused that.
-        JobState::Cancelled if !job.spec.dependencies.is_empty() => ("retry", "Retry"),
-        JobState::Cancelled | JobState::Completed => return Markup::default(),
+/// A push's job has no Retry, which would do the same as Run again.
+pub(super) fn buttons(job: &RawJob, is_of_push: bool) -> Markup {
+    let button = |action: &str, label: &str| {
+        html! {
+            form method="post" action={ (job_href(&job.id)) "/" (action) } {
+                button id=(action) { (label) }
+            }
+        }
     };
-    html! { form method="post" action={ (job_href(&job.id)) "/" (action) } { button id=(action) { (label) } } }
+    let can_retry = matches!(
+        Phase::of(job),
+        Phase::Failed | Phase::GaveUp | Phase::Skipped
+    );
+    html! {
+        div.row.end {
+            @if can_retry && !is_of_push { (button("retry", "Retry")) }
+            @if !job.state.is_finished() {
+                (button("cancel", "Cancel"))
+            } @else if job.spec.kind != TASK_KIND {
+                (button("rerun", "Run again"))
+            }
+        }
+    }
 }
 
 pub(super) async fn cancel<S: Store>(
@@ -36,20 +58,13 @@ pub(super) async fn cancel<S: Store>(
     viewer: Viewer,
     NamedJob(job): NamedJob,
 ) -> Response {
-    let reason = viewer
-        .0
-        .as_ref()
-        .map(|identity| format!("cancelled by {}", identity.name));
-    apply(
-        &app,
-        &viewer,
-        &job,
-        Change::Cancel {
-            job: job.clone(),
-            reason,
-        },
-    )
-    .await
+    let identity = viewer.identity.as_ref();
+    let change = Change::Cancel {
+        job: job.clone(),
+        reason: identity.map(|identity| format!("cancelled by {}", identity.name)),
+    };
+    let done = propose(&app, &RequestId(new_id(&app)), change).await;
+    respond(&app, &viewer, &job, done.map(|_| job.clone())).await
 }
 
 pub(super) async fn retry<S: Store>(
@@ -57,23 +72,51 @@ pub(super) async fn retry<S: Store>(
     viewer: Viewer,
     NamedJob(job): NamedJob,
 ) -> Response {
-    apply(
-        &app,
-        &viewer,
-        &job,
-        Change::Retry {
-            job: job.clone(),
-            keep_frames: None,
-        },
-    )
-    .await
+    let done = try_again(&app, &RequestId(new_id(&app)), &job).await;
+    respond(&app, &viewer, &job, done.map(|changed| changed.id)).await
 }
 
-async fn apply<S: Store>(app: &App<S>, viewer: &Viewer, job: &JobId, change: Change) -> Response {
-    if let Err(problem) = propose(app, &RequestId(new_id(app)), change).await {
-        return viewer.error(problem);
+pub(super) async fn rerun<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    viewer: Viewer,
+    NamedJob(job): NamedJob,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let force = text::parameter(query.as_deref(), "force") == "true";
+    let done = run_again(&app, &RequestId(new_id(&app)), &job, force).await;
+    respond(&app, &viewer, &job, done.map(|changed| changed.id)).await
+}
+
+/// Leads to the job that an action on `job` has changed or created.
+async fn respond<S: Store>(
+    app: &App<S>,
+    viewer: &Viewer,
+    job: &JobId,
+    done: Result<JobId, Problem>,
+) -> Response {
+    match done {
+        Ok(next) => {
+            // The next page reads this replica. The change is committed even if that lags.
+            let _ = catch_up(&*app.store, Barrier::Linearizable).await;
+            Redirect::to(&job_href(&next)).into_response()
+        }
+        Err(problem) if problem.needs_force() => question(viewer, job, problem),
+        Err(problem) => viewer.error(problem),
     }
-    // The next page reads this replica. The change is committed even if the replica does not get it in time.
-    let _ = catch_up(&*app.store, Barrier::Linearizable).await;
-    Redirect::to(&job_href(job)).into_response()
+}
+
+fn question(viewer: &Viewer, job: &JobId, problem: Problem) -> Response {
+    let title = "Run a replaced commit?";
+    let content = html! {
+        form.dialog.card method="post" action={ (job_href(job)) "/rerun?force=true" } {
+            h1 { (title) }
+            p.alert { (mvm_api_core::Problem::from(problem).detail) }
+            p { "If this job deploys, the older commit will replace what is deployed now." }
+            div.row {
+                a href=(job_href(job)) { "Back to the job" }
+                button #force .end { "Run it anyway" }
+            }
+        }
+    };
+    (StatusCode::CONFLICT, viewer.page(title, content)).into_response()
 }

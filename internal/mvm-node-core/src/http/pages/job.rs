@@ -4,25 +4,27 @@ use std::sync::Arc;
 
 use axum::{
     extract::{RawQuery, State},
-    response::Response,
+    http::header,
+    response::{IntoResponse, Response},
 };
 use maud::{Markup, html};
-use mvm_queue_core::{
-    Attempt, AttemptOutcome, FLOW_KIND, JobId, JobState, RawJob, RawJson, WaitsFor,
-};
+use mvm_queue_core::{Attempt, AttemptOutcome, FLOW_KIND, JobId, JobState, RawJob, WaitsFor};
 
 use super::{
-    actions,
-    layout::{Viewer, badge, fact, or_note, table},
-    nodes, replica,
-    summary::Summary,
+    actions, files,
+    layout::{Viewer, fact, or_note, table},
+    log, nodes, pushes, replica,
+    state::{self, Phase},
+    summary::{self, Summary},
     terminal::Terminal,
     text,
 };
 use crate::{
+    TASK_KIND,
     auth::Scope,
+    forge::{self, PushJobs},
     http::{
-        App, artifacts,
+        App,
         problem::Problem,
         redact,
         store_calls::{NamedJob, number},
@@ -34,8 +36,8 @@ use crate::{
 /// thousands.
 const NEIGHBOURS: i64 = 10;
 const LAST_LINE_CHARS_SHOWN: usize = 1_000;
-/// A longer list of artifacts starts folded.
-const ARTIFACTS_UNFOLDED: usize = 20;
+/// A longer command starts folded.
+const COMMAND_LINES_UNFOLDED: usize = 8;
 
 pub(super) async fn page<S: Store>(
     State(app): State<Arc<App<S>>>,
@@ -46,6 +48,25 @@ pub(super) async fn page<S: Store>(
     render(&app, &viewer, &id, query.as_deref())
         .await
         .unwrap_or_else(|problem| viewer.error(problem))
+}
+
+/// `GET /jobs/{id}/log`: all lines of the log, without colours.
+pub(super) async fn plain_log<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    NamedJob(id): NamedJob,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Problem> {
+    let job = replica::job(&app, &id).await?;
+    let asked = text::parameter(query.as_deref(), "attempt");
+    let output = match select(&app, &job, &asked).await?.1 {
+        Some(attempt) => replica::output(&app, &id, &attempt).await?,
+        None => Terminal::default(),
+    };
+    let headers = [
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Ok((headers, output.text().to_owned()).into_response())
 }
 
 async fn render<S: Store>(
@@ -59,42 +80,70 @@ async fn render<S: Store>(
     let (attempts, selected) = select(app, &job, &text::parameter(query, "attempt")).await?;
     let selected = selected.as_ref();
     let ended = selected.filter(|attempt| attempt.outcome.is_some());
-    // The script sends the version that it shows, so that the output of a running attempt is read
-    // only if it has grown.
-    let version = selected.map(|attempt| format!("{}-{}", attempt.token, attempt.log_next));
-    let is_shown = ended.is_none() && version == Some(text::parameter(query, "output"));
-    let output = match selected.filter(|_| !is_shown) {
+    let from = match &*text::parameter(query, "from") {
+        "" => None,
+        line => Some(number("from", line)?),
+    };
+    // The script sends the version that it shows, so that a log is read only if it has grown, or
+    // has the reason of a loss.
+    let is_needed = |attempt: &&Attempt| {
+        log::version(attempt) != text::parameter(query, "output")
+            || attempt.outcome == Some(AttemptOutcome::Lost)
+    };
+    let output = match selected.filter(is_needed) {
         Some(attempt) => replica::output(app, id, attempt).await?,
         None => Terminal::default(),
     };
     let artifacts = match ended.filter(|_| summary.has_artifacts) {
-        Some(attempt) => or_note(artifact_list(app, id, attempt).await),
+        Some(attempt) => or_note(files::list(app, id, attempt, summary.report.as_deref()).await),
         None => Markup::default(),
     };
+    let push = forge::push_of(&app.jobs(), id)
+        .await
+        .map_err(Problem::broken)?;
+    let needs = replica::dependencies(app, &job).await?;
     let status = app.store.status().await;
+    let phase = Phase::of(&job);
     let content = html! {
-        div #job data-live data-poll-ms=[(!job.state.is_finished()).then_some(1_000)] {
+        div #job data-live data-poll-ms=[poll_ms(&job, push.as_ref())] {
             (nodes::outage(&status))
             div.row {
                 h1 { (summary.name) }
-                (badge(job.state.as_str()))
-                @if viewer.may(Scope::Submit) { (actions::button(&job)) }
+                (phase)
+                @if viewer.may(Scope::Submit) { (actions::buttons(&job, push.is_some())) }
             }
-            (failure(&job, selected, &output))
-            @if let Some(progress) = progress(&job) { p.note { (progress) } }
-            (facts(&job, &summary, selected))
+            div {
+                (failure(&job, &needs, selected, &output))
+                @if let Some(progress) = progress(&job, &needs) { p #progress .note { (progress) } }
+                @if let Some(push) = &push { (newer_run(id, &summary, push)) }
+            }
+            div.card {
+                @if let Some(push) = &push {
+                    (pushes::row(&app.host.repositories.get(), push, Some(id)))
+                }
+                dl.facts {
+                    @if push.is_none() { (origin(&job, &summary)) }
+                    (facts(&job, &summary, &needs, selected))
+                }
+            }
             @if attempts.len() > 1 { (attempt_table(&attempts, selected)) }
             (artifacts)
         }
-        div #details data-live {
-            (json("Payload", &redact::shown(&job.spec).payload))
-            @if let Some(result) = &job.result { (json("Result", result)) }
-            h2 { "Output" @if let Some(attempt) = selected { " of attempt " (attempt.token) } }
-            @if let Some(attempt) = selected { (omissions(id, attempt, &output)) }
-        }
-        pre #output data-live data-version=[version] { (output) }
+        div #details data-live { (definition(&job)) }
+        (log::section(id, selected, &output, from))
     };
-    Ok(viewer.page(&format!("{}: {}", summary.name, job.state), content))
+    let title = format!("{}: {}", summary.name, phase.as_str().replace('_', " "));
+    Ok(viewer.page(&title, content))
+}
+
+fn poll_ms(job: &RawJob, push: Option<&PushJobs>) -> Option<u32> {
+    if !job.state.is_finished() {
+        return Some(1_000);
+    }
+    let mut siblings = push?.jobs.iter();
+    siblings
+        .any(|job| !job.state.is_finished())
+        .then_some(3_000)
 }
 
 /// Returns the attempts for the table, and the one that was asked for, by default the latest.
@@ -122,7 +171,32 @@ async fn select<S: Store>(
     Ok((attempts, selected))
 }
 
-fn failure(job: &RawJob, attempt: Option<&Attempt>, output: &Terminal) -> Markup {
+fn newer_run(id: &JobId, summary: &Summary, push: &PushJobs) -> Markup {
+    let current = push
+        .jobs
+        .iter()
+        .find(|job| pushes::name(job) == summary.name);
+    html! {
+        @if let Some(newer) = current.filter(|job| job.id != *id) {
+            p #newer .note.row {
+                "This job was run again:" (state::chip(newer, &summary.name, false))
+            }
+        }
+    }
+}
+
+fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &Terminal) -> Markup {
+    if let Some(need) = needs
+        .iter()
+        .find(|need| state::failed_need(job) == Some(&*need.id.0))
+    {
+        return html! {
+            p #reason .note {
+                "Not started, because "
+                a href=(text::job_href(&need.id)) { (Summary::of(need).name) } " did not pass."
+            }
+        };
+    }
     let is_latest = attempt.is_none_or(|attempt| attempt.token == job.token);
     let of_job = job
         .error
@@ -153,44 +227,81 @@ fn failure(job: &RawJob, attempt: Option<&Attempt>, output: &Terminal) -> Markup
     }
 }
 
-fn progress(job: &RawJob) -> Option<&'static str> {
+fn progress(job: &RawJob, needs: &[RawJob]) -> Option<String> {
     if job.state.is_held() && job.cancel_requested {
-        return Some("Waiting for the worker to stop the job.");
+        return Some("Waiting for the worker to stop the job.".into());
     }
     if job.state == JobState::Claimed {
-        return Some("A worker is preparing the job.");
+        return Some("A worker is preparing the job.".into());
     }
+    let labels = text::words(&job.spec.labels);
     Some(match job.waits_for? {
-        WaitsFor::Dependencies => "Waiting for the jobs that it depends on.",
-        WaitsFor::RunAfter => "Waiting for its scheduled time.",
-        WaitsFor::Message => "Waiting for a message.",
-        WaitsFor::Paused => "Paused.",
-        WaitsFor::Backoff => "Waiting before the next attempt.",
-        WaitsFor::Concurrency => "Waiting for other jobs with its concurrency key.",
-        WaitsFor::Worker => "Waiting for a free worker that takes its kind and labels.",
+        WaitsFor::Dependencies => format!("Waiting for {}.", awaited(job, needs)),
+        WaitsFor::RunAfter => format!("Waiting until {}.", text::date(job.run_after_ms?.0)),
+        WaitsFor::Message => "Waiting for a message.".into(),
+        WaitsFor::Paused => "Paused.".into(),
+        WaitsFor::Backoff => "Waiting before the next attempt.".into(),
+        WaitsFor::Concurrency => "Waiting for a job that must not run at the same time.".into(),
+        WaitsFor::Worker if labels.is_empty() => "Waiting for a free worker.".into(),
+        WaitsFor::Worker => format!("Waiting for a free worker that has {labels}."),
     })
 }
 
-fn facts(job: &RawJob, summary: &Summary, attempt: Option<&Attempt>) -> Markup {
+fn awaited(job: &RawJob, needs: &[RawJob]) -> String {
+    let open = needs.iter().filter(|need| !need.state.is_finished());
+    let (gates, jobs): (Vec<_>, Vec<_>) = open.partition(|need| is_gate(job, need));
+    let names = Vec::from_iter(jobs.iter().map(|need| Summary::of(need).name));
+    match (names.is_empty(), gates.is_empty()) {
+        (false, _) => names.join(", "),
+        (true, false) => "the deployments of earlier pushes".into(),
+        (true, true) => "the jobs that it needs".into(),
+    }
+}
+
+/// A deployment depends on a task that keeps it behind earlier ones.
+fn is_gate(job: &RawJob, need: &RawJob) -> bool {
+    need.spec.kind == TASK_KIND && job.spec.kind != TASK_KIND
+}
+
+/// The facts that take the place of a push.
+fn origin(job: &RawJob, summary: &Summary) -> Markup {
     html! {
-        dl.facts.card {
-            (fact("Repository", summary.repository_link()))
-            (fact("Branch", summary.branch_link()))
-            (fact("Commit", summary.commit_link()))
-            (fact("Image", &summary.image))
-            (fact("Kind", &job.spec.kind))
-            (fact("Labels", text::words(&job.spec.labels)))
-            (fact("Schedule", job.schedule.as_deref().unwrap_or_default()))
-            (fact("Depends on", html! { @for other in &job.spec.dependencies { a href=(text::job_href(other)) { (other) } " " } }))
-            (fact("Submitted", html! { (text::ago(job.created_at_ms)) ", on node " (job.submitted_on) }))
-            @if let Some(attempt) = attempt {
-                (fact("Worker", &attempt.worker))
-                (fact("Duration", text::run_time(attempt)))
-            }
-            (fact("Id", html! { a href={ "/api/v1/jobs/" (job.id) } { code { (job.id) } } }))
-            @if job.spec.kind == FLOW_KIND {
-                (fact("Workflow", html! { a href={ "/workflows/" (job.id) } { "Journal and log" } }))
-            }
+        (fact("Repository", summary.repository_link()))
+        (fact("Branch", summary.branch_link()))
+        (fact("Commit", summary.commit_link()))
+        (fact("Kind", &job.spec.kind))
+        (fact("Schedule", job.schedule.as_deref().unwrap_or_default()))
+        (fact("Created", text::ago(job.created_at_ms)))
+    }
+}
+
+fn facts(job: &RawJob, summary: &Summary, needs: &[RawJob], attempt: Option<&Attempt>) -> Markup {
+    let needs = html! {
+        @for need in needs.iter().filter(|need| !is_gate(job, need)) {
+            (state::chip(need, &Summary::of(need).name, false)) " "
+        }
+    };
+    html! {
+        @if let Some(attempt) = attempt {
+            (fact("Duration", duration(attempt)))
+            (fact("Worker", &attempt.worker))
+        }
+        @if Phase::of(job) != Phase::Error { (fact("Image", &summary.image)) }
+        (fact("Labels", text::words(&job.spec.labels)))
+        (fact("Needs", needs))
+        (fact("ID", html! { a href={ "/api/v1/jobs/" (job.id) } { code { (job.id) } } }))
+        @if job.spec.kind == FLOW_KIND {
+            (fact("Workflow", html! { a href={ "/workflows/" (job.id) } { "Journal and log" } }))
+        }
+    }
+}
+
+fn duration(attempt: &Attempt) -> Markup {
+    let claimed = attempt.claimed_at_ms;
+    html! {
+        (text::run_time(attempt))
+        @if let Some(started) = attempt.started_at_ms.filter(|started| *started > claimed) {
+            span.muted { " (" (text::between(claimed, started)) " to prepare)" }
         }
     }
 }
@@ -200,49 +311,30 @@ fn attempt_table(attempts: &[Attempt], selected: Option<&Attempt>) -> Markup {
         @for attempt in attempts {
             tr.selected[selected.is_some_and(|selected| selected.token == attempt.token)] {
                 td { a href={ "?attempt=" (attempt.token) } { "Attempt " (attempt.token) } }
-                td { (badge(attempt.outcome.map_or("in_progress", AttemptOutcome::as_str))) }
+                td { (state::of_attempt(attempt)) }
                 td { (attempt.worker) }
                 td { (text::run_time(attempt)) }
                 td.wrap { (attempt.error.as_deref().unwrap_or_default()) }
             }
         }
     };
-    table(
-        &["Attempt", "Outcome", "Worker", "Duration", "Reason"],
-        rows,
-    )
+    table(&["Attempt", "Result", "Worker", "Duration", "Reason"], rows)
 }
 
-async fn artifact_list<S: Store>(
-    app: &App<S>,
-    job: &JobId,
-    attempt: &Attempt,
-) -> Result<Markup, Problem> {
-    let files = artifacts::list(app, job, attempt).await?;
-    Ok(html! {
-        details #artifacts open[files.len() <= ARTIFACTS_UNFOLDED] {
-            summary { "Artifacts (" (files.len()) ")" }
-            @if files.is_empty() { p.note { "The attempt kept no files, or they have expired." } }
-            ul {
-                @for file in &files {
-                    li { a href=(artifacts::href(job, attempt.token, &file.path)) { (file.path) } " " span.muted { (text::size(file.bytes)) } }
-                }
+fn definition(job: &RawJob) -> Markup {
+    // A job that was refused has only a placeholder.
+    let command = summary::command(job).filter(|_| Phase::of(job) != Phase::Error);
+    html! {
+        @if let Some(command) = command {
+            details #command open[command.lines().count() <= COMMAND_LINES_UNFOLDED] {
+                summary { "Command" }
+                pre.note { (command) }
             }
         }
-    })
-}
-
-fn json(title: &str, value: &RawJson) -> Markup {
-    html! { details { summary { (title) } pre.note { (value.text()) } } }
-}
-
-/// A worker that shortens the log writes the path of the longer output into it.
-fn omissions(job: &JobId, attempt: &Attempt, output: &Terminal) -> Markup {
-    html! {
-        @for stream in ["stdout", "stderr"] {
-            @let path = format!("/api/v1/jobs/{job}/attempts/{}/{stream}", attempt.token);
-            @if output.contains(&path) { p.note { "The output is shortened. " a href=(path) { "Download " (stream) } } }
+        details #json {
+            summary { "Definition" @if job.result.is_some() { " and result" } " as JSON" }
+            pre.note { (redact::shown(&job.spec).payload.text()) }
+            @if let Some(result) = &job.result { pre.note { (result.text()) } }
         }
-        @if attempt.log_dropped_bytes > 0 { p.note { (text::size(attempt.log_dropped_bytes)) " of output exceeded the log's limit." } }
     }
 }

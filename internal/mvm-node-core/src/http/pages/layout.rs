@@ -1,6 +1,9 @@
 //! The frame of every page: headers, navigation, style and script.
 
-use std::{convert::Infallible, sync::LazyLock};
+use std::{
+    convert::Infallible,
+    sync::{Arc, LazyLock},
+};
 
 use axum::{
     extract::FromRequestParts,
@@ -10,10 +13,11 @@ use axum::{
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sha2::{Digest as _, Sha256};
 
-use super::{LOGOUT, NODES};
+use super::{JOBS, LOGOUT, NODES, PUSHES};
 use crate::{
     auth::{Identity, Scope},
-    http::problem::Problem,
+    http::{App, problem::Problem},
+    store::Store,
 };
 
 const STYLE: &str = include_str!("style.css");
@@ -28,20 +32,31 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// The user of a page. There is no identity before the login, or on a node without tokens.
-pub(in crate::http) struct Viewer(pub(super) Option<Identity>);
+/// The user of a page.
+#[derive(Default)]
+pub(in crate::http) struct Viewer {
+    /// There is none before the login, or on a node without tokens.
+    pub(super) identity: Option<Identity>,
+    /// Whether the node has repositories.
+    pub(super) sees_pushes: bool,
+}
 
-impl<S: Sync> FromRequestParts<S> for Viewer {
+impl<S: Store> FromRequestParts<Arc<App<S>>> for Viewer {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self(parts.extensions.get().cloned()))
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App<S>>) -> Result<Self, Infallible> {
+        Ok(Self {
+            identity: parts.extensions.get().cloned(),
+            sees_pushes: !app.host.repositories.get().is_empty(),
+        })
     }
 }
 
 impl Viewer {
     pub(super) fn may(&self, scope: Scope) -> bool {
-        self.0.as_ref().is_none_or(|identity| identity.may(scope))
+        self.identity
+            .as_ref()
+            .is_none_or(|identity| identity.may(scope))
     }
 
     pub(super) fn page(&self, title: &str, content: Markup) -> Response {
@@ -90,9 +105,10 @@ impl Viewer {
         html! {
             nav {
                 strong { "mvm-ci" }
-                a href="/" { "Jobs" }
+                @if self.sees_pushes { a href=(PUSHES) { "Pushes" } }
+                a href=(JOBS) { "Jobs" }
                 a href=(NODES) { "Nodes" }
-                @if let Some(identity) = &self.0 {
+                @if let Some(identity) = &self.identity {
                     form method="post" action=(LOGOUT) { span.muted { (identity.name) } button #logout { "Log out" } }
                 }
             }

@@ -1,4 +1,4 @@
-//! `GET /`: the list of jobs, with filters.
+//! `GET /jobs`: the list of jobs, with filters. `GET /` shows it or the pushes.
 
 use std::sync::Arc;
 
@@ -10,19 +10,17 @@ use maud::{Markup, html};
 use mvm_queue_core::{Cursor, JobState, RawJob};
 
 use super::{
-    layout::{Viewer, badge, or_note, table},
-    nodes, replica,
+    JOBS,
+    filters::{Filters, contains, starts_with},
+    layout::{Viewer, or_note, table},
+    nodes, pushes, replica,
+    state::Phase,
     summary::Summary,
     text,
 };
 use crate::{
     TASK_KIND,
-    http::{
-        App,
-        problem::Problem,
-        redact,
-        store_calls::{number, parse_state},
-    },
+    http::{App, problem::Problem, redact, store_calls::parse_state},
     store::Store,
 };
 
@@ -32,107 +30,71 @@ const READS_MAX: usize = 20;
 const PAYLOAD_CHARS_SHOWN: usize = 120;
 const FILTERS: [&str; 6] = ["state", "name", "branch", "commit", "repository", "kind"];
 
-pub(in crate::http) async fn page<S: Store>(
+/// Released addresses of the list of jobs are `/` with its parameters.
+pub(in crate::http) async fn home<S: Store>(
     State(app): State<Arc<App<S>>>,
     viewer: Viewer,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let filters = Filters(FILTERS.map(|name| text::parameter(query.as_deref(), name)));
-    let (state, after) = match range(filters.state(), &text::parameter(query.as_deref(), "after")) {
-        Ok(range) => range,
-        Err(problem) => return viewer.error(problem),
+    let is_bare = Filters::parse(JOBS, FILTERS, query.as_deref())
+        .is_ok_and(|filters| !filters.are_set() && filters.after.is_none());
+    let page = match viewer.sees_pushes && is_bare {
+        true => pushes::render(&app, &viewer, query.as_deref()).await,
+        false => render(&app, &viewer, query.as_deref()).await,
+    };
+    page.unwrap_or_else(|problem| viewer.error(problem))
+}
+
+pub(super) async fn page<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    viewer: Viewer,
+    RawQuery(query): RawQuery,
+) -> Response {
+    render(&app, &viewer, query.as_deref())
+        .await
+        .unwrap_or_else(|problem| viewer.error(problem))
+}
+
+async fn render<S: Store>(
+    app: &App<S>,
+    viewer: &Viewer,
+    query: Option<&str>,
+) -> Result<Response, Problem> {
+    let filters = Filters::parse(JOBS, FILTERS, query)?;
+    let state = match &*filters.values[0] {
+        "" => None,
+        state => Some(parse_state(state)?),
     };
     let status = app.store.status().await;
-    let results = or_note(results(&app, &filters, state, after).await);
+    let results = or_note(results(app, &filters, state).await);
     let content = html! {
         h1 { "Jobs" }
-        (filters.form())
+        (filters.form(&JobState::ALL.map(|state| (state.as_str(), Phase::from(state)))))
         div #jobs data-live data-poll-ms="3000" { (nodes::outage(&status)) (results) }
     };
-    viewer.page("Jobs", content)
+    Ok(viewer.page("Jobs", content))
 }
 
-/// Parses the parameters that the store applies.
-fn range(state: &str, after: &str) -> Result<(Option<JobState>, Option<Cursor>), Problem> {
-    let state = (!state.is_empty()).then(|| parse_state(state));
-    let after = (!after.is_empty()).then(|| number("after", after).map(Cursor));
-    Ok((state.transpose()?, after.transpose()?))
-}
-
-/// The values of [`FILTERS`]. An empty one matches every job.
-struct Filters([String; 6]);
-
-impl Filters {
-    fn state(&self) -> &str {
-        &self.0[0]
-    }
-
-    fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        FILTERS.into_iter().zip(self.0.iter().map(String::as_str))
-    }
-
-    /// The store has applied the state already.
-    fn admit(&self, job: &RawJob, summary: &Summary) -> bool {
-        let [_, name, branch, commit, repository, kind] = &self.0;
-        let contains = |text: &str, part: &str| text.to_lowercase().contains(&part.to_lowercase());
-        let is_routine = job.spec.kind == TASK_KIND && job.error.is_none();
-        (*kind == job.spec.kind || kind.is_empty() && !is_routine)
-            && (branch.is_empty() || *branch == summary.branch)
-            && summary
-                .commit
-                .to_lowercase()
-                .starts_with(&commit.to_lowercase())
-            && contains(&summary.name, name)
-            && contains(&summary.repository, repository)
-    }
-
-    fn form(&self) -> Markup {
-        html! {
-            form.filters action="/" {
-                label {
-                    "state"
-                    select name="state" {
-                        option value="" { "any" }
-                        @for state in JobState::ALL.map(JobState::as_str) {
-                            option value=(state) selected[state == self.state()] { (state.replace('_', " ")) }
-                        }
-                    }
-                }
-                @for (name, value) in self.pairs().skip(1) {
-                    label { (name) input name=(name) value=(value) autocapitalize="off"; }
-                }
-                div.row {
-                    button #filter { "Filter" }
-                    @if self.0.iter().any(|value| !value.is_empty()) { a href="/" { "Clear" } }
-                }
-            }
-        }
-    }
+/// The store has applied the state already.
+fn admits(filters: &Filters, job: &RawJob, summary: &Summary) -> bool {
+    let [_, name, branch, commit, repository, kind] = &filters.values;
+    let is_routine = job.spec.kind == TASK_KIND && job.error.is_none();
+    (*kind == job.spec.kind || kind.is_empty() && !is_routine)
+        && (branch.is_empty() || *branch == summary.branch)
+        && starts_with(&summary.commit, commit)
+        && contains(&summary.name, name)
+        && contains(&summary.repository, repository)
 }
 
 async fn results<S: Store>(
     app: &App<S>,
     filters: &Filters,
     state: Option<JobState>,
-    after: Option<Cursor>,
 ) -> Result<Markup, Problem> {
-    let (rows, next) = search(app, filters, state, after).await?;
-    let columns = ["State", "Job", "Branch", "Commit", "Duration", "Submitted"];
-    Ok(html! {
-        @if !rows.is_empty() {
-            (table(&columns, html! { @for row in rows { (row) } }))
-        } @else if next.is_some() {
-            p.note { "No match so far. Older jobs have not been searched yet." }
-        } @else {
-            p.note { "No jobs found." }
-        }
-        p.row {
-            @if after.is_some() { a href=(text::href("/", filters.pairs())) { "← Newest" } }
-            @if let Some(Cursor(next)) = next {
-                a rel="next" href=(text::href("/", filters.pairs().chain([("after", &*next.to_string())]))) { "Older →" }
-            }
-        }
-    })
+    let (rows, next) = search(app, filters, state).await?;
+    let columns = ["State", "Job", "Branch", "Commit", "Duration", "Created"];
+    let list = table(&columns, html! { @for row in &rows { (row) } });
+    Ok(filters.page("jobs", (!rows.is_empty()).then_some(list), next))
 }
 
 /// Returns the rows of a page, and the cursor of the next.
@@ -140,14 +102,13 @@ async fn search<S: Store>(
     app: &App<S>,
     filters: &Filters,
     state: Option<JobState>,
-    mut after: Option<Cursor>,
 ) -> Result<(Vec<Markup>, Option<Cursor>), Problem> {
-    let mut rows = Vec::new();
+    let (mut rows, mut after) = (Vec::new(), filters.after);
     for _ in 0..READS_MAX {
         let (mut jobs, mut next) = replica::jobs(app, state, after).await?;
         let last = (1..)
             .zip(&jobs)
-            .filter(|(_, job)| filters.admit(job, &Summary::of(job)))
+            .filter(|(_, job)| admits(filters, job, &Summary::of(job)))
             .nth(JOBS_SHOWN - rows.len() - 1);
         if let Some((needed, _)) = last {
             // Only the end of a batch has a cursor.
@@ -155,7 +116,7 @@ async fn search<S: Store>(
         }
         for job in jobs {
             let summary = Summary::of(&job);
-            if filters.admit(&job, &summary) {
+            if admits(filters, &job, &summary) {
                 rows.push(row(app, &job, &summary).await?);
             }
         }
@@ -171,7 +132,7 @@ async fn row<S: Store>(app: &App<S>, job: &RawJob, summary: &Summary) -> Result<
     let attempt = replica::attempts(app, &job.id, job.token.0).await?.pop();
     Ok(html! {
         tr {
-            td { (badge(job.state.as_str())) }
+            td { (Phase::of(job)) }
             td.job {
                 a.name href=(text::job_href(&job.id)) title=(job.id) { (summary.name) }
                 small {
@@ -221,9 +182,9 @@ mod tests {
             (JobState::Dead, Some("502"), "", true),
         ] {
             (job.state, job.error) = (state, error.map(String::from));
-            let filters = Filters(["", "", "", "", "", kind].map(String::from));
+            let filters = Filters::parse(JOBS, FILTERS, Some(&format!("kind={kind}"))).unwrap();
             assert_eq!(
-                filters.admit(&job, &Summary::of(&job)),
+                admits(&filters, &job, &Summary::of(&job)),
                 is_listed,
                 "{state} {kind}"
             );

@@ -97,7 +97,7 @@ fn challenge(guard: &Guard, next: &str, error: Option<&str>) -> Response {
 
 fn login_form(guard: &Guard, next: &str, error: Option<&str>) -> Response {
     let content = html! {
-        form.login.card method="post" action=(LOGIN) {
+        form.dialog.card method="post" action=(LOGIN) {
             h1 { "Log in" }
             @if let Some(error) = error { p.alert { (error) } }
             input type="hidden" name="next" value=(next);
@@ -110,7 +110,7 @@ fn login_form(guard: &Guard, next: &str, error: Option<&str>) -> Response {
             }
         }
     };
-    Viewer(None).page("Log in", content)
+    Viewer::default().page("Log in", content)
 }
 
 /// Returns `next` if it stays on this node. Browsers read a backslash as a slash, and skip tabs.

@@ -14,6 +14,7 @@ use serde::de::IgnoredAny;
 use super::{
     layout::{Viewer, badge, or_note, table},
     replica,
+    state::Phase,
     summary::Summary,
     text,
 };
@@ -123,7 +124,7 @@ async fn running<S: Store>(app: &App<S>) -> Result<Markup, Problem> {
             tr {
                 td { (job.claimed_by.as_deref().unwrap_or_default()) }
                 td.wrap { a href=(text::job_href(&job.id)) { (Summary::of(job).name) } }
-                td { (badge(job.state.as_str())) }
+                td { (Phase::of(job)) }
             }
         }
     };

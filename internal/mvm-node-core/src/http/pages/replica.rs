@@ -45,6 +45,21 @@ pub(super) async fn job<S: Store>(app: &App<S>, id: &JobId) -> Result<Box<RawJob
     }
 }
 
+/// Reads the jobs that a job depends on, as far as they still exist.
+pub(super) async fn dependencies<S: Store>(
+    app: &App<S>,
+    job: &RawJob,
+) -> Result<Vec<RawJob>, Problem> {
+    let mut found = Vec::new();
+    for id in &job.spec.dependencies {
+        match ask(app, Query::Job { job: id.clone() }).await? {
+            Answer::Job { job } => found.extend(job.map(|job| *job)),
+            other => return Err(mismatch(&other)),
+        }
+    }
+    Ok(found)
+}
+
 /// Reads some jobs, newest first, and the cursor for older ones.
 pub(super) async fn jobs<S: Store>(
     app: &App<S>,
@@ -115,7 +130,7 @@ pub(super) async fn output<S: Store>(
             .last()
             .map_or(u32::MAX, |last| last.number.saturating_add(1));
         for chunk in chunks {
-            terminal.write(chunk.stream, &chunk.hex.bytes());
+            terminal.write(chunk.stream, chunk.at_ms, &chunk.hex.bytes());
         }
     }
     Ok(terminal)

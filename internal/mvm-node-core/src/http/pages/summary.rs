@@ -3,10 +3,15 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use mvm_job_core::script_command;
 use mvm_queue_core::{RawJob, RawJson};
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::text::{cut, href};
+use super::{
+    JOBS,
+    text::{cut, href},
+};
 
 const FIELD_CHARS_MAX: usize = 512;
 
@@ -15,10 +20,13 @@ pub(super) struct Summary {
     /// The job's name, or else its kind.
     pub(super) name: String,
     pub(super) repository: String,
+    /// The branch or the tag.
     pub(super) branch: String,
     pub(super) commit: String,
     pub(super) image: String,
-    pub(super) is_fork: bool,
+    pub(super) report: Option<String>,
+    is_fork: bool,
+    is_tag: bool,
     pub(super) has_artifacts: bool,
 }
 
@@ -33,16 +41,24 @@ impl Summary {
             .result
             .as_ref()
             .and_then(|result| Fields::of(result).string("commit"));
+        let (tag, report) = (payload.string("tag"), payload.parse::<String>("report"));
         Self {
+            is_tag: tag.is_some(),
             name: payload
                 .string("name")
                 .unwrap_or_else(|| job.spec.kind.clone()),
             repository: payload.string("repository").unwrap_or_default(),
-            branch: payload.string("branch").or(branch).unwrap_or_default(),
+            branch: payload
+                .string("branch")
+                .or(tag)
+                .or(branch)
+                .unwrap_or_default(),
             commit: checked_out.or(commit).unwrap_or_default(),
             image: payload.string("image").unwrap_or_default(),
             is_fork: payload.json("fork") == Some("true"),
-            has_artifacts: payload.json("artifacts").is_some_and(|paths| paths != "[]"),
+            has_artifacts: report.is_some()
+                || payload.json("artifacts").is_some_and(|paths| paths != "[]"),
+            report,
         }
     }
 
@@ -55,7 +71,11 @@ impl Summary {
     }
 
     pub(super) fn branch_link(&self) -> Markup {
-        html! { (filter_link("branch", &self.branch, &self.branch)) @if self.is_fork { " (fork)" } }
+        html! {
+            (filter_link("branch", &self.branch, &self.branch))
+            @if self.is_fork { " (fork)" }
+            @if self.is_tag { " (tag)" }
+        }
     }
 
     pub(super) fn repository_link(&self) -> Markup {
@@ -67,8 +87,26 @@ impl Summary {
     }
 }
 
+/// Returns a job's script as it was written, or its program and arguments as a shell needs them.
+pub(super) fn command(job: &RawJob) -> Option<String> {
+    let payload = Fields::of(&job.spec.payload);
+    let Some(words) = payload.parse::<Vec<String>>("command") else {
+        return payload.parse("script");
+    };
+    let last = words.last()?;
+    if words == script_command(last.clone()) {
+        return Some(last.clone());
+    }
+    let is_plain = |it: char| it.is_alphanumeric() || "-_./=:,+@%".contains(it);
+    let quote = |word: String| match !word.is_empty() && word.chars().all(is_plain) {
+        true => word,
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    };
+    Some(Vec::from_iter(words.into_iter().map(quote)).join(" "))
+}
+
 fn filter_link(filter: &str, value: &str, label: &str) -> Markup {
-    html! { @if !value.is_empty() { a class=(filter) href=(href("/", [(filter, value)])) title=(value) { (label) } } }
+    html! { @if !value.is_empty() { a class=(filter) href=(href(JOBS, [(filter, value)])) title=(value) { (label) } } }
 }
 
 fn is_commit_id(revision: &str) -> bool {
@@ -87,8 +125,12 @@ impl<'a> Fields<'a> {
         self.0.get(name).map(|value| value.get())
     }
 
+    fn parse<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_str(self.json(name)?).ok()
+    }
+
     fn string(&self, name: &str) -> Option<String> {
-        let string: String = serde_json::from_str(self.json(name)?).ok()?;
+        let string: String = self.parse(name)?;
         (!string.trim().is_empty()).then(|| cut(&string, FIELD_CHARS_MAX))
     }
 }

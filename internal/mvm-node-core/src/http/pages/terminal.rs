@@ -1,10 +1,13 @@
-//! Renders a job's output as HTML, with its colours. Of the cursor's movements, only the return to the start of a line has an effect.
+//! Splits a job's output into lines, with their colours and times. Of the cursor's movements, only
+//! the return to the start of a line has an effect.
 
 use std::mem;
 
 use anstyle_parse::{Params, Parser, Perform};
 use maud::{Markup, Render, html};
-use mvm_queue_core::Stream;
+use mvm_queue_core::{Stream, UnixMillis};
+
+use crate::worker::FIRST_BYTES;
 
 /// Output after this many changes of style is plain, which bounds the size of a page.
 const SPANS_MAX: usize = 50_000;
@@ -15,11 +18,26 @@ pub(super) struct Terminal {
     screen: Screen,
     /// A chunk may end within a character or a sequence, and a chunk of the other stream may follow.
     streams: [(Parser, Style); 2],
+    stream_bytes: [usize; 2],
+}
+
+/// The time at which a node received some output.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Received {
+    pub(super) at_ms: i64,
+    /// Whether the worker may have held it back, as it does with the end of a long output.
+    pub(super) is_late: bool,
 }
 
 impl Terminal {
-    pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) {
-        let (parser, style) = &mut self.streams[usize::from(stream == Stream::Stderr)];
+    pub(super) fn write(&mut self, stream: Stream, at: UnixMillis, bytes: &[u8]) {
+        let index = usize::from(stream == Stream::Stderr);
+        self.stream_bytes[index] += bytes.len();
+        self.screen.now = Received {
+            at_ms: at.0,
+            is_late: self.stream_bytes.iter().any(|bytes| *bytes >= FIRST_BYTES),
+        };
+        let (parser, style) = &mut self.streams[index];
         self.screen.style = *style;
         for byte in bytes {
             parser.advance(&mut self.screen, *byte);
@@ -31,29 +49,85 @@ impl Terminal {
         self.screen.text.trim_end().lines().next_back()
     }
 
-    pub(super) fn contains(&self, text: &str) -> bool {
-        self.screen.text.contains(text)
+    pub(super) fn text(&self) -> &str {
+        &self.screen.text
+    }
+
+    pub(super) fn lines(&self) -> impl Iterator<Item = Line<'_>> {
+        let (screen, mut next) = (&self.screen, 0);
+        screen.text.split_terminator('\n').map(move |text| {
+            let (start, end) = (next, next + text.len());
+            next = end + 1;
+            Line { screen, start, end }
+        })
     }
 }
 
-impl Render for Terminal {
+/// A line, without its end.
+pub(super) struct Line<'a> {
+    screen: &'a Screen,
+    start: usize,
+    end: usize,
+}
+
+impl Line<'_> {
+    /// Returns the time of its first character.
+    pub(super) fn received(&self) -> Received {
+        self.screen.times.at(self.start).0
+    }
+}
+
+impl Render for Line<'_> {
     fn render(&self) -> Markup {
-        let Screen { text, spans, .. } = &self.screen;
-        let ends = spans
-            .iter()
-            .skip(1)
-            .map(|(start, _)| *start)
-            .chain([text.len()]);
-        html! { @for ((start, style), end) in spans.iter().zip(ends) { span style=[style.css()] { (&text[*start..end]) } } }
+        let (mut line, mut start) = (Markup::default(), self.start);
+        while start < self.end {
+            let (style, end) = self.screen.styles.at(start);
+            let text = &self.screen.text[start..end.min(self.end)];
+            match style.css() {
+                Some(css) => html! { span style=(css) { (text) } }.render_to(&mut line.0),
+                None => text.render_to(&mut line.0),
+            }
+            start = end;
+        }
+        // Browsers leave an element without text out of a copy.
+        if line.0.is_empty() {
+            line.0.push('\n');
+        }
+        line
+    }
+}
+
+/// An attribute of each character, as the offsets at which its value changes.
+#[derive(Default)]
+struct Runs<T>(Vec<(usize, T)>);
+
+impl<T: Copy + PartialEq> Runs<T> {
+    fn push(&mut self, offset: usize, value: T) {
+        if self.0.last().is_none_or(|(_, last)| *last != value) {
+            self.0.push((offset, value));
+        }
+    }
+
+    fn truncate(&mut self, offset: usize) {
+        let kept = self.0.partition_point(|(start, _)| *start < offset);
+        self.0.truncate(kept);
+    }
+
+    /// Returns the value of an existing character, and the offset of the next change.
+    fn at(&self, offset: usize) -> (T, usize) {
+        let next = self.0.partition_point(|(start, _)| *start <= offset);
+        let end = self.0.get(next).map_or(usize::MAX, |(start, _)| *start);
+        (self.0[next - 1].1, end)
     }
 }
 
 #[derive(Default)]
 struct Screen {
     text: String,
-    /// The offsets in `text` at which a style begins.
-    spans: Vec<(usize, Style)>,
+    styles: Runs<Style>,
+    times: Runs<Received>,
     style: Style,
+    now: Received,
     line_start: usize,
     /// Whether the next character replaces the line.
     has_returned: bool,
@@ -62,10 +136,8 @@ struct Screen {
 impl Screen {
     fn clear_line(&mut self) {
         self.text.truncate(self.line_start);
-        self.spans.truncate(
-            self.spans
-                .partition_point(|(start, _)| *start < self.line_start),
-        );
+        self.styles.truncate(self.line_start);
+        self.times.truncate(self.line_start);
     }
 }
 
@@ -74,14 +146,13 @@ impl Perform for Screen {
         if mem::take(&mut self.has_returned) {
             self.clear_line();
         }
-        let style = if self.spans.len() < SPANS_MAX {
+        let style = if self.styles.0.len() < SPANS_MAX {
             self.style
         } else {
             Style::default()
         };
-        if self.spans.last().is_none_or(|(_, last)| *last != style) {
-            self.spans.push((self.text.len(), style));
-        }
+        self.styles.push(self.text.len(), style);
+        self.times.push(self.text.len(), self.now);
         self.text.push(character);
     }
 
@@ -220,13 +291,32 @@ impl Colour {
 mod tests {
     use super::*;
 
+    const AT: UnixMillis = UnixMillis(0);
+
+    fn rendered(terminal: &Terminal) -> String {
+        Vec::from_iter(terminal.lines().map(|line| line.render().0)).join("|")
+    }
+
+    #[test]
+    fn a_line_has_the_time_of_its_first_visible_character() {
+        let mut terminal = Terminal::default();
+        let long = "x".repeat(FIRST_BYTES);
+        for (at, text) in (1..).zip(["a\nb", "b\n", "\n10%", "\r99%\nc", &long, "\nend"]) {
+            terminal.write(Stream::Stdout, UnixMillis(at), text.as_bytes());
+        }
+        let times = terminal.lines().map(|line| line.received());
+        let (times, late): (Vec<_>, Vec<_>) = times.map(|it| (it.at_ms, it.is_late)).unzip();
+        assert_eq!(times, [1, 1, 3, 4, 4, 6]);
+        assert_eq!(late, [false, false, false, false, false, true]);
+    }
+
     #[test]
     fn output_is_rendered_wherever_its_chunks_end() {
         for (output, expected) in [
-            ("<b>✓\t&", "<span>&lt;b&gt;✓\t&amp;</span>"),
+            ("<b>✓\t&", "&lt;b&gt;✓\t&amp;"),
             (
                 "\x1b[1;31ma\x1b[mb",
-                r#"<span style="color:#f47870;font-weight:700;">a</span><span>b</span>"#,
+                r#"<span style="color:#f47870;font-weight:700;">a</span>b"#,
             ),
             (
                 "\x1b[38;5;208;48;2;1;2;3ma",
@@ -236,25 +326,29 @@ mod tests {
                 "\x1b[38:2::1:2:999ma",
                 r#"<span style="color:#0102ff;">a</span>"#,
             ),
-            ("\x1b[38;5;999m\x1b[48;2m\x1b[>4;1ma", "<span>a</span>"),
-            ("a\r\n\x1b[32m10%\x1b[0m\r99%\r", "<span>a\n99%</span>"),
-            ("a\r\x1b[K\nb\x1b[K", "<span>\nb</span>"),
-            ("\x1b]8;;javascript:x\x07a\0", "<span>a</span>"),
+            ("\x1b[38;5;999m\x1b[48;2m\x1b[>4;1ma", "a"),
+            ("a\r\n\x1b[32m10%\x1b[0m\r99%\r", "a|99%"),
+            (
+                "\x1b[2ma\nb",
+                r#"<span style="opacity:.7;">a</span>|<span style="opacity:.7;">b</span>"#,
+            ),
+            ("a\r\x1b[K\nb\x1b[K", "\n|b"),
+            ("\x1b]8;;javascript:x\x07a\0", "a"),
         ] {
             let mut terminal = Terminal::default();
             for byte in output.bytes() {
-                terminal.write(Stream::Stdout, &[byte]);
-                terminal.write(Stream::Stderr, b"\x1b[4m");
+                terminal.write(Stream::Stdout, AT, &[byte]);
+                terminal.write(Stream::Stderr, AT, b"\x1b[4m");
             }
-            assert_eq!(terminal.render().0, expected, "{output:?}");
+            assert_eq!(rendered(&terminal), expected, "{output:?}");
         }
     }
 
     #[test]
     fn too_many_styles_lose_no_text() {
         let mut terminal = Terminal::default();
-        terminal.write(Stream::Stdout, &b"\x1b[31mX\x1b[32mX".repeat(SPANS_MAX));
-        let html = terminal.render().0;
+        terminal.write(Stream::Stdout, AT, &b"\x1b[31mX\x1b[32mX".repeat(SPANS_MAX));
+        let html = rendered(&terminal);
         assert_eq!(html.matches("style").count(), SPANS_MAX);
         assert_eq!(html.matches('X').count(), 2 * SPANS_MAX);
     }

@@ -23,8 +23,15 @@ pub(super) fn time(millis: i64) -> String {
     }
 }
 
+pub(super) fn date(millis: i64) -> String {
+    jiff::Timestamp::from_millisecond(millis).map_or_else(
+        |_| time(millis),
+        |time| time.strftime("%F %T UTC").to_string(),
+    )
+}
+
 pub(super) fn ago(at: UnixMillis) -> Markup {
-    html! { span title=(time(at.0)) { (age(id::now().0.saturating_sub(at.0))) } }
+    html! { span title=(date(at.0)) { (age(id::now().0.saturating_sub(at.0))) } }
 }
 
 /// The clocks of two nodes may disagree, so an age may be negative.
@@ -37,16 +44,16 @@ fn age(millis: i64) -> String {
     }
 }
 
-/// The time for which an attempt's command has run; empty before its start.
+/// The time that an attempt has taken so far, with its preparation.
 pub(super) fn run_time(attempt: &Attempt) -> String {
-    let Some(start) = attempt.started_at_ms else {
-        return String::new();
-    };
-    let millis = attempt
-        .ended_at_ms
-        .unwrap_or_else(id::now)
-        .0
-        .saturating_sub(start.0);
+    between(
+        attempt.claimed_at_ms,
+        attempt.ended_at_ms.unwrap_or_else(id::now),
+    )
+}
+
+pub(super) fn between(start: UnixMillis, end: UnixMillis) -> String {
+    let millis = end.0.saturating_sub(start.0);
     duration(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 

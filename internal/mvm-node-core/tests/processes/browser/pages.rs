@@ -6,14 +6,13 @@ use mvm_node_core::auth::Token;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::{Browser, has_browser, page_of_others, site::Site};
+use super::{Browser, has_browser, page_of_others, site::Site, user::MARKUP};
 use crate::{
     cluster::{Cluster, wait},
     step,
 };
 
 const COMMIT: &str = "c633108f5e0d4b7a9c21e8f3a6b5d4c3e2f1a0b9";
-const MARKUP: &str = "\"'><img src=x>";
 
 #[test]
 fn a_job_is_followed_live_and_controlled_on_a_phone_without_scripts() {
@@ -44,7 +43,7 @@ fn a_job_is_followed_live_and_controlled_on_a_phone_without_scripts() {
     site.print(&job, 1, 1, b"1m\rred \xe2\x9c");
     site.print(&job, 1, 2, b"\x97");
     browser.shows("#output", "<img src=x>\nred ✗");
-    browser.holds("getComputedStyle(output.lastChild).color === 'rgb(244, 120, 112)'");
+    browser.holds("getComputedStyle(L2.lastChild).color === 'rgb(244, 120, 112)'");
     site.finish(
         &job,
         1,
@@ -56,10 +55,7 @@ fn a_job_is_followed_live_and_controlled_on_a_phone_without_scripts() {
     browser.check_page();
 
     step("retry, cancel and filters on a phone without scripts");
-    let phone = json!({ "width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true });
-    browser
-        .call("Emulation.setDeviceMetricsOverride", &phone)
-        .unwrap();
+    browser.resize(360, 740);
     browser
         .call(
             "Emulation.setScriptExecutionDisabled",
@@ -67,7 +63,7 @@ fn a_job_is_followed_live_and_controlled_on_a_phone_without_scripts() {
         )
         .unwrap();
     browser.click("#retry");
-    browser.shows(".state", "pending");
+    browser.shows(".state", "waiting");
     browser.holds("typeof poll === 'undefined'");
     site.claim();
     site.print(&job, 2, 0, b"the registry is down\n");
@@ -140,6 +136,52 @@ fn artifacts_and_other_sites_cannot_act_for_the_user() {
     assert_eq!(site.state(&job), "pending");
 }
 
+#[test]
+fn a_link_from_the_forge_leads_through_the_login_to_the_report_and_its_episodes() {
+    if !has_browser() {
+        return;
+    }
+    let (site, mut browser) = (Site::with_tokens(), Browser::start());
+    let [job, without] = ["./runs/report.html", "missing.html"].map(|report| {
+        let job = site.submit(json!({ "report": report, "command": ["merge", "it's here"] }));
+        site.claim();
+        site.keep(
+            &job,
+            "runs/report.html",
+            "<a href='episode%201/report.html'>merged</a>",
+        );
+        let episode = "<body><script>document.write('origin ' + origin)</script>";
+        site.keep(&job, "runs/episode 1/report.html", episode);
+        site.finish(
+            &job,
+            1,
+            json!({ "report": "failed", "error": "exit code 1", "permanent": true }),
+        );
+        job
+    });
+    let runtime = Runtime::new().unwrap();
+    let forge = page_of_others(&runtime).replace("127.0.0.1", "evil.example");
+    let follow = |browser: &mut Browser, job: &str| {
+        browser.open(&forge);
+        let link = format!("<a href='{}/report'>Details</a>", site.url(job));
+        browser
+            .evaluate(&format!("document.body.innerHTML = {link:?}"))
+            .unwrap();
+        browser.click("a");
+    };
+    follow(&mut browser, &job);
+    browser.shows("h1", "Log in");
+    browser.log_in(&site.reader);
+    browser.shows("a", "merged");
+    browser.click("a");
+    browser.shows("body", "origin null");
+    follow(&mut browser, &job);
+    browser.shows("a", "merged");
+    follow(&mut browser, &without);
+    browser.shows("#report", "missing.html was not kept");
+    browser.shows("#command", r"merge 'it'\''s here'");
+}
+
 fn check_artifact(browser: &mut Browser, site: &Site) {
     let job = site.submit(json!({ "artifacts": ["*.html"] }));
     site.claim();
@@ -152,13 +194,7 @@ fn check_artifact(browser: &mut Browser, site: &Site) {
             .then(texts => document.body.append(`read ${{texts.join('').length}} bytes`));
         </script>"
     );
-    let folder = site
-        .cluster
-        .data_dir(1)
-        .join(job.replace("/jobs", "artifacts"))
-        .join("1");
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("report #1.html"), report).unwrap();
+    site.keep(&job, "report #1.html", &report);
     site.finish(
         &job,
         1,
@@ -199,6 +235,11 @@ fn a_login_allows_no_more_than_its_token_and_the_pages() {
     );
     for (method, path, expected) in [
         ("GET", &*job, [401, 200, 200]),
+        ("GET", "/pushes", [401, 200, 200]),
+        ("GET", "/jobs", [401, 200, 200]),
+        ("GET", &format!("{job}/log"), [401, 200, 200]),
+        ("GET", &format!("{job}/report"), [401, 303, 303]),
+        ("GET", &format!("{job}?from=x"), [401, 400, 400]),
         ("GET", "/nodes", [401, 200, 200]),
         ("GET", "/jobs/none", [401, 404, 404]),
         ("GET", &format!("{job}?attempt=9"), [401, 404, 404]),
@@ -207,6 +248,7 @@ fn a_login_allows_no_more_than_its_token_and_the_pages() {
         ("POST", "/api/v1/jobs", [401, 403, 403]),
         ("POST", &format!("{job}/retry"), [401, 403, 409]),
         ("POST", &format!("{job}/cancel"), [401, 403, 303]),
+        ("POST", &format!("{job}/rerun"), [401, 403, 303]),
     ] {
         assert_eq!(
             ["", reader, admin].map(|cookie| send(method, path, cookie).status),
@@ -275,55 +317,5 @@ fn filters_and_pages_list_each_job_once() {
             "{query}: {}",
             page.status
         );
-    }
-}
-
-impl Browser {
-    /// Waits until a page is loaded in which an expression is true.
-    #[track_caller]
-    fn holds(&mut self, condition: &str) {
-        wait(condition, || {
-            match self.evaluate(&format!(
-                "document.readyState === 'complete' && ({condition})"
-            ))? == true
-            {
-                true => Ok(()),
-                false => Err(self.evaluate("document.body.innerText")?.to_string()),
-            }
-        });
-    }
-
-    #[track_caller]
-    fn shows(&mut self, selector: &str, text: &str) {
-        self.holds(&format!(
-            "document.querySelector({selector:?})?.innerText.includes({text:?})"
-        ));
-    }
-
-    #[track_caller]
-    fn click(&mut self, selector: &str) {
-        self.evaluate(&format!("document.querySelector({selector:?}).click()"))
-            .unwrap();
-    }
-
-    fn fill(&mut self, name: &str, value: &str) {
-        self.evaluate(&format!(
-            "document.querySelector('[name={name}]').value = {value:?}"
-        ))
-        .unwrap();
-    }
-
-    fn log_in(&mut self, token: &Token) {
-        self.fill("token", token.expose());
-        self.click("#login");
-    }
-
-    /// Checks that the page has no markup of users and no secret, and fits the screen.
-    #[track_caller]
-    fn check_page(&mut self) {
-        self.holds(
-            "document.images.length === 0 && !document.body.innerHTML.includes('hush-hush')",
-        );
-        self.holds("document.documentElement.scrollWidth <= document.documentElement.clientWidth");
     }
 }

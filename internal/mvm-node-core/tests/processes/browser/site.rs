@@ -1,5 +1,7 @@
 //! A node for tests of pages. The test is its worker, so it decides when a job prints and ends.
 
+use std::fs;
+
 use mvm_node_core::auth::{NewGrant, Scope, Token, append_entry};
 use serde_json::{Value, json};
 
@@ -63,7 +65,7 @@ impl Site {
         .unwrap()
     }
 
-    fn as_admin(&self, method: &str, path: &str, body: &str) -> Answer {
+    pub(super) fn as_admin(&self, method: &str, path: &str, body: &str) -> Answer {
         let bearer = format!("Bearer {}", self.admin.expose());
         insist(
             self.cluster.address(1),
@@ -108,6 +110,14 @@ impl Site {
             &format!("{job}/log"),
             json!({ "token": attempt, "number": number, "stream": "stdout", "base64": base64 }),
         );
+    }
+
+    /// Adds an artifact to the first attempt.
+    pub(super) fn keep(&self, job: &str, path: &str, content: &str) {
+        let path = format!("{}/1/{path}", job.replace("/jobs", "artifacts"));
+        let file = self.cluster.data_dir(1).join(path);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, content).unwrap();
     }
 
     pub(super) fn finish(&self, job: &str, attempt: u32, report: Value) {

@@ -1,0 +1,126 @@
+//! The states of jobs, attempts and pushes, in a developer's words.
+
+use maud::{Markup, Render, html};
+use mvm_queue_core::{Attempt, AttemptOutcome, JobState, generic::Job};
+
+use super::{layout::badge, text};
+use crate::forge::{NOT_STARTED, PushJobs};
+
+/// A push has the first of these that one of its jobs has.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Phase {
+    Failed,
+    GaveUp,
+    /// The node refused to start the job.
+    Error,
+    Running,
+    Preparing,
+    Waiting,
+    Cancelled,
+    /// A job that it needs did not pass.
+    Skipped,
+    /// Some jobs of a push could not be created, or are no longer kept.
+    Incomplete,
+    Passed,
+}
+
+impl Phase {
+    pub(super) const OF_PUSHES: [Self; 6] = [
+        Self::Waiting,
+        Self::Running,
+        Self::Passed,
+        Self::Failed,
+        Self::Cancelled,
+        Self::Incomplete,
+    ];
+
+    pub(super) fn of<J>(job: &Job<J>) -> Self {
+        match (job.state, job.error.as_deref()) {
+            (JobState::Cancelled, Some(error)) if error.starts_with(NOT_STARTED) => Self::Error,
+            (JobState::Cancelled, _) if failed_need(job).is_some() => Self::Skipped,
+            (state, _) => state.into(),
+        }
+    }
+
+    pub(super) fn of_push(push: &PushJobs) -> Self {
+        let incomplete = push.problem.as_ref().map(|_| Self::Incomplete);
+        match push.jobs.iter().map(Self::of).chain(incomplete).min() {
+            Some(Self::Failed | Self::GaveUp | Self::Error) => Self::Failed,
+            Some(Self::Running | Self::Preparing) => Self::Running,
+            Some(Self::Waiting) | None => Self::Waiting,
+            Some(Self::Cancelled | Self::Skipped) => Self::Cancelled,
+            Some(phase @ (Self::Incomplete | Self::Passed)) => phase,
+        }
+    }
+
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::GaveUp => "gave_up",
+            Self::Error => "error",
+            Self::Running => "running",
+            Self::Preparing => "preparing",
+            Self::Waiting => "waiting",
+            Self::Cancelled => "cancelled",
+            Self::Skipped => "skipped",
+            Self::Incomplete => "incomplete",
+            Self::Passed => "passed",
+        }
+    }
+}
+
+impl From<JobState> for Phase {
+    fn from(state: JobState) -> Self {
+        match state {
+            JobState::Pending => Self::Waiting,
+            JobState::Claimed => Self::Preparing,
+            JobState::InProgress => Self::Running,
+            JobState::Completed => Self::Passed,
+            JobState::Failed => Self::Failed,
+            JobState::Cancelled => Self::Cancelled,
+            JobState::Dead => Self::GaveUp,
+        }
+    }
+}
+
+impl Render for Phase {
+    fn render(&self) -> Markup {
+        badge(self.as_str())
+    }
+}
+
+pub(super) fn of_attempt(attempt: &Attempt) -> Markup {
+    match attempt.outcome {
+        Some(AttemptOutcome::Succeeded) => Phase::Passed.render(),
+        Some(outcome) => badge(outcome.as_str()),
+        None if attempt.started_at_ms.is_none() => Phase::Preparing.render(),
+        None => Phase::Running.render(),
+    }
+}
+
+/// Returns the id of the dependency for which the queue cancelled a job. Only the error has it.
+pub(super) fn failed_need<J>(job: &Job<J>) -> Option<&str> {
+    let error = job
+        .error
+        .as_ref()
+        .filter(|_| job.state == JobState::Cancelled)?;
+    Some(
+        error
+            .strip_prefix("dependency ")?
+            .split_once(" ended as ")?
+            .0,
+    )
+}
+
+/// A link to a job, with its state. A mark suffices for the two usual results.
+pub(super) fn chip<J>(job: &Job<J>, name: &str, is_current: bool) -> Markup {
+    let phase = Phase::of(job);
+    let word = phase.as_str().replace('_', " ");
+    html! {
+        a class={ "chip " (phase.as_str()) } href=(text::job_href(&job.id))
+            aria-label={ (name) ": " (word) } aria-current=[is_current.then_some("page")] {
+            bdi { (name) }
+            @if !matches!(phase, Phase::Passed | Phase::Failed) { small { (word) } }
+        }
+    }
+}
