@@ -12,8 +12,8 @@ const TOPOLOGY: &str =
 const CLIENT: &str = include_str!("../../../../internal/mvm-ci-core/templates/workload/client.py");
 
 /// The page's blocks of code in this language, of which there is at least one.
-fn blocks(language: &str) -> Vec<&'static str> {
-    let blocks: Vec<&'static str> = PAGE
+pub(crate) fn blocks(page: &'static str, language: &str) -> Vec<&'static str> {
+    let blocks: Vec<&'static str> = page
         .split("```")
         .skip(1)
         .step_by(2)
@@ -28,7 +28,7 @@ fn blocks(language: &str) -> Vec<&'static str> {
 #[test]
 fn the_excerpts_of_the_tutorial_are_in_the_template() {
     for (language, file) in [("toml", TOPOLOGY), ("python", CLIENT)] {
-        for excerpt in blocks(language) {
+        for excerpt in blocks(PAGE, language) {
             assert!(file.contains(excerpt), "not in the template:\n{excerpt}");
         }
     }
@@ -41,7 +41,7 @@ fn the_commands_of_the_tutorial_find_and_fix_a_bug() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_mvm-ci")).parent().unwrap();
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap());
-    for line in blocks("sh").into_iter().flat_map(str::lines) {
+    for line in blocks(PAGE, "sh").into_iter().flat_map(str::lines) {
         let code: i32 = line
             .split_once("# exit code ")
             .map_or(0, |(_, code)| code.parse().unwrap());

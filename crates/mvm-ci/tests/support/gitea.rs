@@ -100,11 +100,15 @@ impl Gitea {
     }
 
     pub(crate) fn set_branch(&self, owner: &str, branch: &str, revision: &str) {
-        let url = format!("http://team:{}@{}/{owner}/app", self.token, self.address);
-        self.git(&["push", &url, &format!("+{revision}:refs/heads/{branch}")]);
+        self.push_ref(owner, &format!("+{revision}:refs/heads/{branch}"));
     }
 
-    fn git(&self, words: &[&str]) -> String {
+    pub(crate) fn push_ref(&self, owner: &str, refspec: &str) {
+        let url = format!("http://team:{}@{}/{owner}/app", self.token, self.address);
+        self.git(&["push", &url, refspec]);
+    }
+
+    pub(crate) fn git(&self, words: &[&str]) -> String {
         let settings = "-c user.name=t -c user.email=t@example.org -c credential.helper=";
         succeed(
             Command::new("git")
@@ -114,15 +118,21 @@ impl Gitea {
         )
     }
 
-    /// Waits until a commit's status has this state, and returns its link.
+    /// Waits until the status of a commit's job `test` has this state, and returns its link.
     pub(crate) fn wait_for_status(&self, commit: &str, state: &str) -> String {
-        wait(&format!("the status {state}"), || {
+        self.wait_for_status_of("test", commit, state)
+    }
+
+    pub(crate) fn wait_for_status_of(&self, job: &str, commit: &str, state: &str) -> String {
+        let context = format!("mvm-ci/{job}");
+        wait(&format!("the status {state} of {job}"), || {
             let output = self
                 .curl(&format!("repos/team/app/commits/{commit}/status"))
                 .output()
                 .unwrap();
             let combined: Value = serde_json::from_slice(&output.stdout).ok()?;
-            let status = &combined["statuses"][0];
+            let statuses = combined["statuses"].as_array()?;
+            let status = statuses.iter().find(|it| it["context"] == context)?;
             (status["status"] == state).then(|| status["target_url"].as_str().unwrap().to_owned())
         })
     }
@@ -154,7 +164,7 @@ impl Drop for Gitea {
     }
 }
 
-fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     if Command::new("gitea").arg("--version").output().is_ok() {
         return "gitea".into();
     }

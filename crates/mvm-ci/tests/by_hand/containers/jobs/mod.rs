@@ -10,6 +10,7 @@ mod local;
 mod network;
 mod pushes;
 mod results;
+mod tutorial;
 
 use std::{
     fs::{self, File},

@@ -72,3 +72,75 @@ fn pushes_and_pull_requests_get_their_statuses() {
     );
     job_of(&first, "error");
 }
+
+const JOBS_FILE: &str = r#"
+[[job]]
+name = "build"
+image = "$IMAGE"
+command = "echo built from $MVM_CI_COMMIT > program"
+artifacts = ["program"]
+
+[[job]]
+name = "test"
+image = "$IMAGE"
+needs = ["build"]
+command = "cat program"
+
+[[job]]
+name = "release"
+image = "$IMAGE"
+tags = ["v*"]
+secrets = ["KEY"]
+command = "echo $MVM_CI_TAG is $MVM_CI_COMMIT, key: $KEY"
+"#;
+
+#[test]
+#[ignore = "needs Gitea, which it installs from conda-forge"]
+fn branches_tags_and_forks_get_the_jobs_of_their_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let gitea = Gitea::start(directory.path(), free_ports(1)[0]);
+    let settings = "jobs_file = '.mvm-ci.toml'\n\
+                    [[repository.allow]]\ntags = ['v*']\nsecrets.KEY = 'repo/folder/file'";
+    let ci = Ci::start(&(gitea.repository() + settings));
+    gitea.add_webhook(&ci.server);
+    let push = |owner: &str, jobs: &str| {
+        let jobs = jobs.replace("$IMAGE", &ci.path("image.tar"));
+        fs::write(directory.path().join("clone/.mvm-ci.toml"), jobs).unwrap();
+        gitea.push(owner, "main", "")
+    };
+    let job_of = |commit: &str, name: &str, state: &str| {
+        let link = gitea.wait_for_status_of(name, commit, state);
+        link.rsplit('/').next().unwrap().to_owned()
+    };
+    let prints = |commit: &str, name: &str, text: &str| {
+        let output = ci.ends(&job_of(commit, name, "success"), "completed");
+        assert_has(&output, &[text]);
+    };
+    let is_refused = |commit: &str, name: &str, text: &str| {
+        let shown = ci.show(&job_of(commit, name, "error"));
+        assert_has(shown["job"]["error"].as_str().unwrap(), &[text]);
+    };
+
+    let missing = gitea.push("team", "main", "");
+    is_refused(&missing, ".mvm-ci.toml", ".mvm-ci.toml");
+    let invalid = push("team", &JOBS_FILE.replace("needs", "neds"));
+    is_refused(&invalid, ".mvm-ci.toml", "neds");
+    let commit = push("team", JOBS_FILE);
+    prints(&commit, "test", &format!("built from {commit}"));
+
+    // An annotated tag has an id of its own, which is not the commit's.
+    gitea.git(&["tag", "--message", "a release", "v1"]);
+    gitea.push_ref("team", "refs/tags/v1");
+    prints(&commit, "release", &format!("v1 is {commit}, key: ***"));
+
+    gitea.post("orgs", &json!({ "username": "other" }));
+    gitea.post("repos/team/app/forks", &json!({ "organization": "other" }));
+    let changed = JOBS_FILE.replace("built", "forked");
+    let fork = push("other", &changed.replace("tags = [\"v*\"]", "forks = true"));
+    gitea.post(
+        "repos/team/app/pulls",
+        &json!({ "title": "a change", "head": "other:main", "base": "main" }),
+    );
+    prints(&fork, "test", &format!("forked from {fork}"));
+    is_refused(&fork, "release", "secret");
+}
