@@ -50,7 +50,7 @@ pub(crate) use self::{
     keys::is_reserved_key,
     monitor::monitor,
     overview::{PushJobs, push_of, recent_pushes},
-    report::expect_retry,
+    report::{expect_retry, failed_dependency},
     rerun::{RerunError, rerun, retry},
     runner::run,
     state::Forges,

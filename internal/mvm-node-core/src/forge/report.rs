@@ -1,6 +1,6 @@
 //! Keeps a commit's status in step with its job. A report posts the state that the job has now, so a late one is never out of date.
 
-use mvm_queue_core::{Filter, Job, JobId, JobSpec, JobState, UnixMillis};
+use mvm_queue_core::{Filter, Job, JobId, JobSpec, JobState, UnixMillis, generic};
 use mvm_text::listed;
 use serde_json::{Value, json};
 
@@ -146,8 +146,8 @@ async fn status_of<S: Store>(jobs: &Jobs<'_, S>, job: Option<&Job>) -> Result<St
     })
 }
 
-/// Returns the dependency because of which the queue has cancelled a job.
-pub(super) fn failed_dependency(job: &Job) -> Option<&JobId> {
+/// Returns the dependency because of which the queue has cancelled a job. Only the error has it.
+pub(crate) fn failed_dependency<J>(job: &generic::Job<J>) -> Option<&JobId> {
     let is_given_up = job.state == JobState::Cancelled && job.claimed_by.is_none();
     let error = job.error.as_ref().filter(|_| is_given_up)?;
     let (id, _) = error

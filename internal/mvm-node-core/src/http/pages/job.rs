@@ -188,7 +188,7 @@ fn newer_run(id: &JobId, summary: &Summary, push: &PushJobs) -> Markup {
 fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &Terminal) -> Markup {
     if let Some(need) = needs
         .iter()
-        .find(|need| state::failed_need(job) == Some(&*need.id.0))
+        .find(|need| forge::failed_dependency(job) == Some(&need.id))
     {
         return html! {
             p #reason .note {

@@ -4,7 +4,7 @@ use maud::{Markup, Render, html};
 use mvm_queue_core::{Attempt, AttemptOutcome, JobState, generic::Job};
 
 use super::{layout::badge, text};
-use crate::forge::{NOT_STARTED, PushJobs};
+use crate::forge::{NOT_STARTED, PushJobs, failed_dependency};
 
 /// A push has the first of these that one of its jobs has.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -37,7 +37,7 @@ impl Phase {
     pub(super) fn of<J>(job: &Job<J>) -> Self {
         match (job.state, job.error.as_deref()) {
             (JobState::Cancelled, Some(error)) if error.starts_with(NOT_STARTED) => Self::Error,
-            (JobState::Cancelled, _) if failed_need(job).is_some() => Self::Skipped,
+            (JobState::Cancelled, _) if failed_dependency(job).is_some() => Self::Skipped,
             (state, _) => state.into(),
         }
     }
@@ -96,20 +96,6 @@ pub(super) fn of_attempt(attempt: &Attempt) -> Markup {
         None if attempt.started_at_ms.is_none() => Phase::Preparing.render(),
         None => Phase::Running.render(),
     }
-}
-
-/// Returns the id of the dependency for which the queue cancelled a job. Only the error has it.
-pub(super) fn failed_need<J>(job: &Job<J>) -> Option<&str> {
-    let error = job
-        .error
-        .as_ref()
-        .filter(|_| job.state == JobState::Cancelled)?;
-    Some(
-        error
-            .strip_prefix("dependency ")?
-            .split_once(" ended as ")?
-            .0,
-    )
 }
 
 /// A link to a job, with its state. A mark suffices for the two usual results.

@@ -28,8 +28,8 @@ fn the_pages_of_the_manual_fit_each_screen() {
     }
     let project = Project::start(&JOBS);
     let site = &project.site;
-    project.pass(&project.push("tags/v1.4.0", "Ada Okafor", "Release 1.4.0")[0]);
-    let failed = project.push("heads/main", "Jonas Weber", "Keep prices in cents");
+    project.pass(&project.push("tags/v1.4.0", "maintainer", "Release 1.4.0")[0]);
+    let failed = project.push("heads/main", "developer", "Keep prices in cents");
     project.pass(&failed[0]);
     let mut browser = Browser::visit(site, &failed[1]);
     project.begin(&failed[1]);
@@ -42,14 +42,11 @@ fn the_pages_of_the_manual_fit_each_screen() {
     browser.click("#L4 a");
     take(&mut browser, "job-page");
 
-    for job in project.request_from_fork(42, "mei", "Translate the checkout into Japanese") {
+    for job in project.request_from_fork(42, "contributor", "Translate the checkout into Japanese")
+    {
         project.pass(&job);
     }
-    let running = project.push(
-        "heads/main",
-        "Jonas Weber",
-        "Round the total, not each item",
-    );
+    let running = project.push("heads/main", "developer", "Round the total, not each item");
     project.pass(&running[0]);
     project.begin(&running[1]);
     browser.open(&site.url("/"));
