@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::uploads::Uploads;
 pub(crate) use self::{
+    cleanup::OUTPUTS,
     lookup::{NodeError, is_remote},
     uploads::{UploadError, relative_path},
 };

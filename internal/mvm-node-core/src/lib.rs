@@ -48,8 +48,9 @@ mod request;
 pub mod restore;
 mod serve;
 pub mod store;
+mod suggestion;
 pub mod tls;
 pub mod worker;
 
-pub use self::forge::TASK_KIND;
+pub use self::repository::TASK_KIND;
 pub use self::serve::{Reload, ServeError, serve};

@@ -1,4 +1,4 @@
-//! Runs Git on the host, and tells a job's mistakes from a server's trouble. The token is only in
+//! Runs Git on the host, and separates a job's errors from a server's. The token is only in
 //! Git's environment, so the checkout has no trace of it.
 
 use std::{io, path::PathBuf, time::Duration};

@@ -22,11 +22,12 @@ use crate::{
     consensus::{Barrier, Reading},
     id,
     store::{Deadline, Store},
-    worker::Outputs,
 };
 
+/// In the data directory: the output that is too long for the store.
+pub(crate) const OUTPUTS: &str = "outputs";
 /// The folders of the data directory that have a subfolder for each job.
-const FOLDERS: [&str; 2] = [ARTIFACTS, Outputs::FOLDER];
+const FOLDERS: [&str; 2] = [ARTIFACTS, OUTPUTS];
 /// A sweep costs one local read for each job that has files.
 const SWEEP_PERIOD: Duration = Duration::from_secs(300);
 /// The pause while the store is unavailable, as after a start.

@@ -13,6 +13,7 @@ use toml::{
 };
 
 use super::{ConfigError, Settings};
+use crate::suggestion::nearest;
 
 /// The keys of the file.
 pub(super) const KEYS: [&str; 36] = [
@@ -59,9 +60,6 @@ pub(super) const TABLES: &[&str] = &["machines", "public_url", "repository"];
 
 /// The keys of one member.
 const MEMBER_KEYS: [&str; 5] = ["id", "host", "http_port", "raft_port", "store_port"];
-
-/// A known key within this edit distance is suggested for an unknown one.
-const EDITS_MAX: usize = 3;
 
 /// Reads a file that must exist, but none of the files that it names.
 pub fn read_file(path: &Path) -> Result<Settings, ConfigError> {
@@ -164,27 +162,4 @@ impl Source<'_> {
         key.trim_matches(|character: char| character.is_whitespace() || "[]\"'".contains(character))
             .to_owned()
     }
-}
-
-/// Returns the most similar known name, if any is close enough.
-pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    let candidates = known.iter().copied();
-    let nearest = candidates.min_by_key(|candidate| edits(name, candidate));
-    nearest.filter(|candidate| edits(name, candidate) <= EDITS_MAX.min(name.len() / 2))
-}
-
-/// Returns the Levenshtein distance.
-fn edits(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (place, character) in from.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = place + 1;
-        for (column, other) in to.iter().enumerate() {
-            let replaced = diagonal + usize::from(character != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[to.len()]
 }

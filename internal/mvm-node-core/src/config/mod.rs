@@ -38,7 +38,7 @@ pub use self::{
     settings::{ENV_PREFIX, Settings},
     variables::{UnknownVariable, unknown_variables},
 };
-pub(crate) use self::{complete::LEASE, file::nearest, origin::Origin};
+pub(crate) use self::{complete::LEASE, origin::Origin};
 pub use crate::repository::{Repository, RepositorySettings};
 
 /// The file that is read from the current directory if none is named.

@@ -3,10 +3,8 @@
 
 use std::{ffi::OsString, fmt};
 
-use super::{
-    ENV_PREFIX,
-    file::{KEYS, nearest},
-};
+use super::{ENV_PREFIX, file::KEYS};
+use crate::suggestion::nearest;
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.

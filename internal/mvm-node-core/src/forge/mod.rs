@@ -44,7 +44,6 @@ mod task;
 mod tests;
 pub(crate) mod webhook;
 
-pub use self::task::TASK_KIND;
 pub(crate) use self::{
     jobs::Jobs,
     keys::is_reserved_key,
@@ -57,4 +56,4 @@ pub(crate) use self::{
     tags::in_order,
     task::{NOT_STARTED, Task},
 };
-pub(crate) use crate::repository::Push;
+pub(crate) use crate::repository::{Push, TASK_KIND};

@@ -4,10 +4,7 @@ use mvm_queue_core::{ATTEMPTS_MAX, Concurrency, DependencyFailure, Job, JobId, J
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Push;
-
-/// The kind of the nodes' own jobs for pushes, which clients cannot submit. It is their label too, so that no worker of any kind takes them.
-pub const TASK_KIND: &str = "mvm-ci.push";
+use super::{Push, TASK_KIND};
 
 /// Begins the error of a job that is cancelled as it is submitted, and the status of any job that
 /// ends before its command runs.

@@ -12,7 +12,7 @@ use super::{
     plan::plan,
     policy::{Permit, check_label, is_same_status, is_secret_name},
 };
-use crate::config::nearest;
+use crate::suggestion::nearest;
 
 /// The size limit of a job file.
 pub const JOBS_FILE_BYTES_MAX: usize = 64 << 10;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use mvm_text::quoted;
 
 use super::job::{JOBS_MAX, JobSettings, KeyError};
-use crate::config::nearest;
+use crate::suggestion::nearest;
 
 /// Valid jobs, each after those that it needs.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

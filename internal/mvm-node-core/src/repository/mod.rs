@@ -29,6 +29,7 @@ use reqwest::Url;
 use serde::Deserialize;
 
 pub(crate) use self::push::Push;
+pub use self::push::TASK_KIND;
 pub use self::{
     file::{JOBS_FILE_BYTES_MAX, JobsFile},
     plan::PlannedJob,

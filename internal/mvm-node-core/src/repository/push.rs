@@ -4,6 +4,9 @@ use mvm_job_core::RepositoryUrl;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// The kind of the nodes' own jobs for pushes, which clients cannot submit. It is their label too,
+/// so that no worker takes them.
+pub const TASK_KIND: &str = "mvm-ci.push";
 /// Each report of a push has a copy of its message and its author.
 const LINE_CHARACTERS_MAX: usize = 200;
 

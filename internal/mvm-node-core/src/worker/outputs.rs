@@ -19,6 +19,8 @@ use std::{
 use mvm_exec::Stream;
 use mvm_queue_core::{FencingToken, JobId};
 
+use crate::artifacts::OUTPUTS;
+
 /// What all of them together may take.
 const TOTAL_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
@@ -30,13 +32,10 @@ pub(crate) struct Outputs {
 }
 
 impl Outputs {
-    /// The folder in the data directory.
-    pub(crate) const FOLDER: &str = "outputs";
-
     /// Those of a node with this data directory.
     pub(crate) fn new(data_dir: &Path) -> Self {
         Self {
-            folder: data_dir.join(Self::FOLDER),
+            folder: data_dir.join(OUTPUTS),
             total_max: TOTAL_BYTES_MAX,
         }
     }
