@@ -163,9 +163,10 @@ impl<S: Store> Submitter<'_, S> {
                 "{NOT_STARTED}a job that it needs has no result; run it again"
             ));
         }
+        let needs = job.all_needs(&self.plan.jobs);
         let is_input = |other: &&Job| {
             let payload = &other.spec.payload;
-            job.needs.iter().any(|name| name == name_of(other))
+            needs.contains(name_of(other))
                 && (payload["artifacts"][0].is_string() || payload["report"].is_string())
         };
         let inputs = self.current.iter().filter(is_input).map(|it| it.id.clone());
@@ -217,23 +218,12 @@ impl<S: Store> Submitter<'_, S> {
     }
 }
 
-/// Returns the jobs that a job needs, directly or not.
-pub(super) fn all_needs(plan: &Plan, job: &PlannedJob) -> BTreeSet<String> {
-    let mut names = BTreeSet::from_iter(job.needs.iter().cloned());
-    for earlier in plan.jobs.iter().rev() {
-        if names.contains(&earlier.name) {
-            names.extend(earlier.needs.iter().cloned());
-        }
-    }
-    names
-}
-
-/// An `always` job in between must not hide a failure from a deployment.
+/// Returns the needs whose end a job waits for. An `always` job in between hides a failure from an
+/// ordinary job, but not from a deployment.
 pub(super) fn awaited_names(plan: &Plan, job: &PlannedJob) -> BTreeSet<String> {
-    match job.deployment {
-        true => all_needs(plan, job),
-        false => job.needs.iter().cloned().collect(),
-    }
+    job.needs_through(&plan.jobs, |need| {
+        job.deployment || job.always || !need.always
+    })
 }
 
 /// Returns whether any push of this commit had an error for a jobs file with this path.

@@ -39,7 +39,7 @@ pub(super) struct JobSettings {
     pub(super) tags: Option<Vec<String>>,
     /// Whether it runs for forks. By default only without `branches`, `tags` and `deployment`.
     forks: Option<bool>,
-    /// Jobs of the same push that must succeed first. It gets their artifacts.
+    /// Jobs of the same push that must succeed first. It gets their artifacts, and their needs' too.
     #[serde(default)]
     pub(super) needs: Vec<String>,
     /// Run also after a job of `needs` has failed.

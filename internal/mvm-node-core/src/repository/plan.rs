@@ -1,6 +1,9 @@
 //! Decides which jobs a commit gets. Only [`PlannedJob::spec`] does I/O, to read secrets.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use mvm_job_core::{MachineJob, Shard};
 use mvm_queue_core::{JobId, JobSpec};
@@ -128,6 +131,26 @@ impl PlannedJob {
     /// Returns its name without the shard.
     pub fn base_name(&self) -> &str {
         self.settings.as_ref().map_or(&self.name, |job| &job.name)
+    }
+
+    /// Returns the jobs of its plan that it needs, directly or not.
+    pub fn all_needs(&self, plan: &[Self]) -> BTreeSet<String> {
+        self.needs_through(plan, |_| true)
+    }
+
+    /// Returns its needs, and those of each needed job for which `follows` is true.
+    pub(crate) fn needs_through(
+        &self,
+        plan: &[Self],
+        follows: impl Fn(&Self) -> bool,
+    ) -> BTreeSet<String> {
+        let mut names = BTreeSet::from_iter(self.needs.iter().cloned());
+        for earlier in plan.iter().rev() {
+            if names.contains(&earlier.name) && follows(earlier) {
+                names.extend(earlier.needs.iter().cloned());
+            }
+        }
+        names
     }
 
     /// Returns whether it may keep files for the jobs that need it.

@@ -12,6 +12,7 @@ use std::{io, time::Duration};
 
 use mvm_queue_core::{JobId, JobState};
 use mvm_text::{counted, duration::show, quoted};
+use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::source::{Content, InputJob, InputSource};
@@ -51,7 +52,7 @@ impl InputError {
 /// Adds a line to the job's log.
 type Log<'a> = &'a (dyn Fn(String) + Sync);
 
-/// Fills `tree` with the artifacts of the jobs `ids`.
+/// Fills `tree` with the artifacts of the jobs `ids`, in which each follows those that it needs.
 pub(super) async fn fetch(
     source: &dyn InputSource,
     ids: &[JobId],
@@ -62,6 +63,7 @@ pub(super) async fn fetch(
         source,
         tree,
         log,
+        merged: Vec::new(),
         optional_wait: OPTIONAL_WAIT,
     };
     let fetching = async {
@@ -82,7 +84,17 @@ struct Fetcher<'a> {
     source: &'a dyn InputSource,
     tree: InputTree,
     log: Log<'a>,
+    merged: Vec<Merged>,
     optional_wait: Duration,
+}
+
+/// A job whose files are in the tree.
+struct Merged {
+    id: JobId,
+    name: Value,
+    label: String,
+    /// The labels of the earlier ones that it needs.
+    needs: Vec<String>,
 }
 
 /// A needed job, as far as it is known.
@@ -140,6 +152,33 @@ impl Fetcher<'_> {
         Ok(self.tree.clear_staged().await?)
     }
 
+    /// Returns the labels of the merged jobs that a job needs, directly or not.
+    async fn merged_needs(&self, job: &InputJob) -> io::Result<Vec<String>> {
+        let ids: Vec<JobId> =
+            serde_json::from_value(job.payload["inputs"].clone()).unwrap_or_default();
+        let mut labels = Vec::new();
+        for id in ids {
+            let mut need = self.merged.iter().find(|it| it.id == id);
+            // It may have run again since, under another id.
+            if need.is_none()
+                && let Some(old) = self.source.job(&id).await?
+            {
+                let name = &old.payload["name"];
+                need = self
+                    .merged
+                    .iter()
+                    .find(|it| name.is_string() && it.name == *name);
+            }
+            if let Some(need) = need {
+                labels.push(need.label.clone());
+                labels.extend_from_slice(&need.needs);
+            }
+        }
+        labels.sort();
+        labels.dedup();
+        Ok(labels)
+    }
+
     async fn try_fetch(&mut self, input: &mut Input<'_>) -> Result<(), InputError> {
         let id = input.id;
         let job = self.source.job(id).await.map_err(InputError::unavailable)?;
@@ -174,7 +213,17 @@ impl Fetcher<'_> {
             let count = index.artifacts.len() as u64;
             if count >= kept.unwrap_or(1) {
                 self.tree.stage(self.source, id, attempt, &index).await?;
-                self.tree.merge(label).await?;
+                let needs = self
+                    .merged_needs(&job)
+                    .await
+                    .map_err(InputError::unavailable)?;
+                self.tree.merge(label, &needs).await?;
+                self.merged.push(Merged {
+                    id: id.clone(),
+                    name: job.payload["name"].clone(),
+                    label: label.clone(),
+                    needs,
+                });
                 let count = counted(count, "artifact", "artifacts");
                 (self.log)(match input.is_required {
                     true => format!("fetched {count} of {label}"),

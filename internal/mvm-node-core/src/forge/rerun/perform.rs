@@ -14,7 +14,7 @@ use crate::{
         keys::{Role, job_key, name_of, rerun_key},
         refs::Kind,
         report::failed_dependency,
-        submit::{Submitter, all_needs, awaited_names, has_file_error},
+        submit::{Submitter, awaited_names, has_file_error},
         tags::later_release,
         task::{Check, NOT_STARTED},
     },
@@ -100,7 +100,7 @@ impl<'a, S: Store> Rerun<'a, S> {
             }
         }
         let needs = today
-            .map(|today| all_needs(&self.plan, today))
+            .map(|today| today.all_needs(&self.plan.jobs))
             .unwrap_or_default();
         if let Some(need) = self.plan.jobs.iter().find(|it| {
             !force && it.deployment && needs.contains(&it.name) && self.run_of(&it.name).is_none()
@@ -140,12 +140,12 @@ impl<'a, S: Store> Rerun<'a, S> {
         let is_open = self.run_of(name).is_some_and(|run| run.id == *job);
         let today = self.plan.job(name);
         let needs = today
-            .map(|today| all_needs(&self.plan, today))
+            .map(|today| today.all_needs(&self.plan.jobs))
             .unwrap_or_default();
         for planned in &self.plan.jobs {
             let is_named = planned.name == *name;
             let first_key = job_key(push_id, push, &planned.name);
-            let follows = all_needs(&self.plan, planned).contains(name);
+            let follows = planned.all_needs(&self.plan.jobs).contains(name);
             let key = match self.run_of(&planned.name) {
                 Some(run) if is_named && is_open => Some(rerun_key(push, &run.id)),
                 Some(run) if follows && is_outdated(run, planned, &submitter.awaited(planned)) => {

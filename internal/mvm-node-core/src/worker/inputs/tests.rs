@@ -19,6 +19,7 @@ use super::*;
 struct Need {
     state: JobState,
     kept: Option<u64>,
+    inputs: &'static [&'static str],
     files: &'static [(&'static str, &'static str)],
     /// For each file, the second until which its transfers end early.
     outages: [u64; 2],
@@ -27,6 +28,7 @@ struct Need {
 const BUILT: Need = Need {
     state: JobState::Completed,
     kept: None,
+    inputs: &[],
     files: &[("a", "one"), ("b/c", "two")],
     outages: [0; 2],
 };
@@ -52,7 +54,7 @@ impl InputSource for Source {
         });
         let job = InputJob {
             state: self.need(id).state,
-            payload: json!({ "artifacts": ["*"] }),
+            payload: json!({ "artifacts": ["*"], "inputs": self.need(id).inputs }),
             result: json!({ "artifacts": self.need(id).kept }),
             attempt: serde_json::from_value(attempt).unwrap(),
         };
@@ -114,6 +116,21 @@ async fn jobs_share_a_path_only_for_equal_files() {
     for files in [&[("a", "eno")], &[("a/x", "one")], &[("b", "two")]] {
         let conflict = "of job 1 conflicts with a different one of job 0";
         check(&[BUILT, built(files)], &["Permanent", conflict]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_replaces_only_the_files_of_its_needs() {
+    let after = |inputs, files| Need {
+        inputs,
+        ..built(files)
+    };
+    let signed = after(&["0"], &[("a", "signed")]);
+    let chain = [BUILT, signed, after(&["1"], &[("b", "file")])];
+    check(&chain, &["Ok(signed,,)"]).await;
+    check(&[BUILT, after(&["0"], &[("a/x", "")])], &["Ok(,two,)"]).await;
+    for other in [BUILT, after(&["0"], &[("a", "packed")])] {
+        check(&[BUILT, other, signed], &["a different one of job 1"]).await;
     }
 }
 

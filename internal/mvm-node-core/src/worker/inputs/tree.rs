@@ -31,8 +31,8 @@ pub(in crate::worker) struct InputTree {
     reserve_mib: u32,
     /// The complete files of the current input, which a retry skips.
     staged: BTreeMap<String, Fingerprint>,
-    /// The files in [`INPUTS`], each with the label of its job.
-    merged: BTreeMap<String, (Fingerprint, String)>,
+    /// The files in [`INPUTS`], each with the labels of the jobs that have it.
+    merged: BTreeMap<String, (Fingerprint, Vec<String>)>,
 }
 
 #[derive(PartialEq)]
@@ -81,27 +81,40 @@ impl InputTree {
         Ok(())
     }
 
-    /// Moves the staged files into [`INPUTS`]. Two jobs may share a path only for equal files.
-    pub(super) async fn merge(&mut self, label: &str) -> Result<(), InputError> {
+    /// Moves the staged files into [`INPUTS`]. They replace those of the jobs with the labels
+    /// `needs`. Other jobs may share a path only for equal files.
+    pub(super) async fn merge(&mut self, label: &str, needs: &[String]) -> Result<(), InputError> {
+        let root = self.directory.join(INPUTS);
         for (path, file) in std::mem::take(&mut self.staged) {
-            if self
-                .merged
-                .get(&path)
-                .is_some_and(|(known, _)| *known == file)
+            if let Some((known, labels)) = self.merged.get_mut(&path)
+                && *known == file
             {
+                labels.push(label.to_owned());
                 continue;
             }
-            if let Some(other) = self.occupant(&path) {
+            let obstacles = self.obstacles(&path);
+            let other = obstacles
+                .iter()
+                .flat_map(|it| &self.merged[it].1)
+                .find(|it| !needs.contains(it));
+            if let Some(other) = other {
                 return Err(InputError::Permanent(format!(
                     "the artifact {} of {label} conflicts with a different one of {other}; give \
                      each job or shard its own paths",
                     quoted(&path)
                 )));
             }
-            let target = self.directory.join(INPUTS).join(&path);
+            for old in obstacles {
+                self.merged.remove(&old);
+                fs::remove_file(root.join(old)).await?;
+            }
+            let target = root.join(&path);
+            if fs::try_exists(&target).await? {
+                fs::remove_dir_all(&target).await?;
+            }
             fs::create_dir_all(target.with_file_name("")).await?;
             fs::rename(self.directory.join(STAGED).join(&path), target).await?;
-            self.merged.insert(path, (file, label.to_owned()));
+            self.merged.insert(path, (file, vec![label.to_owned()]));
         }
         Ok(self.clear_staged().await?)
     }
@@ -118,29 +131,26 @@ impl InputTree {
         }
     }
 
-    /// Returns the label of a job that has a file at `path`, above it or below it.
-    fn occupant(&self, path: &str) -> Option<&str> {
+    /// Returns the merged files at `path`, above it or below it.
+    fn obstacles(&self, path: &str) -> Vec<String> {
         let above = Path::new(path)
             .ancestors()
-            .find_map(|it| self.merged.get(it.to_str()?));
+            .filter_map(|it| self.merged.get_key_value(it.to_str()?));
         // `0` is the character after `/`.
-        let mut below = self.merged.range(format!("{path}/")..format!("{path}0"));
-        let (_, label) = above.or(below.next().map(|(_, file)| file))?;
-        Some(label)
+        let below = self.merged.range(format!("{path}/")..format!("{path}0"));
+        above.chain(below).map(|(path, _)| path.clone()).collect()
     }
 
     fn check_size(&self, files: &[Artifact]) -> Result<(), InputError> {
-        let is_merged = |file: &Artifact| {
+        let mut sizes = BTreeMap::from_iter(
             self.merged
-                .get(&file.path)
-                .is_some_and(|(known, _)| known.bytes == file.bytes)
-        };
-        let new = files.iter().filter(|file| !is_merged(file));
-        let merged = self.merged.values().map(|(file, _)| file.bytes);
-        let sizes = merged.chain(new.map(|file| file.bytes));
+                .iter()
+                .map(|(path, (file, _))| (path, file.bytes)),
+        );
+        sizes.extend(files.iter().map(|file| (&file.path, file.bytes)));
         let mib = self.disk_mib;
-        if sizes.clone().count() > FILES_MAX
-            || sizes.fold(0, u64::saturating_add) > u64::from(mib) << 20
+        if sizes.len() > FILES_MAX
+            || sizes.into_values().fold(0, u64::saturating_add) > u64::from(mib) << 20
         {
             return Err(InputError::Permanent(format!(
                 "the artifacts of the needed jobs exceed this job's disk of {mib} MiB, or \

@@ -73,6 +73,22 @@ fn a_job_gets_the_working_tree_and_passes_its_artifacts_on() {
 }
 
 #[test]
+fn a_job_gets_the_latest_files_of_its_indirect_needs() {
+    let project = project(&[
+        "name = 'build'\nartifacts = ['*']\ncommand = 'true'",
+        "name = 'sign'\nneeds = ['build']\nartifacts = ['*']\ncommand = 'true'",
+        "name = 'pack'\nneeds = ['build']\nartifacts = ['*']\ncommand = 'true'",
+        "name = 'use'\nneeds = ['sign']\ncommand = 'cat a b'",
+        "name = 'both'\nneeds = ['sign', 'pack']\ncommand = 'true'",
+    ]);
+    for file in ["build/a", "build/b", "sign/a", "pack/a"] {
+        project.write(&format!("repo/mvm-ci-jobs/results/{file}"), file);
+    }
+    assert_has(&project.check(&arguments("use"), 0), &["sign/abuild/b"]);
+    assert_has(&project.check(&arguments("both"), 2), &["differs from"]);
+}
+
+#[test]
 fn a_signal_cancels_the_job_and_keeps_its_artifacts() {
     let project = project(&["name = 'wait'\nartifacts = ['out']\ntime_limit = '4m'
         command = '''trap 'echo trapped >out; exit 0' TERM; echo ready; sleep 999 & wait'''"]);

@@ -71,8 +71,9 @@ impl Drop for DataDirectory {
     }
 }
 
-/// Adds the files below `source` to `target`. As on a worker, files at one path must be equal.
-pub(super) fn merge(source: &Path, target: &Path) -> CommandResult<()> {
+/// Adds the files below `source` to `target`. As on a worker, they replace different ones, except
+/// for those that came from the directories `unrelated`.
+pub(super) fn merge(source: &Path, target: &Path, unrelated: &[PathBuf]) -> CommandResult<()> {
     fs::create_dir_all(target)?;
     for entry in fs::read_dir(source)? {
         let entry = entry?;
@@ -84,10 +85,18 @@ pub(super) fn merge(source: &Path, target: &Path) -> CommandResult<()> {
             )))
         };
         let kind = entry.file_type()?;
+        let unrelated = Vec::from_iter(unrelated.iter().map(|it| it.join(entry.file_name())));
+        if !unrelated.iter().any(|it| it.exists()) {
+            if target.is_file() {
+                fs::remove_file(&target)?;
+            } else if target.is_dir() && !kind.is_dir() {
+                fs::remove_dir_all(&target)?;
+            }
+        }
         if !kind.is_dir() && !kind.is_file() {
             return refuse("is a link or a special file, which no artifact can be");
         } else if kind.is_dir() && !target.is_file() {
-            merge(&source, &target)?;
+            merge(&source, &target, &unrelated)?;
         } else if !target.exists() {
             fs::copy(&source, &target)?;
         } else if kind.is_dir() || target.is_dir() || !are_equal(&source, &target)? {

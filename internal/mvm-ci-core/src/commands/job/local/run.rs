@@ -164,7 +164,7 @@ fn gather_inputs(
             Ok(real) if inputs.starts_with(&real) => "it contains the job's own files".into(),
             Ok(real) if !real.is_dir() => "it is not a directory".into(),
             Ok(_) => {
-                merge(source, &inputs)?;
+                merge(source, &inputs, given)?;
                 continue;
             }
             Err(error) => error.to_string(),
@@ -174,7 +174,9 @@ fn gather_inputs(
             source.display()
         )));
     }
-    let needs = plan.iter().filter(|it| job.needs.contains(&it.name));
+    let names = job.all_needs(plan);
+    let needs = plan.iter().filter(|it| names.contains(&it.name));
+    let mut merged: Vec<&PlannedJob> = Vec::new();
     for need in needs.filter(|it| given.is_empty() && it.has_artifacts()) {
         let (results, name) = (directory.results(need), quoted(&need.name));
         if !results.exists() {
@@ -185,7 +187,11 @@ fn gather_inputs(
         notify(&format!(
             "using the artifacts of the last local run of {name}"
         ));
-        merge(&results, &inputs)?;
+        let replaced = need.all_needs(plan);
+        let unrelated = merged.iter().filter(|it| !replaced.contains(&it.name));
+        let unrelated = Vec::from_iter(unrelated.map(|it| directory.results(it)));
+        merge(&results, &inputs, &unrelated)?;
+        merged.push(need);
     }
     Ok(inputs)
 }

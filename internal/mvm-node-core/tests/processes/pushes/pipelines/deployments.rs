@@ -67,3 +67,26 @@ fn a_running_deployment_outlasts_its_branch_and_excludes_other_branches() {
     team.run("ship c", &success());
     team.take([]);
 }
+
+#[test]
+fn a_job_waits_for_its_indirect_needs_and_gets_their_artifacts() {
+    let team = team(
+        UNPOLLED,
+        &[
+            ("build", "artifacts = ['site']"),
+            ("lint", "artifacts = ['log']"),
+            ("test", "needs = ['build', 'lint']"),
+            ("merge", "needs = ['test']\nalways = true"),
+            ("mail", "needs = ['merge']"),
+        ],
+    );
+    team.push("main", "0", "a");
+    let [build, lint] = team.take(["build a", "lint a"]);
+    team.close(&lint, &failure());
+    team.take([]);
+    team.close(&build, &success());
+    for job in ["merge a", "mail a"] {
+        let claim = team.run(job, &success());
+        assert_eq!(claim["payload"]["inputs"], json!([id(&build), id(&lint)]));
+    }
+}
