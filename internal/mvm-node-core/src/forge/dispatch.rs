@@ -1,11 +1,14 @@
 //! Decides whether a push to a branch or a pull request gets jobs, and which commits it replaces.
 
+use std::collections::BTreeSet;
+
 use mvm_queue_core::{Filter, Job, JobId, JobState, UnixMillis};
 
 use super::{
     Jobs, Push, TASK_KIND, Task,
     cancel::cancel_replaced,
     contents::{self, Plan, described},
+    force_push::removed_commits,
     heads::{self, Head},
     history::History,
     keys::{commit_of, is_rerun, job_key, ref_key},
@@ -82,7 +85,23 @@ pub(super) async fn dispatch<S: Store>(
             return Err("waiting for the forge's list of branches to confirm the push".into());
         }
     }
-    cancel_replaced(jobs, push, is_replaced).await?;
+    let last = started.map(|it| it.commit.as_str());
+    let before = match history.has_left(&push.revision) {
+        // Without a webhook, a reset looks the same as a list that lags.
+        true if is_reconcile => None,
+        // The webhook of a force push in between may be lost.
+        false if is_head(&push.revision) => last.or(push.before.as_deref()),
+        _ => push.before.as_deref(),
+    };
+    let removed = match before.zip(head.as_deref()) {
+        Some((before, head)) => removed_commits(jobs, repository, push, before, head).await?,
+        None => BTreeSet::new(),
+    };
+    // A rerun is deliberate if it follows this task, or an earlier report of the same push.
+    let is_removed = |job: &Job, commit: &str| {
+        removed.contains(commit) && !(is_rerun(job) && (job.id > *id || before != last))
+    };
+    cancel_replaced(jobs, push, is_replaced, is_removed).await?;
     let starts = match deploys {
         true => is_next || is_head(&push.revision),
         false => is_current,

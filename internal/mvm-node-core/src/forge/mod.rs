@@ -18,6 +18,7 @@
 mod cancel;
 mod contents;
 mod dispatch;
+mod force_push;
 mod heads;
 mod health;
 mod history;

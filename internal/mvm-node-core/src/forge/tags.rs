@@ -37,7 +37,7 @@ pub(super) async fn dispatch<S: Store>(
         revision: target.commit,
         ..push.clone()
     };
-    cancel_replaced(jobs, push, |commit| commit != push.revision).await?;
+    cancel_replaced(jobs, push, |commit| commit != push.revision, |_, _| false).await?;
     let recorded = heads::read(jobs, repository, Kind::Tag)
         .await?
         .branches

@@ -39,6 +39,8 @@ struct Forge {
     tags: BTreeMap<String, String>,
     /// The commits that the API knows, each with its jobs file.
     commits: BTreeMap<String, Option<String>>,
+    /// The history of each commit that can be compared, as digits from the oldest to its own.
+    histories: Vec<&'static str>,
     statuses: Vec<(String, Value)>,
 }
 
@@ -136,6 +138,19 @@ impl Team {
                 .map(|it| Json(json!({ "content": it })))
                 .ok_or(StatusCode::NOT_FOUND)
         };
+        let state = Arc::clone(&forge);
+        let compare = async move |Path(range): Path<String>| {
+            let histories = state.lock().unwrap().histories.clone();
+            let history = |id: &str| histories.iter().find(|it| it.ends_with(&id[..1]));
+            let (one, other) = range.split_once("...").unwrap();
+            let Some((one, other)) = history(one).zip(history(other)) else {
+                return Err(StatusCode::NOT_FOUND);
+            };
+            let base = String::from_iter(one.chars().rfind(|it| other.contains(*it)));
+            Ok(Json(
+                json!({ "merge_base_commit": { "sha": base.repeat(40) } }),
+            ))
+        };
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
             "public_url = 'https://ci.example'\n[[repository]]\nurl = 'http://{}/team/app'\nwebhook_secret_file = 'secret'\n\
@@ -157,6 +172,7 @@ impl Team {
                     .route("/api/v3/repos/team/app", get(project))
                     .route("/api/v3/repos/team/app/git/commits/{id}", get(commit))
                     .route("/api/v3/repos/team/app/contents/ci/jobs.toml", get(file))
+                    .route("/api/v3/repos/team/app/compare/{range}", get(compare))
                     .route("/team/app.git/info/refs", get(refs)),
             )
             .into_future(),

@@ -90,3 +90,30 @@ fn a_job_waits_for_its_indirect_needs_and_gets_their_artifacts() {
         assert_eq!(claim["payload"]["inputs"], json!([id(&build), id(&lint)]));
     }
 }
+
+#[test]
+fn a_force_push_withdraws_only_the_commits_that_it_removes() {
+    let team = team(UNPOLLED, &[("test", ""), ("ship", SHIP)]);
+    team.forge.lock().unwrap().histories = vec!["a", "ab", "abc", "ad", "ae", "1"];
+    team.push("main", "0", "a");
+    team.push("main", "a", "b");
+    let [a, b] = team.take(["test a", "test b"]);
+    team.close(&b, &success());
+    team.push("main", "b", "c");
+    team.push("main", "c", "d");
+    team.run("test d", &success());
+    team.link("ship", "c", "error");
+    team.rerun(&team.link("ship", "b", "error"), true);
+
+    // The same push again, another force push, an answer without a commit, and a 404.
+    team.deliver(&(push("main", "c", "d") + " "));
+    for (before, after) in [("d", "e"), ("e", "1"), ("1", "2")] {
+        team.push("main", before, after);
+        team.run(&format!("test {after}"), &success());
+        team.deliver(&(push("main", "c", "d") + "  "));
+    }
+    team.close(&a, &success());
+    for job in ["ship a", "ship b", "ship e", "ship 1", "ship 2"] {
+        team.run(job, &success());
+    }
+}
