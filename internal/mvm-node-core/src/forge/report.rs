@@ -15,6 +15,7 @@ use crate::{
     id,
     repository::{Forge, Repository},
     store::{GIVE_UP_AFTER, Store},
+    worker::KEPT_FIELD,
 };
 
 /// Performs a [`Task::Report`] or [`Task::Progress`]. The result is null unless a rate limit has
@@ -45,7 +46,7 @@ pub(super) async fn report<S: Store>(
         (shown, job) = (other, Some(its_job));
         status = status_of(jobs, job.as_ref()).await?;
     }
-    if status == Status::Passed {
+    if matches!(status, Status::Passed | Status::PassedWithoutArtifacts) {
         // With only some of its statuses, the commit would look green.
         let has_others = |reports: &[JobId]| reports.iter().any(|report| report != id);
         let mut awaited = unposted_reports(jobs, check).await?;
@@ -122,6 +123,12 @@ async fn status_of<S: Store>(jobs: &Jobs<'_, S>, job: Option<&Job>) -> Result<St
         }
         JobState::Pending => Status::Queued,
         JobState::Claimed | JobState::InProgress => Status::Running,
+        JobState::Completed
+            if job.spec.payload["artifacts"][0].is_string()
+                && job.result.as_ref().is_some_and(|it| it[KEPT_FIELD] == 0) =>
+        {
+            Status::PassedWithoutArtifacts
+        }
         JobState::Completed => Status::Passed,
         JobState::Failed if jobs.ended_unstarted(&job.id).await? => {
             Status::Error(format!("{NOT_STARTED}{error}"))

@@ -29,6 +29,8 @@ pub(super) enum Status {
     Queued,
     Running,
     Passed,
+    /// It passed, but no file matched its `artifacts`.
+    PassedWithoutArtifacts,
     Failed,
     Cancelled,
     /// The job has no result, for this reason.
@@ -75,6 +77,7 @@ pub(super) fn request(
         Status::Queued => ("pending", "pending", "Queued or running"),
         Status::Running => ("pending", "running", "Queued or running"),
         Status::Passed => ("success", "success", "Passed"),
+        Status::PassedWithoutArtifacts => ("success", "success", "Passed, but kept no artifacts"),
         Status::Failed => ("failure", "failed", "Failed"),
         Status::Cancelled => ("error", "canceled", "Cancelled"),
         Status::Error(reason) => ("error", "failed", reason.as_str()),

@@ -19,7 +19,7 @@ pub use self::source::{Content, InputJob, InputSource};
 pub(super) use self::{source::NodeInputs, tree::InputTree};
 
 /// The field of a machine job's result with the number of artifacts that its runner kept.
-pub(super) const KEPT_FIELD: &str = "artifacts";
+pub(crate) const KEPT_FIELD: &str = "artifacts";
 
 /// The wait for a node with required artifacts. It covers a reboot.
 const REQUIRED_WAIT: Duration = Duration::from_secs(10 * 60);

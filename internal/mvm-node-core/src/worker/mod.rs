@@ -55,6 +55,7 @@ use self::{attempt::AttemptRunner, control::Order, host::Host, machine::MachineH
 pub(crate) use self::{
     attempt::update_until_decided,
     control::Control,
+    inputs::KEPT_FIELD,
     local::{LocalQueue, log_change, until_ready},
     log::FIRST_BYTES,
     machine::prepare_machines,

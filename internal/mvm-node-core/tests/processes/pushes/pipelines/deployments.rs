@@ -117,3 +117,21 @@ fn a_force_push_withdraws_only_the_commits_that_it_removes() {
         team.run(job, &success());
     }
 }
+
+#[test]
+fn a_status_says_that_no_declared_artifact_was_kept() {
+    let keys = "artifacts = ['site']";
+    let team = team(UNPOLLED, &[("full", keys), ("plain", ""), ("typo", keys)]);
+    team.push("main", "0", "a");
+    let claims = team.take(["full a", "plain a", "typo a"]);
+    for (claim, kept) in claims.iter().zip([1, 0, 0]) {
+        team.close(
+            claim,
+            &json!({ "report": "succeeded", "result": { "artifacts": kept } }),
+        );
+    }
+    assert_eq!(
+        ["full", "plain", "typo"].map(|name| team.described(name, "success")),
+        ["Passed", "Passed", "Passed, but kept no artifacts"]
+    );
+}
