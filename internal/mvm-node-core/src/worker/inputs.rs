@@ -21,8 +21,8 @@ pub(super) use self::{source::NodeInputs, tree::InputTree};
 /// The field of a machine job's result with the number of artifacts that its runner kept.
 pub(crate) const KEPT_FIELD: &str = "artifacts";
 
-/// The wait for a node with required artifacts. It covers a reboot.
-const REQUIRED_WAIT: Duration = Duration::from_secs(10 * 60);
+/// The wait for a node with required artifacts. It is short, because the job holds a slot.
+const REQUIRED_WAIT: Duration = Duration::from_secs(2 * 60);
 /// The wait for other artifacts. The loss of their node is often why their job did not complete.
 const OPTIONAL_WAIT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

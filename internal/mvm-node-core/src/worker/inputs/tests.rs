@@ -155,12 +155,12 @@ async fn only_a_completed_job_must_have_all_that_it_kept() {
 async fn an_outage_is_awaited_and_leaves_no_part_of_an_input() {
     let down = |need: Need, outages| Need { outages, ..need };
     check(
-        &[down(BUILT, [590, 1100])],
+        &[down(BUILT, [110, 220])],
         &["waiting up to", "Ok(one,two,)"],
     )
     .await;
     check(
-        &[down(BUILT, [0, 610])],
+        &[down(BUILT, [0, 130])],
         &["Unavailable", "run that job again"],
     )
     .await;
