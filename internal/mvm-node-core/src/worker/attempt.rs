@@ -46,6 +46,8 @@ const RENEWALS_PER_CHUNK_MAX: u32 = 6;
 /// records a timeout.
 const UPLOAD_GRACE: Duration = Duration::from_secs(9);
 
+const STOPPED: &str = "\n[the job was killed, because its worker or node is stopping]\n";
+
 /// The state that all attempts of a worker share. Each busy slot has a task of its own.
 pub(super) struct AttemptRunner {
     pub(super) queue: Arc<dyn Queue>,
@@ -233,7 +235,13 @@ impl<'a> JobAttempt<'a> {
                     Event::Output(stream, bytes) => self.record_output(stream, &bytes),
                     Event::Omitted(stream, bytes) => self.record_omission(stream, bytes),
                     // The worker is stopping; the job itself was not cancelled.
-                    Event::Ended(Report::Cancelled) if given_back => return Ok(Report::Lost),
+                    Event::Ended(Report::Cancelled) if given_back => {
+                        // The streams of other kinds have only what the job wrote.
+                        if self.claim.spec.kind == mvm_job_core::KIND {
+                            self.record_output(mvm_exec::Stream::Stderr, STOPPED.as_bytes());
+                        }
+                        return Ok(Report::Lost);
+                    }
                     // The end arrived before `Began`, but these reports require a start.
                     Event::Ended(report @ (Report::Succeeded { .. } | Report::TimedOut)) if is_preparing => {
                         return self.start().await.map(|()| report);
