@@ -82,39 +82,13 @@ share_kvm() {
 # PID_FILE: waits for a line of input, and then sends SIGTERM to all processes of the container. It
 # must run outside the container, and starts no process, because the job may have left no room.
 terminate() {
-    local init groups=()
+    local init
     read -r
-    # Processes may end at any time.
-    set +e
-    exec 2>/dev/null
-    until read -r init <"$1"; find_groups "${init-}"; do
-        read -r -t 0.1
-    done
-    # A shell without a trap ends at once. If init saw that, it would exit, and the kernel would
-    # kill the shell's children while they clean up.
-    kill -STOP "$init"
-    kill -TERM -- "${groups[@]}"
-    kill -CONT -- "${groups[@]}"
-    while find_groups "$init"; do
-        read -r -t 0.2
-    done
-    kill -CONT "$init"
-}
-
-# INIT: sets `groups` to the container's process groups, as arguments of kill; fails if it has none.
-# A signal to a group also reaches a child that is being forked.
-find_groups() {
-    local process stat
-    groups=()
-    for process in /proc/[0-9]*; do
-        [[ $process/ns/pid -ef /proc/$1/ns/pid ]] || continue
-        stat=''
-        read -r -d '' stat <"$process/stat"
-        # After the name come the state, the parent and the group.
-        [[ ${stat##*) } =~ ^[^ZX]\ [0-9]+\ ([1-9][0-9]*) ]] || continue
-        ((BASH_REMATCH[1] == $1)) || groups[BASH_REMATCH[1]]=-${BASH_REMATCH[1]}
-    done
-    ((${#groups[@]}))
+    until read -r init <"$1"; [[ ${init-} ]]; do
+        read -r -t 0.1 || true
+    done 2>/dev/null
+    # SIGSTKFLT: see TERMINATE_ALL in the agent.
+    kill -16 "$init"
 }
 
 # DEVICE: makes the file system consistent, and prints "full" if less than half of its blocks or

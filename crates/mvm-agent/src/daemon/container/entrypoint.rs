@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind, mount_change, mount_remount,
 };
-use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
+use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions, WaitStatus, wait, waitid};
 use rustix::stdio::{stderr, stdin, stdout};
 
 use super::{INIT, cgroup, process, resolver::Resolver, say, tmpfs, trying};
@@ -24,6 +24,9 @@ use crate::protocol::WindowSize;
 pub(in crate::daemon) const SUPERVISOR: &CStr = c"mvm-container";
 /// Has the supervisor kill the entrypoint. `SIGKILL` would end the supervisor alone.
 pub(in crate::daemon) const KILL: i32 = libc::SIGUSR1;
+/// Makes the reaper send `SIGTERM` to all processes, and exit only after the last of them. The job
+/// runner sends it. Linux does not use this signal.
+const TERMINATE_ALL: i32 = libc::SIGSTKFLT;
 /// Docker's delay before a restart: it doubles, and begins anew after a run that has lasted.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 const LASTING: Duration = Duration::from_secs(10);
@@ -165,14 +168,16 @@ pub(super) fn init(plan: &Plan) -> io::Result<u8> {
             mount_remount("/", MountFlags::BIND | MountFlags::RDONLY, ""),
         )?;
     }
+    // PID 1 loses signals that it does not expect, so this precedes the PID file.
+    let all_signals = || sys::signal_fd(&Vec::from_iter(1..=libc::SIGRTMAX()));
+    let signals = plan.options.init.then(all_signals).transpose()?;
     // Commands join the namespaces from now on. They see all of the number or no file.
     let begun = format!("{PID_FILE}.new");
     fs::write(&begun, pid.as_os_str().as_encoded_bytes())?;
     fs::rename(begun, PID_FILE)?;
-    if !plan.options.init {
+    let Some(signals) = signals else {
         return process::exec(plan, &plan.entrypoint);
-    }
-    let signals = sys::signal_fd(&Vec::from_iter(1..=libc::SIGRTMAX()))?;
+    };
     let child = spawn(
         EXEC,
         [stdin(), stdout(), stderr()],
@@ -182,18 +187,28 @@ pub(super) fn init(plan: &Plan) -> io::Result<u8> {
     if plan.options.tty {
         rustix::termios::tcsetpgrp(stdin(), child)?;
     }
+    let (mut code, mut waits_for_all) = (None, false);
     loop {
-        let arrived = await_signals(&signals, [].into_iter(), None)?;
-        if let Some(code) = reap(child) {
+        for signal in await_signals(&signals, [].into_iter(), None)? {
+            if signal == TERMINATE_ALL {
+                waits_for_all = true;
+                sys::signal_everybody(libc::SIGTERM);
+                sys::signal_everybody(libc::SIGCONT);
+            } else if signal != libc::SIGCHLD && code.is_none() {
+                let _ = sys::signal_process(child, signal);
+            }
+        }
+        let reaped = reap(child);
+        code = code.or(reaped);
+        if let Some(code) = code.filter(|_| !(waits_for_all && has_children())) {
             return Ok(code);
         }
-        for signal in arrived
-            .into_iter()
-            .filter(|signal| *signal != libc::SIGCHLD)
-        {
-            let _ = sys::signal_process(child, signal);
-        }
     }
+}
+
+fn has_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::All, options).is_ok()
 }
 
 /// Starts this program in another step.

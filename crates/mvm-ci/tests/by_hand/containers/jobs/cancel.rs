@@ -6,8 +6,10 @@ use super::*;
 fn a_cancelled_job_cleans_up_and_keeps_its_artifacts_but_no_cache() {
     let ci = Ci::start("");
     // The outer shell exits with 0 first. The inner one waits for a child in another session.
+    // Its trap waits until init has reaped the outer shell and a daemon.
     let script = r#"trap 'exit 0' TERM
-        sh -c 'trap "until grep -q zombie /proc/$PPID/status; do :; done; echo cleaned | tee log" TERM
+        export daemon=$(setsid sh -c 'echo $$; exec sleep 999 >/dev/null' &)
+        sh -c 'trap "while kill -0 $PPID || kill -0 $daemon; do :; done 2>&-; echo cleaned | tee log" TERM
             setsid sh -c "echo started; exec sleep 999"; true' &
         wait"#;
     let fields = json!({
