@@ -159,6 +159,43 @@ fn systemd_hears_how_a_node_is_and_has_it_read_its_configuration_again() {
 }
 
 #[test]
+fn repositories_and_sources_take_credentials() {
+    let (service, _) = Service::start();
+    service.hears("READY=1");
+    let path = |name: &str| service.folder.path().join(name);
+    let url = format!("http://127.0.0.1:{}", service.port);
+    let machines =
+        format!("machines.source = [{{ url = '{url}/a', token_file = 'credential:key' }}]");
+
+    fs::write(path("worker.toml"), &machines).unwrap();
+    let mut worker = program(&["worker", "--server", &url, "--config"]);
+    worker
+        .arg(path("worker.toml"))
+        .env("CREDENTIALS_DIRECTORY", path("credentials"));
+    let error = said(worker);
+    assert!(error.contains("/credentials/key"), "{error}");
+
+    // A reload applies the new tokens only if it can read all secrets.
+    fs::write(path("credentials/key"), "a-secret-of-the-forge").unwrap();
+    let token = new_token(path("second").to_str().unwrap());
+    let node = configuration(service.port, "second");
+    service.reload(&format!(
+        "{node}{machines}
+        public_url = '{url}'
+        [[repository]]
+        url = '{url}/a/b'
+        forge = 'gitea'
+        poll_interval = '0s'
+        webhook_secret_file = 'credential:key'
+        token_file = 'credential:key'
+        allow = [{{ tags = ['*'], secrets.KEY = 'credential:key' }}]
+        job = [{{ name = 'a', image = 'a', command = 'a', secrets.KEY = 'credential:key' }}]"
+    ));
+    let log = fs::read_to_string(path("log")).unwrap();
+    assert!(service.knows(&token), "{log}");
+}
+
+#[test]
 fn an_error_that_ends_a_service_has_its_priority() {
     let folder = tempfile::tempdir().unwrap();
     let log = File::create(folder.path().join("log")).unwrap();

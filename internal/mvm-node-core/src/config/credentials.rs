@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::{ConfigError, Settings};
 
+/// The variable in which systemd names the directory of the credentials.
+pub(super) const DIRECTORY_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 /// What precedes a credential's name.
 const PREFIX: &str = "credential:";
 
@@ -21,11 +23,22 @@ impl Settings {
             ("tls_key", &mut self.tls_key),
             ("tls_ca", &mut self.tls_ca),
         ] {
-            let name = path.as_deref().and_then(Path::to_str);
-            if let Some(file) = file(key, name, directory)? {
-                *path = Some(file);
+            resolve(key, path, directory)?;
+        }
+        for repository in self.repository.iter_mut().flatten() {
+            resolve("repository", repository.secret_files_mut(), directory)?;
+            for text in repository.job_secrets_mut() {
+                if let Some(file) = file("repository", Some(text.as_str()), directory)? {
+                    *text = file.display().to_string();
+                }
             }
         }
+        let sources = self.machines.iter_mut().flat_map(|it| &mut it.sources);
+        resolve(
+            "machines",
+            sources.filter_map(|it| it.token_file.as_mut()),
+            directory,
+        )?;
         for (key, secret) in [
             ("secret_raft", &mut self.secret_raft),
             ("secret_store", &mut self.secret_store),
@@ -39,6 +52,20 @@ impl Settings {
         }
         Ok(self)
     }
+}
+
+/// Replaces each path that names a credential by its file.
+fn resolve<'a>(
+    key: &'static str,
+    paths: impl IntoIterator<Item = &'a mut PathBuf>,
+    directory: Option<&Path>,
+) -> Result<(), ConfigError> {
+    for path in paths {
+        if let Some(file) = file(key, path.to_str(), directory)? {
+            *path = file;
+        }
+    }
+    Ok(())
 }
 
 /// The file of a credential; nothing if `value` names none.

@@ -12,7 +12,7 @@ use toml::{
     de::{DeTable, DeValue, Deserializer},
 };
 
-use super::{ConfigError, Settings};
+use super::{ConfigError, Settings, credentials::DIRECTORY_VARIABLE};
 use crate::suggestion::nearest;
 
 /// The keys of the file.
@@ -85,8 +85,10 @@ pub fn read_worker_file(path: &Path) -> Result<Option<Machines>, ConfigError> {
     let source = Source { path, text: &text };
     let table = DeTable::parse(&text).map_err(|error| source.problem(&error))?;
     source.check_keys(table.get_ref(), &["machines"])?;
+    let credentials = std::env::var_os(DIRECTORY_VARIABLE).map(PathBuf::from);
     source
         .settings(table)?
+        .with_credentials(credentials.as_deref())?
         .machines
         .map(complete_machines)
         .transpose()

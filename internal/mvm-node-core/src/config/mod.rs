@@ -133,7 +133,7 @@ impl Config {
         let settings = from_file
             .overridden_by(from_environment)
             .overridden_by(sources.flags)
-            .with_credentials(directory("CREDENTIALS_DIRECTORY"))?;
+            .with_credentials(directory(credentials::DIRECTORY_VARIABLE))?;
         settings.complete(directory("HOME"))
     }
 

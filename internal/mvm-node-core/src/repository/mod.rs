@@ -18,7 +18,7 @@ mod reference;
 mod tests;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -36,7 +36,10 @@ pub use self::{
     policy::Policy,
     reference::{Commit, Ref},
 };
-use self::{job::JobSettings, policy::Grant};
+use self::{
+    job::{JobSettings, Secrets},
+    policy::Grant,
+};
 
 /// Git's commit id for a ref that does not exist.
 pub(crate) const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
@@ -69,6 +72,29 @@ pub struct RepositorySettings {
     grants: Vec<Grant>,
     #[serde(default, rename = "job")]
     jobs: Vec<JobSettings>,
+}
+
+impl RepositorySettings {
+    /// Returns the paths of its secrets, except for those of its jobs.
+    pub(crate) fn secret_files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let granted = self
+            .grants
+            .iter_mut()
+            .flat_map(|it| it.secrets.values_mut());
+        granted.chain([&mut self.webhook_secret_file, &mut self.token_file])
+    }
+
+    /// Returns the paths of its jobs' secrets.
+    pub(crate) fn job_secrets_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let tables = self
+            .jobs
+            .iter_mut()
+            .filter_map(|job| match &mut job.secrets {
+                Some(Secrets::Variables(paths)) => Some(paths),
+                Some(Secrets::Names(_)) | None => None,
+            });
+        tables.flat_map(BTreeMap::values_mut)
+    }
 }
 
 /// A repository whose pushes run jobs.

@@ -38,7 +38,7 @@ pub(super) struct Grant {
     branches: Vec<String>,
     tags: Vec<String>,
     forks: bool,
-    secrets: BTreeMap<String, PathBuf>,
+    pub(super) secrets: BTreeMap<String, PathBuf>,
     labels: BTreeSet<String>,
     required_labels: Option<BTreeSet<String>>,
     sizes: BTreeSet<String>,
