@@ -10,6 +10,16 @@ const JOBS: &str = "job = [
   { name = 'merge', image = '/a.tar', command = 'a', needs = ['test'], always = true },
   { name = 'release', image = '/a.tar', command = 'a', tags = ['*'], secrets = ['KEY'] },
 ]";
+/// The jobs `a` to `c` deserve warnings, and the others resemble them.
+const DOUBTFUL: &str = r##"job = [
+  { name = 'a', image = '/a.tar', command = "#!/usr/bin/env bash\nset -u; echo -e", tags = ['v[0-9]+'] },
+  { name = 'b', image = '/a.tar', command = ['make a', 'make b'], branches = ['*'] },
+  { name = 'c', image = 'registry.invalid/a', command = 'a', size = 'large' },
+  { name = 'd', image = '/a.tar', command = "#!/bin/sh -e\na", tags = ['v1.*'] },
+  { name = 'e', image = '/a.tar', command = "#!/bin/bash\nset -ue", branches = ['*'], forks = false },
+  { name = 'f', image = '/a.tar', command = '#!/bin/python3', branches = ['*'], deployment = true },
+  { name = 'g', image = '/a.tar', command = ['echo', 'a b'] },
+]"##;
 /// None of its files exists.
 const NODE: &str = "[[repository]]
 url = 'https://forge.invalid/a/b'
@@ -17,7 +27,9 @@ forge = 'gitea'
 webhook_secret_file = 'a'
 token_file = 'a'
 jobs_file = '.mvm-ci.toml'
-allow = [{ tags = ['v*'], secrets.KEY = 'a' }]";
+allow = [{ tags = ['v*'], secrets.KEY = 'a' }]
+[machines]
+image_folders = ['/']";
 
 /// Returns a working tree on the branch `topic`, whose job file is from Windows.
 fn project() -> TempDir {
@@ -32,6 +44,7 @@ fn project() -> TempDir {
     let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
     fs::write(project.path().join(".mvm-ci.toml"), bytes).unwrap();
     fs::write(project.path().join("node.toml"), NODE).unwrap();
+    fs::write(project.path().join("doubtful.toml"), DOUBTFUL).unwrap();
     project
 }
 
@@ -59,15 +72,15 @@ fn check_lists_the_jobs_of_a_ref() {
         test (1/2)  runs
         test (2/2)  runs
         merge       runs     after any result of test (1/2), test (2/2)
-        release     skipped
+        release     skipped  not in its `branches`
         $ check --tag v1 --config node.toml --json => 0
         mvm-ci: .mvm-ci.toml is valid; the tag "v1" gets 1 job
         {"always":false,"deployment":false,"name":"release","needs":[],"refusal":null}
         $ check --tag other --config node.toml => 1
         mvm-ci: .mvm-ci.toml is valid; the tag "other" gets 1 job
         release  refused  the tag "other" may not use the secret "KEY"; see `secrets` in the node's [[repository.allow]]
-        test     skipped
-        merge    skipped
+        test     skipped  not in its `tags`
+        merge    skipped  not in its `tags`
         $ check --fork --config node.toml --repo https://forge.invalid/a/c => 2
         mvm-ci: node.toml: --repo must name one of the repositories with a jobs_file: https://forge.invalid/a/b
         $ check node.toml => 2
@@ -85,6 +98,20 @@ fn check_lists_the_jobs_of_a_ref() {
         "check missing.toml",
         "check /dev/zero",
     ]));
+}
+
+#[test]
+fn check_warns_of_likely_mistakes() {
+    expect![[r#"
+        $ check doubtful.toml --tag v1 --config node.toml --json => 0
+        mvm-ci: doubtful.toml is valid; the tag "v1" gets 0 jobs
+        mvm-ci: warning: job "a": with a #! line, the shell continues after a failed command; add `set -e`
+        mvm-ci: warning: job "a": the pattern "v[0-9]+" looks like a regular expression or a list; only *, ? and [...] are special
+        mvm-ci: warning: job "b": "make a" is taken as a program's name; write commands as lines of one string
+        mvm-ci: warning: job "b": branches = ["*"] leaves out forks; set `forks` to true or false
+        mvm-ci: warning: job "c": this host does not allow the image registry.invalid/a; add its registry to machines.registries
+        mvm-ci: warning: job "c": this host has no size large in machines.sizes
+    "#]].assert_eq(&transcript(&["check doubtful.toml --tag v1 --config node.toml --json"]));
 }
 
 #[test]

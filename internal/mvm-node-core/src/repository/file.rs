@@ -1,5 +1,6 @@
 //! Reads a repository's job file, which is untrusted. Its permissions are in [`super::policy`].
 
+use mvm_job_core::Machines;
 use mvm_text::quoted;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -11,6 +12,7 @@ use super::{
     job_list::{JobError, JobList},
     plan::plan,
     policy::{Permit, check_label, is_same_status, is_secret_name},
+    warnings::warnings,
 };
 use crate::suggestion::nearest;
 
@@ -92,6 +94,15 @@ impl<'a> JobsFile<'a> {
     /// Returns the names of its jobs as they are written.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.jobs.iter().map(|job| job.name.as_str())
+    }
+
+    /// Returns likely mistakes in its jobs, and what a host with these settings would not run.
+    pub fn warnings(&self, machines: Option<&Machines>) -> Vec<String> {
+        let all = self.jobs.iter().flat_map(|job| {
+            let found = warnings(job, machines).into_iter();
+            found.map(move |text| format!("job {}: {text}", quoted(&job.name)))
+        });
+        all.collect()
     }
 
     /// Returns its jobs for a commit, each after those that it needs.

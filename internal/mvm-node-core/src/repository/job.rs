@@ -32,13 +32,13 @@ pub(super) struct JobSettings {
     /// A container image.
     image: String,
     /// A script for `/bin/sh -e`, or an array of a program and its arguments.
-    command: Command,
+    pub(super) command: Command,
     /// Patterns of the branches that it runs for. By default all, unless it has `tags`.
     pub(super) branches: Option<Vec<String>>,
     /// Patterns of the tags that it runs for. By default none.
     pub(super) tags: Option<Vec<String>>,
     /// Whether it runs for forks. By default only without `branches`, `tags` and `deployment`.
-    forks: Option<bool>,
+    pub(super) forks: Option<bool>,
     /// Jobs of the same push that must succeed first. It gets their artifacts, and their needs' too.
     #[serde(default)]
     pub(super) needs: Vec<String>,
@@ -99,7 +99,7 @@ pub(super) struct JobSettings {
     untagged,
     expecting = "expected a shell script as a string, or an array of a program and its arguments"
 )]
-enum Command {
+pub(super) enum Command {
     Script(String),
     Words(Vec<String>),
 }

@@ -16,6 +16,7 @@ mod push;
 mod reference;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

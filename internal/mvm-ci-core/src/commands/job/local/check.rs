@@ -2,9 +2,10 @@
 
 use std::{io, process::ExitCode};
 
+use mvm_job_core::Machines;
 use mvm_node_core::{
     config::read_file,
-    repository::{Commit, PlannedJob, Policy},
+    repository::{Commit, PlannedJob, Policy, Ref},
 };
 use mvm_text::{counted, listed};
 use serde_json::json;
@@ -17,9 +18,21 @@ use crate::{
     exit_codes::FAILED,
 };
 
+/// The settings from `--config`.
+#[derive(Default)]
+struct Node {
+    jobs_file: Option<String>,
+    policy: Option<Policy>,
+    machines: Option<Machines>,
+}
+
 pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<ExitCode> {
-    let (configured, policy) = policy(arguments)?.unzip();
-    let project = Project::find(arguments.file.as_deref(), configured.as_deref());
+    let Node {
+        jobs_file,
+        policy,
+        machines,
+    } = node(arguments)?;
+    let project = Project::find(arguments.file.as_deref(), jobs_file.as_deref());
     let file = project.jobs(policy.as_ref())?;
     let commit = Commit::example(project.reference(&arguments.reference));
     let mut plan = Vec::from_iter(policy.iter().flat_map(|policy| policy.plan(&commit)));
@@ -35,6 +48,9 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
             " (--config also checks a node's permissions)"
         },
     )))?;
+    for warning in file.warnings(machines.as_ref()) {
+        ignore_broken_pipe(print_notice(&format!("warning: {warning}")))?;
+    }
     let mut output = io::stdout().lock();
     ignore_broken_pipe(if json {
         plan.iter().try_for_each(|job| {
@@ -48,10 +64,21 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
             json_line(&mut output, &line)
         })
     } else {
+        let reason = match commit.reference {
+            Ref::Branch(_) => "not in its `branches`",
+            Ref::Tag(_) => "not in its `tags`",
+            Ref::Fork(_) => "without `forks = true`",
+        };
         let skipped = file
             .names()
             .filter(|name| plan.iter().all(|job| job.base_name() != *name));
-        let skipped = skipped.map(|name| vec![Cell::plain(name), Cell::plain("skipped")]);
+        let skipped = skipped.map(|name| {
+            vec![
+                Cell::plain(name),
+                Cell::plain("skipped"),
+                Cell::plain(reason),
+            ]
+        });
         table(
             &mut output,
             &Vec::from_iter(plan.iter().map(row).chain(skipped)),
@@ -61,14 +88,24 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
     Ok(ExitCode::from(if is_refused { FAILED } else { 0 }))
 }
 
-fn policy(arguments: &CheckJobsArgs) -> CommandResult<Option<(String, Policy)>> {
+fn node(arguments: &CheckJobsArgs) -> CommandResult<Node> {
     let Some(path) = &arguments.config else {
-        return Ok(None);
+        return Ok(Node::default());
     };
-    let repositories = read_file(path)?.repository.unwrap_or_default();
-    Policy::select(&repositories, arguments.repo.as_ref())
-        .map(Some)
-        .map_err(|problem| usage(format!("{}: {problem}", path.display())))
+    let settings = read_file(path)?;
+    let repositories = settings.repository.unwrap_or_default();
+    let (jobs_file, policy) = Policy::select(&repositories, arguments.repo.as_ref())
+        .map_err(|problem| usage(format!("{}: {problem}", path.display())))?;
+    // `Machines::complete` would open files that only the node may have.
+    let mut machines = settings.machines;
+    for directory in machines.iter_mut().flat_map(|it| &mut it.image_folders) {
+        *directory = std::env::current_dir()?.join(directory.as_path());
+    }
+    Ok(Node {
+        jobs_file: Some(jobs_file),
+        policy: Some(policy),
+        machines,
+    })
 }
 
 fn row(job: &PlannedJob) -> Vec<Cell> {

@@ -1,0 +1,68 @@
+//! Finds likely mistakes in a valid job.
+
+use mvm_job_core::Machines;
+use mvm_text::quoted;
+
+use super::{
+    Commit, Ref,
+    job::{Command, JobSettings},
+};
+
+const SHELLS: [&str; 6] = ["sh", "ash", "bash", "dash", "ksh", "zsh"];
+/// `.*` alone is no sign, since `v1.*` is a good pattern.
+const REGEX_SIGNS: [&str; 9] = ["]+", ".+", "/.*", "-.*", "\\", "|", "$", "{", " "];
+
+pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<String> {
+    let mut found = Vec::new();
+    match &job.command {
+        Command::Script(script) if ignores_failures(script) => {
+            found.push(
+                "with a #! line, the shell continues after a failed command; add `set -e`".into(),
+            );
+        }
+        Command::Words(words) if words.first().is_some_and(|it| it.contains(' ')) => {
+            found.push(format!(
+                "{} is taken as a program's name; write commands as lines of one string",
+                quoted(&words[0])
+            ));
+        }
+        Command::Script(_) | Command::Words(_) => {}
+    }
+    for pattern in job.branches.iter().chain(&job.tags).flatten() {
+        if pattern.starts_with(".*") || REGEX_SIGNS.iter().any(|sign| pattern.contains(sign)) {
+            found.push(format!(
+                "the pattern {} looks like a regular expression or a list; only *, ? and [...] are special",
+                quoted(pattern)
+            ));
+        }
+    }
+    if job.forks.is_none() && !job.deployment && job.branches.iter().flatten().any(|it| it == "*") {
+        found.push("branches = [\"*\"] leaves out forks; set `forks` to true or false".into());
+    }
+    if let Some(machines) = machines {
+        let payload = job.payload(&Commit::example(Ref::Branch("main".into())));
+        found.extend(payload.and_then(|it| machines.permit(&it)).err());
+        found.extend(machines.size(&job.labels(false)).err());
+    }
+    found
+}
+
+/// Returns whether the `#!` line names a shell, and neither it nor a `set` command has `-e`.
+fn ignores_failures(script: &str) -> bool {
+    let Some(interpreter) = script.lines().next().and_then(|it| it.strip_prefix("#!")) else {
+        return false;
+    };
+    let is_errexit = |word: &str| {
+        word == "errexit" || word.starts_with('-') && !word.starts_with("--") && word.contains('e')
+    };
+    let settings = script
+        .split(['\n', ';'])
+        .filter_map(|it| it.trim().strip_prefix("set "));
+    let mut options = settings
+        .chain([interpreter])
+        .flat_map(str::split_whitespace);
+    interpreter
+        .split(['/', ' '])
+        .any(|word| SHELLS.contains(&word))
+        && !options.any(is_errexit)
+}
