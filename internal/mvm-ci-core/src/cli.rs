@@ -176,7 +176,7 @@ pub struct ServeArgs {
     /// Address to listen on for other nodes, at port 9000
     #[arg(long, value_name = "ADDRESS")]
     pub cluster_listen: Option<IpAddr>,
-    /// Maximum number of `process` jobs that this node runs at once [default: 0]
+    /// Maximum number of jobs that this node runs at once [default: 0]
     #[arg(long, value_name = "JOBS")]
     pub slots: Option<u32>,
     /// Creates the cluster from a backup or a stopped node's data directory; use on node 1, with an
@@ -458,7 +458,8 @@ fn serve_help() -> String {
          (needed with several members), heartbeat_ms, election_min_ms, election_max_ms, lease_ms, labels, backup_keep_days, \
          stop_grace_ms, flow_listen, flow_slots, flow_secrets, flow_limits, retain_jobs, retain_days, retain_bytes, \
          tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, \
-         p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca.\n\n\
+         p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca, public_url.\n\n\
+         Tables, for the file only: [machines] (jobs in VMs), [[repository]] (jobs for pushes).\n\n\
          The HTTP interface:\n{}",
         mvm_node_core::http::api_help()
     )

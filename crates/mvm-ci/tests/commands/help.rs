@@ -447,3 +447,16 @@ fn help_tells_every_flag() {
     "#]],
     );
 }
+
+#[test]
+fn help_of_serve_names_the_settings_for_pushes() {
+    let help = said(program(&["serve", "-h"]));
+    for text in [
+        "public_url",
+        "[machines]",
+        "[[repository]]",
+        "number of jobs",
+    ] {
+        assert!(help.contains(text), "no {text} in {help}");
+    }
+}
