@@ -84,7 +84,7 @@ fn check_lists_the_jobs_of_a_ref() {
         $ check --fork --config node.toml --repo https://forge.invalid/a/c => 2
         mvm-ci: node.toml: --repo must name one of the repositories with a jobs_file: https://forge.invalid/a/b
         $ check node.toml => 2
-        mvm-ci: node.toml:1: unknown key `repository`, expected `job`
+        mvm-ci: node.toml:8: unknown key `machines`, expected `job`
         $ check missing.toml => 2
         mvm-ci: could not read the jobs from missing.toml: No such file or directory (os error 2)
         $ check /dev/zero => 2
