@@ -49,3 +49,46 @@ fn a_long_cleanup_after_a_cancellation_ends_and_its_artifacts_arrive() {
     ci.ends(&id, "cancelled");
     assert_has(&ci.job(&["artifacts", &id], 0), &["state"]);
 }
+
+#[test]
+fn a_job_replaces_the_files_of_its_need_also_after_a_rerun_of_that() {
+    let ci = Ci::start("");
+    let fields = json!({ "name": "build", "artifacts": ["out"] });
+    let script = "mkdir -p out/c; echo built | tee out/a out/b out/c/x out/d";
+    let [build, again] = [(); 2].map(|()| ci.submit_fields(fields.clone(), script));
+    let [sign, pack] = [
+        "rm -r out; mkdir -p out/d; echo signed | tee out/a out/c out/d/x",
+        "rm -r out/*; echo packed >out/a",
+    ]
+    .map(|script| ci.submit(&["--needs", &build, "--artifact", "out"], script));
+    for build in [&build, &again] {
+        let deploy = ci.submit(
+            &["--needs", build, "--needs", &sign],
+            "echo $(cat out/[abc] out/d/x)",
+        );
+        assert_has(
+            &ci.ends(&deploy, "completed"),
+            &["signed built signed signed"],
+        );
+    }
+    let both = ci.submit(
+        &["--needs", &build, "--needs", &sign, "--needs", &pack],
+        "true",
+    );
+    assert_has(&ci.ends(&both, "failed"), &["conflicts with"]);
+}
+
+#[test]
+fn a_stopping_worker_says_why_it_ends_a_job() {
+    let ci = Ci::start_with(0, "");
+    let worker = remote_worker(&ci);
+    let id = ci.submit(&[], "echo ready; sleep 999");
+    ci.wait_for_output(&id, "ready");
+    // The second signal ends the wait for running jobs.
+    let signals = format!("kill {0}; kill -INT {0} || true", worker.0.id());
+    shell(ci.project.path(), &signals);
+    ci.wait("the log has the cause", || {
+        ci.job(&["logs", &id, "--attempt", "1"], 0)
+            .contains("its worker or node is stopping")
+    });
+}

@@ -131,7 +131,7 @@ fn a_status_says_that_no_declared_artifact_was_kept() {
         );
     }
     assert_eq!(
-        ["full", "plain", "typo"].map(|name| team.described(name, "success")),
+        ["full", "plain", "typo"].map(|name| team.described(name, "success").replace('"', "")),
         ["Passed", "Passed", "Passed, but kept no artifacts"]
     );
 }
