@@ -84,9 +84,7 @@ fn a_stopping_worker_says_why_it_ends_a_job() {
     let worker = remote_worker(&ci);
     let id = ci.submit(&[], "echo ready; sleep 999");
     ci.wait_for_output(&id, "ready");
-    // The second signal ends the wait for running jobs.
-    let signals = format!("kill {0}; kill -INT {0} || true", worker.0.id());
-    shell(ci.project.path(), &signals);
+    shell(ci.project.path(), &format!("kill {}", worker.0.id()));
     ci.wait("the log has the cause", || {
         ci.job(&["logs", &id, "--attempt", "1"], 0)
             .contains("its worker or node is stopping")
